@@ -47,6 +47,11 @@ impl Coordinator {
         // Older versions of the agent record no location, and are not checked.
         let (recorded, here) = (mine.location_on(&me.instance)?, me.location.as_ref()?);
         let has_run = observation.persistent_state.ran.is_some();
+        if has_run && !owns {
+            // The location is that of another machine, which may have other settings. A second cluster's agent has
+            // no record on its disk of a member that it ran.
+            return None;
+        }
         let has_moved = has_run && recorded.data_dir == here.data_dir;
         // Before the first member has run, an operator may still change the data dir.
         let another = recorded != here && !has_moved && (ran.is_some() || !remembers);
