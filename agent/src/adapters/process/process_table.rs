@@ -27,6 +27,8 @@ use std::{
 pub(crate) const VERSION: &str = "--version";
 /// First arguments with which etcd runs no member, whatever its variables say ([SRC] server/etcdmain/main.go).
 const NO_MEMBER: [&str; 3] = [VERSION, "gateway", "grpc-proxy"];
+/// After this time a process whose data dir is not known is read once more.
+const SETTLE: Duration = Duration::from_millis(50);
 
 /// One etcd process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +89,13 @@ pub(crate) fn etcds() -> io::Result<Vec<EtcdProcess>> {
         if let Some(pid) = name.to_str().and_then(|name| name.parse().ok())
             && let Some(etcd) = read_process(pid)
         {
-            found.push(etcd);
+            // one that is just beginning or ending shows nothing for a moment
+            if etcd.data_dir.is_none() && etcd.open_database.is_none() {
+                std::thread::sleep(SETTLE);
+                found.extend(read_process(pid));
+            } else {
+                found.push(etcd);
+            }
         }
     }
     Ok(found)
