@@ -23,6 +23,8 @@ const UNITS: &[(&str, &str)] = shipped![
     "etcdadm-check.timer",
     "requorum-rehearse.service",
     "requorum-rehearse.timer",
+    "requorum-prune.service",
+    "requorum-prune.timer",
 ];
 
 /// All units in one text.
@@ -69,7 +71,7 @@ mod tests {
         for (name, text) in UNITS {
             let (found, is_drop_in) = (files(text), name.ends_with(".conf"));
             let runs = |verb: &str| text.lines().any(|l| l.starts_with("Exec") && l.contains(verb));
-            match ["save", "check", "reconfigure", "rehearse"].into_iter().any(runs) {
+            match ["save", "check", "reconfigure", "rehearse", "prune"].into_iter().any(runs) {
                 // the unit of kube-aws that it belongs to has the other two
                 true if is_drop_in => assert!(found.contains(&agent[2]), "{name}: {found:?}"),
                 true => assert_eq!(found, agent, "{name}"),
