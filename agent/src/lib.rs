@@ -3,7 +3,7 @@
 //!
 //! In reading order: exit codes and failures ([`exit`]), limits for files and texts (`limits`), settings
 //! ([`config`]), the traits for everything outside the process ([`ports`]) and their implementations
-//! ([`adapters`]), the agent's loop and the effects that it performs ([`driver`]), the agent's socket
+//! ([`adapters`]), what agents tell operators ([`report`]), the agent's loop and the effects that it performs ([`driver`]), the agent's socket
 //! ([`local`]), the verbs ([`cli`]) and their output ([`render`]).
 
 pub mod exit;
@@ -11,6 +11,7 @@ mod limits;
 pub mod config;
 pub mod ports;
 pub mod adapters;
+pub mod report;
 pub mod driver;
 pub mod local;
 pub mod cli;

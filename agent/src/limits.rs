@@ -37,13 +37,32 @@ pub(crate) fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a whole text file of at most [`FILE_MAX`] bytes. What is not UTF-8 becomes U+FFFD, because it does no
-/// harm in a comment.
+/// Reads a whole text file of at most [`FILE_MAX`] bytes.
 ///
 /// # Errors
 /// As [`read`].
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    Ok(String::from_utf8_lossy(&read(path, FILE_MAX)?).into_owned())
+    Ok(decode(&read(path, FILE_MAX)?))
+}
+
+/// The same for a file of certificates or keys.
+pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
+    Ok(decode(&read(path, CERTIFICATES_MAX)?))
+}
+
+/// Decodes UTF-8, or UTF-16 as Windows writes it, with or without a byte order mark. What is neither becomes U+FFFD,
+/// because it does no harm in a comment.
+fn decode(bytes: &[u8]) -> String {
+    let utf_16 = |unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16_lossy(&units)
+    };
+    let text = match bytes {
+        [0xff, 0xfe, ..] | [1..=255, 0, ..] => utf_16(u16::from_le_bytes),
+        [0xfe, 0xff, ..] | [0, 1..=255, ..] => utf_16(u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    text.trim_start_matches('\u{feff}').into()
 }
 
 #[cfg(test)]

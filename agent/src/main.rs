@@ -7,25 +7,35 @@ use agent::{
         clock::BootClock,
         disk::{self, Disk, cluster_copy::ClusterCopyFile},
         dynamodb::DynamoTable,
-        etcd::{client::EtcdClient, etcdutl::Etcdutl},
+        etcd::{
+            client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
+        },
         process::{exec::Exec, exec_config::ExecConfig},
         s3::{S3Store, target::OpenUploads},
         systemd::{
             Systemd, etcd_settings, installer::SystemdInstaller, notify::Notify,
             permit::PermitFiles, stops::StopNotes,
         },
+        webhook::HttpWebhook,
     },
     cli::{
         self, Cli, Context, LogFormat, PortFactory, Verb,
         etcdadm::{self, ParsedCommandLine},
     },
-    config::{self, EtcdOwner, EtcdUnit, Settings, SourcedValues},
-    driver::{Ports, lock::Locks, store_probe},
+    config::{self, EtcdOwner, EtcdUnit, Settings, SourcedValue, SourcedValues},
+    driver::{
+        Ports,
+        background::{BackgroundSettings, WebhookTarget},
+        lock::Locks,
+        store_probe,
+    },
     exit::{Code, Problem},
     ports::{
+        clock::Clock,
         cloud::Cloud,
         machine::Machine,
         object_store::StoreError,
+        old_members::OldMembers,
         permits::StartPermits,
         preflight::{BucketChecks, DiskFacts},
         registry::ClusterCopy as _,
@@ -33,6 +43,7 @@ use agent::{
         snapshots::Snapshots,
     },
     render::{self, OutputFormat},
+    report::progress::ProgressMeter,
 };
 use async_trait::async_trait;
 use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind};
@@ -64,7 +75,14 @@ fn main() -> ExitCode {
 async fn start() -> ExitCode {
     let ParsedCommandLine { cli, new_name } = match etcdadm::parse(std::env::args_os()) {
         Ok(parsed) => parsed,
-        Err(error) => error.exit(), // --help and --version end with 0, a wrong command line with 2
+        Err(error) => {
+            // --help and --version end with 0, a wrong command line with 2
+            let Some(problem) = etcdadm::usage_problem(&error, std::env::args_os()) else {
+                error.exit()
+            };
+            render::problem(&problem, OutputFormat::Json);
+            return ExitCode::from(problem.code as u8);
+        }
     };
     // if the files can't be read, `run` reports it
     let missing = config::missing_variables(&cli.flags, std::env::vars_os()).unwrap_or_default();
@@ -126,9 +144,12 @@ async fn run(cli: Cli) -> Result<(), Problem> {
             Err(_) | Ok(()) => {} // the gate reports what it lacks
         }
     }
+    if let Verb::Agent { listen: Some(address), .. } = &cli.verb {
+        values.insert(config::LISTEN.into(), SourcedValue::new(address.clone(), "flag"));
+    }
     let env = values.iter().map(|(name, sourced)| (name.clone(), sourced.value.clone())).collect();
     let settings =
-        if gate { config::parse_gate_settings(&env) } else { config::parse_settings(&env) };
+        if gate { config::parse_gate_settings(&env) } else { config::settings_of(&values) };
     // an observation of etcd must end well before the agent counts it as missing
     let gap = settings.as_ref().map_or(Timers::PRODUCTION.gap, |settings| settings.timers.gap);
     let timeout = Duration::from_millis(gap.0 / 5);
@@ -154,15 +175,50 @@ async fn act(
     settings: Result<Settings, Problem>,
     factory: &RealPortFactory,
 ) -> Result<(), Problem> {
-    if let Verb::Agent { bootstrap, create_table } = cli.verb {
+    if let Verb::Agent { bootstrap, create_table, .. } = cli.verb {
         let settings = settings?;
         let watchdog = Arc::new(Notify::default());
         let (ports, proven) = proven_ports(&settings, factory, create_table).await?;
-        return cli::agent::run(&settings, ports, bootstrap, proven, watchdog).await;
+        let background = background(&settings, factory);
+        return cli::agent::run(&settings, ports, bootstrap, proven, watchdog, background).await;
     }
     let etcd = factory.etcd.clone();
-    let context = Context { settings, values, state_dir, output: cli.output, etcd, factory };
+    let (output, progress) = (cli.output, ProgressMeter::default());
+    let context = Context { settings, values, state_dir, output, etcd, factory, progress };
     cli::run(cli.verb, &context).await
+}
+
+fn background(settings: &Settings, factory: &RealPortFactory) -> BackgroundSettings {
+    let of_etcd = |names: &[&str]| -> Vec<PathBuf> {
+        let set =
+            settings.etcd_environment.iter().filter(|(name, _)| names.contains(&name.as_str()));
+        set.map(|(_, file)| file.into()).collect()
+    };
+    let mut chains = of_etcd(&[
+        "ETCD_CERT_FILE",
+        "ETCD_CLIENT_CERT_FILE",
+        "ETCD_PEER_CERT_FILE",
+        "ETCD_PEER_CLIENT_CERT_FILE",
+    ]);
+    let mut authorities = of_etcd(&["ETCD_TRUSTED_CA_FILE", "ETCD_PEER_TRUSTED_CA_FILE"]);
+    if let Some(certificates) = settings.certificates.clone() {
+        chains.extend(certificates.own.map(|(certificate, _)| certificate));
+        authorities.push(certificates.ca);
+    }
+    if let Some(flaw) = settings.webhook.as_ref().and_then(|webhook| webhook.flaw.as_ref()) {
+        tracing::warn!("{flaw}");
+    }
+    BackgroundSettings {
+        timers: settings.timers,
+        old_members: factory.old_members(settings),
+        keep_old: settings.keep_old,
+        certificates: Arc::new(PemFiles { chains, authorities }),
+        webhook: settings.webhook.clone().map(|webhook| WebhookTarget {
+            receiver: Arc::new(HttpWebhook { url: webhook.url, proxy: settings.proxy.clone() }),
+            template: webhook.template,
+            cluster: format!("s3://{}/{}", settings.bucket, settings.prefix),
+        }),
+    }
 }
 
 /// Writes the log to stderr, from this level if `REQUORUM_LOG` sets no other.
@@ -198,7 +254,7 @@ async fn clients(settings: &Settings) -> Result<AwsClients, Problem> {
     let overrides = aws::AwsOverrides { ca_bundle, s3, proxy, ..aws::AwsOverrides::default() };
     aws::clients(&overrides).await.map_err(|error| {
         let next = match error {
-            NoClients::NoRegion => "export AWS_REGION=...",
+            NoClients::NoRegion | NoClients::BadRegion(_) => "export AWS_REGION=...",
             NoClients::BadBundle(_) => "export AWS_CA_BUNDLE=FILE, or unset it",
         };
         Problem::new(Code::Usage, error.to_string()).next(next)
@@ -244,6 +300,14 @@ impl PortFactory for RealPortFactory {
     fn snapshots(&self, settings: &Settings) -> Arc<dyn Snapshots> {
         let tools = Etcdutl::new(settings.etcd_dir.clone(), settings.data_dir.clone());
         Arc::new(tools.with_log_dir(exec(settings).log_dir()))
+    }
+
+    fn old_members(&self, settings: &Settings) -> Arc<dyn OldMembers> {
+        Arc::new(OldMemberDirs::new(&settings.etcd_dir, &settings.data_dir))
+    }
+
+    fn clock(&self) -> Arc<dyn Clock> {
+        Arc::new(BootClock::default())
     }
 
     async fn unit(&self, settings: &Settings) -> Result<Vec<String>, NotOwned> {

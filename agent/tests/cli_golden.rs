@@ -9,22 +9,24 @@ use agent::{
         check::{CheckDocument, MemberCheckDocument},
         documents::StatusDocument,
     },
-    render,
+    render::{self, Colours},
 };
 use protocol::{
     cluster::{ClusterId, MemberId},
     observation::{Alarm, AlarmKind, ProbeResult},
 };
+use serde_json::Value;
 use std::{
     fs,
     path::Path,
     process::{Command, Stdio},
 };
 
-const VERBS: [&str; 22] = [
+const VERBS: [&str; 23] = [
     "agent",
     "status",
     "explain",
+    "history",
     "save",
     "restore",
     "replace",
@@ -153,17 +155,50 @@ fn a_verb_called_by_its_old_name_prints_the_new_one() {
     );
 }
 
+/// Whether a document has each field of an earlier one, with the same value.
+fn has_all(now: &Value, before: &Value) -> bool {
+    match (now, before) {
+        (Value::Object(now), Value::Object(before)) => {
+            before.iter().all(|(name, was)| now.get(name).is_some_and(|it| has_all(it, was)))
+        }
+        (Value::Array(now), Value::Array(before)) => {
+            now.len() == before.len() && now.iter().zip(before).all(|(it, was)| has_all(it, was))
+        }
+        (_, _) => now == before,
+    }
+}
+
 #[test]
 fn documents_of_version_1_are_read_and_shown() {
     for name in ["quiet", "recovering", "unknown"] {
         let path = format!("{}/tests/golden/status_{name}.json", env!("CARGO_MANIFEST_DIR"));
         let text = fs::read_to_string(&path).expect("the fixed document is there");
         let status: StatusDocument = serde_json::from_str(&text).expect("a valid document");
-        golden(&format!("status_{name}.json"), &render::json_text(&status));
-        golden(&format!("status_{name}.txt"), &render::status_text(&status));
-        golden(&format!("explain_{name}.txt"), &render::explain_text(&status));
+        let json = |text: &str| serde_json::from_str::<Value>(text).expect("JSON");
+        assert!(has_all(&json(&render::json_text(&status)), &json(&text)), "{name} lost a field");
+        golden(&format!("status_{name}.txt"), &render::status_text(&status, Colours::Off));
+        golden(&format!("explain_{name}.txt"), &render::explain_text(&status, Colours::Off));
         golden(&format!("metrics_{name}.txt"), &render::metrics_text(&status));
     }
+}
+
+/// The document is from a drill in which two disks were emptied.
+#[test]
+fn a_lost_quorum_is_shown_in_words_with_or_without_colours() {
+    let path = format!("{}/tests/golden/status_lost.json", env!("CARGO_MANIFEST_DIR"));
+    let text = fs::read_to_string(&path).expect("the fixed document is there");
+    let mut status: StatusDocument = serde_json::from_str(&text).expect("a valid document");
+    let plain = render::status_text(&status, Colours::Off);
+    golden("status_lost.json", &render::json_text(&status));
+    golden("status_lost.txt", &plain);
+    golden("explain_lost.txt", &render::explain_text(&status, Colours::Off));
+    golden("metrics_lost.txt", &render::metrics_text(&status));
+    let coloured = render::status_text(&status, Colours::On);
+    assert!(coloured.starts_with("\x1b[1;31mQUORUM LOST\x1b[0m"), "{coloured}");
+    assert_eq!(coloured.replace("\x1b[1;31m", "").replace("\x1b[0m", ""), plain);
+    status.paused = Some("a reason\x1b[2J\nHEALTHY".into());
+    let shown = render::status_text(&status, Colours::Off);
+    assert!(shown.contains("a reason [2J HEALTHY"), "users' text stays text: {shown}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! agent's loop.
 
 use agent::{
-    driver::run::{AgentMessage, AgentView},
+    driver::messages::{AgentMessage, AgentView},
     local::{AgentRequest, ReplyDocument, client, server},
 };
 use protocol::{
@@ -27,6 +27,10 @@ fn view_without_seats() -> AgentView {
         attempt: 0,
         parked: None,
         paused: None,
+        paused_until: None,
+        version: 1,
+        plan: None,
+        save_period: protocol::time::Span(0),
         request: None,
         drift: None,
         alarms: Vec::new(),
@@ -40,7 +44,14 @@ fn view_without_seats() -> AgentView {
         adopted: Vec::new(),
         missing: Vec::new(),
     };
-    AgentView { status: Ok(status), reasons: Vec::new() }
+    AgentView {
+        status: Ok(status),
+        reasons: Vec::new(),
+        outlook: None,
+        overview: None,
+        unpruned_since: None,
+        unsaved_since: None,
+    }
 }
 
 /// Sends these bytes and reads the reply to its end.
@@ -76,7 +87,8 @@ async fn invalid_requests_are_refused_and_the_next_one_is_served() {
         while let Some(message) = received.recv().await {
             match message {
                 AgentMessage::Status(reply) => drop(reply.send(view_without_seats())),
-                AgentMessage::Command(command, reply) => {
+                AgentMessage::Preview(..) => panic!("nobody asks for a preview"),
+                AgentMessage::Command(command, _, reply) => {
                     assert_eq!(command, Command::Save);
                     let note = Reason::new(ReasonCode::Saving, "a snapshot is being taken");
                     reply.send(core::CommandReply::Accepted(note)).ok();

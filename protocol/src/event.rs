@@ -166,9 +166,17 @@ pub enum Command {
     Pause {
         /// Why.
         because: String,
+        /// When the pause ends by itself, in seconds since 1970. `because` must name that time, so that no other
+        /// pause has the same text (`wire/ctrl_v1.rs`).
+        until: Option<u64>,
     },
     /// End the pause.
     Resume,
+    /// End the pause if its time is over. The agent sends this, because the coordinator knows no date.
+    EndPause {
+        /// The present time, in seconds since 1970 by the stores' clock.
+        unix_time: u64,
+    },
 }
 
 impl Command {
@@ -184,7 +192,7 @@ impl Command {
             Self::Save => "save",
             Self::Adopt { .. } => "adopt",
             Self::Pause { .. } => "pause",
-            Self::Resume => "resume",
+            Self::Resume | Self::EndPause { .. } => "resume",
         }
     }
 }

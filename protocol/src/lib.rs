@@ -30,6 +30,7 @@ pub mod fence;
 pub mod snapshot_checks;
 pub mod pack;
 pub mod retention;
+pub mod old_members;
 pub mod source;
 pub mod plan;
 pub mod change;

@@ -3,6 +3,7 @@
 //! released name never changes its meaning.
 
 use crate::{
+    coordinator::{ClusterState, MemberState},
     lock::LockKind,
     manifest::{Doubt, SnapshotTrigger},
     observation::AlarmKind,
@@ -47,6 +48,28 @@ names!(Phase {
     Verifying = "verifying",
     Open = "open",
     Healing = "healing",
+});
+
+names!(ClusterState {
+    Founding = "founding",
+    Healthy = "healthy",
+    Degraded = "degraded",
+    Stopped = "stopped",
+    QuorumLost = "quorum-lost",
+    Restoring = "restoring",
+    Unknown = "unknown",
+});
+
+names!(MemberState {
+    Healthy = "healthy",
+    NoQuorum = "no-quorum",
+    Dead = "dead",
+    Unreachable = "unreachable",
+    Stopped = "stopped",
+    Fenced = "fenced",
+    Learning = "learning",
+    Restoring = "restoring",
+    Unknown = "unknown",
 });
 
 names!(LockKind {

@@ -27,10 +27,20 @@ pub struct Plan {
     pub source: RestoreSource,
     /// The manifest keys of the next older snapshots, newest first, in case this one can't be read.
     pub fallbacks: Vec<String>,
-    /// How many revisions are lost at least: the highest one in any vote minus the snapshot's.
+    /// How many revisions are lost at least: the highest one in any vote minus the snapshot's, without the bump of
+    /// the restore before.
     pub loss: u64,
     /// Why the restore is needed, in one sentence.
     pub because: String,
+}
+
+/// [`Plan::loss`] in words.
+pub fn loss_text(loss: u64) -> String {
+    match loss {
+        0 => "no revision is known to be lost".into(),
+        1 => "at least 1 revision is lost".into(),
+        _ => alloc::format!("at least {loss} revisions are lost"),
+    }
 }
 
 impl Plan {

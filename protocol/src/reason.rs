@@ -33,6 +33,8 @@ pub enum ReasonCode {
     Blind,
     /// etcd runs, but refuses the agent's requests.
     EtcdRefuses,
+    /// A certificate of etcd or of its agent has expired.
+    CertificateExpired,
     /// etcd accepts no writes because of an alarm.
     EtcdAlarm,
     /// A node's etcd is too old for the snapshot.
@@ -151,6 +153,7 @@ impl ReasonCode {
             self,
             Self::ApprovalNeeded
                 | Self::BucketLost
+                | Self::CertificateExpired
                 | Self::EtcdAlarm
                 | Self::EtcdRefuses
                 | Self::EtcdTooOld
@@ -219,6 +222,7 @@ impl ReasonCode {
             Self::MinMembers => "MIN_MEMBERS",
             Self::NoSnapshot => "NO_SNAPSHOT",
             Self::DoubtfulSnapshot => "DOUBTFUL_SNAPSHOT",
+            Self::CertificateExpired => "CERTIFICATE_EXPIRED",
             Self::EtcdAlarm => "ETCD_ALARM",
             Self::EtcdRefuses => "ETCD_REFUSES",
             Self::EtcdTooOld => "ETCD_TOO_OLD",

@@ -97,6 +97,8 @@ pub struct ClusterRecord {
     pub drift: Option<String>,
     /// Why an operator paused the agents, if one did. While it is set, no restore and no replacement begins.
     pub paused: Option<String>,
+    /// When that pause ends by itself, in seconds since 1970 by the stores' clock.
+    pub paused_until: Option<u64>,
     /// The latest attempt after which etcd listed exactly the recorded members. Other members that logs
     /// showed in this attempt or before no longer count.
     pub members_seen: u64,
@@ -451,6 +453,7 @@ impl ClusterRecord {
             op: None,
             drift: None,
             paused: None,
+            paused_until: None,
             members_seen: 0,
             aborts: 0,
             parked: None,

@@ -46,6 +46,18 @@ fn table_with(row: &str, attributes: Map<String, Value>) -> InMemoryTable {
     table
 }
 
+/// Agents of the first release change `paused` alone.
+#[test]
+fn the_end_of_a_pause_does_not_hold_for_another_pause() {
+    let timed = ClusterRecord { paused_until: Some(7200), ..records::full_ctrl() };
+    let mut row = wire::encode_ctrl(&timed);
+    assert_eq!(wire::parse_ctrl(&row), Ok(timed));
+    row.insert("paused".into(), "another reason".into());
+    assert_eq!(wire::parse_ctrl(&row).expect("a record").paused_until, None);
+    row.remove("paused");
+    assert_eq!(wire::parse_ctrl(&row).expect("a record").paused_until, None);
+}
+
 #[test]
 fn only_what_differs_is_written() {
     let before = records::full_ctrl();

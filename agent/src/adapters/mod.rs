@@ -10,3 +10,4 @@ pub mod disk;
 pub mod systemd;
 pub mod etcd;
 pub mod process;
+pub mod webhook;

@@ -7,24 +7,28 @@ use crate::{
     config::{EtcdOwner, Settings, boot_id},
     driver::{
         NodeConfig, Ports,
-        run::{Agent, AgentMessage},
+        background::{self, BackgroundSettings},
+        messages::AgentMessage,
+        run::Agent,
         snapshot::keys::SnapshotKeys,
         store_probe::{ProbeError, ProbedStore},
     },
     exit::{Code, Problem},
     limits,
-    local::server,
+    local::{http::StatusPages, server},
     ports::{
         object_store::StoreError, service::NotOwned, snapshots::SnapshotError, watchdog::Watchdog,
     },
+    render,
 };
 use protocol::{
     cluster::Nonce,
     coordinator::Policy,
     observation::{Identity, MemberLocation},
 };
-use std::{fs::File, path::PathBuf, sync::Arc};
+use std::{fs::File, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
+    net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::{mpsc, oneshot},
 };
@@ -130,6 +134,7 @@ pub async fn run(
     bootstrap: bool,
     proven: bool,
     watchdog: Arc<dyn Watchdog>,
+    background: BackgroundSettings,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -138,7 +143,14 @@ pub async fn run(
             .because(error)
     })?;
     let (messages, inbox) = mpsc::channel::<AgentMessage>(16);
-    tokio::spawn(server::serve(listener, messages, settings.state_dir.clone()));
+    tokio::spawn(server::serve(listener, messages.clone(), settings.state_dir.clone()));
+    if let Some(address) = settings.listen.clone() {
+        let (messages, state_dir) = (messages.clone(), settings.state_dir.clone());
+        tokio::spawn(listen(
+            address,
+            StatusPages { messages, state_dir, metrics: render::metrics_text },
+        ));
+    }
     let (stop, stopped) = oneshot::channel();
     tokio::spawn(async move {
         wait_for_signal().await;
@@ -148,10 +160,27 @@ pub async fn run(
     tracing::info!(name = settings.name, instance = %settings.instance, "agent starts");
     let policy = policy(settings, bootstrap, proven);
     let agent = Agent::new(policy, identity(settings), ports, node_config).with_watchdog(watchdog);
+    let mut tasks = background::start(agent.executor(), messages, background);
     agent.run(inbox, stopped).await;
+    tasks.shutdown().await;
     drop(std::fs::remove_file(&socket));
     tracing::info!("agent ends; etcd keeps running");
     Ok(())
+}
+
+/// A port that is taken, or an address that the machine does not have yet, must not keep the agent from its work.
+async fn listen(address: String, pages: StatusPages) {
+    let mut has_warned = false;
+    loop {
+        match TcpListener::bind(&address).await {
+            Ok(listener) => return pages.serve(listener).await,
+            Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                tracing::warn!(address, %error, "/metrics can't be served at REQUORUM_LISTEN; the agent tries again");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(Duration::from_secs(5)).await;
+    }
 }
 
 async fn wait_for_signal() {

@@ -9,9 +9,13 @@ use super::{
     agent::{identity, node_config, policy},
 };
 use crate::{
-    driver::run::{Agent, AgentMessage},
+    driver::{
+        Executor,
+        messages::{AgentMessage, ask_loop},
+        run::Agent,
+    },
     exit::Problem,
-    local::{AgentRequest, client, server},
+    local::{AgentRequest, SignedRequest, client, server},
     render,
 };
 use serde::de::DeserializeOwned;
@@ -35,12 +39,13 @@ pub(super) enum ClusterClient {
     /// The agent that listens at this socket.
     Agent(PathBuf),
     /// An observer in this process.
-    Observer(Observer),
+    Observer(Box<Observer>),
 }
 
 /// The agent's loop as an observer. It ends when this is dropped.
 pub(super) struct Observer {
     messages: mpsc::Sender<AgentMessage>,
+    executor: Executor,
     state_dir: PathBuf,
     _stop: oneshot::Sender<()>,
 }
@@ -66,7 +71,7 @@ impl ClusterClient {
         };
         let watch = Duration::from_millis(watch.0);
         let line = format!(
-            "no agent runs on this machine; reading the lock table and the votes for {:.1} s",
+            "no agent runs on this machine; reading what the other agents report, for {:.1} s",
             watch.as_secs_f64()
         );
         render::notice(&line, context.output);
@@ -74,9 +79,21 @@ impl ClusterClient {
         let (stop, stopped) = oneshot::channel();
         let policy = policy(settings, false, true);
         let observer = Agent::observer(policy, identity(settings), ports, node_config(settings));
+        let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;
-        Ok(Self::Observer(Observer { messages, state_dir: context.state_dir.clone(), _stop: stop }))
+        let state_dir = context.state_dir.clone();
+        Ok(Self::Observer(Observer { messages, executor, state_dir, _stop: stop }.into()))
+    }
+
+    /// Puts the commands that an observer has stored into the history. An agent does that by itself.
+    pub(super) async fn write_history(&self, context: &Context<'_>) {
+        let Self::Observer(observer) = self else { return };
+        let view = ask_loop(&observer.messages, AgentMessage::Status).await;
+        let Some(status) = view.and_then(|view| view.status.ok()) else { return };
+        if let Err(error) = observer.executor.write_events(&status.uid).await {
+            render::notice(&format!("the command is not in the history: {error}"), context.output);
+        }
     }
 
     /// Sends a request and reads the answer.
@@ -87,8 +104,12 @@ impl ClusterClient {
         match self {
             Self::Agent(socket) => client::ask(socket, request).await,
             Self::Observer(observer) => {
-                let answer =
-                    server::ask(request.clone(), &observer.messages, &observer.state_dir).await;
+                let answer = server::ask(
+                    SignedRequest::new(request),
+                    &observer.messages,
+                    &observer.state_dir,
+                )
+                .await;
                 client::parse_answer(answer.to_string().as_bytes())
             }
         }

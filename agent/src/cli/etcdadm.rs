@@ -4,6 +4,7 @@
 //! scripts can be changed.
 
 use super::Cli;
+use crate::exit::{Code, Problem};
 use clap::{CommandFactory, Parser};
 use std::{ffi::OsString, path::Path};
 
@@ -31,6 +32,30 @@ pub fn parse(arguments: impl Iterator<Item = OsString>) -> Result<ParsedCommandL
     let cli = Cli::try_parse_from(arguments)?;
     let new_name = verb.filter(|_| old).map(|verb| format!("requorum {verb}"));
     Ok(ParsedCommandLine { cli, new_name })
+}
+
+/// A wrong command line as a failure for `-o json`; `None` if it does not ask for JSON, or asks for help.
+pub fn usage_problem(
+    error: &clap::Error,
+    arguments: impl Iterator<Item = OsString>,
+) -> Option<Problem> {
+    let arguments: Vec<OsString> = arguments.collect();
+    let is_joined =
+        |word: &OsString| ["-ojson", "-o=json", "--output=json"].iter().any(|it| word == it);
+    let is_apart = |two: &[OsString]| (two[0] == "-o" || two[0] == "--output") && two[1] == "json";
+    if !error.use_stderr()
+        || !(arguments.iter().any(is_joined) || arguments.windows(2).any(is_apart))
+    {
+        return None;
+    }
+    let text = error.to_string();
+    let first = text.trim_start_matches("error: ").split("\n\n").next().unwrap_or_default();
+    let help =
+        format!("requorum {}--help", verb(&arguments).map(|verb| verb + " ").unwrap_or_default());
+    Some(
+        Problem::new(Code::Usage, first.split_whitespace().collect::<Vec<_>>().join(" "))
+            .next(help),
+    )
 }
 
 /// The new name of the verb. Flags may come before the verb.
@@ -72,10 +97,10 @@ mod tests {
 
     #[test]
     fn only_the_old_name_may_restore_without_a_reason() {
-        let Verb::Restore { because, .. } = parsed("etcdadm restore").cli.verb else {
+        let Verb::Restore(flags) = parsed("etcdadm restore").cli.verb else {
             unreachable!("the verb is restore");
         };
-        assert_eq!(because, "asked for as etcdadm");
+        assert_eq!(flags.because.as_deref(), Some("asked for as etcdadm"));
         let arguments = ["requorum", "restore"].map(OsString::from);
         assert!(parse(arguments.into_iter()).is_err());
         assert_eq!(parsed("requorum check").new_name, None);

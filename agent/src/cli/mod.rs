@@ -15,7 +15,10 @@ mod repair_table;
 pub mod lock;
 mod gate;
 mod doctor;
-mod interrupted;
+pub mod interrupted;
+mod progress;
+pub mod history;
+pub mod restore;
 pub mod generating;
 pub mod snapshot;
 pub mod setup;
@@ -23,17 +26,20 @@ pub mod agent;
 
 use crate::{
     config::{Settings, SourcedValues, flags::Flags, shown},
-    driver::Ports,
+    driver::{Executor, NodeConfig, Ports},
     exit::{Code, Problem},
     ports::{
+        clock::Clock,
         etcd::Etcd,
         machine::Machine,
+        old_members::OldMembers,
         permits::StartPermits,
         preflight::{BucketChecks, DiskFacts},
         service::NotOwned,
         snapshots::Snapshots,
     },
     render::{self, OutputFormat},
+    report::progress::ProgressMeter,
 };
 use async_trait::async_trait;
 use clap::{
@@ -85,19 +91,24 @@ pub enum Verb {
         /// Create the lock table first if it does not exist (on-demand billing)
         #[arg(long)]
         create_table: bool,
+        /// Serve /metrics and /healthz at this address, such as 127.0.0.1:9479 or :9479 [REQUORUM_LISTEN]
+        #[arg(long, value_name = "ADDRESS")]
+        listen: Option<String>,
     },
-    /// Show the state of the cluster and of each member
+    /// Show what is wrong, what the agents do next and when, and what is asked of you
     Status {
         /// Exit 20 if degraded, 21 without a proven quorum, or with the code of what keeps the agent from
         /// acting
         #[arg(long)]
         exit_code: bool,
-        /// Repeat this every so many seconds, until interrupted
-        #[arg(short, long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
-        watch: Option<u64>,
+        /// How often to repeat it.
+        #[command(flatten)]
+        watch: WatchFlag,
     },
-    /// Show why the agent acts or waits, and what it waits for
-    Explain,
+    /// Show the reasons of all agents, and the evidence that they have or lack
+    Explain(WatchFlag),
+    /// Show what happened to this cluster: failures, restores, operators' commands
+    History(history::HistoryFlags),
     /// Print the status as Prometheus text, for node_exporter's textfile collector
     Metrics,
     /// Save a verified snapshot now, and renew the plain snapshot.db
@@ -106,21 +117,11 @@ pub enum Verb {
         #[arg(long)]
         timer: bool,
     },
-    /// List, inspect, verify, adopt, prune and rehearse snapshots
+    /// List, inspect, verify, get, adopt, prune and rehearse snapshots
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
-    /// Ask the agents to restore the cluster from a snapshot
-    Restore {
-        /// Restore the snapshot of this manifest instead of the newest
-        #[arg(long, value_name = "MANIFEST_KEY")]
-        from: Option<String>,
-        /// Restore although etcd has a quorum; writes since the snapshot are lost
-        #[arg(long)]
-        rollback: bool,
-        /// Your reason, which is stored
-        #[arg(long, value_parser = reason())]
-        because: String,
-    },
+    /// Ask the agents to restore the cluster from a snapshot, try that first, or undo it
+    Restore(restore::RestoreFlags),
     /// Replace one member while etcd has a quorum
     Replace {
         /// Name of the member; default: this node's member
@@ -156,6 +157,9 @@ pub enum Verb {
         /// Your reason, which is stored
         #[arg(long, value_parser = reason())]
         because: String,
+        /// End the pause by itself after this time, such as 2h or 1h30m
+        #[arg(long = "for", value_name = "TIME", value_parser = pause_time)]
+        seconds: Option<u64>,
     },
     /// End a pause of the agents
     Resume,
@@ -191,7 +195,7 @@ pub enum Verb {
         after_help = "Settings such as --snapshots and --table are added to /etc/requorum/environment:\n  requorum setup --snapshots s3://BUCKET/PREFIX --region eu-central-1"
     )]
     Setup(setup::SetupFlags),
-    /// Check whether an agent can work on this node, and show how to fix what is wrong
+    /// Check whether an agent can work on this node, and show how to fix what is wrong; it writes only test objects
     Doctor,
     /// Show this node's settings
     #[command(subcommand)]
@@ -208,6 +212,15 @@ pub enum Verb {
     Defrag,
 }
 
+/// Repeats a verb.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct WatchFlag {
+    /// Repeat this every 2 seconds, or every so many, until interrupted
+    #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    watch: Option<u64>,
+}
+
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]
 pub enum Config {
@@ -222,6 +235,12 @@ pub enum Config {
 /// Accepts any reason except an empty one.
 fn reason() -> NonEmptyStringValueParser {
     NonEmptyStringValueParser::new()
+}
+
+fn pause_time(text: &str) -> Result<u64, &'static str> {
+    let seconds = crate::config::snapshots::seconds(text)
+        .filter(|seconds| (1..=365 * 86_400).contains(seconds));
+    seconds.ok_or("it must be a time such as `90s`, `1h30m` or `2d`, at most a year")
 }
 
 fn lock_kind() -> impl TypedValueParser<Value = LockKind> {
@@ -244,6 +263,10 @@ pub trait PortFactory: Send + Sync {
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine>;
     /// etcd's tools for snapshot files. No store is asked.
     fn snapshots(&self, settings: &Settings) -> Arc<dyn Snapshots>;
+    /// The old members of this node.
+    fn old_members(&self, settings: &Settings) -> Arc<dyn OldMembers>;
+    /// The clock of this machine.
+    fn clock(&self) -> Arc<dyn Clock>;
     /// Checks that an agent can control etcd's unit. Returns the units that `BindsTo=` ties to it in both
     /// directions; none if the agent starts etcd itself.
     async fn unit(&self, settings: &Settings) -> Result<Vec<String>, NotOwned>;
@@ -272,6 +295,8 @@ pub struct Context<'a> {
     pub etcd: Arc<dyn Etcd>,
     /// Makes the other ports.
     pub factory: &'a dyn PortFactory,
+    /// How far the verb's long work has come.
+    pub progress: ProgressMeter,
 }
 
 impl Context<'_> {
@@ -282,6 +307,17 @@ impl Context<'_> {
 
     fn settings(&self) -> Result<&Settings, Problem> {
         self.settings.as_ref().map_err(Clone::clone)
+    }
+
+    /// An executor whose long work [`Self::with_progress`] shows.
+    async fn executor(&self, config: NodeConfig) -> Result<Executor, Problem> {
+        let ports = self.factory.ports(self.settings()?).await?;
+        Ok(Executor { progress: self.progress.clone(), ..Executor::new(ports, config) })
+    }
+
+    async fn with_progress<T>(&self, work: impl Future<Output = T>) -> T {
+        let clock = self.factory.clock();
+        progress::with_progress(work, async || self.progress.read(clock.now()), self.output).await
     }
 }
 
@@ -294,9 +330,10 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
         Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),
         Verb::Status { exit_code, watch } => {
-            operator_commands::status(context, exit_code, watch).await
+            operator_commands::status(context, exit_code, watch.watch).await
         }
-        Verb::Explain => operator_commands::explain(context).await,
+        Verb::Explain(flag) => operator_commands::explain(context, flag.watch).await,
+        Verb::History(flags) => history::run(context, &flags).await,
         Verb::Metrics => operator_commands::metrics(context).await,
         Verb::Check => direct::check(context).await,
         Verb::ClusterIsHealthy => direct::cluster_is_healthy(context).await,
@@ -317,10 +354,10 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
         Verb::MoveLock { to } => lock::move_lock(context, to).await,
         Verb::RepairTable => repair_table::repair_table(context).await,
         Verb::MemberStatusSetStarted => Ok(()),
-        Verb::Save { timer } => without_agent::save(context, timer).await,
-        Verb::Snapshot(what) => snapshot::run(context, what).await,
-        Verb::Restore { .. }
-        | Verb::Replace { .. }
+        Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
+        Verb::Snapshot(what) => context.with_progress(snapshot::run(context, what)).await,
+        Verb::Restore(flags) => context.with_progress(restore::run(context, flags)).await,
+        Verb::Replace { .. }
         | Verb::Rename { .. }
         | Verb::Attest { .. }
         | Verb::Approve { .. }

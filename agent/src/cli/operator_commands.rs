@@ -5,8 +5,11 @@ use super::{Context, Verb, direct::alarm_problem};
 use crate::{
     cli::cluster_client::{ClusterClient, WatchTime},
     exit::{Code, Problem},
-    local::{AgentRequest, ReplyDocument, documents::StatusDocument},
-    render,
+    local::{
+        AgentRequest, ReplyDocument, documents::StatusDocument, operator_name,
+        server::NO_SUCH_MEMBER,
+    },
+    render::{self, OutputFormat},
 };
 
 use std::time::Duration;
@@ -16,16 +19,26 @@ pub(super) async fn status(
     exit_code: bool,
     watch: Option<u64>,
 ) -> Result<(), Problem> {
+    let status = show(context, watch, render::status).await?;
+    if exit_code { check_health(&status) } else { Ok(()) }
+}
+
+/// Prints the status once and returns it. With `watch` it repeats that until SIGINT, or until the agent ends.
+async fn show(
+    context: &Context<'_>,
+    watch: Option<u64>,
+    print: fn(&StatusDocument, OutputFormat),
+) -> Result<StatusDocument, Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
+    let mut is_first = true;
     loop {
         let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
-        render::status(&status, context.output);
-        match watch {
-            // repeats until SIGINT, or until the agent ends
-            Some(seconds) => tokio::time::sleep(Duration::from_secs(seconds)).await,
-            None if exit_code => return check_health(&status),
-            None => return Ok(()),
+        if watch.is_some() {
+            render::next_round(std::mem::take(&mut is_first), context.output);
         }
+        print(&status, context.output);
+        let Some(seconds) = watch else { return Ok(status) };
+        tokio::time::sleep(Duration::from_secs(seconds)).await;
     }
 }
 
@@ -86,64 +99,76 @@ fn exit_code_of(reason: &str) -> Option<Code> {
     })
 }
 
-pub(super) async fn explain(context: &Context<'_>) -> Result<(), Problem> {
-    let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
-    let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
-    render::explain(&status, context.output);
-    Ok(())
+pub(super) async fn explain(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
+    show(context, watch, render::explain).await.map(drop)
 }
 
 pub(super) async fn metrics(context: &Context<'_>) -> Result<(), Problem> {
-    let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
-    let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
-    render::metrics(&status, context.output);
-    Ok(())
+    show(context, None, render::metrics).await.map(drop)
+}
+
+/// Sends the command of a verb and prints the reply.
+pub(super) async fn send_command(context: &Context<'_>, verb: Verb) -> Result<(), Problem> {
+    send(context, &request(context, verb)?).await
+}
+
+pub(super) fn check_texts(request: &AgentRequest) -> Result<(), Problem> {
+    let too_long =
+        |why| Problem::new(Code::Usage, why).next("shorten it and run the command again");
+    request.check_texts().map_err(too_long)
 }
 
 /// Sends an operator's command and prints the reply.
-pub(super) async fn send_command(context: &Context<'_>, verb: Verb) -> Result<(), Problem> {
-    let request = request(context, verb)?;
-    let checked = request.check_texts();
-    checked.map_err(|why| {
-        Problem::new(Code::Usage, why).next("shorten it and run the command again")
-    })?;
+pub(super) async fn send(context: &Context<'_>, request: &AgentRequest) -> Result<(), Problem> {
+    show_reply(context, command(context, request).await?)
+}
+
+/// Sends an operator's command, and returns the reply if it was accepted.
+pub(super) async fn command(
+    context: &Context<'_>,
+    request: &AgentRequest,
+) -> Result<ReplyDocument, Problem> {
+    check_texts(request)?;
     let needs_silence =
         matches!(request, AgentRequest::Attest { .. } | AgentRequest::Rename { .. });
     let watch = if needs_silence { WatchTime::MissingVotes } else { WatchTime::FreshVotes };
-    let reply: ReplyDocument = ClusterClient::find(context, watch).await?.ask(&request).await?;
-    show_reply(context, reply)
+    let client = ClusterClient::find(context, watch).await?;
+    let reply: ReplyDocument = client.ask(request).await?;
+    if reply.accepted {
+        client.write_history(context).await;
+        return Ok(reply);
+    }
+    let is_unknown = matches!(request, AgentRequest::Rename { old, .. }
+        if reply.sentence.starts_with(&format!("this cluster has no seat named {old};")));
+    if is_unknown || reply.sentence == NO_SUCH_MEMBER {
+        return Err(Problem::new(Code::Usage, reply.sentence)
+            .because(reply.code)
+            .next("requorum status"));
+    }
+    Err(refusal(reply))
 }
 
 /// Prints the reply to a command. A refusal becomes the verb's failure.
 pub(super) fn show_reply(context: &Context<'_>, reply: ReplyDocument) -> Result<(), Problem> {
-    if let Some(saved) = &reply.saved {
-        render::saved(saved, context.output);
-        return Ok(());
+    match &reply.saved {
+        Some(saved) => render::saved(saved, context.output),
+        None if reply.accepted => render::reply(&reply, context.output),
+        None => return Err(refusal(reply)),
     }
-    if reply.accepted {
-        render::reply(&reply, context.output);
-        return Ok(());
-    }
+    Ok(())
+}
+
+fn refusal(reply: ReplyDocument) -> Problem {
     let code = match reply.code.as_str() {
         "LEASE_HELD" => Code::Held,
         "BUSY" | "ENDING" | "BAD_REQUEST" | "RETRYING" | "UNABLE" | "BLIND" => Code::Failed,
         reason => exit_code_of(reason).unwrap_or(Code::Refused),
     };
-    Err(Problem::new(code, reply.sentence).because(reply.code).next("requorum explain"))
-}
-
-/// The name of the operator, which is stored with a command.
-pub(super) fn operator_name() -> String {
-    std::env::var("SUDO_USER")
-        .or_else(|_| std::env::var("USER"))
-        .unwrap_or_else(|_| "unknown".into())
+    Problem::new(code, reply.sentence).because(reply.code).next("requorum explain")
 }
 
 fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
     Ok(match verb {
-        Verb::Restore { from, rollback, because } => {
-            AgentRequest::Restore { rollback, source: from, by: operator_name(), because }
-        }
         Verb::Replace { name, because } => AgentRequest::Replace {
             name: match name {
                 Some(name) => name,
@@ -157,7 +182,10 @@ fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
         Verb::Rename { old, new } => AgentRequest::Rename { old, new },
         Verb::Approve { attempt } => AgentRequest::Approve { attempt },
         Verb::Abort => AgentRequest::Abort,
-        Verb::Pause { because } => AgentRequest::Pause { because },
+        Verb::Pause { because, seconds: None } => AgentRequest::Pause { because },
+        Verb::Pause { because, seconds: Some(seconds) } => {
+            AgentRequest::PauseFor { because, seconds }
+        }
         Verb::Resume => AgentRequest::Resume,
         Verb::Agent { .. }
         | Verb::Save { .. }
@@ -167,7 +195,9 @@ fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
         | Verb::Generate(_)
         | Verb::Snapshot(_)
         | Verb::Status { .. }
-        | Verb::Explain
+        | Verb::Explain(_)
+        | Verb::History(_)
+        | Verb::Restore(_)
         | Verb::Metrics
         | Verb::Check
         | Verb::ClusterIsHealthy

@@ -4,7 +4,7 @@
 //! Variables of the caller's shell don't count for that, because no unit has them.
 
 use crate::{
-    config::{self, EtcdUnit, OWN_FILE, Settings, SourcedValues, env_file, flags::Flags},
+    config::{self, EtcdUnit, OWN_FILE, Settings, SourcedValues, flags::Flags},
     exit::{Code, Problem},
     local::setup::SetupDocument,
     ports::{
@@ -13,10 +13,7 @@ use crate::{
     },
     render::{self, OutputFormat},
 };
-use std::{
-    io::{self, IsTerminal as _},
-    path::Path,
-};
+use std::io::{self, IsTerminal as _};
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
 const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
@@ -174,7 +171,7 @@ fn missing_lines(
             None => lines.push(line(name, value)?),
             Some(set) if set.value == *value => {}
             Some(set) => {
-                let place = env_file::place(Path::new(&set.origin), name);
+                let place = set.place();
                 let sentence = format!(
                     "{place} sets {name} to `{}`, not `{value}`; nothing was written",
                     set.value
@@ -207,15 +204,14 @@ fn settings(mut values: SourcedValues, unit: &str, plan: &UnitPlan) -> Result<Se
     if config::unit_to_ask(&values).is_some() {
         config::add_unit_settings(&mut values, unit, plan.settings.clone())?;
     }
+    config::refuse_flaws(&values)?;
     let env = values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
     config::parse_settings(&env).map_err(|problem| {
         // such a sentence begins with the name of the setting
         let name = problem.sentence.split(' ').next().unwrap_or_default();
         let place = match values.get(name) {
             Some(set) if set.origin == unit => plan.places.get(name).cloned(),
-            Some(set) if set.origin.starts_with('/') => {
-                Some(env_file::place(Path::new(&set.origin), name))
-            }
+            Some(set) if set.origin.starts_with('/') => Some(set.place()),
             Some(_) => Some("a flag of this command".to_owned()),
             None => None,
         };

@@ -6,6 +6,7 @@ use super::{
     agent::{node_config, node_config_with_keys},
     direct::expect_status,
     interrupted::unless_interrupted,
+    progress::with_progress,
 };
 use crate::{
     cli::operator_commands,
@@ -15,7 +16,9 @@ use crate::{
     local::{
         AgentRequest, ReplyDocument, SavedDocument,
         client::{ask_if_there, is_served},
+        documents::StatusDocument,
     },
+    ports::object_store::StoreError,
     render,
 };
 
@@ -38,15 +41,29 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
         render::message("an agent runs here and saves by its own clock", context.output);
         return Ok(());
     }
-    if let Some(reply) =
-        ask_if_there::<ReplyDocument>(&context.socket(), &AgentRequest::Save).await?
-    {
-        return operator_commands::show_reply(context, reply);
+    let socket = context.socket();
+    let status = async || {
+        ask_if_there::<StatusDocument>(&socket, &AgentRequest::Status).await.ok().flatten()
+    };
+    let progress = async || {
+        let members = status().await?.overview?.members;
+        members
+            .into_iter()
+            .find(|it| context.settings().is_ok_and(|own| own.name == it.name))?
+            .progress
+    };
+    let saved = ask_if_there::<ReplyDocument>(&socket, &AgentRequest::Save);
+    if let Some(reply) = with_progress(saved, progress, context.output).await? {
+        let Err(problem) = operator_commands::show_reply(context, reply) else { return Ok(()) };
+        return Err(if is_bucket_silent(context, &problem).await {
+            Problem { code: Code::StoreUnreachable, ..problem }
+        } else {
+            problem
+        });
     }
     let settings = context.settings()?;
-    let ports = context.factory.ports(settings).await?;
     let work = async {
-        let executor = Executor::new(ports, node_config_with_keys(settings)?);
+        let executor = context.executor(node_config_with_keys(settings)?).await?;
         match discover(&executor).await? {
             Some(uid) => {
                 let manifest = save_directly(settings, &executor, uid).await?;
@@ -58,6 +75,16 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
     };
     let done = "`requorum snapshot ls` shows whether it was saved";
     unless_interrupted(work, done).await
+}
+
+/// Whether a save failed because the bucket can't be used. The agent's reply does not tell that from a failure of etcd.
+async fn is_bucket_silent(context: &Context<'_>, problem: &Problem) -> bool {
+    let Some(settings) = context.settings().ok().filter(|_| problem.code == Code::Failed) else {
+        return false;
+    };
+    let Ok(ports) = context.factory.ports(settings).await else { return false };
+    let read = ports.store.tail(&Keys::cluster_json(&settings.prefix), 1).await;
+    matches!(read, Err(StoreError::Unavailable(_) | StoreError::Missing(_)))
 }
 
 /// Saves only the plain file `snapshot.db`, as `etcdadm` did, because no agent ever made records of this

@@ -1,7 +1,10 @@
 //! Settings whose value is one of a few words, or a number.
 
 use crate::{
-    config::variables::{Environment, wrong},
+    config::{
+        snapshots::seconds,
+        variables::{Environment, wrong},
+    },
     exit::Problem,
 };
 use protocol::{
@@ -40,7 +43,10 @@ pub(super) fn limited(env: &Environment, timers: Timers) -> Result<Timers, Probl
             ));
         }
         let Some(name) = set else { return Ok(default) };
-        let seconds = number(env, name, 0..=WEEK)?.unwrap_or_default();
+        let with_unit = env.get(name).and_then(|text| seconds(text)).filter(|time| *time <= WEEK);
+        let seconds = with_unit
+            .map_or_else(|| number(env, name, 0..=WEEK), |time| Ok(Some(time)))?
+            .unwrap_or_default();
         Ok::<Span, Problem>(Span::seconds(seconds).max(least))
     };
     let cluster = ["ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "ETCD_CLUSTER_FAILURE_PERIOD_LIMIT"];

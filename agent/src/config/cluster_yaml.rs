@@ -11,6 +11,7 @@ use crate::{
     exit::{Code, Problem},
 };
 use saphyr::{LoadableYamlNode as _, Scalar, Yaml};
+use saphyr_parser::{Event, Parser};
 use std::{collections::BTreeMap, path::Path, slice};
 
 /// The default path. The file need not exist.
@@ -72,13 +73,25 @@ fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
         return Err("it holds several documents (`---`), but may only hold one".into());
     }
     let root = keys(root, "the file")?;
-    let Some(etcd) = root.get("etcd") else { return Ok(Vec::new()) };
-    let etcd = keys(etcd, "etcd")?;
+    let etcd = root.get("etcd").map(|etcd| keys(etcd, "etcd")).transpose()?.unwrap_or_default();
+    // beside the right key, one like it may hold an anchor
+    let is_misplaced = |key: &&String| {
+        (key.eq_ignore_ascii_case("etcd") && *key != "etcd")
+            || (is_like(key, "disaster") && !etcd.contains_key("disasterRecovery"))
+    };
+    if let Some(wrong) = root.keys().find(is_misplaced) {
+        return Err(format!(
+            "{wrong} is no setting; did you mean {RECOVERY}, indented below `etcd:`?"
+        ));
+    }
     let mut entries = Vec::new();
     for branch in [SNAPSHOT, RECOVERY] {
         let name = branch.trim_start_matches("etcd.");
-        let is_like = |key: &&String| key.replace(['-', '_'], "").eq_ignore_ascii_case(name);
-        if let Some(wrong) = etcd.keys().filter(is_like).find(|key| *key != name) {
+        let is_near = |key: &&String| {
+            is_like(key, if branch == RECOVERY { "disaster" } else { "snapshots" })
+                || key.eq_ignore_ascii_case(name)
+        };
+        if let Some(wrong) = etcd.keys().filter(is_near).find(|key| *key != name) {
             return Err(format!("etcd.{wrong} is no setting; did you mean {branch}?"));
         }
         let Some(node) = etcd.get(name) else { continue };
@@ -87,6 +100,39 @@ fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
         }
     }
     Ok(entries)
+}
+
+/// Whether a key begins with this word, in any case.
+fn is_like(key: &str, word: &str) -> bool {
+    key.to_ascii_lowercase().starts_with(word)
+}
+
+/// The line of the key that sets a variable: the first after its branch begins, else the last before, where an anchor
+/// has it.
+pub(super) fn line_of(text: &str, name: &str) -> Option<usize> {
+    let events = Parser::new_from_str(text).map_while(Result::ok);
+    let words: Vec<(String, usize)> = events
+        .filter_map(|(event, span)| {
+            if let Event::Scalar(word, ..) = event {
+                Some((word.into_owned(), span.start.line()))
+            } else {
+                None
+            }
+        })
+        .collect();
+    // `automated` counts only without the other key
+    KEYS.iter().rev().filter(|(_, _, variable)| *variable == name).find_map(|(branch, key, _)| {
+        let begins =
+            words.iter().rposition(|(word, _)| branch.strip_prefix("etcd.") == Some(word))?;
+        let is_branch = |word: &str| {
+            [SNAPSHOT, RECOVERY].iter().any(|it| it.strip_prefix("etcd.") == Some(word))
+        };
+        let after = words[begins + 1..].iter().take_while(|(word, _)| !is_branch(word));
+        after
+            .chain(words[..begins].iter().rev())
+            .find(|(word, _)| word == key)
+            .map(|(_, line)| *line)
+    })
 }
 
 /// The keys of a mapping. Its own keys win over those that it merges by `<<`, and if it merges several
@@ -152,7 +198,7 @@ fn to_variables(entries: &[Entry]) -> Result<Vec<(String, String)>, String> {
         [(SNAPSHOT, "interval", "0s", None), (RECOVERY, "mode", "off", Some("automatic"))]
     {
         let Some(switch) = find(branch, "automated") else { continue };
-        let yes = match switch.value.as_str() {
+        let yes = match switch.value.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => true, // kube-aws reads YAML 1.1, where all three are booleans
             "false" | "no" | "off" => false,
             word => {
@@ -184,7 +230,7 @@ fn to_variables(entries: &[Entry]) -> Result<Vec<(String, String)>, String> {
 
 /// Whether a value switches snapshots or recovery off.
 fn is_off(value: &str) -> bool {
-    matches!(value, "off" | "0") || seconds(value) == Some(0)
+    matches!(value.to_ascii_lowercase().as_str(), "off" | "0") || seconds(value) == Some(0)
 }
 
 /// A single value as text, as it would be in an environment variable.
@@ -276,6 +322,11 @@ mod tests {
             ("etcd: [disasterRecovery]", "etcd has no keys"),
             ("off", "the file has no keys"),
             ("a: &a off\netcd: {<<: *a}", "`<<` in etcd has no keys"),
+            ("etcd: {disasterRecovry: {mode: off}}", "did you mean etcd.disasterRecovery?"),
+            ("etcd: {Snapshot: {automated: false}}", "did you mean etcd.snapshot?"),
+            ("etcd: {snapshots: {automated: false}}", "did you mean etcd.snapshot?"),
+            ("etcd:\ndisasterRecovery: {mode: off}", "indented below"),
+            ("Etcd: {disasterRecovery: {mode: off}}", "indented below"),
             ("etcd: {disaster_recovery: {mode: off}}", "did you mean etcd.disasterRecovery?"),
             ("etcd: {disasterrecovery: {mode: off}}", "did you mean etcd.disasterRecovery?"),
         ];

@@ -8,7 +8,7 @@
 //!
 //! There are three differences: a quote that is never closed is an error, where systemd hides the mistake.
 //! `export` before a name is accepted, because shells read the file too. So is a byte order mark, which some
-//! editors write.
+//! editors write. [`assignments`] also tells what systemd reads in another way than people mean it.
 
 use crate::limits;
 use std::{collections::BTreeMap, path::Path};
@@ -28,6 +28,17 @@ pub enum EnvFileError {
         /// Line, counted from 1.
         usize,
     ),
+}
+
+/// A line that sets a variable, or was meant to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Assignment {
+    /// `None`: the line has no `=`.
+    pub(super) value: Option<String>,
+    /// The line on which it begins, counted from 1.
+    pub(super) line: usize,
+    /// The value has a `#` that follows a blank or a quote, and is not quoted itself.
+    pub(super) has_comment: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -54,7 +65,9 @@ struct Parser {
     /// The last line of this assignment that is not UTF-8.
     damaged: Option<usize>,
     error: Option<EnvFileError>,
-    variables: BTreeMap<String, String>,
+    first_line: usize,
+    has_comment: bool,
+    found: BTreeMap<String, Assignment>,
 }
 
 /// Parses the text of an environment file, in which U+FFFD stands for what is not UTF-8. If a name is set
@@ -63,6 +76,12 @@ struct Parser {
 /// # Errors
 /// A quote that is never closed, or an assignment that is not UTF-8.
 pub fn parse(text: &str) -> Result<BTreeMap<String, String>, EnvFileError> {
+    let all = assignments(text)?.into_iter().filter(|(name, _)| is_name(name));
+    Ok(all.filter_map(|(name, found)| Some((name, found.value?))).collect())
+}
+
+/// The same with the lines that systemd ignores, each under the text before its `=` or its end.
+pub(super) fn assignments(text: &str) -> Result<BTreeMap<String, Assignment>, EnvFileError> {
     let mut parser = Parser {
         state: State::BeforeKey,
         line: 1,
@@ -71,7 +90,9 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, EnvFileError> {
         keep: 0,
         damaged: None,
         error: None,
-        variables: BTreeMap::new(),
+        first_line: 1,
+        has_comment: false,
+        found: BTreeMap::new(),
     };
     for c in text.strip_prefix('\u{feff}').unwrap_or(text).chars() {
         parser.state = parser.step(c);
@@ -87,24 +108,29 @@ pub fn parse(text: &str) -> Result<BTreeMap<String, String>, EnvFileError> {
         State::BeforeValue | State::Value | State::Escape => {
             parser.finish();
         }
-        State::BeforeKey | State::Key | State::Comment | State::CommentEscape => {}
+        State::Key => {
+            parser.key('\n');
+        }
+        State::BeforeKey | State::Comment | State::CommentEscape => {}
     }
-    parser.error.map_or(Ok(parser.variables), Err)
+    parser.error.map_or(Ok(parser.found), Err)
 }
 
 /// `FILE:LINE` of the last line that sets a variable, for messages; the file alone if there is none. It also finds
 /// `ETCD_DATA_DIR` as `data-dir:` in etcd's configuration file.
 pub(crate) fn place(file: &Path, name: &str) -> String {
+    let line = line_of(&limits::read_text(file).unwrap_or_default(), name);
+    format!("{}{}", file.display(), line.map(|line| format!(":{line}")).unwrap_or_default())
+}
+
+/// The number of that line in a text.
+pub(super) fn line_of(text: &str, name: &str) -> Option<usize> {
     let key = name.trim_start_matches("ETCD_").to_ascii_lowercase().replace('_', "-");
     let sets = |line: &str| {
         let found = line.split(['=', ':']).next().unwrap_or_default().trim();
         found.trim_start_matches("export ") == name || found == key
     };
-    let text = limits::read_text(file).unwrap_or_default();
-    match (1..).zip(text.lines()).filter(|(_, line)| sets(line)).last() {
-        Some((number, _)) => format!("{}:{number}", file.display()),
-        None => file.display().to_string(),
-    }
+    (1..).zip(text.lines()).filter(|(_, line)| sets(line)).last().map(|(number, _)| number)
 }
 
 impl Parser {
@@ -135,7 +161,7 @@ impl Parser {
 
     fn before_key(&mut self, c: char) -> State {
         self.key.clear();
-        self.damaged = None;
+        (self.damaged, self.first_line, self.has_comment) = (None, self.line, false);
         match c {
             '#' | ';' => State::Comment,
             _ if is_space(c) => State::BeforeKey,
@@ -148,7 +174,11 @@ impl Parser {
 
     fn key(&mut self, c: char) -> State {
         match c {
-            _ if is_newline(c) => State::BeforeKey,
+            _ if is_newline(c) => {
+                let line = Assignment { value: None, line: self.first_line, has_comment: false };
+                self.found.entry(self.name().to_owned()).or_insert(line);
+                State::BeforeKey
+            }
             '=' => {
                 self.value.clear();
                 self.keep = 0;
@@ -169,6 +199,7 @@ impl Parser {
             '\\' => State::Escape,
             _ if is_space(c) => State::BeforeValue,
             _ => {
+                self.has_comment |= c == '#';
                 self.value.push(c);
                 State::Value
             }
@@ -183,6 +214,7 @@ impl Parser {
                 State::Escape
             }
             _ => {
+                self.has_comment |= c == '#' && self.value.ends_with(is_space);
                 self.value.push(c);
                 State::Value
             }
@@ -211,14 +243,17 @@ impl Parser {
         self.keep = self.value.len();
     }
 
-    fn finish(&mut self) -> State {
+    fn name(&self) -> &str {
         let name = self.key.trim_end();
         let exported = name.strip_prefix("export").filter(|rest| rest.starts_with(is_space));
-        let name = exported.map_or(name, str::trim_start);
+        exported.map_or(name, str::trim_start)
+    }
+
+    fn finish(&mut self) -> State {
         let ends = self.value.trim_end_matches(is_space).len().max(self.keep);
-        if is_name(name) {
-            self.variables.insert(name.to_owned(), self.value[..ends].to_owned());
-        }
+        let (line, has_comment) = (self.first_line, self.has_comment);
+        let value = Some(self.value[..ends].to_owned());
+        self.found.insert(self.name().to_owned(), Assignment { value, line, has_comment });
         if let Some(line) = self.damaged {
             self.error.get_or_insert(EnvFileError::NotUtf8(line));
         }
@@ -226,7 +261,7 @@ impl Parser {
     }
 }
 
-fn is_name(name: &str) -> bool {
+pub(super) fn is_name(name: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit())
         && !name.is_empty()
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')

@@ -78,6 +78,8 @@ impl Flags {
             ("REQUORUM_INSTANCE", &self.instance),
             ("REQUORUM_MODE", &self.mode),
         ];
-        pairs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value.clone()?)))
+        pairs.into_iter().filter_map(|(name, value)| {
+            Some((name.to_owned(), super::spelling::usual(name, value.clone()?)))
+        })
     }
 }

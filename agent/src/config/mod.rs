@@ -23,8 +23,11 @@ mod seats;
 mod settings;
 mod variables;
 mod tools;
+mod spelling;
+mod operating;
 pub(crate) mod snapshots;
 
+pub use operating::{LISTEN, WebhookSettings};
 pub use owner::{EtcdOwner, EtcdUnit};
 pub use settings::Settings;
 pub use shown::{SettingDocument, shown};
@@ -36,12 +39,61 @@ pub use sources::{
 pub(crate) use sources::{OWN_FILE, stored_values, unit_of};
 pub use variables::Environment;
 
-use crate::exit::Problem;
+use crate::exit::{Code, Problem};
 use choices::{limited, mode, number, restart_means, threshold, timers};
 pub(crate) use identity::boot_id;
 use protocol::limits::SLOTS_MAX;
+use sources::Flaw;
 use std::path::PathBuf;
 use variables::{required, wrong};
+
+/// Reads and checks the settings of all sources. An error says where the setting stands.
+///
+/// # Errors
+/// As [`parse_settings`], and for a line that would be misread.
+pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
+    refuse_flaws(values)?;
+    let env = values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
+    parse_settings(&env).map_err(|problem| {
+        // such a sentence begins with the name of the setting
+        let (name, rest) = problem.sentence.split_once(' ').unwrap_or_default();
+        let is_wrong = rest.starts_with("is `")
+            || rest.starts_with("is no setting")
+            || rest.starts_with("contains");
+        let next = match values.get(name).filter(|_| is_wrong) {
+            None => return problem,
+            Some(set) if set.origin == "flag" => "correct that flag of this command".into(),
+            Some(set) if set.origin == "environment" => {
+                "correct that variable of this process; a unit takes it from its EnvironmentFile="
+                    .into()
+            }
+            Some(set) => format!("correct it in {}, then start the agent again", set.place()),
+        };
+        problem.next(next)
+    })
+}
+
+/// Refuses lines that mean something else than they seem to.
+pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
+    for (name, set) in values {
+        let (sentence, next) = match set.flaw {
+            Some(Flaw::Comment) if spelling::refuses_comments(name) => (
+                format!(
+                    "{name} has a `#` in its value ({}): a comment behind a value would be a part of it",
+                    set.place()
+                ),
+                "put the comment on a line of its own. But if the `#` belongs to the value, or the cluster already runs with it, write the whole value in quotes into the settings file",
+            ),
+            Some(Flaw::Ignored) => (
+                format!("{} looks like a setting, but sets nothing", set.place()),
+                "write NAME=value, with the name in capitals, or begin the line with `#`",
+            ),
+            Some(Flaw::Comment) | None => continue,
+        };
+        return Err(Problem::new(Code::Usage, sentence).next(next));
+    }
+    Ok(())
+}
 
 /// Reads and checks the settings.
 ///
@@ -110,6 +162,9 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=seats.len() as u64)?
             .map(|n| n as usize),
         max_loss: number(env, "REQUORUM_MAX_LOSS", 0..=u64::MAX)?,
+        listen: operating::listen(env)?,
+        webhook: operating::webhook(env)?,
+        keep_old: operating::keep_old(env)?,
         hold: env.get("REQUORUM_HOLD").cloned(),
         seats,
         name,
@@ -210,7 +265,6 @@ fn etcd_environment(env: &Environment) -> Vec<(String, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exit::Code;
     use protocol::limits::Timers;
 
     fn valid() -> Environment {

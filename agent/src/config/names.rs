@@ -4,6 +4,7 @@
 use crate::{
     config::{
         access::{OF_PROXY, OF_S3},
+        operating::OF_OPERATING,
         variables::Environment,
     },
     exit::{Code, Problem},
@@ -60,7 +61,8 @@ const KUBE_AWS: [&str; 11] = [
 ];
 
 pub(super) fn refuse_unknown(env: &Environment) -> Result<(), Problem> {
-    let known: Vec<&str> = OURS.into_iter().chain(OF_S3).chain(OF_PROXY).chain(KUBE_AWS).collect();
+    let known: Vec<&str> =
+        OURS.into_iter().chain(OF_S3).chain(OF_PROXY).chain(OF_OPERATING).chain(KUBE_AWS).collect();
     let is_strict = |key: &str| key.starts_with("REQUORUM_") || key.starts_with("ETCDADM_");
     let unknown = env.keys().find(|key| is_strict(key) && !known.contains(&key.as_str()));
     let Some(unknown) = unknown else { return Ok(()) };

@@ -1,6 +1,6 @@
 //! The settings of one node, once they are read and checked.
 
-use super::{owner::EtcdOwner, snapshots::SnapshotKeySettings};
+use super::{operating::WebhookSettings, owner::EtcdOwner, snapshots::SnapshotKeySettings};
 use crate::adapters::{
     aws::{S3Access, proxy::Proxy},
     etcd::client::{Certificates, User},
@@ -92,6 +92,12 @@ pub struct Settings {
     pub min_members: Option<usize>,
     /// `REQUORUM_MAX_LOSS` in revisions, default no bound.
     pub max_loss: Option<u64>,
+    /// `REQUORUM_LISTEN`: where `/metrics` and `/healthz` are served; by default nowhere.
+    pub listen: Option<String>,
+    /// `REQUORUM_WEBHOOK_URL` and `REQUORUM_WEBHOOK_TEMPLATE`.
+    pub webhook: Option<WebhookSettings>,
+    /// `REQUORUM_KEEP_OLD` in seconds, default seven days; `None`: for ever.
+    pub keep_old: Option<u64>,
     /// `REQUORUM_HOLD`, which halts the agent at a given point in drills.
     pub hold: Option<String>,
 }

@@ -7,6 +7,7 @@ use super::{
     access::{OF_PROXY, SECRET},
     etcd_tls::USER,
     identity,
+    operating::{KEEP_OLD, WEBHOOK_URL},
 };
 use crate::config::{owner::EtcdOwner, settings::Settings, sources::SourcedValues};
 use protocol::{
@@ -25,6 +26,8 @@ pub struct SettingDocument {
     pub value: String,
     /// `flag`, `environment`, the path of a file, or the name of etcd's unit; null: it is the default.
     pub origin: Option<String>,
+    /// The line in that file, or null.
+    pub line: Option<usize>,
 }
 
 /// All settings, sorted by name.
@@ -39,7 +42,12 @@ pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocumen
     }
     let origin = |name: &str| sourced.get(name).map(|set| set.origin.clone());
     rows.into_iter()
-        .map(|(name, value)| SettingDocument { origin: origin(&name), name, value })
+        .map(|(name, value)| SettingDocument {
+            origin: origin(&name),
+            line: sourced.get(&name).and_then(|set| set.line),
+            name,
+            value,
+        })
         .collect()
 }
 
@@ -49,7 +57,9 @@ fn without_password(name: &str, value: &str) -> String {
         return format!("(not shown)@{host}");
     }
     match value.split_once(':') {
-        _ if name.ends_with("PASSWORD") || name == SECRET => "(not shown)".to_owned(),
+        _ if name.ends_with("PASSWORD") || name == SECRET || name == WEBHOOK_URL => {
+            "(not shown)".to_owned()
+        }
         Some((user, _)) if name == USER => format!("{user}:(not shown)"),
         Some(_) | None => value.to_owned(),
     }
@@ -70,6 +80,7 @@ fn in_force(settings: &Settings) -> Vec<(&'static str, String)> {
         ("REQUORUM_CLOUD", identity::cloud_name(settings.cloud).to_owned()),
         ("REQUORUM_ETCD_DIR", settings.etcd_dir.display().to_string()),
         ("REQUORUM_INSTANCE", settings.instance.0.clone()),
+        (KEEP_OLD, settings.keep_old.map_or_else(|| "forever".into(), |keep| format!("{keep}s"))),
         ("REQUORUM_MODE", mode(settings.mode).to_owned()),
         ("REQUORUM_RESTART_MEANS", restart_means(settings.restart_means).to_owned()),
         ("REQUORUM_SNAPSHOT_EXPORT", if settings.export { "plain" } else { "off" }.to_owned()),

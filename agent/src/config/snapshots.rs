@@ -82,17 +82,22 @@ pub(super) fn export(env: &Environment, keys: &SnapshotKeySettings) -> Result<bo
     }
 }
 
-/// Parses a time such as `90s`, `15m`, `1h` or `30d` to seconds.
+/// Parses a time such as `90s`, `15m`, `1h30m` or `30d` to seconds.
 pub(crate) fn seconds(text: &str) -> Option<u64> {
-    let (at, unit) = text.char_indices().last()?;
-    let seconds = match unit {
-        's' => 1,
-        'm' => 60,
-        'h' => 3600,
-        'd' => 24 * 3600,
-        _ => return None,
+    let part = |part: &str| {
+        let (at, unit) = part.char_indices().last()?;
+        let seconds = match unit {
+            's' => 1,
+            'm' => 60,
+            'h' => 3600,
+            'd' => 24 * 3600,
+            _ => return None,
+        };
+        part[..at].trim_start().parse::<u64>().ok()?.checked_mul(seconds)
     };
-    text[..at].parse::<u64>().ok()?.checked_mul(seconds)
+    let mut parts = text.trim().split_inclusive(['s', 'm', 'h', 'd']).map(part);
+    let first = parts.next()??;
+    parts.try_fold(first, |sum, part| sum.checked_add(part?))
 }
 
 /// A time of at most a week; a longer one is probably a mistake.
@@ -128,8 +133,19 @@ mod tests {
 
     #[test]
     fn invalid_times_are_refused_by_name() {
-        for wrong in ["", "m", "15", "1.5m", "-1s", "8000h", "18446744073709551615h", "15 m", "5µ"]
-        {
+        for wrong in [
+            "",
+            "m",
+            "15",
+            "1.5m",
+            "-1s",
+            "8000h",
+            "18446744073709551615h",
+            "15 m",
+            "5µ",
+            "1m30",
+            "5ms",
+        ] {
             let env = set(&[("REQUORUM_SNAPSHOT_INTERVAL", wrong)]);
             let problem = timed(&env, Timers::PRODUCTION).expect_err(wrong);
             assert!(

@@ -7,10 +7,11 @@
 use super::{
     access::OF_PROXY,
     cluster_yaml,
-    env_file::{self, EnvFileError},
+    env_file::{self, Assignment, EnvFileError},
     etcd_file,
     flags::Flags,
     owner::{self, EtcdOwner, EtcdUnit, MEMBER_FILE},
+    spelling,
 };
 use crate::{
     adapters::{etcd::flags as etcd_flags, process::etcd_settings::variable},
@@ -23,7 +24,9 @@ use std::{
     ffi::OsString,
     fmt,
     io::ErrorKind,
+    os::unix::fs::FileTypeExt as _,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
 };
 
 /// Where kube-aws writes the variables of etcd and its tools.
@@ -34,6 +37,11 @@ const ETCD_FILE: &str = "/etc/etcd-environment";
 const SEATS: &str = "ETCD_INITIAL_CLUSTER";
 /// For the user's own settings. kube-aws overwrites the other two files at each boot.
 pub(crate) const OWN_FILE: &str = "/etc/requorum/environment";
+
+/// The texts of environment files that are pipes.
+static PIPES: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
+/// Passes such a text on if the program starts itself again.
+const PIPED: &str = "_REQUORUM_PIPED";
 
 /// Which log lines are written.
 pub const LOG: &str = "REQUORUM_LOG";
@@ -61,6 +69,31 @@ pub struct SourcedValue {
     pub value: String,
     /// `flag`, `environment`, the path of the file, or the name of etcd's unit.
     pub origin: String,
+    /// The line in that file.
+    pub line: Option<usize>,
+    /// Why it would be misread, if so.
+    pub(super) flaw: Option<Flaw>,
+}
+
+/// What makes a line of an environment file mean something else than it seems to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Flaw {
+    /// A comment behind the value is a part of it.
+    Comment,
+    /// It looks like a setting, and sets nothing.
+    Ignored,
+}
+
+impl SourcedValue {
+    /// A value that is from no file.
+    pub fn new(value: String, origin: &str) -> Self {
+        Self { value, origin: origin.into(), line: None, flaw: None }
+    }
+
+    /// `FILE:LINE`, or what else its origin is.
+    pub(crate) fn place(&self) -> String {
+        self.line.map_or_else(|| self.origin.clone(), |line| format!("{}:{line}", self.origin))
+    }
 }
 
 impl fmt::Debug for SourcedValue {
@@ -97,13 +130,17 @@ pub fn merge_settings(
 ) -> Result<SourcedValues, Problem> {
     let mut variables = variables(process)?;
     // the files may also set `PATH` and the like, but those are meant for units
-    let files =
-        values_in_files(flags, &variables, |name| is_setting(name) || OF_PROXY.contains(&name))?;
+    let files = values_in_files(flags, &variables, |name| {
+        is_setting(&name.to_ascii_uppercase())
+            || name.starts_with("AWS_")
+            || OF_PROXY.contains(&name)
+    })?;
     let find = |name: &str| variables.get(name).or_else(|| Some(&files.get(name)?.value)).cloned();
     let member_file = find(MEMBER_FILE.0).unwrap_or_else(|| MEMBER_FILE.1.to_owned());
     let yaml = find("REQUORUM_CLUSTER_YAML");
     let own_name = find("ETCD_NAME");
-    for (name, value) in read(Path::new(&member_file), false)? {
+    for (name, Assignment { value, .. }) in read(Path::new(&member_file), false)? {
+        let Some(value) = value else { continue };
         let is_listed =
             |own: &String| value.split(',').any(|it| it.starts_with(&format!("{own}=")));
         let is_valid = name == SEATS && own_name.as_ref().is_none_or(is_listed);
@@ -113,18 +150,35 @@ pub fn merge_settings(
     }
     let mut all = SourcedValues::new();
     flags.variables().for_each(|(name, value)| add(&mut all, name, value, "flag"));
-    variables.into_iter().for_each(|(name, value)| add(&mut all, name, value, "environment"));
-    for (name, value) in files {
+    for (name, value) in variables {
+        // systemd passes the files' values on as variables, and only the file shows whether a `#` was quoted
+        let set = SourcedValue::new(spelling::usual(&name, value), "environment");
+        let has_comment = set.value.contains(" #") || set.value.contains("\t#");
+        let in_file = files.get(&name).filter(|file| file.value == set.value);
+        let flaw = in_file.map_or_else(|| has_comment.then_some(Flaw::Comment), |file| file.flaw);
+        let set =
+            in_file.filter(|_| flaw.is_some()).cloned().unwrap_or(SourcedValue { flaw, ..set });
+        all.entry(name).or_insert(set);
+    }
+    for (name, value) in files.into_iter().filter(|(name, _)| !name.starts_with("AWS_")) {
         all.entry(name).or_insert(value);
     }
     let (file, must) = (yaml.as_deref().unwrap_or(cluster_yaml::FILE), yaml.is_some());
     let text = text_of(Path::new(file), must, "REQUORUM_CLUSTER_YAML=FILE");
     let settings = text.and_then(|text| {
-        text.map_or_else(|| Ok(Vec::new()), |text| cluster_yaml::settings(Path::new(file), &text))
+        let text = text.unwrap_or_default();
+        Ok((cluster_yaml::settings(Path::new(file), &text)?, text))
     });
     match settings {
-        Ok(settings) => {
-            settings.into_iter().for_each(|(name, value)| add(&mut all, name, value, file))
+        Ok((settings, text)) => {
+            for (name, value) in settings {
+                let line = cluster_yaml::line_of(&text, &name);
+                add_sourced(
+                    &mut all,
+                    name,
+                    SourcedValue { line, ..SourcedValue::new(value, file) },
+                );
+            }
         }
         Err(problem) if strict => return Err(problem),
         Err(problem) => {
@@ -207,7 +261,9 @@ fn add_etcd_file(all: &mut SourcedValues) -> Result<(), Problem> {
     }
     all.retain(|name, _| !name.starts_with("ETCD_") || etcd_file::is_for_agent(name));
     for (name, value) in found {
-        add(all, variable(&name), value, &file);
+        let (name, set) = (variable(&name), SourcedValue::new(value, &file));
+        let line = env_file::line_of(&text, &name);
+        add_sourced(all, name, SourcedValue { line, ..set });
     }
     Ok(())
 }
@@ -224,7 +280,7 @@ fn name_etcd_file(all: &mut SourcedValues) {
     let flags = etcd_flags::flags(&words);
     let file = flags.iter().rev().find(|flag| flag.name == "config-file");
     if let Some(value) = file.and_then(|flag| flag.value) {
-        let sourced = SourcedValue { value: value.to_owned(), origin: args.origin };
+        let sourced = SourcedValue { value: value.to_owned(), ..args.clone() };
         all.insert(etcd_file::VARIABLE.to_owned(), sourced);
     }
 }
@@ -246,7 +302,12 @@ pub fn missing_variables(
         name == LOG || name.starts_with("AWS_") && !(has_identity && sets_identity(name))
     })?;
     let missing = files.into_iter().filter(|(name, _)| !variables.contains_key(name));
-    Ok(missing.map(|(name, sourced)| (name, sourced.value)).collect())
+    let mut missing: Environment = missing.map(|(name, sourced)| (name, sourced.value)).collect();
+    if !missing.is_empty() {
+        let pipes = PIPES.lock().unwrap_or_else(PoisonError::into_inner);
+        missing.extend(pipes.values().map(|text| (PIPED.to_owned(), text.clone())));
+    }
+    Ok(missing)
 }
 
 /// The values of the wanted names in the environment files.
@@ -261,19 +322,64 @@ fn values_in_files(
     let usual = [OWN_FILE, ENV_FILE, ETCD_FILE].map(PathBuf::from);
     let mut files = SourcedValues::new();
     for file in asked.map_or_else(|| usual.to_vec(), |file| vec![file]) {
-        for (name, value) in read(&file, must)? {
-            if wanted(&name) {
-                add(&mut files, name, value, &file.display().to_string());
+        if must {
+            keep_if_piped(&file, variables)?;
+        }
+        for (name, Assignment { value, line, has_comment }) in read(&file, must)? {
+            let set = |value| SourcedValue {
+                line: Some(line),
+                ..SourcedValue::new(value, &file.display().to_string())
+            };
+            let upper = name.to_ascii_uppercase();
+            let is_ours = upper.starts_with("REQUORUM_") || upper.starts_with("ETCDADM_");
+            match value.filter(|_| env_file::is_name(&name) && (!is_ours || upper == name)) {
+                _ if !wanted(&name) => {}
+                Some(value) => {
+                    add_sourced(
+                        &mut files,
+                        name,
+                        SourcedValue { flaw: has_comment.then_some(Flaw::Comment), ..set(value) },
+                    );
+                }
+                // under a name that no setting has, and without the line's text, which may be a secret
+                None if is_ours => drop(files.insert(
+                    format!("{}:{line}", file.display()),
+                    SourcedValue { flaw: Some(Flaw::Ignored), ..set(String::new()) },
+                )),
+                None => {}
             }
         }
     }
     Ok(files)
 }
 
-/// Adds a value unless it is empty or an earlier source has set the name.
+/// Reads a file that can be read only once, such as `--env-file <(...)`, and keeps its text.
+fn keep_if_piped(file: &Path, variables: &Environment) -> Result<(), Problem> {
+    let is_kept = PIPES.lock().unwrap_or_else(PoisonError::into_inner).contains_key(file);
+    if is_kept
+        || !file
+            .metadata()
+            .is_ok_and(|found| found.file_type().is_fifo() || found.file_type().is_socket())
+    {
+        return Ok(());
+    }
+    let text = match variables.get(PIPED) {
+        Some(text) => text.clone(),
+        None => text_of(file, true, "--env-file FILE")?.unwrap_or_default(),
+    };
+    PIPES.lock().unwrap_or_else(PoisonError::into_inner).insert(file.to_owned(), text);
+    Ok(())
+}
+
 fn add(all: &mut SourcedValues, name: String, value: String, origin: &str) {
-    if !value.trim().is_empty() {
-        all.entry(name).or_insert_with(|| SourcedValue { value, origin: origin.to_owned() });
+    add_sourced(all, name, SourcedValue::new(value, origin));
+}
+
+/// Adds a value in its usual spelling, unless it is empty or an earlier source has set the name.
+fn add_sourced(all: &mut SourcedValues, name: String, set: SourcedValue) {
+    if !set.value.trim().is_empty() {
+        let value = spelling::usual(&name, set.value);
+        all.entry(name).or_insert(SourcedValue { value, ..set });
     }
 }
 
@@ -299,10 +405,11 @@ pub(super) fn is_setting(name: &str) -> bool {
     ["ETCD_", "ETCDADM_", "ETCDCTL_", "REQUORUM_"].iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// The variables in an environment file. Unless it `must` exist, a missing file has none.
-fn read(path: &Path, must: bool) -> Result<Environment, Problem> {
-    let Some(text) = text_of(path, must, "--env-file FILE")? else { return Ok(Environment::new()) };
-    env_file::parse(&text).map_err(|error| {
+/// The lines of an environment file. Unless it `must` exist, a missing file has none.
+fn read(path: &Path, must: bool) -> Result<BTreeMap<String, Assignment>, Problem> {
+    let piped = PIPES.lock().unwrap_or_else(PoisonError::into_inner).get(path).cloned();
+    let text = if piped.is_some() { piped } else { text_of(path, must, "--env-file FILE")? };
+    env_file::assignments(&text.unwrap_or_default()).map_err(|error| {
         let file = path.display();
         let next = match error {
             EnvFileError::OpenQuote(_) => format!("close the quotes in {file}"),

@@ -1,11 +1,11 @@
 //! The ports and settings with which effects are performed, and what one effect keeps for the next.
 
 use crate::{
-    driver::lock::Locks,
     driver::snapshot::{
         cache::SnapshotCache, keys::SnapshotKeys, manifest_cache::ManifestCache,
         open_chain::OpenChain,
     },
+    driver::{lock::Locks, reporting::SharedReports},
     ports::{
         clock::Clock,
         cloud::Cloud,
@@ -15,6 +15,7 @@ use crate::{
         service::Service,
         snapshots::Snapshots,
     },
+    report::progress::{MeasuredWork, ProgressMeter},
 };
 use protocol::{
     cluster::{ClusterId, Instance, SeatId},
@@ -93,6 +94,10 @@ pub(crate) struct Executor {
     pub(crate) copy_condition_tested: Arc<Mutex<bool>>,
     /// The latest check of the own member's content.
     pub(crate) check: Arc<Mutex<Option<PendingCheck>>>,
+    /// This agent's report, and those of the others.
+    pub(crate) reports: SharedReports,
+    /// How far long work has come.
+    pub(crate) progress: ProgressMeter,
 }
 
 /// A check of a member's content at one revision. It runs beside the observations, because it may take
@@ -120,7 +125,14 @@ impl Executor {
             last_full: Arc::default(),
             copy_condition_tested: Arc::default(),
             check: Arc::default(),
+            reports: SharedReports::default(),
+            progress: ProgressMeter::default(),
         }
+    }
+
+    /// Shows long work until the result is dropped. `total`: its bytes, or 0.
+    pub(crate) fn begin_work(&self, what: &'static str, total: u64) -> Arc<MeasuredWork> {
+        self.progress.begin(what, total, self.ports.clock.now())
     }
 
     /// How to reach the own member: by its socket in quarantine, else by its client URL.

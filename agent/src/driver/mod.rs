@@ -3,7 +3,8 @@
 //!
 //! `run` is the agent's loop. `perform` picks the function for an effect and limits how long it may take. After
 //! that time the outcome is unknown, and is reported as `FailureKind::Unavailable`. `effect_runner` performs single
-//! effects without the loop.
+//! effects without the loop. `reporting`, `events` and `history` are for operators, and `background` runs beside the
+//! loop.
 
 pub mod store_probe;
 pub mod lock;
@@ -16,7 +17,12 @@ mod node;
 mod listing;
 pub mod alarms;
 pub mod snapshot;
+mod history;
+pub mod messages;
 pub mod run;
+mod events;
+mod reporting;
+pub mod background;
 mod reason_log;
 pub mod effect_runner;
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::{
         failures::{EffectResult, bad, store_failed},
     },
     ports::object_store::{Object, PutOutcome, StoreError},
+    report::node,
 };
 use protocol::{
     cluster::{Digest, SeatId},
@@ -28,9 +29,9 @@ impl Executor {
     pub(super) async fn exchange_votes(&self, uid: &str, vote: Option<&Vote>) -> EffectResult {
         let keys = self.keys(uid);
         if let Some(vote) = vote {
-            self.publish(&keys.vote(vote.seat_id), encode_vote(vote))
-                .await
-                .map_err(store_failed)?;
+            let report = self.reports.lock().own.clone();
+            let bytes = report.into_iter().fold(encode_vote(vote), node::attach);
+            self.publish(&keys.vote(vote.seat_id), bytes).await.map_err(store_failed)?;
         }
         let (mut votes, mut unreadable, mut forbidden) = (Vec::new(), BTreeMap::new(), None);
         for seat_id in 0..SLOTS_MAX {
@@ -46,6 +47,11 @@ impl Executor {
                 read => Ok(read.map_err(store_failed)?),
             };
             let vote = object.and_then(|object| {
+                let read = &mut self.reports.lock().read;
+                match object.as_ref().and_then(|object| node::detach(&object.bytes)) {
+                    Some(report) => drop(read.insert(seat_id, report)),
+                    None => drop(read.remove(&seat_id)),
+                }
                 parse_vote_of(seat_id, object.as_ref()).map_err(|why| format!("{key}: {why}"))
             });
             match vote {

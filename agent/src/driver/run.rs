@@ -2,44 +2,39 @@
 //! for.
 
 use super::{
+    events,
+    messages::{AgentMessage, AgentView},
     perform::{EffectContext, perform},
     reason_log::ReasonLog,
+    reporting::Reporter,
 };
 use crate::{
     driver::executor::{Executor, NodeConfig, Ports},
     ports::watchdog::Watchdog,
+    report::{
+        history::{EventKind, HistoryEvent},
+        node::NodeReport,
+        overview::{OverviewDocument, OverviewSources},
+    },
 };
 use protocol::{
-    coordinator::{ClusterStatus, CommandReply, Coordinator, Policy, Turn},
+    cluster::SeatId,
+    coordinator::{
+        ClusterStatus, CommandReply, Coordinator, Outlook, Policy, RequestedEffect, Turn,
+    },
     effect::{Effect, Lane},
-    event::{Command, Event, Outcome, Ticket},
+    event::{Event, Outcome, Ticket},
     observation::Identity,
     reason::{Reason, ReasonCode},
+    registry::WriteOutcome,
     skew,
-    time::Moment,
+    time::{Moment, Span},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
 };
-
-/// What may be sent to the agent's loop from outside.
-pub enum AgentMessage {
-    /// Asks for the agent's view of the cluster.
-    Status(oneshot::Sender<AgentView>),
-    /// An operator's command. The reply comes once the command is done or refused.
-    Command(Command, oneshot::Sender<CommandReply>),
-}
-
-/// The agent's view of the cluster, and the reasons for what it does.
-#[derive(Clone, Debug)]
-pub struct AgentView {
-    /// The state of the cluster, or why it is not known.
-    pub status: Result<ClusterStatus, Reason>,
-    /// The reasons of the last turn that had any, the most important first.
-    pub reasons: Vec<Reason>,
-}
 
 struct EffectAnswer {
     lane: Lane,
@@ -53,8 +48,13 @@ pub struct Agent {
     executor: Executor,
     identity: Identity,
     reasons: Vec<Reason>,
-    /// Where the reply to each open command goes.
-    reply_senders: BTreeMap<Ticket, oneshot::Sender<CommandReply>>,
+    reporter: Reporter,
+    /// How often the lock table is read.
+    poll: Span,
+    /// It reads and reports, and has no member.
+    observes: bool,
+    /// Where the reply to each open command goes, and its event if it is accepted.
+    reply_senders: BTreeMap<Ticket, (oneshot::Sender<CommandReply>, Option<HistoryEvent>)>,
     last_ticket: u64,
     reason_log: ReasonLog,
     answers: (mpsc::Sender<EffectAnswer>, mpsc::Receiver<EffectAnswer>),
@@ -67,8 +67,9 @@ pub struct Agent {
 impl Agent {
     /// An agent that has not observed anything yet.
     pub fn new(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
+        let poll = policy.timers.poll;
         let mut agent =
-            Self::with(Coordinator::new(policy, identity.clone()), identity, ports, config);
+            Self::with(Coordinator::new(policy, identity.clone()), poll, identity, ports, config);
         agent.executor.records_table_state = true;
         agent
     }
@@ -76,16 +77,26 @@ impl Agent {
     /// For commands on a machine where no agent runs: it reads, reports, and stores an operator's request,
     /// but never acts on the cluster.
     pub fn observer(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
-        Self::with(Coordinator::observer(policy, identity.clone()), identity, ports, config)
+        let (poll, core) = (policy.timers.poll, Coordinator::observer(policy, identity.clone()));
+        Self { observes: true, ..Self::with(core, poll, identity, ports, config) }
     }
 
-    fn with(core: Coordinator, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
+    fn with(
+        core: Coordinator,
+        poll: Span,
+        identity: Identity,
+        ports: Ports,
+        config: NodeConfig,
+    ) -> Self {
         let executor = Executor::new(ports, config);
         Self {
             core,
             executor,
             identity,
             reasons: Vec::new(),
+            reporter: Reporter::default(),
+            poll,
+            observes: false,
             reply_senders: BTreeMap::new(),
             last_ticket: 0,
             reason_log: ReasonLog::default(),
@@ -98,6 +109,11 @@ impl Agent {
     /// Notifies this watchdog after each turn.
     pub fn with_watchdog(self, watchdog: Arc<dyn Watchdog>) -> Self {
         Self { watchdog: Some(watchdog), ..self }
+    }
+
+    /// An executor that shares this agent's reports and events.
+    pub(crate) fn executor(&self) -> Executor {
+        self.executor.clone()
     }
 
     /// Runs until `stop` is sent. etcd keeps running afterwards.
@@ -138,33 +154,105 @@ impl Agent {
     fn process(&mut self, turn: &Turn) {
         self.log_reasons(&turn.reasons);
         for (ticket, reply) in &turn.replies {
-            if let Some(sender) = self.reply_senders.remove(ticket) {
+            if let Some((sender, event)) = self.reply_senders.remove(ticket) {
+                if let Some(event) = event.filter(|_| matches!(reply, CommandReply::Accepted(_))) {
+                    self.executor.reports.lock().record(event);
+                }
                 drop(sender.send(reply.clone())); // nobody may wait for it any more
             }
         }
-        let seat_id = self.core.status(self.now()).ok().and_then(|status| {
-            status
-                .members
-                .iter()
-                .find(|member| member.name == self.identity.name)
-                .map(|member| member.seat_id)
-        });
+        let status = self.core.status(self.now()).ok();
+        let seat_id = status.as_ref().and_then(|status| self.seat_in(status));
         let context = EffectContext { uid: self.core.uid().map(ToOwned::to_owned), seat_id };
-        for requested in &turn.effects {
-            self.start_effect(requested.effect.clone(), context.clone());
+        for RequestedEffect { effect, reason } in &turn.effects {
+            if matches!(effect, Effect::ExchangeVotes(Some(_))) {
+                let outlook = self.core.outlook(self.now()).ok();
+                let report = self.report(status.as_ref().zip(outlook.as_ref()));
+                self.executor.reports.lock().own = Some(report);
+            }
+            let event = status.as_ref().zip(reason.as_ref()).and_then(|(status, reason)| {
+                let event =
+                    self.event(status, &self.identity.name, events::of_effect(effect, reason)?);
+                Some(HistoryEvent { code: Some(reason.code.name().into()), ..event })
+            });
+            self.start_effect(effect.clone(), context.clone(), event);
         }
     }
 
-    fn start_effect(&mut self, effect: Effect, context: EffectContext) {
+    fn seat_in(&self, status: &ClusterStatus) -> Option<SeatId> {
+        let mut members = status.members.iter();
+        members.find(|member| member.name == self.identity.name).map(|member| member.seat_id)
+    }
+
+    fn event(
+        &self,
+        status: &ClusterStatus,
+        by: &str,
+        (kind, text): (EventKind, String),
+    ) -> HistoryEvent {
+        events::event(status, kind, by, text, self.executor.ports.clock.unix())
+    }
+
+    /// Starts an effect. If it succeeds, `event` goes into the history.
+    fn start_effect(
+        &mut self,
+        effect: Effect,
+        context: EffectContext,
+        event: Option<HistoryEvent>,
+    ) {
         let (executor, answers, asked) =
             (self.executor.clone(), self.answers.0.clone(), self.now());
         while self.effects.try_join_next().is_some() {} // their outcomes came through the channel
         self.effects.spawn(async move {
             tracing::debug!(effect = effect.name(), "begins");
             let outcome = perform(&executor, &context, &effect).await;
+            let is_refused = matches!(outcome, Outcome::Written(it) if it != WriteOutcome::Applied);
+            if let Some(event) =
+                event.filter(|_| !is_refused && !matches!(outcome, Outcome::Failed(_)))
+            {
+                executor.reports.lock().record(event);
+            }
             // this fails only if the agent is ending
             drop(answers.send(EffectAnswer { lane: effect.lane(), asked, outcome }).await);
         });
+    }
+
+    /// The report of this process at this moment.
+    fn report(&mut self, seen: Option<(&ClusterStatus, &Outlook)>) -> NodeReport {
+        let seat_id = seen.and_then(|(status, _)| self.seat_in(status));
+        let report =
+            self.reporter.report(seen, seat_id, &self.reasons, self.executor.ports.clock.unix());
+        let progress = self.executor.progress.read(self.now());
+        let shared = self.executor.reports.lock();
+        NodeReport {
+            decided: shared.decided.clone(),
+            disk: shared.disk.clone(),
+            progress,
+            ..report
+        }
+    }
+
+    fn view(&mut self) -> AgentView {
+        let (status, outlook) = (self.core.status(self.now()), self.core.outlook(self.now()).ok());
+        let own = self.report(status.as_ref().ok().zip(outlook.as_ref()));
+        let shared = self.executor.reports.lock();
+        let overview = match (&status, &outlook) {
+            (Ok(status), Some(outlook)) => {
+                let own = (self.seat_in(status).filter(|_| !self.observes), &own);
+                Some(OverviewSources { status, outlook, reports: &shared.read, own }.overview())
+            }
+            (Ok(_), None) => None,
+            (Err(why), _) => Some(OverviewDocument::unknown(why, &own)),
+        };
+        let (unpruned_since, unsaved_since) = (shared.unpruned_since, shared.unsaved_since);
+        AgentView {
+            status,
+            reasons: self.reasons.clone(),
+            outlook,
+            overview,
+            unpruned_since,
+            unsaved_since,
+        }
     }
 
     /// Logs each reason whose text is new for its code. `Blind` is left out: it only tells that a read is
@@ -178,10 +266,15 @@ impl Agent {
             Some(_) if shown.is_empty() => {}
             Some(reason) => shown.push(reason),
         }
+        if !shown.is_empty() {
+            shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
+            shown.sort_by_key(|reason| !reason.code.needs_operator());
+        }
         for reason in self.reason_log.add(&shown) {
             tracing::info!(reason = reason.code.name(), "{}", reason.text);
         }
         if !shown.is_empty() {
+            self.reporter.take_reasons(&shown, self.now(), self.poll);
             self.reasons = shown;
         }
     }
@@ -189,17 +282,21 @@ impl Agent {
     fn answer_message(&mut self, message: AgentMessage) -> Turn {
         match message {
             AgentMessage::Status(reply) => {
-                let view = AgentView {
-                    status: self.core.status(self.now()),
-                    reasons: self.reasons.clone(),
-                };
-                drop(reply.send(view)); // nobody may wait for it any more
+                drop(reply.send(self.view())); // nobody may wait for it any more
                 self.core.handle(self.now(), Event::Tick)
             }
-            AgentMessage::Command(command, reply) => {
+            AgentMessage::Preview(request, min_etcd, reply) => {
+                drop(reply.send(self.core.preview(self.now(), &request, min_etcd)));
+                self.core.handle(self.now(), Event::Tick)
+            }
+            AgentMessage::Command(command, by, reply) => {
+                let event = self.core.status(self.now()).ok().and_then(|status| {
+                    let event = self.event(&status, &by, events::of_command(&command, &status)?);
+                    Some(HistoryEvent { code: Some(command.name().into()), ..event })
+                });
                 self.last_ticket += 1;
                 let ticket = Ticket(self.last_ticket);
-                self.reply_senders.insert(ticket, reply);
+                self.reply_senders.insert(ticket, (reply, event));
                 self.core.handle(self.now(), Event::Operator(ticket, command))
             }
         }

@@ -3,7 +3,7 @@
 //! "No agent runs" is told apart from "the socket may not be opened" and from "no answer came". Only if no
 //! agent runs may a verb go on without it.
 
-use super::{AgentRequest, ReplyDocument, server::SAVE_TIMEOUT};
+use super::{AgentRequest, ReplyDocument, SignedRequest, server::SAVE_TIMEOUT};
 use crate::exit::{Code, Problem};
 use serde::de::DeserializeOwned;
 use std::{io, io::ErrorKind, path::Path, time::Duration};
@@ -80,7 +80,7 @@ pub async fn ask_if_there<T: DeserializeOwned>(
 }
 
 async fn exchange(mut stream: UnixStream, request: &AgentRequest) -> io::Result<Vec<u8>> {
-    let mut line = serde_json::to_vec(request)?;
+    let mut line = serde_json::to_vec(&SignedRequest::new(request))?;
     line.push(b'\n');
     stream.write_all(&line).await?;
     let mut answer = Vec::new();

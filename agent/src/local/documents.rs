@@ -2,8 +2,14 @@
 //! removed.
 
 use super::{rehearsed::RehearsalDocument, snapshots::AdoptionDocument};
-use crate::driver::run::AgentView;
-use protocol::{coordinator as core, received_votes::QuorumState};
+use crate::{
+    driver::messages::AgentView,
+    report::{
+        node::{ReasonDocument, SnapshotDocument},
+        overview::OverviewDocument,
+    },
+};
+use protocol::{coordinator as core, reason::ReasonCode, received_votes::QuorumState};
 use serde::{Deserialize, Serialize};
 
 /// `requorum.status/1`.
@@ -55,8 +61,20 @@ pub struct StatusDocument {
     pub missing: Vec<String>,
     /// Why the agent acts or waits: the most important reason.
     pub waiting: String,
-    /// All reasons, the most important first.
+    /// All reasons of this node's agent, the most important first.
     pub reasons: Vec<ReasonDocument>,
+    /// When the pause ends by itself, in seconds since 1970, or null.
+    #[serde(default)]
+    pub paused_until: Option<u64>,
+    /// When snapshots were last pruned, or else when the history was begun; null if it was not read.
+    #[serde(default)]
+    pub unpruned_since: Option<u64>,
+    /// Since when there are writes that no snapshot holds, or null.
+    #[serde(default)]
+    pub unsaved_since: Option<u64>,
+    /// The cluster at a glance, the same on every node; null from an agent of the first release.
+    #[serde(default)]
+    pub overview: Option<OverviewDocument>,
 }
 
 /// A requested restore.
@@ -151,38 +169,34 @@ pub struct SourceDocument {
     pub bump: u64,
 }
 
-/// A snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SnapshotDocument {
-    /// Key of its manifest.
-    pub key: String,
-    /// Its revision.
-    pub revision: u64,
-    /// Seconds since 1970, by the clock of the machine that saved it, or null.
-    #[serde(default)]
-    pub taken: Option<u64>,
-}
-
-/// A reason why the agent acts or waits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReasonDocument {
-    /// The reason code; `docs/troubleshooting.md` explains them.
-    pub code: String,
-    /// The reason in one sentence.
-    pub text: String,
-}
-
 /// Makes the document from the agent's view of the cluster.
 pub fn status(view: &AgentView) -> StatusDocument {
-    let reasons: Vec<ReasonDocument> = view
-        .reasons
-        .iter()
-        .map(|note| ReasonDocument { code: note.code.name().into(), text: note.text.to_string() })
-        .collect();
-    let waiting = reasons.first().map(|reason| reason.text.clone()).unwrap_or_default();
-    match &view.status {
-        Ok(status) => StatusDocument { reasons, waiting, ..known_status(status) },
-        Err(note) => StatusDocument { reasons, waiting: note.text.to_string(), ..unknown() },
+    let reasons: Vec<ReasonDocument> = view.reasons.iter().map(ReasonDocument::from).collect();
+    let overview = view.overview.clone();
+    let status = match &view.status {
+        Ok(status) => status,
+        Err(why) => {
+            return StatusDocument {
+                reasons,
+                overview,
+                waiting: why.text.to_string(),
+                ..unknown()
+            };
+        }
+    };
+    // who only waits for the leader has nothing to tell
+    let is_own = |first: &&ReasonDocument| first.code != ReasonCode::LeaseHeld.name();
+    let shared = overview.iter().flat_map(|overview| &overview.reasons).map(|it| &it.reason).next();
+    let first = reasons.first().filter(is_own).or(shared).or_else(|| reasons.first());
+    let is_lost = overview.as_ref().is_some_and(|overview| overview.is_lost_long);
+    StatusDocument {
+        waiting: first.map(|reason| reason.text.clone()).unwrap_or_default(),
+        verdict: verdict(if is_lost { QuorumState::QuorumLost } else { status.verdict }).into(),
+        unpruned_since: view.unpruned_since,
+        unsaved_since: view.unsaved_since,
+        reasons,
+        overview,
+        ..known_status(status)
     }
 }
 
@@ -209,6 +223,10 @@ fn unknown() -> StatusDocument {
         missing: Vec::new(),
         waiting: String::new(),
         reasons: Vec::new(),
+        paused_until: None,
+        unpruned_since: None,
+        unsaved_since: None,
+        overview: None,
     }
 }
 
@@ -229,7 +247,7 @@ fn known_status(status: &core::ClusterStatus) -> StatusDocument {
         drift: status.drift.clone(),
         alarms: status.alarms.iter().map(AlarmDocument::from).collect(),
         leader: status.leader.clone().map(|(name, epoch)| LeaderDocument { name, epoch }),
-        verdict: verdict(status.verdict).into(),
+        paused_until: status.paused_until,
         opened: status.opened,
         members: status.members.iter().map(member).collect(),
         source: status.source.as_ref().map(|source| SourceDocument {
@@ -237,11 +255,7 @@ fn known_status(status: &core::ClusterStatus) -> StatusDocument {
             revision: source.revision,
             bump: source.bump,
         }),
-        newest_snapshot: status.newest.as_ref().map(|found| SnapshotDocument {
-            key: found.key(),
-            revision: found.revision,
-            taken: found.taken,
-        }),
+        newest_snapshot: status.newest.as_ref().map(SnapshotDocument::from),
         adopted: status.adopted.iter().map(AdoptionDocument::from).collect(),
         missing: status.missing.clone(),
         ..unknown()

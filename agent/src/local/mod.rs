@@ -7,7 +7,9 @@ pub mod doctor;
 pub mod setup;
 pub mod snapshots;
 pub mod rehearsed;
+pub mod preview;
 pub mod server;
+pub mod http;
 pub mod client;
 
 use crate::limits::TEXT_MAX;
@@ -84,8 +86,51 @@ pub enum AgentRequest {
         /// The operator's reason.
         because: String,
     },
+    /// The same for a time. It has a name of its own, so that an earlier agent refuses it and does not pause for ever.
+    PauseFor {
+        /// The operator's reason.
+        because: String,
+        /// For how long.
+        seconds: u64,
+    },
     /// Ends the pause.
     Resume,
+    /// Asks what would become of a request for a restore.
+    Preview {
+        /// Whether to restore although etcd has a quorum.
+        rollback: bool,
+        /// Key of the snapshot's manifest, if the operator named one.
+        source: Option<String>,
+        /// The oldest etcd that can open the snapshot.
+        min_etcd: Option<String>,
+    },
+}
+
+/// A request with the name of the operator who sends it, for the history.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SignedRequest {
+    #[serde(flatten)]
+    pub(crate) request: AgentRequest,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) operator: Option<String>,
+}
+
+impl SignedRequest {
+    /// The request in the name of who runs this process.
+    pub(crate) fn new(request: &AgentRequest) -> Self {
+        Self { request: request.clone(), operator: Some(operator_name()) }
+    }
+}
+
+/// The name of the operator, which is stored with a command.
+pub(crate) fn operator_name() -> String {
+    let names = ["SUDO_USER", "USER", "LOGNAME"].into_iter();
+    names.filter_map(|name| std::env::var(name).ok()).find(|name| !name.is_empty()).unwrap_or_else(
+        || {
+            let uid = rustix::process::getuid();
+            if uid.is_root() { "root".into() } else { format!("uid {}", uid.as_raw()) }
+        },
+    )
 }
 
 impl AgentRequest {
@@ -108,8 +153,15 @@ impl AgentRequest {
             Self::Adopt { by, because, .. } => [(member, ""), (operator, by), (reason, because)],
             Self::Replace { name, because } => [(member, name), (operator, ""), (reason, because)],
             Self::Rename { old, new } => [(member, old), (member, new), (reason, "")],
-            Self::Pause { because } => [(member, ""), (operator, ""), (reason, because)],
-            Self::Status | Self::Approve { .. } | Self::Abort | Self::Save | Self::Resume => {
+            Self::Pause { because } | Self::PauseFor { because, .. } => {
+                [(member, ""), (operator, ""), (reason, because)]
+            }
+            Self::Status
+            | Self::Preview { .. }
+            | Self::Approve { .. }
+            | Self::Abort
+            | Self::Save
+            | Self::Resume => {
                 return Ok(());
             }
         };

@@ -4,12 +4,20 @@
 //! Clients can't block the agent: the length of a request, the time it may take and the number of connections
 //! are limited. An invalid request is answered with the reason.
 
-use super::{AgentRequest, ReplyDocument, SavedDocument, documents};
-use crate::{
-    driver::run::{AgentMessage, AgentView},
-    limits::REQUEST_MAX,
+use super::{
+    AgentRequest, ReplyDocument, SavedDocument, SignedRequest,
+    documents::{self, StatusDocument},
+    preview::PreviewAnswer,
 };
-use protocol::{cluster::Digest, coordinator as core, event::Command, reason::Reason, registry};
+use crate::{
+    driver::messages::{AgentMessage, ask_loop},
+    limits::REQUEST_MAX,
+    report::units::moment,
+};
+use protocol::{
+    cluster::Digest, coordinator as core, event::Command, reason::Reason, registry,
+    version::EtcdVersion,
+};
 use std::{
     fs::Permissions,
     io,
@@ -21,7 +29,7 @@ use std::{
 use tokio::{
     io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader},
     net::{UnixListener, UnixStream},
-    sync::{Semaphore, mpsc, oneshot},
+    sync::{Semaphore, mpsc},
     time::timeout,
 };
 
@@ -33,6 +41,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(1830);
 /// The most clients that are served at the same time. Others wait in the kernel's queue.
 const CLIENTS_MAX: usize = 16;
+/// The refusal of a command that names no member.
+pub(crate) const NO_SUCH_MEMBER: &str =
+    "no member has that name; `requorum status` lists the names";
 
 /// Creates the socket with permissions 0600, and replaces one that an earlier agent left. It is created under
 /// another name and renamed, so that it never has wider permissions at its path. That no other agent runs is
@@ -129,11 +140,11 @@ async fn reply(
             format!("the request is cut off, or longer than {} KiB", REQUEST_MAX >> 10),
         );
     }
-    let request = match serde_json::from_slice::<AgentRequest>(line) {
+    let request = match serde_json::from_slice::<SignedRequest>(line) {
         Ok(request) => request,
         Err(error) => return refused("BAD_REQUEST", format!("the request can't be read: {error}")),
     };
-    let bound = if request == AgentRequest::Save { SAVE_TIMEOUT } else { ANSWER_TIMEOUT };
+    let bound = if request.request == AgentRequest::Save { SAVE_TIMEOUT } else { ANSWER_TIMEOUT };
     timeout(bound, ask(request, messages, state_dir)).await.unwrap_or_else(|_| {
         let seconds = bound.as_secs();
         refused(
@@ -147,48 +158,72 @@ fn refused(code: &str, sentence: impl Into<String>) -> serde_json::Value {
     serde_json::json!(ReplyDocument::new(false, code, sentence))
 }
 
+/// The status document; `None` if the agent is ending.
+pub(crate) async fn status(
+    messages: &mpsc::Sender<AgentMessage>,
+    state_dir: &Path,
+) -> Option<StatusDocument> {
+    let view = ask_loop(messages, AgentMessage::Status).await?;
+    Some(StatusDocument {
+        rehearsed: super::rehearsed::read(state_dir),
+        ..documents::status(&view)
+    })
+}
+
 /// Passes a request to the agent's loop and returns its answer.
 pub(crate) async fn ask(
-    request: AgentRequest,
+    SignedRequest { request, operator }: SignedRequest,
     messages: &mpsc::Sender<AgentMessage>,
     state_dir: &Path,
 ) -> serde_json::Value {
     let ending = || refused("ENDING", "the agent is ending");
     if request == AgentRequest::Status {
-        let Some(view) = view(messages).await else { return ending() };
-        let rehearsed = super::rehearsed::read(state_dir);
-        return serde_json::json!(documents::StatusDocument {
-            rehearsed,
-            ..documents::status(&view)
-        });
+        return status(messages, state_dir)
+            .await
+            .map_or_else(ending, |status| serde_json::json!(status));
+    }
+    if let AgentRequest::Preview { rollback, source, min_etcd } = request {
+        let request = restore_request(rollback, source, String::new(), String::new());
+        let min_etcd = min_etcd.as_deref().and_then(EtcdVersion::parse);
+        return match ask_loop(messages, |reply| AgentMessage::Preview(request, min_etcd, reply))
+            .await
+        {
+            Some(Ok(preview)) => serde_json::json!(PreviewAnswer::from(preview)),
+            Some(Err(reason)) => refused(reason.code.name(), reason.text),
+            None => ending(),
+        };
     }
     if let Err(why) = request.check_texts() {
         return refused("BAD_REQUEST", why);
     }
-    let mut seats = Vec::new();
-    if matches!(request, AgentRequest::Attest { .. } | AgentRequest::Replace { .. }) {
-        // This node's settings may name other members, or give them other numbers.
-        match view(messages).await.map(|view| view.status) {
-            Some(Ok(status)) => seats = status.members,
-            Some(Err(reason)) => return refused(reason.code.name(), reason.text),
-            None => return ending(),
+    let (mut seats, mut now) = (Vec::new(), 0);
+    if matches!(
+        request,
+        AgentRequest::Attest { .. } | AgentRequest::Replace { .. } | AgentRequest::PauseFor { .. }
+    ) {
+        // This node's settings may name other members, or give them other numbers, and its clock may be wrong.
+        let Some(view) = ask_loop(messages, AgentMessage::Status).await else { return ending() };
+        now = view.overview.map_or(0, |overview| overview.now);
+        match view.status {
+            Ok(status) => seats = status.members,
+            Err(reason) => return refused(reason.code.name(), reason.text),
         }
     }
-    let Some(command) = command(request, &seats) else {
-        return refused("NO_SEAT", "no member has that name; `requorum status` lists the names");
+    let Some(command) = command(request, &seats, now) else {
+        return refused("NO_SEAT", NO_SUCH_MEMBER);
     };
-    let (reply, result) = oneshot::channel();
-    if messages.send(AgentMessage::Command(command, reply)).await.is_err() {
-        return ending();
-    }
-    result.await.map_or_else(|_| ending(), |result| serde_json::json!(document(result)))
+    let by = operator.unwrap_or_else(|| "an operator".into());
+    let reply = ask_loop(messages, |reply| AgentMessage::Command(command, by, reply)).await;
+    reply.map_or_else(ending, |reply| serde_json::json!(document(reply)))
 }
 
-/// `None`: the agent is ending.
-async fn view(messages: &mpsc::Sender<AgentMessage>) -> Option<AgentView> {
-    let (reply, view) = oneshot::channel();
-    messages.send(AgentMessage::Status(reply)).await.ok()?;
-    view.await.ok()
+const fn restore_request(
+    rollback: bool,
+    source: Option<String>,
+    by: String,
+    because: String,
+) -> registry::RestoreRequest {
+    registry::RestoreRequest { rollback, source, scope: Vec::new(), by, because, attempt: None }
 }
 
 fn document(reply: core::CommandReply) -> ReplyDocument {
@@ -209,18 +244,11 @@ fn document(reply: core::CommandReply) -> ReplyDocument {
 }
 
 /// The coordinator's command for a request; `None` if it names no member.
-fn command(request: AgentRequest, seats: &[core::MemberStatus]) -> Option<Command> {
+fn command(request: AgentRequest, seats: &[core::MemberStatus], now: u64) -> Option<Command> {
     let seat_id = |name: &str| seats.iter().find(|seat| seat.name == name).map(|seat| seat.seat_id);
     Some(match request {
         AgentRequest::Restore { rollback, source, by, because } => {
-            Command::Restore(registry::RestoreRequest {
-                rollback,
-                source,
-                scope: Vec::new(),
-                by,
-                because,
-                attempt: None,
-            })
+            Command::Restore(restore_request(rollback, source, by, because))
         }
         AgentRequest::Attest { name, by, because } => {
             Command::Attest { seat_id: seat_id(&name)?, by, because }
@@ -236,7 +264,15 @@ fn command(request: AgentRequest, seats: &[core::MemberStatus]) -> Option<Comman
             tracing::info!(sha256, by, because, "an operator adopts a snapshot");
             Command::Adopt { sha256: Digest::parse(&sha256)?, inc, by, because, unix_time: said }
         }
-        AgentRequest::Pause { because } => Command::Pause { because },
-        AgentRequest::Resume | AgentRequest::Status => Command::Resume,
+        AgentRequest::Pause { because } => Command::Pause { because, until: None },
+        AgentRequest::PauseFor { because, seconds } => {
+            let until = now.saturating_add(seconds.min(u64::from(u32::MAX)));
+            Command::Pause {
+                because: format!("{because} (until {})", moment(until)),
+                until: Some(until),
+            }
+        }
+        AgentRequest::Resume => Command::Resume,
+        AgentRequest::Status | AgentRequest::Preview { .. } => return None,
     })
 }

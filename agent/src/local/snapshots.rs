@@ -24,6 +24,10 @@ pub struct SnapshotListDocument {
 pub struct ListedSnapshot {
     /// Its manifest's key.
     pub key: String,
+    /// Its short name: the beginning of its digest.
+    pub id: String,
+    /// It is the last state of an old member, which no restore chooses by itself.
+    pub old_member: bool,
     /// The incarnation that it belongs to.
     pub inc: u64,
     /// Its revision.
@@ -85,6 +89,8 @@ impl ListedSnapshot {
     pub fn new(manifest: &Manifest, by: Option<String>, trusted: bool, newest: bool) -> Self {
         Self {
             key: manifest.key(),
+            id: manifest.sha256.short(),
+            old_member: manifest.etcd_version == protocol::old_members::OLD_MEMBER,
             inc: manifest.inc,
             revision: manifest.revision,
             live_keys: manifest.live_keys,

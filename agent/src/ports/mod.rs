@@ -18,3 +18,6 @@ pub mod installer;
 pub mod preflight;
 pub mod machine;
 pub mod snapshots;
+pub mod old_members;
+pub mod certificates;
+pub mod webhook;

@@ -1,8 +1,12 @@
-//! `metrics`: the status in Prometheus' text format, for node_exporter's textfile collector.
+//! `metrics`: the status in Prometheus' text format, for `/metrics` and node_exporter's textfile collector.
 //!
 //! A value that is not known has no sample, because 0 would be wrong.
 
-use crate::local::documents::{MemberDocument, StatusDocument};
+use crate::{
+    local::documents::{MemberDocument, StatusDocument},
+    report::overview::OverviewDocument,
+};
+use protocol::coordinator::ClusterState;
 use std::fmt::Write as _;
 
 /// The text, with the samples of each metric together.
@@ -72,6 +76,10 @@ pub fn metrics_text(status: &StatusDocument) -> String {
     }
     members(&mut page, &status.members);
     snapshots(&mut page, status);
+    if let Some(overview) = &status.overview {
+        cluster(&mut page, status, overview);
+        nodes(&mut page, overview);
+    }
     page.gauge(
         "reason",
         "Why the agent acts or waits; docs/troubleshooting.md explains the codes.",
@@ -83,6 +91,58 @@ pub fn metrics_text(status: &StatusDocument) -> String {
         page.sample("reason", &[("code", code)], 1);
     }
     page.0.trim_end().to_owned()
+}
+
+/// What is the same on every node.
+fn cluster(page: &mut Page, status: &StatusDocument, overview: &OverviewDocument) {
+    page.gauge("state", "The state of the cluster, as the first word of `requorum status`.");
+    for state in ClusterState::ALL.iter().map(|state| state.name()) {
+        page.sample("state", &[("state", state)], u64::from(overview.state == state));
+    }
+    let quorum = match overview.state.as_str() {
+        "healthy" | "degraded" => Some(1),
+        "quorum-lost" | "stopped" | "restoring" => Some(0),
+        _ => None,
+    };
+    page.one("quorum", "Whether a member reports a quorum that serves clients.", quorum);
+    page.one(
+        "operator_needed",
+        "Whether `requorum status` asks anything of an operator.",
+        Some((!overview.asked.is_empty()).into()),
+    );
+    page.one(
+        "next_step_timestamp_seconds",
+        "When the agents take their next step, if a timer decides that.",
+        overview.next.due,
+    );
+    page.one("pause_end_timestamp_seconds", "When the pause ends by itself.", status.paused_until);
+    page.one(
+        "unsaved_since_timestamp_seconds",
+        "Since when there are writes that no snapshot holds.",
+        status.unsaved_since,
+    );
+    page.one(
+        "unpruned_since_timestamp_seconds",
+        "When snapshots were last pruned; if never, when the history was begun.",
+        status.unpruned_since,
+    );
+}
+
+fn nodes(page: &mut Page, overview: &OverviewDocument) {
+    page.gauge("member_state", "The state of a member, as in `requorum status`.");
+    for member in &overview.members {
+        page.sample("member_state", &[("member", &member.name), ("state", &member.state)], 1);
+    }
+    let disks =
+        || overview.members.iter().filter_map(|member| Some((&member.name, member.disk.as_ref()?)));
+    page.gauge("old_members_bytes", "The size of the old members on a member's node.");
+    for (name, disk) in disks() {
+        page.sample("old_members_bytes", &[("member", name)], disk.old_bytes);
+    }
+    page.gauge("free_bytes", "The free space beside a member's data.");
+    for (name, free) in disks().filter_map(|(name, disk)| Some((name, disk.free?))) {
+        page.sample("free_bytes", &[("member", name)], free);
+    }
 }
 
 fn members(page: &mut Page, members: &[MemberDocument]) {

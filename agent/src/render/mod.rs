@@ -1,18 +1,21 @@
 //! Prints all output of the verbs: answers to stdout, notices and errors to stderr. No other file may print.
 //!
-//! A document is shown as a table, or as JSON with `-o json`. Colours are never used.
+//! A document is shown as a table, or as JSON with `-o json`.
 
 mod doctor;
 mod metrics;
+mod recoveries;
 mod setup;
 mod snapshots;
+mod status;
 mod tables;
+mod terminal;
 
 pub use doctor::doctor_text;
 pub use metrics::metrics_text;
-pub use snapshots::{
-    adopted_text, listing_text, parts_text, pruned_text, rehearsal_text, rehearsed_text,
-};
+pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
+pub use status::{explain_text, status_text};
+pub use terminal::Colours;
 
 use crate::{
     config::SettingDocument,
@@ -21,11 +24,13 @@ use crate::{
         ReplyDocument, SavedDocument,
         check::{CheckDocument, MemberCheckDocument},
         doctor::DoctorDocument,
-        documents::{MemberDocument, StatusDocument},
+        documents::StatusDocument,
+        preview::DryRunDocument,
         rehearsed::RehearsalDocument,
         setup::SetupDocument,
-        snapshots::{AdoptionDocument, PruneDocument, SnapshotListDocument, SnapshotPartsDocument},
+        snapshots::{PruneDocument, SnapshotListDocument, SnapshotPartsDocument},
     },
+    report::{history::HistoryDocument, progress::ProgressDocument},
 };
 use std::{
     fmt::{Display, Write as _},
@@ -48,6 +53,7 @@ const UNREAD: i32 = 128 + 13;
 
 /// Writes a text to stdout as it is. If that fails, the program ends.
 pub fn raw(text: &str) {
+    terminal::end_progress();
     let mut out = io::stdout().lock();
     let Err(why) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) else { return };
     if why.kind() == io::ErrorKind::BrokenPipe {
@@ -63,6 +69,7 @@ fn print(text: impl Display) {
 
 /// Writes a line to stderr. It is no error if stderr is closed.
 fn print_error(text: impl Display) {
+    terminal::end_progress();
     let _ = writeln!(io::stderr(), "{text}");
 }
 
@@ -84,7 +91,7 @@ pub fn notice(line: &str, output: OutputFormat) {
 }
 
 /// Prints a document in the wanted format.
-fn show<D: serde::Serialize>(document: &D, text: fn(&D) -> String, output: OutputFormat) {
+fn show<D: serde::Serialize>(document: &D, text: impl FnOnce(&D) -> String, output: OutputFormat) {
     match output {
         OutputFormat::Table => print(text(document)),
         OutputFormat::Json => print(json_text(document)),
@@ -156,7 +163,33 @@ pub fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
 
 /// Prints the status.
 pub fn status(status: &StatusDocument, output: OutputFormat) {
-    show(status, status_text, output);
+    show(status, |status| status_text(status, Colours::of_stdout()), output);
+}
+
+/// Makes room for the next round of `--watch`: a terminal is cleared, and elsewhere a line separates them.
+pub fn next_round(is_first: bool, output: OutputFormat) {
+    match output {
+        OutputFormat::Table if terminal::is_smart(&io::stdout()) => raw("\x1b[H\x1b[2J"),
+        OutputFormat::Table if !is_first => raw("\n"),
+        OutputFormat::Table | OutputFormat::Json => {}
+    }
+}
+
+/// Shows how far long work has come, on stderr. `round` counts the calls.
+pub fn progress(progress: &ProgressDocument, round: u64, output: OutputFormat) {
+    if output == OutputFormat::Table {
+        terminal::show_progress(&progress.to_string(), round);
+    }
+}
+
+/// Prints the history, or the last recovery in it.
+pub fn history(history: &HistoryDocument, is_recovery: bool, output: OutputFormat) {
+    show(history, |history| recoveries::history_text(history, is_recovery), output);
+}
+
+/// Prints what a restore would do.
+pub fn dry_run(dry_run: &DryRunDocument, output: OutputFormat) {
+    show(dry_run, recoveries::dry_run_text, output);
 }
 
 /// Prints the status for Prometheus.
@@ -166,7 +199,7 @@ pub fn metrics(status: &StatusDocument, output: OutputFormat) {
 
 /// Prints why the agent acts or waits.
 pub fn explain(status: &StatusDocument, output: OutputFormat) {
-    show(status, explain_text, output);
+    show(status, |status| explain_text(status, Colours::of_stdout()), output);
 }
 
 /// Prints the list of snapshots.
@@ -221,7 +254,9 @@ pub fn check_text(check: &CheckDocument) -> String {
         ]
     };
     let rows = check.members.iter().map(row).collect();
-    let mut text = format!("{}\n\n{}", check.verdict, table(head, rows));
+    let meaning =
+        if check.verdict == "no-quorum-proven" { ": no member answers with a quorum" } else { "" };
+    let mut text = format!("{}{meaning}\n\n{}", check.verdict, table(head, rows));
     for alarm in &check.alarms {
         let _ = write!(text, "\n\n{}: {}", alarm.says, alarm.cure);
     }
@@ -231,137 +266,13 @@ pub fn check_text(check: &CheckDocument) -> String {
 /// `config show` as a table.
 pub fn settings_text(rows: &[SettingDocument], origin: bool) -> String {
     let head = [("NAME", Align::Left), ("VALUE", Align::Left), ("ORIGIN", Align::Left)];
-    let row =
-        |row: &SettingDocument| [row.name.clone(), row.value.clone(), or_dash(row.origin.clone())];
+    let row = |row: &SettingDocument| {
+        let line = row.line.map(|line| format!(":{line}")).unwrap_or_default();
+        [row.name.clone(), row.value.clone(), or_dash(row.origin.clone()) + &line]
+    };
     if origin {
         return table(head, rows.iter().map(row).collect());
     }
     let lines: Vec<String> = rows.iter().map(|row| format!("{}={}", row.name, row.value)).collect();
     lines.join("\n")
-}
-
-/// `status` as a table. The leader is marked by a star, and a vote that does not count is in brackets.
-pub fn status_text(status: &StatusDocument) -> String {
-    let head = [
-        ("MEMBER", Align::Left),
-        ("VOTE", Align::Left),
-        ("AGE", Align::Right),
-        ("REVISION", Align::Right),
-        ("FENCE", Align::Left),
-        ("RAN", Align::Left),
-    ];
-    let leader = status.leader.as_ref().map(|leader| leader.name.as_str());
-    let row = |member: &MemberDocument| {
-        let star = if leader == Some(member.name.as_str()) { "*" } else { "" };
-        [
-            format!("{}{star}", member.name),
-            vote(member),
-            or_dash(member.vote_age_ms.map(age)),
-            member.revision.to_string(),
-            or_dash(member.fence.clone()),
-            member.ran.map_or_else(|| "never".into(), |inc| format!("inc {inc}")),
-        ]
-    };
-    let rows: Vec<_> = status.members.iter().map(row).collect();
-    let mut text = heading(status);
-    if !rows.is_empty() {
-        let _ = write!(text, "\n\n{}", table(head, rows));
-    }
-    text.push('\n');
-    if let Some(paused) = &status.paused {
-        let _ = write!(text, "\n  paused    {paused}");
-    }
-    if let Some(request) = &status.request {
-        let what = if request.rollback { "a rollback" } else { "a restore" };
-        let source = request.source.as_ref().map(|key| format!(" from {key}")).unwrap_or_default();
-        let _ =
-            write!(text, "\n  request   {what}{source}, by {}: {}", request.by, request.because);
-    }
-    if let Some(drift) = &status.drift {
-        let _ = write!(text, "\n  drift     {drift}");
-    }
-    for alarm in &status.alarms {
-        let _ = write!(text, "\n  {}: {}", alarm.says, alarm.cure);
-    }
-    if let Some(snapshot) = &status.newest_snapshot {
-        let _ = write!(text, "\n  snapshot  revision {}  {}", snapshot.revision, snapshot.key);
-    }
-    if let Some(rehearsed) = &status.rehearsed {
-        let _ = write!(text, "\n  rehearsed {}", rehearsed_text(rehearsed));
-    }
-    for missing in &status.missing {
-        let _ = write!(text, "\n  missing   {missing}");
-    }
-    let _ = write!(text, "\n  now       {}", status.waiting);
-    text
-}
-
-/// A member's vote, in brackets if it is too old to count.
-fn vote(member: &MemberDocument) -> String {
-    match &member.vote {
-        Some(vote) if member.fresh => vote.clone(),
-        Some(vote) => format!("({vote})"),
-        None => "no vote".into(),
-    }
-}
-
-/// A time such as `3.0s`, `4m12s` or `1h05m`.
-fn age(millis: u64) -> String {
-    match millis / 1000 {
-        seconds @ 0..60 => format!("{seconds}.{}s", millis % 1000 / 100),
-        seconds @ 60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        seconds => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
-    }
-}
-
-fn heading(status: &StatusDocument) -> String {
-    let uid = status.uid.as_deref().unwrap_or("unknown");
-    let leader = status.leader.as_ref().map_or_else(
-        || "no leader needed".into(),
-        |leader| format!("leader {} (epoch {})", leader.name, leader.epoch),
-    );
-    let attempt = if is_under_way(status) {
-        format!(" of attempt {}", status.attempt)
-    } else {
-        String::new()
-    };
-    let parked =
-        status.parked.as_ref().map(|parked| format!(", waiting for {parked}")).unwrap_or_default();
-    format!(
-        "cluster {uid}   incarnation {}   phase {}{attempt}{parked}   {}   {leader}",
-        status.inc, status.phase, status.verdict
-    )
-}
-
-/// Whether an attempt is in progress. Its number is shown, because `approve` needs it.
-fn is_under_way(status: &StatusDocument) -> bool {
-    !matches!(status.phase.as_str(), "genesis" | "idle" | "unknown") && status.attempt > 0
-}
-
-/// `explain` as text: what the agent does or waits for, with the reasons, the votes and the missing evidence.
-pub fn explain_text(status: &StatusDocument) -> String {
-    let member_line = |member: &MemberDocument| {
-        let voted = member
-            .vote_age_ms
-            .map_or_else(|| "age unknown".into(), |millis| format!("voted {} ago", age(millis)));
-        (member.name.clone(), format!("{}, {voted}", vote(member)))
-    };
-    let reasons = status.reasons.iter().map(|reason| (reason.code.clone(), reason.text.clone()));
-    let missing = status.missing.iter().map(|text| ("missing".to_owned(), text.clone()));
-    let adoption_line = |adopted: &AdoptionDocument| {
-        let short = adopted.sha256.get(..12).unwrap_or(&adopted.sha256);
-        ("adopted".to_owned(), format!("{short} {}", adopted_text(adopted)))
-    };
-    let adopted = status.adopted.iter().map(adoption_line);
-    let lines: Vec<(String, String)> = reasons
-        .chain(status.members.iter().map(member_line))
-        .chain(missing)
-        .chain(adopted)
-        .collect();
-    let width = lines.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0);
-    let mut text = status.waiting.clone();
-    for (name, line) in lines {
-        let _ = write!(text, "\n  {name:width$}  {line}");
-    }
-    text
 }

@@ -8,12 +8,13 @@ use crate::local::{
         SnapshotPartsDocument,
     },
 };
-use aws_sdk_s3::primitives::{DateTime, DateTimeFormat};
+use crate::report::units::{moment, size};
 use std::fmt::Write as _;
 
 /// `snapshot ls` as a table. A star marks the snapshot that a restore would use now.
 pub fn listing_text(listing: &SnapshotListDocument) -> String {
     let head = [
+        ("ID", Align::Left),
         ("REVISION", Align::Right),
         ("KEYS", Align::Right),
         ("SIZE", Align::Right),
@@ -27,13 +28,14 @@ pub fn listing_text(listing: &SnapshotListDocument) -> String {
     let row = |listed: &ListedSnapshot| {
         let star = if listed.newest { "*" } else { "" };
         [
+            listed.id.clone(),
             format!("{}{star}", listed.revision),
             or_dash(listed.live_keys),
             size(listed.size),
             listed.format.to_owned(),
             or_dash(listed.taken.map(moment)),
             or_dash(listed.taken_by.clone()),
-            listed.reason.to_owned(),
+            if listed.old_member { "old-member" } else { listed.reason }.to_owned(),
             doubt(listed),
             listed.key.clone(),
         ]
@@ -57,7 +59,7 @@ pub fn listing_text(listing: &SnapshotListDocument) -> String {
 }
 
 /// Who adopted a snapshot, when and why.
-pub fn adopted_text(adopted: &AdoptionDocument) -> String {
+pub(super) fn adopted_text(adopted: &AdoptionDocument) -> String {
     let when = adopted.said.map(|said| format!(", {}", moment(said))).unwrap_or_default();
     format!("by {}{when}: {}", adopted.by, adopted.because)
 }
@@ -129,49 +131,4 @@ pub fn rehearsal_text(rehearsal: &RehearsalDocument) -> String {
         "the rehearsal passed: {}, revision {}\n  HashKV     {}\n  live keys  {}",
         rehearsal.key, rehearsal.revision, rehearsal.hash_kv, rehearsal.live_keys
     )
-}
-
-/// The result of the last rehearsal in one line.
-pub fn rehearsed_text(rehearsal: &RehearsalDocument) -> String {
-    let how = match &rehearsal.failure {
-        Some(failure) => format!("FAILED: {failure}"),
-        None => "passed".into(),
-    };
-    format!("revision {} at {}: {how}", rehearsal.revision, moment(rehearsal.when))
-}
-
-/// A size such as `20.5 kB`.
-fn size(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["kB", "MB", "GB", "TB"];
-    if bytes < 1000 {
-        return format!("{bytes} B");
-    }
-    let (mut value, mut unit) = (bytes as f64 / 1000.0, 0);
-    while value >= 999.95 && unit + 1 < UNITS.len() {
-        value /= 1000.0;
-        unit += 1;
-    }
-    format!("{value:.1} {}", UNITS[unit])
-}
-
-/// Seconds since 1970 as a date, in UTC.
-fn moment(seconds: u64) -> String {
-    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
-    let date = DateTime::from_secs(seconds).fmt(DateTimeFormat::DateTime);
-    date.unwrap_or_else(|_| "no date".into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_and_dates_are_formatted() {
-        assert_eq!(size(999), "999 B");
-        assert_eq!(size(20_480), "20.5 kB");
-        assert_eq!(size(999_999), "1.0 MB");
-        assert_eq!(size(1_251_000_000), "1.3 GB");
-        assert_eq!(moment(1_790_000_000), "2026-09-21T14:13:20Z");
-        assert_eq!(moment(u64::MAX), "no date");
-    }
 }

@@ -1,5 +1,6 @@
 //! Lays out tables.
 
+use super::terminal::one_line;
 use std::fmt::Write as _;
 
 /// Aligns the cells of a table below their headings. Widths are counted in characters.
@@ -22,6 +23,13 @@ pub(super) fn table<const N: usize>(head: [(&str, Align); N], rows: Vec<[String;
     let heads = line(head.map(|(name, _)| name));
     let lines = rows.iter().map(|row| line(std::array::from_fn(|column| row[column].as_str())));
     std::iter::once(heads).chain(lines).collect::<Vec<String>>().join("\n")
+}
+
+/// Lines that each begin with a label, with the texts aligned.
+pub(super) fn labelled(lines: &[(&str, String)]) -> String {
+    let width = lines.iter().map(|(label, _)| label.chars().count()).max().unwrap_or(0);
+    let lines = lines.iter().map(|(label, text)| one_line(&format!("  {label:width$}  {text}")));
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 #[derive(Clone, Copy)]

@@ -15,7 +15,7 @@ use crate::{
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{Lease, Phase},
-    time::Moment,
+    time::{Moment, Span},
     vote::Health,
 };
 
@@ -30,7 +30,7 @@ impl ClusterView<'_> {
     }
 
     /// When this agent first saw that the present incarnation is open to clients.
-    fn served(&self) -> Moment {
+    pub(crate) fn served(&self) -> Moment {
         let since = self.core.known.opened_since.filter(|(inc, _)| *inc == self.ctrl.inc);
         since.map(|(_, at)| at).unwrap_or_default()
     }
@@ -294,14 +294,18 @@ impl ClusterView<'_> {
     /// After an abort the next attempt waits for `timers.recover`. Each further abort doubles the pause,
     /// up to eight times that (L8). The pause counts from when this agent first saw the phase, because
     /// agents share no clock.
-    fn cool_down(&self) -> Option<Step> {
+    pub(crate) fn cool_down_window(&self) -> Option<(Moment, Span)> {
         let aborts = self.ctrl.aborts;
         if aborts == 0 || self.ctrl.request.is_some() {
             return None;
         }
         let doublings = aborts.min(ABORTS_PER_WINDOW + 1);
         let window = self.timers().recover.times(1 << (doublings - 1));
-        let since = self.core.known.phase_since.map(|(_, since)| since)?;
+        Some((self.core.known.phase_since.map(|(_, since)| since)?, window))
+    }
+
+    fn cool_down(&self) -> Option<Step> {
+        let (aborts, (since, window)) = (self.ctrl.aborts, self.cool_down_window()?);
         if self.now.since(since) >= window {
             return None;
         }
@@ -389,7 +393,7 @@ impl ClusterView<'_> {
             }
             QuorumState::Pending | QuorumState::QuorumLost => {
                 let text = alloc::format!(
-                    "it is not proven yet whether etcd has a quorum; not healthy or not voting: {}",
+                    "no member reports a quorum, and its loss is not confirmed yet; not healthy or silent: {}",
                     failing.join(", ")
                 );
                 Step::wait(ReasonCode::EvidenceMissing, text)

@@ -24,6 +24,7 @@ mod leading;
 mod saving;
 mod operator;
 mod status;
+mod outlook;
 #[cfg(debug_assertions)]
 pub mod model;
 pub(crate) mod member;
@@ -33,7 +34,9 @@ pub(crate) mod replace;
 pub use alarms::RaisedAlarm;
 pub use known::commands::CommandReply;
 pub use member::takeover::THE_CLOUD;
+pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
 pub use policy::{CloudTrust, Mode, Policy, Threshold};
+pub use restore::preview::RestorePreview;
 pub use state::Coordinator;
 pub use status::{ClusterStatus, MemberStatus};
 pub use turn::{RequestedEffect, Turn};
@@ -215,7 +218,7 @@ impl Coordinator {
                 alloc::format!("{what}; the agent reads it again before it decides anything");
             let trouble = self
                 .known
-                .trouble(Lane::LockTable, "the agent decides nothing until it can read the table");
+                .trouble(Lane::LockTable, "the agent decides nothing until that store answers");
             trouble.unwrap_or_else(|| Reason::new(ReasonCode::Blind, text))
         };
         let known = &self.known;
@@ -256,7 +259,7 @@ impl Coordinator {
         let (_, records) = known.records.as_ref().ok_or_else(|| {
             let text = "the agent decides nothing before it has read the lock table";
             let trouble = known
-                .trouble(Lane::LockTable, "the agent decides nothing until it can read the table");
+                .trouble(Lane::LockTable, "the agent decides nothing until that store answers");
             trouble.unwrap_or_else(|| blind(text))
         })?;
         let (observed_at, observation) = known.observation.as_ref().ok_or_else(|| {

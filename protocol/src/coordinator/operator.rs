@@ -170,11 +170,19 @@ impl ClusterView<'_> {
                     Adoption { sha256, inc: now, by, because, unix_time: said },
                 )
             }
-            Command::Pause { because } => {
-                recorded(ClusterRecord { paused: Some(because), ..ctrl() }, "automation is paused")
+            Command::Pause { because, until: paused_until } => {
+                let after = ClusterRecord { paused: Some(because), paused_until, ..ctrl() };
+                recorded(after, "automation is paused")
             }
-            Command::Resume => {
-                recorded(ClusterRecord { paused: None, ..ctrl() }, "automation is on again")
+            // an operator may have begun another pause since the agent saw that one end
+            Command::EndPause { unix_time }
+                if self.ctrl.paused_until.is_none_or(|until| unix_time < until) =>
+            {
+                refuse(ReasonCode::Paused, "no pause ends now")
+            }
+            Command::Resume | Command::EndPause { .. } => {
+                let after = ClusterRecord { paused: None, paused_until: None, ..ctrl() };
+                recorded(after, "automation is on again")
             }
         }
     }
@@ -251,7 +259,7 @@ impl ClusterView<'_> {
         }
     }
 
-    fn decide_restore(&self, request: RestoreRequest) -> CommandResult {
+    pub(crate) fn decide_restore(&self, request: RestoreRequest) -> CommandResult {
         let alive = self.verdict() == QuorumState::QuorumAlive;
         if alive && !request.rollback {
             let text = "etcd has a quorum, so nothing has to be restored: to go back to an earlier \

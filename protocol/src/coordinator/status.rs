@@ -5,10 +5,11 @@ use crate::{
     coordinator::{alarms::RaisedAlarm, cluster_view::ClusterView, state::Coordinator},
     fence,
     manifest::Manifest,
+    plan::Plan,
     reason::Reason,
     received_votes::QuorumState,
     registry::{Adoption, Evidence, Phase, RestoreRequest, RestoreSource, WaitingFor},
-    time::Moment,
+    time::{Moment, Span},
     version::InstalledVersions,
     vote::Health,
 };
@@ -29,6 +30,14 @@ pub struct ClusterStatus {
     pub parked: Option<WaitingFor>,
     /// The reason if an operator paused automation.
     pub paused: Option<String>,
+    /// When that pause ends, in seconds since 1970.
+    pub paused_until: Option<u64>,
+    /// The version of the cluster record.
+    pub version: u64,
+    /// The plan of the present incarnation, if this agent has read it.
+    pub plan: Option<Plan>,
+    /// How often snapshots are saved; zero: only when an operator asks.
+    pub save_period: Span,
     /// An operator's request for a restore that is not finished.
     pub request: Option<RestoreRequest>,
     /// How etcd's voters differ from those on record.
@@ -97,6 +106,13 @@ impl Coordinator {
             attempt: view.ctrl.attempt,
             parked: view.ctrl.parked,
             paused: view.ctrl.paused.clone(),
+            paused_until: view.ctrl.paused_until,
+            version: view.ctrl.version,
+            plan: view.plan().cloned(),
+            save_period: match (&view.records.save, self.policy.timers.snapshot) {
+                (Some(saver), period) if period.0 > 0 => saver.period.max(period),
+                (_, period) => period,
+            },
             request: view.ctrl.request.clone(),
             drift: view.ctrl.drift.clone(),
             alarms: view.raised_alarms(),

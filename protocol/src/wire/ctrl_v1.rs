@@ -7,7 +7,7 @@ use super::{
     parts_v1, row,
 };
 use crate::{
-    cluster::{Nonce, SeatId},
+    cluster::{Digest, Nonce, SeatId},
     registry::{
         Adoption, Approval, ClusterRecord, Lease, Operation, Phase, RestoreRequest, Stage,
         UnattendedMember, WaitingFor,
@@ -58,6 +58,8 @@ struct CtrlV1<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     paused: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pause_end: Option<PauseEndV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     members_seen: Option<u64>,
     aborts: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +69,15 @@ struct CtrlV1<'a> {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     adopted: Vec<AdoptionV1<'a>>,
     op_id: &'a str,
+}
+
+/// Agents of the first release leave this attribute in place when they end a pause or begin another. So it names
+/// the pause that it belongs to.
+#[derive(Serialize)]
+struct PauseEndV1 {
+    at: u64,
+    /// The short digest of `paused`.
+    of: String,
 }
 
 #[derive(Serialize)]
@@ -165,6 +176,10 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
         op: ctrl.op.as_ref().map(operation),
         drift: ctrl.drift.as_deref(),
         paused: ctrl.paused.as_deref(),
+        pause_end: ctrl
+            .paused_until
+            .zip(ctrl.paused.as_deref())
+            .map(|(at, paused)| PauseEndV1 { at, of: Digest::of(paused.as_bytes()).short() }),
         members_seen: Some(ctrl.members_seen).filter(|attempt| *attempt > 0),
         aborts: ctrl.aborts,
         parked: ctrl.parked.map(WaitingFor::name),
@@ -214,6 +229,7 @@ fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
         op: at.get("op").optional(read_operation)?,
         drift: at.get("drift").optional(Node::text)?,
         paused: at.get("paused").optional(Node::text)?,
+        paused_until: read_pause_end(at)?,
         members_seen: at.get("members_seen").optional(Node::number)?.unwrap_or_default(),
         aborts: at.get("aborts").number32()?,
         parked: at.get("parked").optional(|parked| parked.named(WaitingFor::parse))?,
@@ -221,6 +237,16 @@ fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
         approved: at.get("approved").optional(|all| all.list(read_approval))?.unwrap_or_default(),
         op_id: at.get("op_id").text()?,
     })
+}
+
+fn read_pause_end(ctrl: &Fields<'_>) -> Result<Option<u64>, WireError> {
+    let end = ctrl.get("pause_end").optional(|end| {
+        let end = end.map()?;
+        Ok((end.get("at").number()?, end.get("of").text()?))
+    })?;
+    let paused = ctrl.get("paused").optional(Node::text)?;
+    let pause = paused.map(|paused| Digest::of(paused.as_bytes()).short());
+    Ok(end.filter(|(_, of)| Some(of) == pause.as_ref()).map(|(at, _)| at))
 }
 
 fn unattended(member: &UnattendedMember) -> UnattendedV1<'_> {

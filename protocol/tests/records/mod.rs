@@ -209,6 +209,7 @@ pub(crate) fn minimal_plan() -> Plan {
 
 /// A cluster record with all fields.
 pub(crate) fn full_ctrl() -> ClusterRecord {
+    let plan_key = text("inc/1/plan/3-4-5feceb66ffc8.json");
     ClusterRecord {
         version: 41,
         uid: text("6f1d8a3e"),
@@ -231,10 +232,7 @@ pub(crate) fn full_ctrl() -> ClusterRecord {
         opened: true,
         attempt: 7,
         aborted: Some(AttemptId { inc: 1, attempt: 6 }),
-        plan: Some(ObjectRef {
-            key: text("inc/1/plan/3-4-5feceb66ffc8.json"),
-            sha256: digest("plan"),
-        }),
+        plan: Some(ObjectRef { key: plan_key, sha256: digest("plan") }),
         source: Some(source()),
         request: Some(RestoreRequest {
             rollback: true,
@@ -254,6 +252,7 @@ pub(crate) fn full_ctrl() -> ClusterRecord {
         }),
         drift: Some(text("etcd lists voter 9")),
         paused: Some(text("maintenance")),
+        paused_until: None,
         members_seen: 5,
         aborts: 2,
         parked: Some(WaitingFor::Approval(ApprovalReason::Loss)),
@@ -302,6 +301,7 @@ pub(crate) fn minimal_ctrl() -> ClusterRecord {
         op: None,
         drift: None,
         paused: None,
+        paused_until: None,
         members_seen: 0,
         aborts: 0,
         parked: None,

@@ -128,7 +128,7 @@ pub(super) fn command(command: OperatorCommand) -> Command {
         OperatorCommand::Attest(seat) => {
             Command::Attest { seat_id: SeatId(seat as u8), by, because }
         }
-        OperatorCommand::Pause => Command::Pause { because },
+        OperatorCommand::Pause => Command::Pause { because, until: None },
         OperatorCommand::Resume => Command::Resume,
     }
 }

@@ -26,7 +26,7 @@ impl Sim {
         let command = match planned.fault {
             Fault::Pause => {
                 self.follow_up(planned.duration, FollowUp::Unpause);
-                Command::Pause { because: because() }
+                Command::Pause { because: because(), until: None }
             }
             Fault::Restore => Command::Restore(request(false)),
             Fault::Rollback => Command::Restore(request(true)),

@@ -14,7 +14,7 @@ use super::{
     host::node_config,
     world::{Shared, World},
 };
-use agent::driver::download_snapshot_file;
+use agent::{driver::download_snapshot_file, ports::clock::Clock};
 use protocol::{
     cluster::{Digest, SeatId},
     limits::SLOTS_MAX,
@@ -24,6 +24,7 @@ use protocol::{
         RetentionDecision, RetentionPolicy,
     },
     snapshot_checks,
+    time::Moment,
     wire::{Keys, parse_manifest, parse_plan, parse_vote},
 };
 use simulations::drill::object_store;
@@ -77,6 +78,18 @@ impl SnapshotChecks {
 
     fn age(&self, full: &str, now: u64) -> Option<u64> {
         self.first_seen.get(full).map(|first_seen| (now - first_seen) * RETENTION_SPEED / 1000)
+    }
+}
+
+struct StandingClock;
+
+impl Clock for StandingClock {
+    fn now(&self) -> Moment {
+        Moment(0)
+    }
+
+    fn unix(&self) -> u64 {
+        RETENTION_START
     }
 }
 
@@ -145,7 +158,8 @@ impl BucketView<'_> {
     ) -> Result<(), String> {
         let mut ports = world.ports.clone().ok_or("no agent was started")?;
         ports.store = Arc::new(ReadOnlyBucket { objects: Arc::clone(self.objects), allowed });
-        let alone = tokio::runtime::Builder::new_current_thread().build();
+        ports.clock = Arc::new(StandingClock); // a host's clock needs the world, which is locked
+        let alone = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let alone = alone.map_err(|error| error.to_string())?;
         let file =
             alone.block_on(download_snapshot_file(ports, node_config(self.scratch), manifest));

@@ -338,6 +338,7 @@ async fn errors_name_what_is_missing() {
         ("expired", session("metadata", now), "have expired"),
         ("no-profile", servers.profile("nobody"), "profile `nobody` was not defined"),
         ("no-trust", servers.profile("stranger"), "AccessDenied, not authorized: sts:AssumeRole"),
+        ("two-lines", access_keys("fi\nle").to_vec(), "the access key id contains"),
         ("no-login", servers.profile("sso"), "aws sso login"),
         ("old-login", servers.profile("sso"), "aws sso login"),
     ];
@@ -348,4 +349,30 @@ async fn errors_name_what_is_missing() {
         assert!(!stderr.contains("SdkBody"), "{case}: the message contains a raw answer: {stderr}");
     });
     futures::future::join_all(settings_of).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn white_space_around_credentials_does_no_harm() {
+    let stores = Stores::start().await;
+    for end in [" ", "\n", "\r\n"] {
+        let keys = access_keys("environment").map(|(name, value)| (name, value + end));
+        let (_, doctor, stderr) =
+            run(&stores.env("pasted", &keys), &["doctor", "-o", "json"]).await;
+        assert!(!doctor.is_empty(), "{end:?}: {stderr}");
+        assert_eq!(failed_findings(&doctor), Vec::<String>::new(), "{end:?}: {stderr}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_credentials_file_in_another_encoding_is_named() {
+    let stores = Stores::start().await;
+    let text = "\u{feff}[default]\naws_access_key_id = file\naws_secret_access_key = file-secret\n";
+    let env = stores.env("windows", &[("AWS_REGION", "eu-central-1".into())]);
+    for bytes in [text.into(), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()]
+    {
+        let file = write(&stores.home("windows"), ".aws/credentials", "");
+        fs::write(&file, bytes).expect("written");
+        let (_, _, stderr) = run(&env, &["snapshot", "ls"]).await;
+        assert!(stderr.contains(&format!("{file} must be saved as UTF-8")), "{stderr}");
+    }
 }

@@ -3,7 +3,7 @@
 //! The sources are those of the SDK's default chain: environment, profiles, a token file, a container's
 //! agent, the instance's metadata.
 
-use crate::ports::object_store::StoreError;
+use crate::{limits, ports::object_store::StoreError};
 
 use aws_config::{
     SdkConfig, default_provider::credentials::DefaultCredentialsChain, meta::ProviderChainError,
@@ -16,6 +16,7 @@ use aws_credential_types::{
 use aws_smithy_types::error::ErrorMetadata;
 use std::{
     error::Error,
+    path::PathBuf,
     time::{Duration, SystemTime},
 };
 use tokio::{sync::Mutex, task::JoinHandle};
@@ -110,7 +111,43 @@ async fn load_from_chain(sdk: SdkConfig) -> Result {
         config = config.with_timeout_config(timeouts.clone());
     }
     let chain = DefaultCredentialsChain::builder().configure(config).region(sdk.region().cloned());
-    chain.build().await.provide_credentials().await
+    let found = chain.build().await.provide_credentials().await;
+    checked(found.map_err(|error| wrong_encoding().unwrap_or(error))?)
+}
+
+/// The SDK reads its files only as plain UTF-8, and does not say why it skips another one.
+fn wrong_encoding() -> Option<CredentialsError> {
+    let files = [("AWS_SHARED_CREDENTIALS_FILE", "credentials"), ("AWS_CONFIG_FILE", "config")];
+    files.into_iter().find_map(|(variable, name)| {
+        let usual = || Some(std::env::home_dir()?.join(".aws").join(name));
+        let file = std::env::var_os(variable).map(PathBuf::from).or_else(usual)?;
+        let bytes = limits::read(&file, limits::FILE_MAX).ok()?;
+        let is_plain = str::from_utf8(&bytes).is_ok_and(|text| !text.contains(['\u{feff}', '\0']));
+        let text = format!("{} must be saved as UTF-8 without a byte order mark", file.display());
+        (!is_plain).then(|| CredentialsError::invalid_configuration(text))
+    })
+}
+
+/// The credentials without white space at their ends. The SDK panics on a key or token that does not fit into a header.
+fn checked(found: Credentials) -> Result {
+    let (id, secret) = (found.access_key_id().trim(), found.secret_access_key().trim());
+    let token = found.session_token().map(str::trim).filter(|token| !token.is_empty());
+    let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
+    let parts = [
+        ("access key id", is_word(id)),
+        ("secret access key", !secret.contains(char::is_control)),
+        ("session token", token.is_none_or(is_word)),
+    ];
+    if let Some((part, _)) = parts.into_iter().find(|(_, is_valid)| !is_valid) {
+        return Err(CredentialsError::invalid_configuration(format!(
+            "the {part} contains a blank, a line break or a character that is not ASCII: write it on one line"
+        )));
+    }
+    let given = (found.access_key_id(), found.secret_access_key(), found.session_token());
+    if given == (id, secret, token) {
+        return Ok(found);
+    }
+    Ok(Credentials::new(id, secret, token.map(Into::into), found.expiry(), "trimmed"))
 }
 
 /// Beginnings of SDK error texts that explain nothing; their causes do.

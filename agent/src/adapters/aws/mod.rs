@@ -123,6 +123,9 @@ pub enum NoClients {
         "no AWS region is configured, and the instance metadata names none: set AWS_REGION (a store with an endpoint of its own accepts any name)"
     )]
     NoRegion,
+    /// The region can't be a part of a signature.
+    #[error("the AWS region {0:?} contains a blank, a line break or a character that is not ASCII")]
+    BadRegion(String),
     /// `AWS_CA_BUNDLE` can't be used.
     #[error(transparent)]
     BadBundle(#[from] BadBundle),
@@ -155,9 +158,11 @@ pub async fn clients(settings: &AwsOverrides) -> Result<AwsClients, NoClients> {
             loader.credentials_provider(Credentials::new(access, secret, None, None, "settings"));
     }
     let mut sdk = loader.load().await;
-    if sdk.region().is_none() {
-        return Err(NoClients::NoRegion);
+    let region = sdk.region().ok_or(NoClients::NoRegion)?.as_ref().trim().to_owned();
+    if !region.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(NoClients::BadRegion(region));
     }
+    sdk = sdk.into_builder().region(Region::new(region)).build();
     if settings.credentials.is_none() {
         let source = SharedCredentialsProvider::new(CredentialSource::new(sdk.clone()));
         sdk = sdk.into_builder().credentials_provider(source).build();

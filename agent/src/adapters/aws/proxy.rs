@@ -64,3 +64,9 @@ pub(super) fn http_client(trusted: TlsContext, proxy: Option<&Proxy>) -> SharedH
         connector.proxy_config(proxy.clone()).build()
     })
 }
+
+/// A connector with the same ways, for calls that are not the SDK's.
+pub(crate) fn connector(trusted: TlsContext, proxy: Option<&Proxy>) -> Connector {
+    let proxy = proxy.and_then(Proxy::config).unwrap_or_else(ProxyConfig::disabled);
+    Connector::builder().tls_provider(TLS).tls_context(trusted).proxy_config(proxy).build()
+}

@@ -4,9 +4,12 @@
 //! The SDK panics on a bundle that it can't read, so the bundle is checked here first. A machine without any
 //! certificates can still use `http://` endpoints.
 
-use crate::limits::{self, CERTIFICATES_MAX};
+use crate::limits;
 use aws_smithy_http_client::tls::{TlsContext, TrustStore};
-use rustls::RootCertStore;
+use rustls::{
+    RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject as _},
+};
 use std::path::{Path, PathBuf};
 
 /// `AWS_CA_BUNDLE` can't be used.
@@ -38,16 +41,14 @@ pub(crate) fn trusted(bundle: Option<&Path>) -> Result<TlsContext, BadBundle> {
 /// The bundle's bytes, after each certificate in them was parsed.
 fn checked(file: &Path) -> Result<Vec<u8>, BadBundle> {
     let bad = |why: String| BadBundle { file: file.to_owned(), why };
-    let bytes = limits::read(file, CERTIFICATES_MAX).map_err(|why| bad(why.to_string()))?;
-    let loaded = rustls_native_certs::load_certs_from_paths(Some(file), None);
-    if let Some(why) = loaded.errors.first() {
-        return Err(bad(why.to_string()));
-    }
-    if loaded.certs.is_empty() {
-        return Err(bad("it holds no certificate".into()));
+    let bytes = limits::read_pem(file).map_err(|why| bad(why.to_string()))?.into_bytes();
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
+    let certificates = certificates.map_err(|why| bad(why.to_string()))?;
+    if certificates.is_empty() {
+        return Err(bad("it holds no certificate in PEM".into()));
     }
     let mut roots = RootCertStore::empty();
-    for certificate in loaded.certs {
+    for certificate in certificates {
         roots.add(certificate).map_err(|why| bad(why.to_string()))?;
     }
     Ok(bytes)

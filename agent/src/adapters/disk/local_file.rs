@@ -185,7 +185,8 @@ fn write_chunks(
 
 /// Reserves space on the disk, if its file system can.
 fn preallocate(file: &File, size: u64) -> io::Result<()> {
-    match rustix::fs::fallocate(file, FallocateFlags::empty(), 0, size) {
+    // the length is to show how far the download is
+    match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, size) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
         taken => Ok(taken?),
     }

@@ -13,3 +13,5 @@ pub(crate) mod tools;
 pub(crate) mod scratch_member;
 pub(crate) mod salvage;
 pub(crate) mod bolt;
+pub mod expiry;
+pub mod old_members;

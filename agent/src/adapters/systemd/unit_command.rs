@@ -64,8 +64,11 @@ struct Variable {
 /// The variables that a file sets; none if there is no such file. `None`: systemd may find some in it that are not
 /// found here.
 fn read_variables(file: &Path) -> Option<Vec<(String, String)>> {
-    match limits::read_text(file) {
-        Ok(text) => Some(env_file::parse(&text).ok()?.into_iter().collect()),
+    // systemd reads no UTF-16
+    match limits::read(file, limits::FILE_MAX) {
+        Ok(bytes) => {
+            Some(env_file::parse(&String::from_utf8_lossy(&bytes)).ok()?.into_iter().collect())
+        }
         Err(why) if why.kind() == ErrorKind::NotFound => {
             let is_pattern = file.to_string_lossy().contains(['*', '?', '[']);
             (!is_pattern).then(Vec::new)

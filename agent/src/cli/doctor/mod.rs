@@ -56,6 +56,11 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
 
 /// The finding for valid settings, with their sources.
 fn settings_finding(context: &Context<'_>, settings: &Settings) -> Finding {
+    if let Some(flaw) = settings.webhook.as_ref().and_then(|webhook| webhook.flaw.as_ref()) {
+        let problem = Problem::new(Code::Usage, flaw)
+            .next("correct it; docs/monitoring.md#webhook has examples");
+        return Finding::of("settings", CheckOutcome::Warning, problem);
+    }
     let rows = shown(settings, &context.values);
     let origins: BTreeSet<String> = rows.into_iter().filter_map(|row| row.origin).collect();
     let origins = origins.into_iter().collect::<Vec<_>>().join(", ");
@@ -69,9 +74,12 @@ fn conclude(document: &DoctorDocument) -> Result<(), Problem> {
         CheckOutcome::Warning => {
             (Code::Warned, format!("an agent can work here; warnings: {count}"))
         }
-        CheckOutcome::Unknown => {
-            (Code::Unseen, format!("no failure was found; checks without a result: {count}"))
-        }
+        CheckOutcome::Unknown => (
+            Code::Unseen,
+            format!(
+                "it is not known whether an agent can work here; checks without a result: {count}"
+            ),
+        ),
         CheckOutcome::Failure => {
             (Code::Unfit, format!("an agent can't do all of its work here; failures: {count}"))
         }

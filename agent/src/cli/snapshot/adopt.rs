@@ -7,21 +7,20 @@
 
 use crate::{
     cli::{
-        Context,
-        cluster_client::{ClusterClient, WatchTime},
-        operator_commands,
-        snapshot::{SnapshotCatalog, in_bucket},
+        Context, operator_commands,
+        snapshot::{SnapshotCatalog, in_bucket, names::SnapshotName},
         without_agent::failed,
     },
     driver::{CopiedFile, ForeignFile, SnapshotOrigin},
     exit::{Code, Problem},
-    local::{AgentRequest, ReplyDocument},
+    local::{AgentRequest, ReplyDocument, operator_name},
+    ports::snapshots::UNPACK,
     render,
 };
 
 use protocol::{
     adopting,
-    cluster::{ClusterId, Digest},
+    cluster::{ClusterId, Digest, SeatId},
     event::{Failure, FailureKind},
     limits::BECAUSE_MAX,
     manifest::{Manifest, SnapshotTrigger},
@@ -42,6 +41,10 @@ pub(crate) async fn adopt(
         return Err(Problem::new(Code::Usage, text).next("shorten it and run the command again"));
     }
     let catalog = SnapshotCatalog::open(context).await?;
+    let is_id = matches!(SnapshotName::parse(key), SnapshotName::Id(_));
+    // without a snapshot of this id, it is the key of an object
+    let with_id = if is_id { catalog.find(Some(key)).await.ok().map(|it| it.key()) } else { None };
+    let key = with_id.as_deref().unwrap_or(key);
     let of = Manifest::inc_of(key).filter(|inc| key.starts_with(&Manifest::folder(*inc)));
     if let Some(inc) = of {
         check_incarnation(&catalog, inc)?;
@@ -93,12 +96,58 @@ async fn record(
     sha256: Digest,
     because: String,
 ) -> Result<(), Problem> {
-    let now = Some(catalog.executor.ports.clock.unix());
-    let (sha256, by) = (sha256.to_string(), operator_commands::operator_name());
-    let request = AgentRequest::Adopt { sha256, inc, by, because, said: now };
-    let reply: ReplyDocument =
-        ClusterClient::find(context, WatchTime::FreshVotes).await?.ask(&request).await?;
-    operator_commands::show_reply(context, reply)
+    operator_commands::show_reply(context, permit(context, catalog, inc, sha256, because).await?)
+}
+
+/// Records the digest of the snapshot.
+pub(in crate::cli) async fn permit(
+    context: &Context<'_>,
+    catalog: &SnapshotCatalog,
+    inc: u64,
+    sha256: Digest,
+    because: String,
+) -> Result<ReplyDocument, Problem> {
+    let (sha256, said) = (sha256.to_string(), Some(catalog.executor.ports.clock.unix()));
+    let request = AgentRequest::Adopt { sha256, inc, by: operator_name(), because, said };
+    operator_commands::command(context, &request).await
+}
+
+/// Writes the manifest of a file that was copied into incarnation `inc`.
+pub(in crate::cli) async fn publish(
+    context: &Context<'_>,
+    catalog: &SnapshotCatalog,
+    inc: u64,
+    copied: &CopiedFile,
+) -> Result<Manifest, Problem> {
+    let origin = SnapshotOrigin {
+        inc,
+        revision: copied.revision,
+        last: EntryId::default(), // its log was another one
+        committed: true,
+        cluster_id: catalog
+            .ctrl
+            .cluster_id
+            .filter(|_| inc == catalog.ctrl.inc)
+            .unwrap_or(ClusterId(0)),
+        member: None,
+        etcd_version: "not known".into(),
+        min_etcd: copied.min_etcd,
+        reason: SnapshotTrigger::Adopted,
+    };
+    let seat_id = own_seat(context, catalog)?;
+    let published = catalog
+        .executor
+        .publish_without_comparison(&catalog.uid, seat_id, &copied.data, origin)
+        .await;
+    published.map_err(|failure| failed(failure, "listing the snapshot"))
+}
+
+fn own_seat(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<SeatId, Problem> {
+    let name = &context.settings()?.name;
+    catalog.ctrl.seat_named(name).map(|seat| seat.id).ok_or_else(|| {
+        Problem::new(Code::Foreign, format!("the cluster has no member named {name}"))
+            .next("check ETCD_NAME")
+    })
 }
 
 /// Refuses a file that this cluster exported itself. The operator means the file that was at that key before,
@@ -135,8 +184,13 @@ async fn refuse_own(
 /// Why a file could not be checked and copied.
 fn not_copied(failure: Failure, from: &str) -> Problem {
     let is_bad = failure.kind == FailureKind::Bad;
+    let next = if failure.text.ends_with(UNPACK) {
+        "unpack it, upload the result, and adopt that"
+    } else {
+        "use a file that `etcdctl snapshot save` wrote"
+    };
     let problem = failed(failure, &format!("checking and copying {from}"));
-    if is_bad { problem.next("use a file that `etcdctl snapshot save` wrote") } else { problem }
+    if is_bad { problem.next(next) } else { problem }
 }
 
 /// Adopts a file that this cluster did not make: checks it, copies it, records its digest, and writes its
@@ -152,10 +206,12 @@ async fn adopt_foreign(
     let from = own_key.as_deref().unwrap_or_else(|| in_bucket(&settings.bucket, key));
     let inc = source::lineage(&catalog.ctrl);
     check_incarnation(catalog, inc)?;
-    let seat = catalog.ctrl.seat_named(&settings.name).ok_or_else(|| {
-        Problem::new(Code::Foreign, format!("the cluster has no member named {}", settings.name))
-            .next("check ETCD_NAME")
-    })?;
+    own_seat(context, catalog)?;
+    if catalog.executor.ports.store.tail(from, 1).await == Ok(None) {
+        let text = format!("there is no object {from} in the bucket {}", settings.bucket);
+        return Err(Problem::new(Code::NoSnapshot, text)
+            .next("upload the file to that bucket, and give its key"));
+    }
     render::notice(&format!("downloading and checking {from}"), context.output);
     let refused = |failure| not_copied(failure, from);
     let found = catalog.executor.download_foreign(from).await.map_err(refused)?;
@@ -164,32 +220,15 @@ async fn adopt_foreign(
     if copied.as_ref().is_err_and(|failure| failure.kind == FailureKind::Bad) {
         catalog.executor.allow_replacing(&catalog.uid, &found).await; // the file is not a snapshot, so nobody needs it
     }
-    let CopiedFile { data, revision, had_digest, min_etcd } = copied.map_err(refused)?;
-    record(context, catalog, inc, data.file.sha256, because).await?;
-    let origin = SnapshotOrigin {
-        inc,
-        revision,
-        last: EntryId::default(), // its log was another one
-        committed: true,
-        cluster_id: catalog
-            .ctrl
-            .cluster_id
-            .filter(|_| inc == catalog.ctrl.inc)
-            .unwrap_or(ClusterId(0)),
-        member: None,
-        etcd_version: "not known".into(),
-        min_etcd,
-        reason: SnapshotTrigger::Adopted,
-    };
-    let published =
-        catalog.executor.publish_without_comparison(&catalog.uid, seat.id, &data, origin).await;
-    let manifest = published.map_err(|failure| failed(failure, "listing the snapshot"))?;
+    let copied = copied.map_err(refused)?;
+    record(context, catalog, inc, copied.data.file.sha256, because).await?;
+    let manifest = publish(context, catalog, inc, &copied).await?;
     catalog.executor.allow_replacing(&catalog.uid, &found).await;
     let key = manifest.key();
     let mut text = format!(
         "adopted as {key}: a restore uses it if the cluster has no snapshot of its own, and asks an operator first"
     );
-    if !had_digest {
+    if !copied.had_digest {
         text = format!(
             "{text}; it came without a digest: etcd's tools can open it, but nothing else proves its content"
         );

@@ -1,7 +1,9 @@
-//! `snapshot`: lists, inspects, verifies, adopts, prunes and rehearses the snapshots in the bucket. None of
+//! `snapshot`: lists, inspects, verifies, gets, adopts, prunes and rehearses the snapshots in the bucket. None of
 //! these verbs needs an agent.
 
 pub(crate) mod adopt;
+mod get;
+pub(crate) mod names;
 pub(crate) mod prune;
 pub(crate) mod rehearse;
 
@@ -11,7 +13,7 @@ use crate::{
         discover, failed, known_cluster, not_founded, read_records, registry_lost, unless_failed,
     },
     config::snapshots::seconds,
-    driver::{Executor, perform},
+    driver::{Executor, perform, snapshot::temporary_file::DownloadedSnapshot},
     exit::{Code, Problem},
     local::snapshots::{
         AdoptionDocument, ListedSnapshot, ObjectDocument, SnapshotListDocument,
@@ -21,14 +23,17 @@ use crate::{
 };
 
 use clap::{Args, Subcommand};
+use names::SnapshotName;
 use protocol::{
     effect::{DataEffect, Effect},
+    event::Outcome,
     manifest::Manifest,
-    registry::{ClusterRecord, Records, adoption},
+    registry::{ClusterRecord, ObjectRef, Records, RestoreSource, adoption},
     retention::RetentionPolicy,
     snapshot_checks, source,
+    version::EtcdVersion,
 };
-use std::{num::NonZeroUsize, sync::Arc};
+use std::{num::NonZeroUsize, ops::RangeInclusive, path::PathBuf, sync::Arc};
 
 /// Which snapshots `prune` keeps.
 #[derive(Debug, Args)]
@@ -61,6 +66,7 @@ fn time(text: &str) -> Result<u64, String> {
 #[derive(Debug, Subcommand)]
 pub enum SnapshotVerb {
     /// List the snapshots, newest first
+    #[command(alias = "list")]
     Ls {
         /// Also list those of earlier incarnations, from before the last restore
         #[arg(long)]
@@ -71,17 +77,24 @@ pub enum SnapshotVerb {
     },
     /// Show one snapshot and the objects that it consists of
     Inspect {
-        /// Key of its manifest, as `ls` shows it; default: the newest
+        /// An id or a key as `ls` shows them, an age such as 2h, or latest, which is the default
         key: Option<String>,
     },
     /// Download a snapshot and check that it is complete and matches its manifest
     Verify {
-        /// Key of its manifest, as `ls` shows it; default: the newest
+        /// An id or a key as `ls` shows them, an age such as 2h, or latest, which is the default
         key: Option<String>,
+    },
+    /// Write a snapshot as one plain file, which etcdutl and other tools can read
+    Get {
+        /// An id or a key as `ls` shows them, an age such as 2h, or latest
+        key: String,
+        /// The file to write; it must not exist
+        file: PathBuf,
     },
     /// Permit restores to use a snapshot that is doubtful, or that this cluster did not make
     Adopt {
-        /// Key of a manifest as `ls` shows it, or of any object in the bucket, such as an old snapshot.db
+        /// An id or a key as `ls` shows them, or the key of any object in the bucket, such as an old snapshot.db
         key: String,
         /// How you know that the snapshot is right, which is stored
         #[arg(long, value_parser = super::reason())]
@@ -94,7 +107,7 @@ pub enum SnapshotVerb {
     Prune(PruneOptions),
     /// Test a snapshot: restore a copy beside the running member and start etcd with it
     Rehearse {
-        /// Key of its manifest, as `ls` shows it; default: the newest
+        /// An id or a key as `ls` shows them, an age such as 2h, or latest, which is the default
         key: Option<String>,
     },
 }
@@ -112,6 +125,7 @@ pub(super) async fn run(context: &Context<'_>, what: SnapshotVerb) -> Result<(),
         SnapshotVerb::Ls { .. }
         | SnapshotVerb::Inspect { .. }
         | SnapshotVerb::Verify { .. }
+        | SnapshotVerb::Get { .. }
         | SnapshotVerb::Rehearse { .. } => "its temporary files are removed",
     };
     unless_interrupted(act(context, what), done).await
@@ -122,6 +136,7 @@ async fn act(context: &Context<'_>, what: SnapshotVerb) -> Result<(), Problem> {
         SnapshotVerb::Ls { all, limit } => ls(context, all, limit).await,
         SnapshotVerb::Inspect { key } => inspect(context, key).await,
         SnapshotVerb::Verify { key } => verify(context, key).await,
+        SnapshotVerb::Get { key, file } => get::get(context, &key, &file).await,
         SnapshotVerb::Adopt { key, because, force } => {
             adopt::adopt(context, &key, because, force.as_deref()).await
         }
@@ -142,7 +157,7 @@ impl SnapshotCatalog {
     pub(super) async fn open(context: &Context<'_>) -> Result<Self, Problem> {
         let settings = context.settings()?;
         let node_config = node_config_with_keys(settings)?;
-        let executor = Executor::new(context.factory.ports(settings).await?, node_config);
+        let executor = context.executor(node_config).await?;
         let Some(uid) = discover(&executor).await? else {
             return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
         };
@@ -181,9 +196,73 @@ impl SnapshotCatalog {
         read.map_err(|failure| failed(failure, "reading the manifests"))
     }
 
-    /// The snapshot with this key or, for `None`, the one that a restore would choose.
-    pub(super) async fn find(&self, key: Option<&str>) -> Result<Manifest, Problem> {
-        let Some(key) = key else { return self.newest().await };
+    /// The keys and ages of the manifests of these incarnations, the newest first. None of them is read.
+    async fn keys(&self, incs: RangeInclusive<u64>) -> Result<Vec<(String, Option<u64>)>, Problem> {
+        let (keys, mut all) = (self.executor.keys(&self.uid), Vec::new());
+        for inc in incs {
+            let listed =
+                self.executor.ports.store.list_stored(&keys.under(&Manifest::folder(inc))).await;
+            let listed =
+                listed.map_err(|error| super::agent::store_problem("the bucket", &error))?;
+            let below =
+                listed.iter().filter_map(|it| Some((keys.strip(&it.key)?.to_owned(), it.age)));
+            all.extend(below.filter(|(key, _)| Manifest::is_key(key, inc)));
+        }
+        all.reverse();
+        Ok(all)
+    }
+
+    /// The snapshot with this name or, for `None`, the one that a restore would choose.
+    pub(super) async fn find(&self, name: Option<&str>) -> Result<Manifest, Problem> {
+        match name.map_or(SnapshotName::Latest, SnapshotName::parse) {
+            SnapshotName::Latest => self.newest().await,
+            SnapshotName::Key(key) => self.at_key(&key).await,
+            SnapshotName::Id(id) => {
+                let listed = self.keys(1..=self.ctrl.inc).await?;
+                self.at_key(names::key_with_id(&id, &listed)?).await
+            }
+            SnapshotName::Age(wanted) => {
+                let listed = self.keys(self.ctrl.inc..=self.ctrl.inc).await?;
+                for (key, _) in listed.iter().filter(|(_, age)| *age >= Some(wanted)) {
+                    let manifest = self.at_key(key).await?;
+                    if snapshot_checks::is_trusted(&manifest, &self.ctrl.adopted) {
+                        return Ok(manifest);
+                    }
+                }
+                Err(names::none_so_old(wanted, &listed))
+            }
+        }
+    }
+
+    /// Downloads a snapshot as one file, and checks its digest.
+    pub(super) async fn download(
+        &self,
+        manifest: &Manifest,
+    ) -> Result<DownloadedSnapshot, Problem> {
+        let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
+        let file = self.executor.fetch(&self.uid, &object_ref, manifest.size).await;
+        file.map_err(|failure| failed(failure, &format!("downloading {}", manifest.key())))
+    }
+
+    /// Checks a snapshot as a restore does. Returns the oldest etcd that can open it, if its file names one.
+    pub(super) async fn verify(&self, manifest: &Manifest) -> Result<Option<EtcdVersion>, Problem> {
+        self.verify_source(source::from_manifest(manifest, 0), &manifest.key()).await
+    }
+
+    /// The same for a snapshot of which no manifest is at hand.
+    pub(super) async fn verify_source(
+        &self,
+        source: RestoreSource,
+        name: &str,
+    ) -> Result<Option<EtcdVersion>, Problem> {
+        let effect_context = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
+        let effect = Effect::Data(DataEffect::Verify(source));
+        let proven = perform::perform(&self.executor, &effect_context, &effect).await;
+        let proven = unless_failed(proven, &format!("verifying {name}"))?;
+        Ok(if let Outcome::NeedsEtcd(version) = proven { Some(version) } else { None })
+    }
+
+    async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
         let full = self.executor.keys(&self.uid).under(key);
         let found = self.executor.manifest_at(&full).await;
         let found = found.map_err(|failure| failed(failure, &format!("reading {key}")))?;
@@ -195,7 +274,7 @@ impl SnapshotCatalog {
     }
 
     /// The snapshot that a restore would choose.
-    async fn chosen(&self) -> Result<Option<Manifest>, Problem> {
+    pub(super) async fn chosen(&self) -> Result<Option<Manifest>, Problem> {
         let read = self.executor.manifests(&self.uid, self.ctrl.inc, &[]).await;
         let manifests = read.map_err(|failure| failed(failure, "reading the manifests"))?;
         Ok(source::newest(&self.ctrl, &manifests).cloned())
@@ -241,6 +320,15 @@ async fn ls(context: &Context<'_>, all: bool, limit: Option<NonZeroUsize>) -> Re
             break;
         }
     }
+    // `--limit` lists only the newest names, so its ids keep all their digits
+    if limit.is_none() {
+        let keys = catalog.keys(1..=catalog.ctrl.inc).await?;
+        let mut ids: Vec<&str> = keys.iter().map(|(key, _)| names::id_in(key)).collect();
+        ids.sort_unstable();
+        for listed in &mut listing.snapshots {
+            listed.id = names::short_id(&listed.key, &ids).into();
+        }
+    }
     render::listing(&listing, context.output);
     Ok(())
 }
@@ -269,10 +357,7 @@ async fn inspect(context: &Context<'_>, key: Option<String>) -> Result<(), Probl
 async fn verify(context: &Context<'_>, key: Option<String>) -> Result<(), Problem> {
     let catalog = SnapshotCatalog::open(context).await?;
     let manifest = catalog.find(key.as_deref()).await?;
-    let effect_context = perform::EffectContext { uid: Some(catalog.uid.clone()), seat_id: None };
-    let effect = Effect::Data(DataEffect::Verify(source::from_manifest(&manifest, 0)));
-    let proven = perform::perform(&catalog.executor, &effect_context, &effect).await;
-    unless_failed(proven, &format!("verifying {}", manifest.key()))?;
+    catalog.verify(&manifest).await?;
     let text = format!(
         "verified: {} is complete, revision {}, {} bytes",
         manifest.key(),

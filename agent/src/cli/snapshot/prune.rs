@@ -84,6 +84,16 @@ pub(crate) async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<
     };
     let verdicts = decided.iter().map(verdict).collect();
     let problem = undeleted(&refused);
+    if !dry_run && problem.is_none() {
+        let noted =
+            catalog.executor.change_history(&catalog.uid, |history| history.pruned = Some(now));
+        if let Err(error) = noted.await {
+            render::notice(
+                &format!("this run is not on record, so an alert may stay: {error}"),
+                context.output,
+            );
+        }
+    }
     render::pruned(&PruneDocument::new(dry_run, verdicts, garbage, refused), context.output);
     problem.map_or(Ok(()), Err)
 }

@@ -21,6 +21,7 @@ use crate::{
         object_store::{ObjectTail, StoreError},
         snapshots::VerifiedFile,
     },
+    report::progress::MeasuredWork,
 };
 
 use futures_util::future::try_join_all;
@@ -33,12 +34,14 @@ use protocol::{
     registry::ObjectRef,
     wire::{PACK_TRAILER, parse_pack_index, parse_pack_trailer},
 };
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 /// Bytes that are read first from the end of a pack. Most indexes are shorter, so that one request is enough.
 const TAIL: u64 = 256 << 10;
 /// How many objects of a chain are looked up at the same time.
 const LOOKUPS_AT_ONCE: usize = 16;
+/// How often the progress of a download is measured.
+const MEASURED_EVERY: Duration = Duration::from_millis(250);
 
 pub(crate) fn is_pack(key: &str) -> bool {
     Path::new(key).extension().is_some_and(|extension| extension == "pack")
@@ -172,12 +175,30 @@ impl Executor {
         &self,
         uid: &str,
         key: &str,
+        (work, before): (&MeasuredWork, u64),
     ) -> Result<(TemporaryFile, SizeAndDigest), Failure> {
         let full = self.keys(uid).under(key);
         let file = self.scratch();
-        let moved = self.ports.store.download(&full, &file.0).await.map_err(store_failed)?;
+        let moved = self.download_to(&full, &file.0, work, before).await?;
         let moved = moved.ok_or_else(|| bad(format!("{full} is not in the bucket")))?;
         Ok((file, moved))
+    }
+
+    /// Downloads an object as a part of `work`, of which so many bytes were done `before`.
+    pub(super) async fn download_to(
+        &self,
+        key: &str,
+        file: &Path,
+        work: &MeasuredWork,
+        before: u64,
+    ) -> Result<Option<SizeAndDigest>, Failure> {
+        let mut download = self.ports.store.download(key, file);
+        loop {
+            if let Ok(done) = tokio::time::timeout(MEASURED_EVERY, &mut download).await {
+                return done.map_err(store_failed);
+            }
+            work.set_done(before + std::fs::metadata(file).map_or(0, |file| file.len()));
+        }
     }
 
     /// Size and digest of a file.
@@ -195,6 +216,7 @@ impl Executor {
         &self,
         uid: &str,
         base: Option<&ObjectRef>,
+        work: &MeasuredWork,
     ) -> Result<(TemporaryFile, SizeAndDigest), Failure> {
         let Some(base) = base else {
             let file = self.scratch();
@@ -202,7 +224,7 @@ impl Executor {
             made.map_err(|error| disk_failed(&error, "creating the snapshot's file"))?;
             return Ok((file, SizeAndDigest { size: 0, sha256: Digest::of(b"") }));
         };
-        let (file, found) = self.download(uid, &base.key).await?;
+        let (file, found) = self.download(uid, &base.key, (work, 0)).await?;
         if found.sha256 != base.sha256 {
             let (key, found, wanted) = (&base.key, &found.sha256, &base.sha256);
             return Err(bad(format!("{key} is damaged: its sha256 is {found}, not {wanted}")));
@@ -234,9 +256,13 @@ impl Executor {
         let largest = packs.iter().map(|part| part.stored).max();
         let written = file.saturating_add(largest.unwrap_or(0));
         self.has_space(space::needed(written), "to download a snapshot")?;
-        let (file, base_file) = self.download_base(uid, base.as_ref()).await?;
+        let total = packs.iter().fold(base_size, |sum, part| sum.saturating_add(part.stored));
+        let (work, mut done) = (self.begin_work("downloads the snapshot", total), base_size);
+        let (file, base_file) = self.download_base(uid, base.as_ref(), &work).await?;
         for PackInChain { key, pack, stored } in packs.into_iter().rev() {
-            let (blocks, _) = self.download(uid, &key).await?;
+            work.set_done(done);
+            let (blocks, _) = self.download(uid, &key, (&work, done)).await?;
+            done = done.saturating_add(stored);
             let (onto, keys) = (file.0.clone(), self.config.snapshot_keys.clone());
             let apply = move || apply_pack(&pack, (&blocks.0, stored), &onto, &keys);
             let applied = tokio::task::spawn_blocking(apply).await.map_err(unavailable)?;

@@ -38,7 +38,8 @@ impl Executor {
         let tail = tail.ok_or_else(absent)?;
         self.has_space(space::needed(tail.size), "to download a snapshot")?;
         let file = self.scratch();
-        let found = self.ports.store.download(key, &file.0).await.map_err(store_failed)?;
+        let work = self.begin_work("downloads the file", tail.size);
+        let found = self.download_to(key, &file.0, &work, 0).await?;
         let sha256 = found.ok_or_else(absent)?.sha256;
         Ok(ForeignFile { file, key: key.to_owned(), etag: tail.etag, sha256 })
     }
@@ -62,8 +63,7 @@ impl Executor {
             append(file, &found.sha256)
                 .map_err(|error| disk_failed(&error, "adding a digest to the file"))?;
         }
-        let mut chunks = snapshots.read_chunks(file).await?;
-        let data = self.store_whole(uid, inc, &mut *chunks, false).await?;
+        let data = self.upload_file(uid, inc, file).await?;
         Ok(CopiedFile { data, revision, had_digest, min_etcd: inspected.min_etcd })
     }
 

@@ -9,7 +9,9 @@ pub(crate) mod codec;
 pub(crate) mod chain;
 pub(crate) mod open_chain;
 pub(crate) mod manifest_cache;
-mod temporary_file;
+pub(crate) mod temporary_file;
+mod counted;
+mod old_member;
 pub(crate) mod diff;
 pub(crate) mod content;
 pub(crate) mod catalogue;
@@ -29,12 +31,12 @@ use crate::{
         executor::Executor,
         failures::{EffectResult, bad, store_failed, unavailable},
         snapshot::{
-            chain::is_pack, content::SnapshotFacts, store::StoredData,
+            chain::is_pack, content::SnapshotFacts, counted::CountedChunks, store::StoredData,
             temporary_file::TemporaryFile,
         },
     },
     ports::{
-        etcd::MemberEndpoint,
+        etcd::{MemberEndpoint, SnapshotStream as _},
         object_store::PutOutcome,
         snapshots::{InspectedSnapshot, SalvagedData},
     },
@@ -99,9 +101,11 @@ impl Executor {
         let endpoint = self.endpoint().await;
         let status = self.status(&endpoint).await?;
         let before = self.manifests_before(uid, save).await?;
-        let mut snapshot = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
+        let snapshot = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
+        let work = self.begin_work("saves a snapshot", snapshot.database_size());
+        let mut snapshot = CountedChunks::new(snapshot, work);
         let mut chain = self.chain.lock().await;
-        let (data, step) = self.store_snapshot(uid, save, &mut *snapshot, &mut chain).await?;
+        let (data, step) = self.store_snapshot(uid, save, &mut snapshot, &mut chain).await?;
         let streamed = snapshot.stream_facts();
         let streamed = streamed.ok_or_else(|| unavailable("etcd's snapshot did not end"))?;
         let origin = SnapshotOrigin {
@@ -202,6 +206,7 @@ impl Executor {
     ) -> EffectResult {
         self.cache.forget().await; // the copy of the member and its snapshot need the space
         let file = self.scratch();
+        let _work = self.begin_work("makes a snapshot from its stopped member", 0);
         // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
         let (salvaged, cluster_id, member) = match self.ports.machine.data().await.log {
             LogState::Present { cluster_id, member_id } => {
@@ -251,7 +256,7 @@ impl Executor {
     }
 
     /// Checks a whole file and stores it.
-    async fn store_file(
+    pub(crate) async fn store_file(
         &self,
         uid: &str,
         inc: u64,
@@ -261,8 +266,14 @@ impl Executor {
         if !inspected.trailer_matches {
             return Err(bad("the snapshot does not match its own sha256, so it is not stored"));
         }
-        let mut chunks = self.ports.snapshots.read_chunks(file).await.map_err(Failure::from)?;
-        Ok((self.store_whole(uid, inc, &mut *chunks, false).await?, inspected))
+        Ok((self.upload_file(uid, inc, file).await?, inspected))
+    }
+
+    async fn upload_file(&self, uid: &str, inc: u64, file: &Path) -> Result<StoredData, Failure> {
+        let size = std::fs::metadata(file).map_or(0, |file| file.len());
+        let chunks = self.ports.snapshots.read_chunks(file).await?;
+        let mut chunks = CountedChunks::new(chunks, self.begin_work("uploads a snapshot", size));
+        self.store_whole(uid, inc, &mut chunks, false).await
     }
 
     /// Publishes a snapshot without comparing it with earlier ones or with other members: a salvage, or a
@@ -357,6 +368,7 @@ impl Executor {
             self.delete_abandoned(None).await; // what the present plan needs is restored again
         }
         let file = self.fetch(uid, object_ref, source.size).await?;
+        let _work = self.begin_work("checks the snapshot", 0);
         let inspected = self.ports.snapshots.inspect(file.verified.path()).await?;
         if !inspected.trailer_matches || inspected.revision != source.revision {
             return Err(bad(format!(
@@ -379,6 +391,7 @@ impl Executor {
         let needed = space::needed_to_restore(size).saturating_sub(written_before);
         self.has_space(needed, "to restore a snapshot")?;
         let file = self.cached_or_fetched(uid, object_ref, size).await?;
+        let _work = self.begin_work("restores the snapshot", 0);
         self.ports.snapshots.restore(&file.verified, &self.config.name, plan, digest).await?;
         Ok(Outcome::Ok)
     }

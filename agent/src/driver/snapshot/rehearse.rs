@@ -16,14 +16,17 @@ const SIZES: u64 = 3;
 /// Space that is needed besides, in bytes: for etcd's log, which it allocates ahead, and its index.
 const BESIDE: u64 = 512 << 20;
 
+pub(super) const fn space_needed(size: u64) -> u64 {
+    size.saturating_mul(SIZES).saturating_add(BESIDE)
+}
+
 impl Executor {
     pub(crate) async fn rehearse(
         &self,
         uid: &str,
         manifest: &Manifest,
     ) -> Result<RehearsalResult, Failure> {
-        let wanted = manifest.size.saturating_mul(SIZES).saturating_add(BESIDE);
-        self.has_space(wanted, "to rehearse a restore")?;
+        self.has_space(space_needed(manifest.size), "to rehearse a restore")?;
         let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
         let file = self.fetch(uid, &object_ref, manifest.size).await?;
         let expected = RecordedContent {
@@ -32,6 +35,7 @@ impl Executor {
             compact: manifest.compact,
             live_keys: manifest.live_keys,
         };
+        let _work = self.begin_work("restores the snapshot and starts etcd with it", 0);
         Ok(self.ports.snapshots.rehearse(file.verified.path(), &expected).await?)
     }
 }

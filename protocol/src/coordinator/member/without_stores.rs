@@ -28,7 +28,7 @@ impl Coordinator {
         let failure = self.known.failures.get(&Lane::LockTable);
         let why = failure.map_or("not tested yet", |failure| failure.text.as_str());
         let text = alloc::format!(
-            "automation is off until a test proves that both stores honour \
+            "automation is off until the agent's test proves that both stores honour \
              conditional writes: {why}"
         );
         Reason::new(ReasonCode::StoresUnproven, text)

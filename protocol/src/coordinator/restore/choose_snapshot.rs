@@ -13,7 +13,7 @@ use crate::{
     fence::{self, FenceStatus},
     limits::{ABORTS_PER_WINDOW, REVISION_END},
     manifest::{Doubt, Manifest},
-    plan::Plan,
+    plan::{Plan, loss_text},
     reason::{Reason, ReasonCode},
     registry::{Approval, ApprovalReason, RestoreSource, WaitingFor},
     snapshot_checks::{self, RestoredState},
@@ -119,13 +119,14 @@ impl ClusterView<'_> {
     }
 
     /// How many revisions that clients may have seen are lost at least. Clients never saw those of an
-    /// incarnation that was not opened. If a source is restored a second time, clients saw it with its bump.
+    /// incarnation that was not opened. The bump of the last restore is no loss: no write has those revisions.
     fn loss(&self, chosen: &RestoreSource) -> u64 {
         let highest = self.core.known.votes.highest_revision();
         match &self.ctrl.source {
             Some(source) if !self.ctrl.opened => source.revision.saturating_sub(chosen.revision),
-            Some(source) if source.object == chosen.object => {
-                highest.saturating_sub(source.revision + source.bump)
+            Some(source) if chosen.revision < source.revision + source.bump => {
+                let since = highest.saturating_sub(source.revision + source.bump);
+                since + source.revision.saturating_sub(chosen.revision)
             }
             Some(_) | None => highest.saturating_sub(chosen.revision),
         }
@@ -351,9 +352,12 @@ impl ClusterView<'_> {
             return None;
         }
         let attempt = self.ctrl.attempt;
+        let setting =
+            if why == ApprovalReason::Loss { "REQUORUM_MAX_LOSS" } else { "REQUORUM_MODE" };
         let text = alloc::format!(
-            "at least {loss} revisions would be lost: run `requorum approve {attempt}` to restore \
-             all the same, or `requorum abort`"
+            "the restore is ready, and {setting} demands your approval; {}: run `requorum approve \
+             {attempt}` to restore, or `requorum abort` to start the old members again",
+            loss_text(loss)
         );
         Some(self.park(WaitingFor::Approval(why), ReasonCode::ApprovalNeeded, text))
     }
@@ -367,6 +371,11 @@ impl ClusterView<'_> {
     }
 
     fn count_members(&self, min_etcd: Option<EtcdVersion>) -> Option<Step> {
+        let reason = self.too_few_nodes(min_etcd)?;
+        Some(self.park(WaitingFor::MinMembers, reason.code, reason.text))
+    }
+
+    pub(crate) fn too_few_nodes(&self, min_etcd: Option<EtcdVersion>) -> Option<Reason> {
         let needed = self.members_needed();
         let live = self.new_seats(min_etcd).len();
         if live >= needed {
@@ -377,7 +386,7 @@ impl ClusterView<'_> {
              REQUORUM_MIN_MEMBERS lower",
             self.left_out(min_etcd)
         );
-        Some(self.park(WaitingFor::MinMembers, ReasonCode::MinMembers, text))
+        Some(Reason::new(ReasonCode::MinMembers, text))
     }
 
     fn commit(
@@ -396,11 +405,11 @@ impl ClusterView<'_> {
         if let Some((pin, plan)) = drafted {
             let counted: Vec<_> = standing.fenced.iter().map(|(seat_id, _)| *seat_id).collect();
             let text = alloc::format!(
-                "commits restore attempt {}: incarnation {} ends, and revision {} is restored; at \
-                 least {loss} revisions are lost",
+                "commits restore attempt {}: incarnation {} ends, and revision {} is restored; {}",
                 self.ctrl.attempt,
                 self.ctrl.inc,
-                plan.source.revision
+                plan.source.revision,
+                loss_text(loss)
             );
             return Step::act(
                 TableEffect::Write(change::commit(self.ctrl, self.records, plan, pin, &counted)),

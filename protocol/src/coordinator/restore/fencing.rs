@@ -363,7 +363,7 @@ impl ClusterView<'_> {
         )
     }
 
-    fn scope_is_open(&self, standing: &FenceStatus) -> bool {
+    pub(crate) fn scope_is_open(&self, standing: &FenceStatus) -> bool {
         let is_fenced =
             |seat_id: &SeatId| standing.fenced.iter().any(|(fenced, _)| fenced == seat_id);
         self.ctrl.request.as_ref().is_some_and(|request| !request.scope.iter().all(is_fenced))
@@ -476,7 +476,7 @@ impl ClusterView<'_> {
     /// The seats without a fence whose agents run and have data, if no fenced log can be read. Operators may
     /// have removed members right before the others lost their data, and only such a log shows it. Then a
     /// member that is not fenced may be a quorum of its own.
-    fn only_logs_left<'s>(
+    pub(crate) fn only_logs_left<'s>(
         &'s self,
         standing: &'s FenceStatus,
     ) -> impl Iterator<Item = SeatId> + 's {
@@ -495,7 +495,7 @@ impl ClusterView<'_> {
     }
 
     /// The time since then, or since a pause ended in which no machine could fence.
-    fn waited_since(&self, since: Option<Moment>) -> Span {
+    pub(crate) fn waited_since(&self, since: Option<Moment>) -> Span {
         let since = since.map(|since| self.core.known.paused_at.map_or(since, |at| at.max(since)));
         since.map_or(Span(0), |since| self.now.since(since))
     }

@@ -8,3 +8,4 @@ pub(crate) mod fencing;
 pub(crate) mod healing;
 pub(crate) mod restoring;
 pub(crate) mod versions;
+pub(crate) mod preview;

@@ -8,6 +8,7 @@
 mod alarms;
 mod backups;
 mod machines;
+mod outlooks;
 mod perform;
 pub(crate) mod script;
 mod mishaps;

@@ -74,6 +74,8 @@ impl World {
             ("write", [count]) => self.write_keys(number(count)),
             ("run", ["until", what, "within", span]) => self.run_until(what, span),
             ("run", [span]) => drop(self.run(seconds(span), |_| false)),
+            ("outlook", []) => self.show_outlook(),
+            ("preview", [kind]) => self.show_preview(kind),
             ("records", []) => self.show_records(),
             ("explain", [name]) => self.explain(&self.leader_or(name)),
             ("expect", what) => self.expect(what),
@@ -414,6 +416,7 @@ impl World {
             seat.expect("a seat").id
         };
         let by = "op".to_owned();
+        let until = rest.iter().find_map(|word| word.strip_prefix("until="));
         let request = |rollback| RestoreRequest {
             rollback,
             source: rest
@@ -436,7 +439,8 @@ impl World {
             "rename" => Command::Rename { old: rest[0].to_owned(), new: rest[1].to_owned() },
             "abort" => Command::Abort,
             "save" => Command::Save,
-            "pause" => Command::Pause { because },
+            "pause" => Command::Pause { because, until: until.map(number) },
+            "end-pause" => Command::EndPause { unix_time: number(rest[0]) },
             "resume" => Command::Resume,
             "restore" => Command::Restore(request(false)),
             "rollback" => Command::Restore(request(true)),

@@ -2,7 +2,7 @@
 //! and each call has its own: a rotated certificate is used at once, and an unreadable one fails only that
 //! call.
 
-use crate::limits::{self, CERTIFICATES_MAX};
+use crate::limits;
 use std::path::{Path, PathBuf};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
@@ -33,9 +33,9 @@ impl Certificates {
     }
 }
 
-async fn read(path: &Path) -> Result<Vec<u8>, String> {
+async fn read(path: &Path) -> Result<String, String> {
     let file = path.to_owned();
-    let read = tokio::task::spawn_blocking(move || limits::read(&file, CERTIFICATES_MAX)).await;
+    let read = tokio::task::spawn_blocking(move || limits::read_pem(&file)).await;
     read.map_err(std::io::Error::other)
         .flatten()
         .map_err(|error| format!("{}: {error}", path.display()))

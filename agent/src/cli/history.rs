@@ -1,0 +1,49 @@
+//! `history`: what happened to this cluster. It needs only the bucket, so it works while the lock table is down.
+
+use super::{
+    Context,
+    agent::{node_config, store_problem},
+    without_agent::{discover, known_cluster, not_founded},
+};
+use crate::{
+    exit::{Code, Problem},
+    ports::object_store::StoreError,
+    render,
+    report::history::EventKind,
+};
+use clap::Args;
+
+/// Which events are shown.
+#[derive(Debug, Args)]
+pub struct HistoryFlags {
+    /// Show the last restore, restart or replacement step by step
+    #[arg(long)]
+    last: bool,
+    /// Show each step of the agents too
+    #[arg(long, conflicts_with = "last")]
+    all: bool,
+}
+
+pub(super) async fn run(context: &Context<'_>, flags: &HistoryFlags) -> Result<(), Problem> {
+    let settings = context.settings()?;
+    let executor = context.executor(node_config(settings)).await?;
+    let Some(uid) = discover(&executor).await? else {
+        return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
+    };
+    let mut history = executor.history(&uid).await.map_err(|error| {
+        if matches!(error, StoreError::Bad(_) | StoreError::Unsupported(_)) {
+            let problem = Problem::new(Code::StoreUnreachable, "the history can't be read");
+            return problem
+                .because(error)
+                .next("run it again in five minutes: the agents replace a damaged one");
+        }
+        store_problem("the bucket", &error)
+    })?;
+    if flags.last {
+        history.events = history.last_recovery().to_vec();
+    } else if !flags.all {
+        history.events.retain(|event| event.kind != EventKind::Step);
+    }
+    render::history(&history, flags.last, context.output);
+    Ok(())
+}

@@ -1,0 +1,62 @@
+//! The JSON document of `restore --dry-run`, and the agent's part of it.
+
+use crate::report::node::ReasonDocument;
+use protocol::coordinator::RestorePreview;
+use serde::{Deserialize, Serialize};
+
+/// What the agent answers to [`AgentRequest::Preview`](super::AgentRequest::Preview).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PreviewAnswer {
+    pub(crate) obstacles: Vec<ReasonDocument>,
+    /// Each member's name, and why its node would be left out.
+    pub(crate) nodes: Vec<(String, Option<String>)>,
+    pub(crate) highest_revision: u64,
+}
+
+impl From<RestorePreview> for PreviewAnswer {
+    fn from(RestorePreview { obstacles, nodes, highest_revision }: RestorePreview) -> Self {
+        Self {
+            obstacles: obstacles.iter().map(ReasonDocument::from).collect(),
+            nodes,
+            highest_revision,
+        }
+    }
+}
+
+/// `requorum.dry-run/1`: what a restore would do now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct DryRunDocument {
+    /// Always `requorum.dry-run/1`.
+    pub schema: &'static str,
+    /// The key of the snapshot's manifest, or the directory of an old member.
+    pub source: String,
+    /// Its revision.
+    pub revision: u64,
+    /// Its size in bytes.
+    pub size: u64,
+    /// Its age in seconds, or null.
+    pub age: Option<u64>,
+    /// So many revisions would be lost at least; null if revisions can't be compared.
+    pub revisions_lost: Option<u64>,
+    /// What would be lost, in one sentence.
+    pub loses: String,
+    /// What each node would do.
+    pub nodes: Vec<NodeSteps>,
+    /// Milliseconds that this node took to download and check the snapshot; null if that failed.
+    pub measured_ms: Option<u64>,
+    /// About how many seconds clients could not connect; null if nothing was measured.
+    pub estimate: Option<u64>,
+    /// What would prevent the restore; empty: nothing.
+    pub obstacles: Vec<ReasonDocument>,
+}
+
+/// What one node would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct NodeSteps {
+    /// The name of its member.
+    pub name: String,
+    /// Its steps in order; empty if it is left out.
+    pub steps: Vec<&'static str>,
+    /// Why it is left out, or null.
+    pub left_out: Option<String>,
+}

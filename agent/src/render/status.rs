@@ -1,0 +1,283 @@
+//! `status` and `explain` as text.
+//!
+//! Both begin with the same three answers: what is wrong, what the agents do next and when, and what is asked of the
+//! reader. `status` adds a table of the members, and `explain` all reasons and evidence.
+
+use super::{
+    snapshots::adopted_text,
+    tables::{Align, labelled, or_dash, table},
+    terminal::{Colours, one_line},
+};
+use crate::{
+    local::documents::{MemberDocument, StatusDocument},
+    report::{
+        node::NextDocument,
+        overview::{MemberOverview, OverviewDocument},
+        units::{ago, duration, moment, size},
+    },
+};
+use protocol::reason::ReasonCode;
+
+/// Reasons that need no operator, and that `status` shows all the same.
+const NOTED: [ReasonCode; 7] = [
+    ReasonCode::Retrying,
+    ReasonCode::Unable,
+    ReasonCode::ClockWrong,
+    ReasonCode::ReplaceWaits,
+    ReasonCode::CoolingDown,
+    ReasonCode::AddressChanged,
+    ReasonCode::WithoutStores,
+];
+
+type Lines = Vec<(&'static str, String)>;
+
+/// `status` as text.
+pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
+    let Some(overview) = &status.overview else { return of_earlier_agent(status) };
+    let is_noted = |code: &str| {
+        NOTED.iter().any(|noted| noted.name() == code)
+            || (status.request.is_some() && code == ReasonCode::Gathering.name())
+    };
+    let noted = overview.reasons.iter().filter(|it| is_noted(&it.reason.code));
+    let mut facts: Lines = noted.map(|it| ("note", it.sentence())).collect();
+    facts.extend(records(status));
+    facts.extend(decided(overview));
+    facts.extend(snapshots(status, overview));
+    facts.extend(
+        overview
+            .members
+            .iter()
+            .filter_map(|member| Some(("old data", old_data(member, overview.now)?))),
+    );
+    facts.push(("cluster", cluster(status)));
+    let parts =
+        [head(status, overview, colours), members(status, overview, colours), labelled(&facts)];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
+}
+
+/// `explain` as text.
+pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
+    let Some(overview) = &status.overview else { return of_earlier_agent(status) };
+    let mut parts = vec![head(status, overview, colours)];
+    let reasons: Vec<_> =
+        overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
+    if !reasons.is_empty() {
+        parts.push(format!(
+            "What the agents say (docs/troubleshooting.md has each code):\n{}",
+            labelled(&reasons)
+        ));
+    }
+    let votes: Vec<_> = status
+        .members
+        .iter()
+        .zip(&overview.members)
+        .map(|(member, seen)| (member.name.as_str(), evidence(member, seen, overview.now)))
+        .collect();
+    if !votes.is_empty() {
+        parts.push(format!("What is known of the members:\n{}", labelled(&votes)));
+    }
+    let mut facts = records(status);
+    facts.extend(
+        status
+            .missing
+            .iter()
+            .filter(|_| status.phase == "fencing")
+            .map(|text| ("missing", text.clone())),
+    );
+    facts.extend(
+        status
+            .adopted
+            .iter()
+            .map(|it| ("adopted", format!("{:.12} {}", it.sha256, adopted_text(it)))),
+    );
+    facts.extend(decided(overview));
+    facts.push(("cluster", cluster(status)));
+    parts.push(labelled(&facts));
+    parts.join("\n\n")
+}
+
+fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) -> String {
+    let state = overview.state.replace('-', " ").to_uppercase();
+    let mut lines: Lines = vec![("next", next(&overview.next, overview.now))];
+    lines.extend(status.paused.as_ref().map(|because| {
+        let end = status.paused_until.map_or_else(
+            || "until `requorum resume`".into(),
+            |until| format!("for another {}", duration(until.saturating_sub(overview.now))),
+        );
+        ("paused", format!("no restore or replacement begins {end}: {because}"))
+    }));
+    lines.extend(overview.asked.iter().map(|text| ("you", text.clone())));
+    if overview.asked.is_empty() {
+        lines.push(("you", format!("nothing is asked of you{}", hint(overview))));
+    }
+    let state = colours.paint(&overview.state, &one_line(&state));
+    format!("{state}: {}\n\n{}", one_line(&overview.summary), labelled(&lines))
+}
+
+/// What an operator may do all the same.
+fn hint(overview: &OverviewDocument) -> &'static str {
+    let waits = overview.reasons.iter().any(|it| it.reason.code == ReasonCode::ReplaceWaits.name());
+    match overview.next.step.as_str() {
+        "begin-restore" => "; to restore without waiting, run `requorum restore --because TEXT`",
+        "restart" => "; to end the outage sooner, check the network or restart etcd yourself",
+        _ if waits => ", unless the replacement keeps waiting: see below",
+        _ => "",
+    }
+}
+
+fn next(next: &NextDocument, now: u64) -> String {
+    let time = next.due.map(|due| match due.saturating_sub(now) {
+        0 => " now".into(),
+        left => format!(" in {}", duration(left)),
+    });
+    let condition = next.condition.as_ref().map(|condition| format!(", {condition}"));
+    format!("{}{}{}", next.action, time.unwrap_or_default(), condition.unwrap_or_default())
+}
+
+fn members(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) -> String {
+    if overview.members.is_empty() {
+        return String::new();
+    }
+    let head = [
+        ("MEMBER", Align::Left),
+        ("STATE", Align::Left),
+        ("FOR", Align::Right),
+        ("REVISION", Align::Right),
+        ("", Align::Left),
+    ];
+    let row = |(member, seen): (&MemberDocument, &MemberOverview)| {
+        let is_lost = member.vote.as_deref() == Some("data-lost");
+        // a short save is no news
+        let progress =
+            seen.progress.as_ref().filter(|it| it.elapsed_ms >= 1000).map(ToString::to_string);
+        [
+            member.name.clone(),
+            seen.state.clone(),
+            or_dash(seen.since.map(|since| duration(overview.now.saturating_sub(since)))),
+            or_dash(Some(member.revision).filter(|revision| *revision > 0 && !is_lost)),
+            progress.unwrap_or_else(|| seen.detail.clone()),
+        ]
+        .map(|cell| one_line(&cell))
+    };
+    let text = table(head, status.members.iter().zip(&overview.members).map(row).collect());
+    // colours have no width, so they are added after the layout
+    let column = text.find("STATE").unwrap_or(0);
+    let states =
+        std::iter::once(None).chain(overview.members.iter().map(|member| Some(&member.state)));
+    let painted = text.lines().zip(states).map(|(line, state)| {
+        let (name, rest) = line.split_at(line.char_indices().nth(column).map_or(0, |(at, _)| at));
+        let rest = state.map_or_else(
+            || rest.into(),
+            |state| rest.replacen(state, &colours.paint(state, state), 1),
+        );
+        format!("{name}{rest}")
+    });
+    painted.collect::<Vec<_>>().join("\n")
+}
+
+fn evidence(member: &MemberDocument, seen: &MemberOverview, now: u64) -> String {
+    let since = seen.since.map(|since| format!(" for {}", duration(now.saturating_sub(since))));
+    let detail =
+        Some(&seen.detail).filter(|detail| !detail.is_empty()).map(|detail| format!(": {detail}"));
+    let vote = match &member.vote {
+        Some(vote) if member.fresh => format!("it reports `{vote}`"),
+        Some(vote) => format!("its last report was `{vote}`, and is too old to count"),
+        None => "it has never reported".into(),
+    };
+    let fence = member.fence.as_ref().map(|fence| format!(", fence `{fence}`"));
+    let [since, detail, fence] = [since, detail, fence].map(Option::unwrap_or_default);
+    format!("{}{since}{detail} ({vote}{fence})", seen.state)
+}
+
+fn records(status: &StatusDocument) -> Lines {
+    let request = status.request.as_ref().map(|request| {
+        let what = if request.rollback { "a rollback" } else { "a restore" };
+        let source = request.source.as_ref().map(|key| format!(" to {key}")).unwrap_or_default();
+        ("request", format!("{what}{source}, by {}: {}", request.by, request.because))
+    });
+    request.into_iter().chain(status.drift.clone().map(|drift| ("drift", drift))).collect()
+}
+
+fn decided(overview: &OverviewDocument) -> Option<(&'static str, String)> {
+    let decided = overview.decided.as_ref()?;
+    Some(("last", format!("{}, {}: {}", ago(decided.at, overview.now), decided.by, decided.text)))
+}
+
+fn snapshots(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
+    let newest = overview.snapshot.as_ref().map(|snapshot| {
+        let taken = snapshot.taken.map(|taken| format!(", saved {}", ago(taken, overview.now)));
+        format!("revision {}{}", snapshot.revision, taken.unwrap_or_default())
+    });
+    let none = status.uid.as_ref().map(|_| {
+        "no running agent has saved one; `requorum snapshot ls` looks into the bucket".into()
+    });
+    let rehearsals = overview.members.iter().filter_map(|member| {
+        let disk = member.disk.as_ref()?;
+        Some((disk.rehearsed?, &member.name, &disk.rehearsal_failure))
+    });
+    let rehearsed = rehearsals.max().map(|(when, name, failure)| {
+        let how = failure.as_ref().map_or_else(|| "passed".into(), |why| format!("FAILED: {why}"));
+        ("rehearsed", format!("{} on {name}: {how}", ago(when, overview.now)))
+    });
+    newest.or(none).map(|text| ("snapshot", text)).into_iter().chain(rehearsed).collect()
+}
+
+fn old_data(member: &MemberOverview, now: u64) -> Option<String> {
+    let disk = member.disk.as_ref().filter(|disk| disk.old_members > 0)?;
+    let fate = match (&disk.old_kept, disk.old_due) {
+        (Some(why), _) => format!("; one stays until you delete it, {why}"),
+        (None, Some(due)) => format!("; removed in {}", duration(due.saturating_sub(now))),
+        (None, None) => String::new(),
+    };
+    let members = if disk.old_members == 1 { "old member" } else { "old members" };
+    Some(format!(
+        "{} keeps {} {members}, {}{fate}",
+        member.name,
+        disk.old_members,
+        size(disk.old_bytes)
+    ))
+}
+
+fn cluster(status: &StatusDocument) -> String {
+    let at = status
+        .overview
+        .as_ref()
+        .map(|overview| format!(", at {}", moment(overview.now)))
+        .unwrap_or_default();
+    let Some(uid) = &status.uid else { return format!("unknown{at}") };
+    // `approve` needs the number of the attempt
+    let is_under_way = !matches!(status.phase.as_str(), "genesis" | "idle") && status.attempt > 0;
+    let attempt =
+        if is_under_way { format!(" of attempt {}", status.attempt) } else { String::new() };
+    let parked =
+        status.parked.as_ref().map(|parked| format!(", waiting for {parked}")).unwrap_or_default();
+    let leader = status
+        .leader
+        .as_ref()
+        .map(|leader| format!(", led by {}", leader.name))
+        .unwrap_or_default();
+    format!(
+        "{uid}, incarnation {}, phase {}{attempt}{parked}{leader}{at}",
+        status.inc, status.phase
+    )
+}
+
+/// What an agent of the first release tells, until it is restarted after an upgrade.
+fn of_earlier_agent(status: &StatusDocument) -> String {
+    let vote = |member: &MemberDocument| match &member.vote {
+        Some(vote) if member.fresh => vote.clone(),
+        Some(_) | None => "unreachable".into(),
+    };
+    let reasons = status.reasons.iter().map(|reason| (reason.code.as_str(), reason.text.clone()));
+    let mut lines: Vec<(&str, String)> = reasons.collect();
+    lines.extend(status.members.iter().map(|member| (member.name.as_str(), vote(member))));
+    lines.extend(status.missing.iter().map(|text| ("missing", text.clone())));
+    lines.extend(status.paused.clone().map(|because| ("paused", because)));
+    lines.extend(records(status));
+    lines.push(("cluster", cluster(status)));
+    lines.push((
+        "note",
+        "this node's agent is older than this command: restart it to see more".into(),
+    ));
+    format!("{}: {}\n\n{}", status.verdict, one_line(&status.waiting), labelled(&lines))
+}

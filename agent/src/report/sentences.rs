@@ -1,0 +1,222 @@
+//! Puts the coordinator's outlook into words, for somebody who knows etcd and has read no page about Requorum.
+
+use super::node::{Forecast, NextDocument};
+use protocol::{
+    coordinator::{ClusterState, ClusterStatus, MemberState, MemberStatus, NextStep, Outlook},
+    registry::{ApprovalReason, Evidence, WaitingFor},
+    vote::Health,
+};
+
+/// The names of the members in one of these states.
+pub(super) fn names(
+    status: &ClusterStatus,
+    outlook: &Outlook,
+    states: &[MemberState],
+) -> Vec<String> {
+    let members = status.members.iter().zip(&outlook.members);
+    let found = members.filter(|(_, state)| states.contains(state));
+    found.map(|(member, _)| member.name.clone()).collect()
+}
+
+/// `a`, `a and b`, or `a, b and c`.
+pub(super) fn listed(names: &[String]) -> String {
+    match names.split_last() {
+        Some((last, [])) => last.clone(),
+        Some((last, others)) => format!("{} and {last}", others.join(", ")),
+        None => "the others".into(),
+    }
+}
+
+/// What the state of the cluster means for its clients.
+pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
+    let named = |state| names(status, outlook, &[state]);
+    let (all, healthy) = (status.members.len(), named(MemberState::Healthy).len());
+    let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
+    match outlook.state {
+        ClusterState::Founding => "the agents are setting the cluster up".into(),
+        ClusterState::Healthy if all == 1 => "etcd serves clients".into(),
+        ClusterState::Healthy => format!("etcd serves clients with all {all} members"),
+        ClusterState::Degraded if healthy + unseen.len() == all => format!(
+            "etcd serves clients; nothing is known of {}, and `requorum check` asks etcd directly",
+            listed(&unseen)
+        ),
+        ClusterState::Degraded if healthy == all / 2 + 1 => format!(
+            "etcd serves clients; {healthy} of {all} members are healthy, and one more failure may end the quorum"
+        ),
+        ClusterState::Degraded => {
+            format!("etcd serves clients; {healthy} of {all} members are known to be healthy")
+        }
+        ClusterState::Stopped => format!(
+            "etcd accepts no writes, because an operator stopped it on {}",
+            listed(&named(MemberState::Stopped))
+        ),
+        ClusterState::QuorumLost if unseen.len() > all / 2 => format!(
+            "no member that reports reaches a quorum; {} may be down, or may still serve clients behind a network failure",
+            listed(&unseen)
+        ),
+        ClusterState::QuorumLost => "etcd accepts no writes: no member reaches a quorum".into(),
+        ClusterState::Restoring => {
+            "the cluster is being restored from a snapshot; clients are let in afterwards".into()
+        }
+        ClusterState::Unknown if matches!(outlook.next, NextStep::Unknown(_)) => {
+            "this node can't read what the agents report; etcd may be fine, and `requorum check` asks it directly".into()
+        }
+        ClusterState::Unknown => {
+            "no agent reports whether etcd has a quorum; `requorum check` asks etcd directly".into()
+        }
+    }
+}
+
+/// What a member's state means. `is_mute`: its etcd does not answer its agent.
+pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -> &'static str {
+    let has_lost_data = member.fence == Some(Evidence::DataLost);
+    match (state, member.vote.filter(|_| member.fresh)) {
+        (MemberState::Healthy, _) => "",
+        (MemberState::NoQuorum, _) if is_mute => {
+            "etcd's process runs, but does not answer its agent; its data is there"
+        }
+        (MemberState::NoQuorum, _) => "etcd runs with its data, but reaches too few others",
+        (MemberState::Dead, None) => "its machine was attested to be gone",
+        (MemberState::Dead, Some(Health::DataLost)) => "its data is lost",
+        (MemberState::Dead, Some(Health::NeverRan)) => "its machine has no data of this cluster",
+        (MemberState::Dead, Some(Health::Unmounted)) => "its data volume is not mounted",
+        (MemberState::Dead, Some(_)) => "etcd does not run; its data is there",
+        (MemberState::Unreachable, _) => "its agent does not report; etcd there may still run",
+        (MemberState::Stopped, _) => "an operator stopped etcd; its data is there",
+        (MemberState::Fenced, _) if has_lost_data => "kept down for the restore; its data is lost",
+        (MemberState::Fenced, _) => "its agent keeps etcd down for the restore",
+        (MemberState::Learning, _) => "a new member that receives its data from the others",
+        (MemberState::Restoring, _) => "it is set up from the snapshot",
+        (MemberState::Unknown, None) => "no current report was read",
+        (MemberState::Unknown, Some(_)) => "its agent can't tell",
+    }
+}
+
+/// What the agents do next, and what an operator has to do for it. `now`: seconds since 1970.
+pub(super) fn forecast(status: &ClusterStatus, outlook: &Outlook, now: u64) -> Forecast {
+    let states: Vec<&str> = outlook.members.iter().map(|state| state.name()).collect();
+    let (step, action, condition) = step(status, outlook);
+    let condition = Some(condition).filter(|condition| !condition.is_empty());
+    let due = outlook.due.map(|due| now + due.0.div_ceil(1000));
+    let is_resumed = outlook.next == NextStep::AwaitResume;
+    let due = if is_resumed { status.paused_until } else { due };
+    Forecast {
+        basis: format!("{} {} {}", status.version, outlook.state.name(), states.join(",")),
+        next: NextDocument { step: step.into(), action, due, condition },
+        asks: asks(&outlook.next),
+        is_lost_long: outlook.is_lost_long,
+    }
+}
+
+/// The name of the next step, its sentence before the time, and after it.
+fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, String) {
+    let plain = |step, action: &str| (step, format!("the agents {action}"), String::new());
+    let timed = |step, action: &str, condition: &str| {
+        (step, format!("the agents {action}"), condition.to_owned())
+    };
+    let waits = |step, why: &str| (step, format!("nothing: {why}"), String::new());
+    let has_quorum = matches!(outlook.state, ClusterState::Healthy | ClusterState::Degraded);
+    let repair = if has_quorum { "begin the repair" } else { "restart or restore the cluster" };
+    match &outlook.next {
+        NextStep::Nothing => waits("nothing", why_nothing(outlook.state)),
+        NextStep::Found => plain("found", "wait for each other, then adopt or found the cluster"),
+        NextStep::Start(names) => {
+            plain("start", &format!("start etcd again on {}, with its data", listed(names)))
+        }
+        NextStep::Restart => {
+            timed("restart", "restart etcd on all nodes", "with its data; nothing is restored")
+        }
+        NextStep::Replace(name) => {
+            let action = format!("replace {name} with a new, empty member");
+            timed("replace", &action, "unless its data comes back; no write is lost")
+        }
+        NextStep::ContinueReplacement(name) => {
+            plain("continue-replacement", &format!("finish the replacement of {name}"))
+        }
+        NextStep::BeginRestore { quorum, asks } => {
+            let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };
+            let condition = format!("unless {quorum} members answer{asks}");
+            timed("begin-restore", "begin to restore the cluster from its newest data", &condition)
+        }
+        NextStep::BeginRequested => {
+            plain("begin-requested", "test the snapshot, then begin the requested restore")
+        }
+        NextStep::AwaitFences(names) => {
+            let condition = format!("unless etcd is proven to be stopped on {}", listed(names));
+            timed("await-fences", "call this attempt off", &condition)
+        }
+        NextStep::AwaitLate(names) => {
+            let condition = format!("or as soon as they know the data of {}", listed(names));
+            timed("await-late", "go on with the restore", &condition)
+        }
+        NextStep::Commit => plain("commit", "choose and test the snapshot, then restore it"),
+        NextStep::FinishRestore => {
+            let revision = status.source.as_ref().map_or(0, |source| source.revision);
+            let action = format!("restore revision {revision}, compare, and let clients in");
+            plain("finish-restore", &action)
+        }
+        NextStep::AwaitResume if status.paused_until.is_some() => {
+            timed("await-resume", repair, "when the pause ends")
+        }
+        NextStep::AwaitResume => waits("await-resume", "automation is paused"),
+        NextStep::AwaitRequest(_) => {
+            waits("await-request", "REQUORUM_MODE is off, so the agents repair only on request")
+        }
+        NextStep::AwaitOperator => waits("await-operator", "the agents wait for you"),
+        NextStep::Unknown(_) => waits("unknown", "this node's agent only keeps its etcd running"),
+    }
+}
+
+const fn why_nothing(state: ClusterState) -> &'static str {
+    match state {
+        ClusterState::Healthy => "there is nothing to repair",
+        ClusterState::Degraded => {
+            "the agents replace a member only if its data is known to be lost"
+        }
+        ClusterState::Stopped => "the agents never undo an operator's stop",
+        ClusterState::Founding
+        | ClusterState::QuorumLost
+        | ClusterState::Restoring
+        | ClusterState::Unknown => {
+            "the agents restore only once it is proven that too few members are left"
+        }
+    }
+}
+
+fn asks(next: &NextStep) -> Option<String> {
+    if let NextStep::AwaitRequest(member) = next {
+        return Some(member.as_ref().map_or_else(
+            || "run `requorum restore --dry-run`, then `requorum restore --because TEXT`".into(),
+            |name| format!("run `requorum replace {name}`"),
+        ));
+    }
+    (*next == NextStep::AwaitResume)
+        .then(|| "to let the repair begin sooner, run `requorum resume`; first ask whoever paused, as `requorum history` shows".into())
+}
+
+/// What an operator has to do for an attempt whose leader does not say it: an agent of the first release reports nothing.
+pub(super) fn answer(status: &ClusterStatus) -> String {
+    let leader = status.leader.as_ref().map_or("the node that leads", |(name, _)| name);
+    let asks =
+        matches!(status.parked, Some(WaitingFor::Approval(why)) if why != ApprovalReason::NoSource);
+    let answer = format!(", and `requorum approve {}` lets the restore go on", status.attempt);
+    format!("`requorum explain` on {leader} says what is needed{}", if asks { &answer } else { "" })
+}
+
+/// What an operator has to do for a member.
+pub(super) fn cure(member: &MemberStatus, state: MemberState) -> Option<String> {
+    let name = &member.name;
+    match (state, member.vote.filter(|_| member.fresh)) {
+        (MemberState::Unreachable, _) => Some(format!(
+            "start the agent on {name} (`systemctl start requorum`), or its machine; only if that is gone for good, run `requorum attest {name} --because TEXT`"
+        )),
+        (MemberState::Dead, None) => Some(format!("start a new machine as {name}, with its agent")),
+        (MemberState::Dead, Some(Health::Unmounted)) => Some(format!(
+            "mount the data volume on {name}; if it is gone, run `requorum replace {name}`"
+        )),
+        (MemberState::Stopped, _) => {
+            Some(format!("start etcd's unit on {name} when the work there is done"))
+        }
+        (_, _) => None,
+    }
+}

@@ -1,0 +1,384 @@
+//! Tells operators what state the cluster is in, what the agents do next, and when.
+//!
+//! In: the latest view. Out: an [`Outlook`], which `requorum status` puts into words. No decision depends on it.
+//!
+//! An outlook names a lost quorum as soon as no member that reports has one. The agents act much later, and only on
+//! failures that votes prove (`received_votes.rs`).
+
+use crate::{
+    cluster::{SeatId, blocking, quorum},
+    coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
+    effect::Lane,
+    fence,
+    observation::ProbeResult,
+    reason::{Reason, ReasonCode},
+    received_votes::QuorumState,
+    registry::{Phase, Stage},
+    time::{Moment, Span},
+    vote::Health,
+};
+use alloc::{string::String, vec::Vec};
+
+/// The state of the cluster, and what the agents do next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outlook {
+    /// The state of the cluster.
+    pub state: ClusterState,
+    /// Whether a member has been without a quorum for `timers.confirm`, and no vote proves one.
+    pub is_lost_long: bool,
+    /// The state of each seat's member, in the order of the seats.
+    pub members: Vec<MemberState>,
+    /// Whether this node's etcd gave no answer at all when it was last asked.
+    pub is_mute: bool,
+    /// What the agents do next.
+    pub next: NextStep,
+    /// In how long, if a timer decides that.
+    pub due: Option<Span>,
+}
+
+/// The state of the cluster in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClusterState {
+    /// It is being founded or adopted.
+    Founding,
+    /// All members serve clients.
+    Healthy,
+    /// There is a quorum, and not all members are part of it.
+    Degraded,
+    /// There is no quorum because operators stopped members.
+    Stopped,
+    /// A member reports a failure, and none reports a quorum.
+    QuorumLost,
+    /// A restore is under way, and clients are not let in yet.
+    Restoring,
+    /// No member reports a quorum or a failure, or the votes can't be read.
+    Unknown,
+}
+
+/// The state of a member in one word.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberState {
+    /// It is part of a quorum.
+    Healthy,
+    /// It runs, and reaches no quorum.
+    NoQuorum,
+    /// It is known not to run: its agent says so, or its machine was attested to be gone.
+    Dead,
+    /// Its agent does not vote. Its etcd may still run.
+    Unreachable,
+    /// An operator stopped it.
+    Stopped,
+    /// It may not start while the attempt is open.
+    Fenced,
+    /// It is a new member that receives its data.
+    Learning,
+    /// Its node restores the snapshot, or it does not serve clients yet.
+    Restoring,
+    /// Its agent can't tell, or the votes were not read for long enough.
+    Unknown,
+}
+
+/// What the agents do next. Members are named.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NextStep {
+    /// Nothing, unless a member changes.
+    Nothing,
+    /// Found or adopt the cluster.
+    Found,
+    /// Start these members, whose data is there.
+    Start(Vec<String>),
+    /// Stop and start all members: they reach no quorum, and enough of them have their data.
+    Restart,
+    /// Replace this member.
+    Replace(String),
+    /// Go on with the replacement of this member.
+    ContinueReplacement(String),
+    /// Begin an attempt to restore the cluster.
+    BeginRestore {
+        /// So many members are a quorum.
+        quorum: usize,
+        /// The attempt will wait for an approval.
+        asks: bool,
+    },
+    /// Begin the restore that an operator asked for.
+    BeginRequested,
+    /// Abort the attempt, unless these members are fenced.
+    AwaitFences(Vec<String>),
+    /// Restore without these members, unless they come back.
+    AwaitLate(Vec<String>),
+    /// Choose the snapshot and commit the restore.
+    Commit,
+    /// Carry out the plan, and let clients in.
+    FinishRestore,
+    /// Nothing, until the pause ends.
+    AwaitResume,
+    /// Nothing, until an operator runs `requorum restore`, or `requorum replace` for this member.
+    AwaitRequest(Option<String>),
+    /// Nothing, until an operator does what the leader's reason says.
+    AwaitOperator,
+    /// It is not known, for this reason.
+    Unknown(Reason),
+}
+
+/// A step, and in how long it is due.
+type Next = (NextStep, Option<Span>);
+
+impl Coordinator {
+    /// The outlook, or the reason why the records are not known.
+    pub fn outlook(&self, now: Moment) -> Result<Outlook, Reason> {
+        let view = self.last_view(now)?;
+        let seats = view.ctrl.seats.iter();
+        let is_mute = view.observation.etcd == ProbeResult::NoAnswer;
+        if let Some(why) = view.why_unknown() {
+            let members = seats.map(|_| MemberState::Unknown).collect();
+            let (state, next) = (ClusterState::Unknown, NextStep::Unknown(why));
+            return Ok(Outlook { state, is_lost_long: false, members, is_mute, next, due: None });
+        }
+        let (state, (next, due)) = (view.cluster_state(), view.next());
+        let is_long = |since: Moment| now.since(since) >= view.timers().confirm;
+        let mut failing = view.voters().filter_map(|seat_id| view.failing_since(seat_id));
+        let is_lost_long = state == ClusterState::QuorumLost && failing.any(is_long);
+        let members = seats.map(|seat| view.member_state(seat.id)).collect();
+        Ok(Outlook { state, is_lost_long, members, is_mute, next, due })
+    }
+}
+
+impl ClusterView<'_> {
+    /// Why the records or the votes may be out of date.
+    fn why_unknown(&self) -> Option<Reason> {
+        let known = &self.core.known;
+        let records = self.core.view(self.now).err().filter(|why| why.code != ReasonCode::Blind);
+        let is_read =
+            known.votes.read_at().is_some_and(|at| self.now.since(at) <= self.timers().gap);
+        let so = "until the agents can exchange votes, no failure counts";
+        let unread = || Reason::new(ReasonCode::Blind, "the votes were not read yet");
+        records
+            .or_else(|| (!is_read).then(|| known.trouble(Lane::Votes, so).unwrap_or_else(unread)))
+    }
+
+    fn voters(&self) -> impl Iterator<Item = SeatId> {
+        self.ctrl.voters_with_agents().map(|member| member.seat_id)
+    }
+
+    /// The health in a fresh vote about the present incarnation.
+    fn health_of(&self, seat_id: SeatId) -> Option<Health> {
+        self.vote(seat_id).filter(|vote| vote.inc == self.ctrl.inc).map(|vote| vote.health)
+    }
+
+    fn failing_since(&self, seat_id: SeatId) -> Option<Moment> {
+        self.health_of(seat_id)?;
+        let since = self.core.known.votes.failing_since(seat_id, self.now, self.timers())?;
+        Some(since.max(self.served()))
+    }
+
+    fn voters_that_are(&self, healths: &[Health]) -> Vec<String> {
+        let is_so = |id: &SeatId| self.health_of(*id).is_some_and(|it| healths.contains(&it));
+        self.voters().filter(is_so).map(|seat_id| self.name(seat_id)).collect()
+    }
+
+    /// Whether the members that report their data are a quorum.
+    pub(crate) fn is_restart_enough(&self) -> bool {
+        let intact = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
+        self.voters_that_are(&intact).len() >= quorum(self.ctrl.members.len())
+    }
+
+    fn member_state(&self, seat_id: SeatId) -> MemberState {
+        let ctrl = self.ctrl;
+        let fence = self.records.seat(seat_id).fence.as_ref();
+        let is_fenced = fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt));
+        let Some(vote) = self.vote(seat_id) else {
+            let unchanged = self.core.known.votes.unchanged_for(seat_id);
+            return if self.records.is_attested(seat_id, ctrl.inc) {
+                MemberState::Dead
+            } else if unchanged > self.timers().vote + self.timers().vote.half() {
+                MemberState::Unreachable
+            } else {
+                MemberState::Unknown
+            };
+        };
+        if ctrl.phase == Phase::Fencing && is_fenced {
+            return MemberState::Fenced;
+        }
+        let mut op = ctrl.op.iter().filter(|op| op.seat_id == seat_id);
+        if op.any(|op| matches!(op.stage, Stage::Added | Stage::Promoting)) {
+            return MemberState::Learning;
+        }
+        let is_late = matches!(ctrl.phase, Phase::Open | Phase::Healing)
+            && (vote.quarantined || vote.inc < ctrl.inc || vote.health == Health::NeverRan);
+        if ctrl.is_member(seat_id) && (!ctrl.opened || is_late) {
+            return MemberState::Restoring;
+        }
+        match vote.health {
+            Health::Healthy => MemberState::Healthy,
+            Health::NoQuorum => MemberState::NoQuorum,
+            Health::StoppedByOperator => MemberState::Stopped,
+            Health::Stopped | Health::DataLost | Health::NeverRan | Health::Unmounted => {
+                MemberState::Dead
+            }
+            Health::Unknown => MemberState::Unknown,
+        }
+    }
+
+    fn cluster_state(&self) -> ClusterState {
+        let ctrl = self.ctrl;
+        if ctrl.inc == 0 || (ctrl.attempt == 0 && !ctrl.opened) {
+            return ClusterState::Founding;
+        }
+        let is_lost = self.verdict() == QuorumState::QuorumLost;
+        let rolls_back = ctrl.phase == Phase::Fencing && !ctrl.is_guarded();
+        let opens = ctrl.phase == Phase::Open && !is_lost && !self.quorum_is_proven();
+        if !ctrl.opened || rolls_back || opens {
+            return ClusterState::Restoring;
+        }
+        if self.quorum_is_proven() {
+            let mut states = ctrl.seats.iter().map(|seat| self.member_state(seat.id));
+            let is_whole = states.all(|state| state == MemberState::Healthy);
+            return if is_whole { ClusterState::Healthy } else { ClusterState::Degraded };
+        }
+        let is_stopped = !self.voters_that_are(&[Health::StoppedByOperator]).is_empty();
+        let fails = self.voters().any(|id| self.health_of(id).is_some_and(Health::is_failure));
+        if is_stopped && self.is_restart_enough() {
+            ClusterState::Stopped
+        } else if fails || is_lost || ctrl.phase == Phase::Fencing {
+            ClusterState::QuorumLost
+        } else {
+            ClusterState::Unknown
+        }
+    }
+
+    fn next(&self) -> Next {
+        if self.cluster_state() == ClusterState::Founding {
+            return (NextStep::Found, None);
+        }
+        let next = match self.ctrl.phase {
+            Phase::Fencing => self.next_in_attempt(),
+            Phase::Aborted => return (NextStep::Restart, None),
+            _ if self.ctrl.parked.is_some() => return (NextStep::AwaitOperator, None),
+            _ if self.cluster_state() == ClusterState::Restoring => {
+                return (NextStep::FinishRestore, None);
+            }
+            Phase::Genesis
+            | Phase::Idle
+            | Phase::Committed
+            | Phase::Restoring
+            | Phase::Starting
+            | Phase::Verifying
+            | Phase::Open
+            | Phase::Healing => self.next_at_rest(),
+        };
+        // these steps are the same once the pause has ended
+        let stays = matches!(
+            next.0,
+            NextStep::Nothing
+                | NextStep::Start(_)
+                | NextStep::AwaitRequest(_)
+                | NextStep::AwaitOperator
+        );
+        if self.pause().is_some() && !stays { (NextStep::AwaitResume, None) } else { next }
+    }
+
+    fn next_at_rest(&self) -> Next {
+        let has_failed_before = |id| self.vote(id).is_some_and(|vote| vote.etcd_error.is_some());
+        let stopped = self.voters_that_are(&[Health::Stopped]);
+        let keeps_failing = self.voters().any(has_failed_before);
+        if self.ctrl.request.is_some() && self.ctrl.phase == Phase::Idle {
+            return (NextStep::BeginRequested, None);
+        }
+        if self.quorum_is_proven() {
+            let start = (!stopped.is_empty()).then_some((NextStep::Start(stopped), None));
+            return self.next_replacement().or(start).unwrap_or((NextStep::Nothing, None));
+        }
+        let Some(due) = self.attempt_due() else {
+            let step =
+                if stopped.is_empty() { NextStep::Nothing } else { NextStep::Start(stopped) };
+            return (step, None);
+        };
+        let mode = self.policy().mode;
+        if self.is_restart_enough() && !stopped.is_empty() && !keeps_failing {
+            (NextStep::Start(stopped), None)
+        } else if self.cluster_state() == ClusterState::Stopped {
+            (NextStep::Nothing, None)
+        } else if mode == Mode::Off {
+            (NextStep::AwaitRequest(None), None)
+        } else if self.drift().or_else(|| self.conflicts_prevent_a_restore()).is_some() {
+            (NextStep::AwaitOperator, None)
+        } else if self.is_restart_enough() {
+            (NextStep::Restart, Some(due))
+        } else {
+            let (quorum, asks) = (quorum(self.ctrl.members.len()), mode == Mode::Ask);
+            (NextStep::BeginRestore { quorum, asks }, Some(due))
+        }
+    }
+
+    /// In how long an attempt begins if no vote changes; `None` if too few members have failed.
+    fn attempt_due(&self) -> Option<Span> {
+        let left = |seat_id: SeatId| {
+            let attested = self.records.is_attested(seat_id, self.ctrl.inc).then_some(Span(0));
+            attested
+                .or_else(|| Some(self.left_of(self.timers().confirm, self.failing_since(seat_id)?)))
+        };
+        let mut lefts: Vec<Span> = self.voters().filter_map(left).collect();
+        lefts.sort_unstable();
+        let confirmed = *lefts.get(blocking(self.ctrl.members.len()).checked_sub(1)?)?;
+        let cooled = self.cool_down_window().map(|(since, window)| self.left_of(window, since));
+        Some(confirmed.max(cooled.unwrap_or(Span(0))))
+    }
+
+    fn next_replacement(&self) -> Option<Next> {
+        if let Some(op) = &self.ctrl.op {
+            return Some((NextStep::ContinueReplacement(self.name(op.seat_id)), None));
+        }
+        let lost = self.voters().filter(|id| self.health_of(*id) == Some(Health::DataLost));
+        let lost = lost.filter_map(|seat_id| {
+            let failing = self.core.known.votes.failing_since(seat_id, self.now, self.timers())?;
+            let recorded = self.core.known.ran_since.get(&seat_id).map(|(_, since)| *since);
+            let since = failing.max(recorded.unwrap_or(failing));
+            Some((self.left_of(self.timers().replace, since), seat_id))
+        });
+        let now = self.candidates().next().map(|candidate| (Span(0), candidate.seat_id));
+        let (due, seat_id) = now.or_else(|| lost.min())?;
+        Some(if self.policy().mode == Mode::Off {
+            (NextStep::AwaitRequest(Some(self.name(seat_id))), None)
+        } else if self.conflict_of(seat_id).is_some() {
+            (NextStep::AwaitOperator, None)
+        } else {
+            (NextStep::Replace(self.name(seat_id)), Some(due))
+        })
+    }
+
+    fn next_in_attempt(&self) -> Next {
+        let standing = fence::fence_status(self.ctrl, self.records);
+        let names = |seats: &[SeatId]| seats.iter().map(|id| self.name(*id)).collect();
+        let left = |window: Span, waited: Span| Some(Span(window.0.saturating_sub(waited.0)));
+        let timers = self.timers();
+        if self.ctrl.is_guarded() && standing.recoverable {
+            return (NextStep::Restart, None);
+        }
+        if self.ctrl.parked.is_some() {
+            return (NextStep::AwaitOperator, None);
+        }
+        if !standing.blocks || self.scope_is_open(&standing) {
+            let due = left(timers.fence, self.in_phase());
+            return (NextStep::AwaitFences(names(&standing.missing)), due);
+        }
+        let waited = self.waited_since(self.core.known.blocking_since.map(|(_, since)| since));
+        let may_recover =
+            self.ctrl.is_guarded() && standing.may_recover && !standing.awaited.is_empty();
+        let (late, window) = if may_recover {
+            (&standing.awaited, timers.permanent)
+        } else if self.only_logs_left(&standing).next().is_some() {
+            (&standing.missing, timers.permanent)
+        } else {
+            (&standing.missing, timers.gather)
+        };
+        if late.is_empty() || waited >= window {
+            return (NextStep::Commit, None);
+        }
+        (NextStep::AwaitLate(names(late)), left(window, waited))
+    }
+
+    /// What is left of a window that began at `since`.
+    fn left_of(&self, window: Span, since: Moment) -> Span {
+        Span(window.0.saturating_sub(self.now.since(since).0))
+    }
+}

@@ -1,0 +1,91 @@
+//! Answers `requorum restore --dry-run`: which nodes would take part in a requested restore, and what would keep it
+//! from beginning or ending. It asks the same rules as the restore, and records nothing.
+
+use crate::{
+    cluster::{SeatId, blocking},
+    coordinator::{cluster_view::ClusterView, state::Coordinator},
+    reason::{Reason, ReasonCode},
+    registry::{Phase, RestoreRequest},
+    time::Moment,
+    version::EtcdVersion,
+};
+use alloc::{format, string::String, vec::Vec};
+
+/// What would become of a request for a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RestorePreview {
+    /// What would prevent the restore.
+    pub obstacles: Vec<Reason>,
+    /// Each seat's name, and why its node would be left out, if so.
+    pub nodes: Vec<(String, Option<String>)>,
+    /// The highest revision in any vote about the present incarnation.
+    pub highest_revision: u64,
+}
+
+impl Coordinator {
+    /// What would become of this request, if its snapshot needs etcd `min_etcd`.
+    pub fn preview(
+        &self,
+        now: Moment,
+        request: &RestoreRequest,
+        min_etcd: Option<EtcdVersion>,
+    ) -> Result<RestorePreview, Reason> {
+        let view = self.last_view(now)?;
+        let blind = self.view(now).err().filter(|why| why.code != ReasonCode::Blind);
+        let obstacles = [
+            blind,
+            view.decide_restore(request.clone()).err(),
+            view.is_busy_or_paused(),
+            view.too_few_fences(request),
+            view.refuse_rollback(min_etcd).filter(|_| request.rollback),
+            view.too_few_nodes(min_etcd),
+        ];
+        let seats = view.ctrl.seats.iter();
+        let votes = seats.clone().filter_map(|seat| self.known.votes.last(seat.id));
+        let revisions = votes.filter(|vote| vote.inc == view.ctrl.inc).map(|vote| vote.revision);
+        Ok(RestorePreview {
+            obstacles: obstacles.into_iter().flatten().collect(),
+            nodes: seats
+                .map(|seat| {
+                    (seat.name.clone(), view.why_left_out(seat.id, min_etcd).map(Into::into))
+                })
+                .collect(),
+            highest_revision: revisions.max().unwrap_or(0),
+        })
+    }
+}
+
+impl ClusterView<'_> {
+    fn is_busy_or_paused(&self) -> Option<Reason> {
+        if let Some(because) = self.pause() {
+            let text = format!("automation is paused: {because}; `requorum resume` ends the pause");
+            return Some(Reason::new(ReasonCode::Paused, text));
+        }
+        let text = "a restore is under way; `requorum status` shows it";
+        let is_busy = !self.ctrl.opened && self.ctrl.phase != Phase::Fencing;
+        is_busy.then(|| Reason::new(ReasonCode::Restoring, text))
+    }
+
+    /// A rollback needs the fence of every member, and another restore so many that the rest is no quorum.
+    fn too_few_fences(&self, request: &RestoreRequest) -> Option<Reason> {
+        if !request.rollback && !self.quorum_is_proven() && self.is_restart_enough() {
+            let text = "enough members have their data, so the agents would start them again and \
+                        restore nothing; `--rollback` restores all the same";
+            return Some(Reason::new(ReasonCode::Recoverable, text));
+        }
+        let is_silent =
+            |id: &SeatId| self.vote(*id).is_none() && !self.records.is_attested(*id, self.ctrl.inc);
+        let seats = self.ctrl.members.iter().map(|member| member.seat_id);
+        let is_needed = |id: &SeatId| !request.rollback || self.ctrl.seat(*id).is_some();
+        let silent: Vec<String> =
+            seats.filter(is_silent).filter(is_needed).map(|id| self.name(id)).collect();
+        let all = self.ctrl.members.len();
+        let needed = if request.rollback { all } else { blocking(all) };
+        let text = format!(
+            "nothing proves that etcd is stopped on {}: bring the machine back, or if it is gone for \
+             good, run `requorum attest NAME --because TEXT`",
+            silent.join(", ")
+        );
+        (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))
+    }
+}

@@ -1,0 +1,46 @@
+//! Decides about old members, the data that a restore or a replacement put aside on a node: when one is removed, and
+//! to which state `restore --undo` goes back (`docs/data-directory.md#old-members`).
+//!
+//! Before an old member is removed, its own last state is stored as a snapshot. That snapshot counts as adopted by
+//! nobody, so no restore chooses it: the member may have been replaced because its data was wrong.
+
+use crate::{
+    cluster::SeatId,
+    coordinator::{ClusterState, ClusterStatus},
+    manifest::{Doubt, Manifest, SnapshotTrigger},
+    registry::{Phase, RestoreSource},
+};
+
+/// What the manifest of an old member's state has in the place of etcd's version.
+pub const OLD_MEMBER: &str = "old member";
+
+/// Whether an old member may be stored and removed now. A pause keeps everything as it is.
+pub fn may_remove(status: &ClusterStatus, state: ClusterState) -> bool {
+    let is_left_alone = status.paused.is_none() && status.request.is_none();
+    state == ClusterState::Healthy && status.phase == Phase::Idle && is_left_alone
+}
+
+/// When an old member is removed that was first seen at `seen`, if old members are kept for `keep` seconds. With
+/// seven days each seat waits an hour longer than the one before, so that the disks of a quorum are not busy at once.
+pub const fn removal_time(seen: u64, keep: u64, seat_id: SeatId) -> u64 {
+    seen.saturating_add(keep).saturating_add(keep / 168 * seat_id.0 as u64)
+}
+
+/// The snapshot with the last state of an ended incarnation: the one that Raft would elect. It may be doubtful
+/// because keys are gone, which may be just what the operator wants back.
+pub fn last_state(catalogue: &[Manifest]) -> Option<&Manifest> {
+    let is_its_state = |manifest: &&Manifest| {
+        let is_own =
+            manifest.reason != SnapshotTrigger::Adopted || manifest.etcd_version == OLD_MEMBER;
+        is_own && !matches!(manifest.doubt, Some(Doubt::Corrupt | Doubt::Differs))
+    };
+    catalogue.iter().filter(is_its_state).max_by_key(|it| (it.last_entry(), it.revision))
+}
+
+/// Whether the restore from `source` kept all of a state with this revision. An undo would only lose what was
+/// written since. The revisions of an adopted file can't be compared.
+pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest]) -> bool {
+    let is_source = |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.key == it.data);
+    let own = catalogue.iter().find(is_source).filter(|it| it.reason != SnapshotTrigger::Adopted);
+    own.is_some() && revision <= source.revision
+}

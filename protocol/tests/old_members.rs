@@ -1,0 +1,68 @@
+//! Checks to which state `restore --undo` goes back, and when there is nothing to undo.
+
+use protocol::{
+    cluster::{ClusterId, Digest, SeatId},
+    manifest::{Doubt, Manifest, SnapshotTrigger},
+    old_members::{OLD_MEMBER, last_state, removal_time, was_restored},
+    source,
+};
+
+fn snapshot(term: u64, revision: u64) -> Manifest {
+    Manifest {
+        uid: "u".to_owned(),
+        inc: 1,
+        data: format!("inc/1/data/{revision}.db"),
+        sha256: Digest::of(&revision.to_be_bytes()),
+        size: 1,
+        revision,
+        live_keys: None,
+        check: None,
+        applied: revision,
+        term,
+        cluster_id: ClusterId(1),
+        taken_by: SeatId(0),
+        member: None,
+        etcd_version: "3.5.30".to_owned(),
+        reason: SnapshotTrigger::Timer,
+        needs: Vec::new(),
+        compact: None,
+        doubt: None,
+        taken: None,
+        min_etcd: None,
+    }
+}
+
+fn adopted(manifest: Manifest) -> Manifest {
+    Manifest { reason: SnapshotTrigger::Adopted, ..manifest }
+}
+
+#[test]
+fn the_last_state_is_the_one_that_raft_would_elect() {
+    let beside = |other: Manifest| last_state(&[snapshot(2, 50), other]).map(|it| it.revision);
+    let doubted = |doubt| Manifest { doubt: Some(doubt), ..snapshot(2, 60) };
+    assert_eq!(beside(snapshot(2, 60)), Some(60));
+    assert_eq!(beside(snapshot(1, 60)), Some(50), "the longer log of an earlier term loses");
+    assert_eq!(beside(doubted(Doubt::Empty)), Some(60), "keys may be gone on purpose");
+    assert_eq!(beside(doubted(Doubt::Corrupt)), Some(50));
+    assert_eq!(beside(doubted(Doubt::Differs)), Some(50));
+    assert_eq!(beside(adopted(snapshot(2, 60))), Some(50), "a file from elsewhere");
+    let of_old_member = Manifest { etcd_version: OLD_MEMBER.into(), ..adopted(snapshot(2, 60)) };
+    assert_eq!(beside(of_old_member), Some(60));
+    assert_eq!(last_state(&[]), None);
+}
+
+#[test]
+fn only_a_restore_that_lost_something_can_be_undone() {
+    let (own, foreign) = (snapshot(2, 50), adopted(snapshot(0, 900)));
+    let all = [own.clone(), foreign.clone()];
+    let kept = |revision, from| was_restored(revision, &source::from_manifest(from, 0), &all);
+    assert!(kept(50, &own) && !kept(51, &own));
+    assert!(!kept(50, &foreign), "the revisions of another cluster say nothing");
+}
+
+#[test]
+fn no_old_member_goes_early_and_no_two_seats_at_once() {
+    let week = 7 * 86_400;
+    let times = [0, 1, 2].map(|seat| removal_time(1000, week, SeatId(seat)) - 1000);
+    assert_eq!(times, [week, week + 3600, week + 7200]);
+}

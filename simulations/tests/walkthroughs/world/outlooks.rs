@@ -1,0 +1,44 @@
+//! Prints what the agents would tell an operator.
+
+use super::World;
+use protocol::registry::RestoreRequest;
+
+impl World {
+    /// Handles `outlook`. All agents that reach the stores must have the same one; the earliest time counts.
+    pub(super) fn show_outlook(&mut self) {
+        let reading = self.agents.iter().filter(|agent| !agent.paused && !agent.cut);
+        let outlooks = reading.map(|agent| {
+            let now = self.machines[agent.machine].moment(self.now);
+            agent.core.outlook(now).expect("it has read the records")
+        });
+        let outlooks: Vec<_> = outlooks.collect();
+        let texts: Vec<String> = outlooks
+            .iter()
+            .map(|it| format!("{:?} {:?}, next: {:?}", it.state, it.members, it.next))
+            .collect();
+        assert!(texts.iter().all(|text| *text == texts[0]), "the agents differ: {texts:#?}");
+        let due = outlooks.iter().filter_map(|outlook| outlook.due).min();
+        let due = due.map(|due| format!(" in {} ms", due.0)).unwrap_or_default();
+        let long = if outlooks[0].is_lost_long { ", for long" } else { "" };
+        self.print("all", &format!("{}{due}{long}", texts[0]));
+    }
+
+    /// Handles `preview restore` and `preview rollback`.
+    pub(super) fn show_preview(&mut self, kind: &str) {
+        let request = RestoreRequest {
+            rollback: kind == "rollback",
+            source: None,
+            scope: Vec::new(),
+            by: "op".to_owned(),
+            because: "a dry run".to_owned(),
+            attempt: None,
+        };
+        let agent = &self.agents[0];
+        let now = self.machines[agent.machine].moment(self.now);
+        let preview = agent.core.preview(now, &request, None).expect("it has read the records");
+        let codes: Vec<&str> = preview.obstacles.iter().map(|why| why.code.name()).collect();
+        let nodes = preview.nodes.iter().filter(|(_, left_out)| left_out.is_none());
+        let nodes: Vec<&str> = nodes.map(|(name, _)| name.as_str()).collect();
+        self.lines.push(format!("{kind} on {nodes:?}, prevented by {codes:?}"));
+    }
+}
