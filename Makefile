@@ -59,6 +59,8 @@ test: tools
 	.ci/tools-deploy
 	.ci/tools-etcd 3.6 3.7
 	.ci/tools-versitygw
+	.ci/tools-prometheus
+	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || target/tools/deploy/bin/python3 -B deploy/check
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
@@ -71,6 +73,7 @@ test: tools
 test-processes:
 	env -u MAKEFLAGS cargo test --workspace --locked
 	@for name in $(DRILLS); do target/debug/drill $$name || exit 1; done
+	target/debug/drill --prometheus target/tools/prometheus operator
 	target/debug/drill lock-moved
 	target/debug/drill --lock s3 older-table:repaired
 	.ci/drill-store versitygw snapshots:chain

@@ -2,8 +2,8 @@
 //! things on.
 //!
 //! In: a name and options. Out: the report on stdout, progress on stderr. Exit code 0: all checks passed;
-//! 1: a check failed, or the drill could not start; 2: wrong usage; 130: interrupted. Ctrl-C ends every
-//! process that the drill started.
+//! 1: a check failed, or the drill could not start; 2: wrong usage; 130: interrupted. Ctrl-C, SIGTERM and
+//! SIGHUP end every process that the drill started.
 
 #![expect(clippy::print_stdout, reason = "the report goes to stdout")]
 
@@ -13,12 +13,13 @@ use simulations::{
     drill::{
         cluster::{Cluster, DrillOptions},
         hosts::{self, HostScenario},
+        html,
         outside::OutsideBucket,
         picture,
         process::interrupted,
         report::{self, Report},
         rig,
-        scenarios::{self, Scenario},
+        scenarios::{self, OperatorDrill, Scenario},
         stores::{Client, Stores},
         timeline::{Tell, TimelineEntry},
         trouble::Trouble,
@@ -45,14 +46,14 @@ struct Cli {
     /// List the drills.
     #[arg(long)]
     list: bool,
-    /// Run all drills; those that need --upgrade-to, --released or --patroni only with that flag.
+    /// Run all drills; those that need --upgrade-to, --released, --patroni or --prometheus only with that flag.
     #[arg(long, conflicts_with = "name")]
     all: bool,
     /// Run drills on hosts with a systemd of their own; without a name or --all: those of `make test`. Needs root.
     #[arg(long, conflicts_with = "store")]
     hosts: bool,
-    /// Write report.json and report.txt into this directory, and a picture of each restore after a lost
-    /// quorum.
+    /// Write report.html, report.json and report.txt into this directory, and a picture of each restore after a
+    /// lost quorum [default: report.html alone, into target/drill-report].
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// Format of the report.
@@ -65,7 +66,7 @@ struct Cli {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Start a cluster, print commands to try on it, and keep it running until Ctrl-C.
-    Up(Settings),
+    Up(Box<Settings>),
     /// Start only the embedded S3 and DynamoDB, for agents that you start yourself.
     Stores {
         /// Directory for the lock table [default: a temporary one]. Objects are lost when this command
@@ -101,6 +102,9 @@ struct Settings {
     /// Directory of Patroni and PostgreSQL, for the drills `patroni`; .ci/tools-patroni fills it.
     #[arg(long, value_name = "DIR")]
     patroni: Option<PathBuf>,
+    /// Directory of Prometheus, for the drill `operator:prometheus`; .ci/tools-prometheus fills it.
+    #[arg(long, value_name = "DIR")]
+    prometheus: Option<PathBuf>,
     /// Use this bucket, http(s)://HOST[:PORT]/BUCKET[/PREFIX], with the keys in AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY. It is created if there is none. Each drill has a folder there, and empties it.
     #[arg(long, value_name = "URL", value_parser = OutsideBucket::parse)]
@@ -145,7 +149,8 @@ async fn until_interrupted(cli: Cli) -> ExitCode {
     let done = tokio::select! {
         biased;
         () = interrupted() => {
-            eprintln!("\ninterrupted; all processes of the drill have been ended");
+            // after SIGHUP there may be no terminal
+            let _ = writeln!(std::io::stderr(), "\ninterrupted; all processes of the drill have been ended");
             return ExitCode::from(130);
         }
         done = run_command(cli) => done,
@@ -273,6 +278,16 @@ async fn run_all(
         Output::Text => println!("{}", report::closing(&reports)),
         Output::Json => println!("{document}"),
     }
+    let usual =
+        options.binary.ancestors().nth(2).unwrap_or_else(|| Path::new(".")).join("drill-report");
+    let dir = into.unwrap_or(&usual);
+    match write(dir, "report.html", &html::page(&reports)) {
+        Ok(()) => eprintln!("the report is in {}", dir.join("report.html").display()),
+        Err(trouble) if into.is_some() => return Err(trouble),
+        Err(trouble) => {
+            eprintln!("drill: no report was written: {trouble}; name a directory with --report")
+        }
+    }
     let (_, failed) = report::totals(&reports);
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -328,6 +343,10 @@ impl Settings {
             Some("give the released agent's program with --released")
         } else if matches!(drill, Scenario::Patroni(_)) && self.patroni.is_none() {
             Some("give the directory of Patroni and PostgreSQL with --patroni")
+        } else if matches!(drill, Scenario::Operator(OperatorDrill::Prometheus))
+            && self.prometheus.is_none()
+        {
+            Some("give the directory of Prometheus with --prometheus")
         } else {
             None
         }
@@ -354,6 +373,7 @@ impl Settings {
             newer_etcd_dir: newer_etcd_dir.map_err(|e| Trouble::of("--upgrade-to", e))?,
             other_binary: released.map_err(|e| Trouble::of("--released", e))?,
             patroni_dir: self.patroni.clone(),
+            prometheus_dir: self.prometheus.clone(),
             lock: self.lock.unwrap_or(usual_lock),
             store: self.store.clone(),
             keep: self.keep,

@@ -44,6 +44,8 @@ pub struct DrillOptions {
     pub other_binary: Option<PathBuf>,
     /// The directory that `.ci/tools-patroni` fills.
     pub patroni_dir: Option<PathBuf>,
+    /// The directory of Prometheus.
+    pub prometheus_dir: Option<PathBuf>,
     /// The store of the lock table.
     pub lock: LockKind,
     /// A bucket to use instead of the embedded one.
@@ -77,6 +79,7 @@ impl DrillOptions {
             binary,
             other_binary: None,
             patroni_dir: None,
+            prometheus_dir: None,
             lock: LockKind::DynamoDb,
             store: None,
             keep: false,

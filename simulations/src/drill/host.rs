@@ -6,10 +6,10 @@
 
 use super::{
     client_url::ClientUrl,
-    process::{self, etcd_on, etcds_below},
+    process::{self, etcd_on},
     trouble::Trouble,
 };
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
 use std::{
     collections::BTreeMap,
     fs,
@@ -368,8 +368,14 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
+        // the agent leads a process group, which has the children that it is just starting
+        let group =
+            self.agent.as_ref().and_then(|agent| Pid::from_raw(agent.id().try_into().ok()?));
+        if let Some(group) = group {
+            let _ = rustix::process::kill_process_group(group, Signal::KILL);
+        }
         self.kill_agent();
-        for pid in etcds_below(&self.dir) {
+        for pid in process::tools_below(&self.dir) {
             // nothing can report the error here, and the other processes must be killed too
             let _ = process::kill_and_await(pid);
         }

@@ -167,6 +167,8 @@ mod tests {
             hashes: Vec::new(),
             checks: Checks::default(),
             kept: None,
+            recording: crate::drill::recording::Recording::default(),
+            has_goals: true,
         };
         assert_eq!(draw(&report), None, "nothing was restored");
         report.figures = Figures {

@@ -10,7 +10,7 @@ use std::{fs, path::Path, time::Duration};
 /// How long a killed process may take to end. It may have to write dirty pages to the disk.
 pub(super) const GONE_WITHIN: Duration = Duration::from_secs(20);
 
-/// Returns at Ctrl-C or SIGTERM.
+/// Returns at Ctrl-C, SIGTERM or SIGHUP.
 pub async fn interrupted() {
     use tokio::signal::unix::{SignalKind, signal};
     let Ok(mut terminated) = signal(SignalKind::terminate()) else {
@@ -19,6 +19,7 @@ pub async fn interrupted() {
     tokio::select! {
         _ = tokio::signal::ctrl_c() => {}
         _ = terminated.recv() => {}
+        () = agent::cli::interrupted::hung_up() => {}
     }
 }
 
@@ -67,6 +68,18 @@ pub fn etcd_on(data_dir: &Path) -> Option<u32> {
 pub fn etcds_below(dir: &Path) -> Vec<u32> {
     let needle = format!("{}/", dir.display());
     etcds().into_iter().filter(|pid| words(*pid).iter().any(|w| w.contains(&needle))).collect()
+}
+
+/// The same for all of etcd's programs, and for an agent's children that have not started theirs yet.
+pub(super) fn tools_below(dir: &Path) -> Vec<u32> {
+    let needle = format!("{}/", dir.display());
+    running(|pid| {
+        let program = fs::read_link(format!("/proc/{pid}/exe")).unwrap_or_default();
+        let is_tool = ["etcd", "etcdutl", "etcdctl", "requorum", "setsid"]
+            .iter()
+            .any(|name| program.ends_with(name));
+        (is_tool || is_etcd(pid)) && words(pid).iter().any(|word| word.contains(&needle))
+    })
 }
 
 /// All processes whose working directory is `dir` or below it.

@@ -5,6 +5,7 @@
 
 use super::{
     cluster::DrillOptions,
+    recording::Recording,
     stores::Stores,
     timeline::Figures,
     trouble::Trouble,
@@ -12,6 +13,7 @@ use super::{
     writer::Writer,
 };
 use crate::pace::Pace;
+use protocol::time::Span;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::fmt::Write as _;
@@ -55,6 +57,10 @@ pub struct Report {
     pub checks: Checks,
     /// The directory of logs and data, with `--keep`.
     pub kept: Option<String>,
+    /// What each member and agent did.
+    pub recording: Recording,
+    /// Whether nothing delays the recovery on purpose, so that its times have goals.
+    pub has_goals: bool,
 }
 
 impl Report {
@@ -72,6 +78,8 @@ impl Report {
             hashes: Vec::new(),
             checks: Checks::default(),
             kept: None,
+            recording: Recording::default(),
+            has_goals: false,
         }
     }
 
@@ -90,6 +98,7 @@ impl Report {
             self.checks.equal("no call needed more than deploy/iam allows", &refused, &Vec::new());
         }
         let history = load.so_far();
+        self.recording.add_writes(&history);
         self.acknowledged = history.acks.len();
         self.unknown = history.unknown.len();
     }
@@ -167,7 +176,25 @@ impl Report {
         })
     }
 
-    const fn named(&self) -> [(&'static str, Option<f64>); 5] {
+    /// The seconds in which each milestone of [`Self::named`] should be reached with a small database: the timers that
+    /// must pass, and some time for the work. They are shown, and decide nothing.
+    pub(super) fn goals(&self) -> [f64; 5] {
+        let timers = self.pace.timers();
+        let steps = [
+            timers.confirm + timers.vote.times(2) + timers.poll,
+            timers.poll.times(2),
+            timers.drain + timers.poll.times(4) + Span::seconds(2),
+            timers.poll.times(6) + Span::seconds(3),
+            timers.vote + timers.poll.times(2) + Span::seconds(1),
+        ];
+        let mut sum = Span(0);
+        steps.map(|step| {
+            sum = sum + step;
+            sum.0 as f64 / 1000.0
+        })
+    }
+
+    pub(super) const fn named(&self) -> [(&'static str, Option<f64>); 5] {
         let Figures { detect, elect, fence, restore, first_write } = self.figures;
         [
             ("detect", detect),

@@ -95,6 +95,13 @@ impl Status {
         Some(member["vote"].as_str()?.to_owned())
     }
 
+    /// The state of this member in one word; from a released agent, its vote.
+    pub fn state_of(&self, name: &str) -> Option<String> {
+        let mut members = self.0["overview"]["members"].as_array().into_iter().flatten();
+        let member = members.find(|member| member["name"].as_str() == Some(name));
+        member.map(|member| text(&member["state"])).or_else(|| self.fresh_vote_of(name))
+    }
+
     /// The last vote of this member's agent, if it is fresh.
     pub fn fresh_vote_of(&self, name: &str) -> Option<String> {
         let mut members = self.0["members"].as_array()?.iter();

@@ -21,6 +21,7 @@ use super::{
     client_url::ClientUrl,
     cloud_server::CloudServer,
     cluster::DrillOptions,
+    recording::{RecordedAgent, Recorder},
     status,
     stores::{BUCKET, Client, PREFIX, Stores},
     trouble::{Trouble, until},
@@ -51,6 +52,8 @@ struct Hosts {
     pace: Pace,
     /// Signs the certificates; `None`: no TLS.
     authority: Option<Authority>,
+    /// `None`: the scenario has not begun.
+    recorder: Option<Recorder>,
     dir: tempfile::TempDir,
 }
 
@@ -93,7 +96,8 @@ impl Hosts {
         let nodes: Result<Vec<Node>, Trouble> = (0..options.members)
             .map(|index| Node::new(index, options.members, &settings))
             .collect();
-        let mut hosts = Self { nodes: nodes?, stores, cloud, pace: options.pace, authority, dir };
+        let (nodes, pace) = (nodes?, options.pace);
+        let mut hosts = Self { nodes, stores, cloud, pace, authority, recorder: None, dir };
         for node in &mut hosts.nodes {
             hosts.cloud.run(&node.instance);
             node.set_up(installed).await?;
@@ -156,6 +160,10 @@ impl Hosts {
         self.nodes.iter().map(|node| node.client_url.clone()).collect()
     }
 
+    fn agents(&self) -> Vec<RecordedAgent> {
+        self.nodes.iter().map(|node| (node.name.clone(), node.socket().ok())).collect()
+    }
+
     /// The names and client URLs.
     fn members(&self) -> Vec<(String, ClientUrl)> {
         self.nodes.iter().map(|node| (node.name.clone(), node.client_url.clone())).collect()
@@ -172,6 +180,9 @@ impl Hosts {
         mut look: impl AsyncFnMut(&Self) -> Option<T>,
     ) -> Result<T, Trouble> {
         let patience = self.pace.patience() + BOOTS;
+        if let Some(recorder) = &self.recorder {
+            recorder.follow(self.agents());
+        }
         match until(what, patience, async || Ok(look(self).await)).await {
             Ok(answer) => Ok(answer),
             Err(trouble) => Err(Trouble(format!("{trouble}\n{}", self.explain().await))),

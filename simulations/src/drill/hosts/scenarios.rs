@@ -5,8 +5,8 @@
 
 use super::{Hosts, base, certificates::Authority, layouts, node::Installed, package};
 use crate::drill::{
-    cluster::DrillOptions, hosts::test_cluster::HostCluster, report::Report, timeline::Tell,
-    trouble::Trouble, verdict::Checks, writer::Writer,
+    cluster::DrillOptions, hosts::test_cluster::HostCluster, recording::Recorder, report::Report,
+    timeline::Tell, trouble::Trouble, verdict::Checks, writer::Writer,
 };
 
 /// A drill on hosts.
@@ -257,17 +257,19 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
             matches!(scenario, Tls | EnvironmentFile).then(Authority::new).transpose()?;
         Hosts::start(options, &base, &installed, authority).await
     };
-    let (hosts, inc) = match started.await {
+    let (mut hosts, inc) = match started.await {
         Ok(started) => started,
         Err(trouble) => return report.not_started(&trouble),
     };
+    hosts.recorder = Some(Recorder::start(hosts.agents()));
     let writer = Writer::start(&hosts.urls());
     let (checks, hashes) = (Checks::default(), Vec::new());
     let mut test = HostCluster { hosts, writer, checks, inc, tell, lost: Vec::new(), hashes };
     let ended = scenario.run(&mut test).await;
     let HostCluster { hosts, writer, checks, lost, hashes, .. } = test;
     let kept = options.keep.then(|| hosts.dir().display().to_string());
-    let mut report = Report { checks, lost, hashes, kept, ..report };
+    let recording = hosts.recorder.as_ref().map(Recorder::finish).unwrap_or_default();
+    let mut report = Report { checks, lost, hashes, kept, recording, ..report };
     report.finish(&ended, &writer, hosts.stores());
     report
 }

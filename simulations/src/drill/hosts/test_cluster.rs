@@ -40,7 +40,11 @@ pub(super) struct HostCluster {
 impl HostCluster {
     /// Prints a step of the drill.
     pub(super) fn print(&self, line: impl Into<String>) {
-        (self.tell)(TimelineEntry::Line(line.into()));
+        let line = line.into();
+        if let Some(recorder) = &self.hosts.recorder {
+            recorder.note(&line);
+        }
+        (self.tell)(TimelineEntry::Line(line));
     }
 
     pub(super) fn exported(&self) -> Option<String> {

@@ -64,6 +64,13 @@ impl HostCluster {
                 hosts.statuses().await?.iter().any(called_off).then_some(())
             })
             .await?;
+        let named =
+            self.hosts.until("`status` names the expired file and its date", async |hosts| {
+                let printed = hosts.nodes[0].shell("/opt/bin/requorum status").await.ok()?;
+                printed.lines().find(|line| line.contains(".pem expired on 20")).map(str::to_owned)
+            });
+        let named = named.await?;
+        self.checks.note("`status` names the expired file and its date", true, named.trim());
         self.print("all certificates are renewed while members and agents run");
         self.hosts.certify(Validity::Runs).await?;
         self.healed_without_restore().await?;

@@ -17,6 +17,7 @@ mod lock_moved;
 mod moved;
 mod no_restore;
 mod older_table;
+mod operator;
 mod snapshots;
 mod damage;
 mod saved;
@@ -29,7 +30,7 @@ mod upgrade;
 
 pub use self::{
     downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
-    patroni::PatroniDrill,
+    operator::OperatorDrill, patroni::PatroniDrill,
 };
 
 use super::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
@@ -153,6 +154,8 @@ pub enum Scenario {
     Downgrade(DowngradeSurvivor),
     /// The quorum is lost while released agents run beside new ones.
     MixedAgents(LeadingAgent),
+    /// An operator looks at the cluster, or takes a restore back.
+    Operator(OperatorDrill),
     /// Patroni and PostgreSQL use the cluster that loses its quorum.
     Patroni(PatroniDrill),
     /// All members lose their disks, and the newest snapshots need more than one file, are encrypted,
@@ -183,7 +186,7 @@ pub enum Scenario {
 }
 
 /// All drills, the short ones first.
-pub const ALL: [Scenario; 53] = [
+pub const ALL: [Scenario; 57] = [
     Scenario::QuorumLost { rested: false },
     Scenario::QuorumLost { rested: true },
     Scenario::OneMemberLost(Part::Everything),
@@ -199,6 +202,10 @@ pub const ALL: [Scenario; 53] = [
     Scenario::Snapshots(Snapshots::Damaged),
     Scenario::Snapshots(Snapshots::Doubtful),
     Scenario::Snapshots(Snapshots::GoneBackTo),
+    Scenario::Operator(OperatorDrill::Status),
+    Scenario::Operator(OperatorDrill::Undo),
+    Scenario::Operator(OperatorDrill::OldMember),
+    Scenario::Operator(OperatorDrill::Prometheus),
     Scenario::Reboot,
     Scenario::Twice,
     Scenario::ShortLease,
@@ -265,6 +272,7 @@ impl Scenario {
             Self::Downgrade(survivor) => format!("downgrade:{}", survivor.name()),
             Self::MixedAgents(leading) => format!("mixed-agents:{}-leads", leading.name()),
             Self::Patroni(drill) => format!("patroni:{}", drill.name()),
+            Self::Operator(drill) => format!("operator:{}", drill.name()),
             Self::OlderTable { repaired_first: true } => "older-table:repaired".into(),
             Self::OlderTable { repaired_first: false } => "older-table:quorum-lost".into(),
             Self::LockMoved => "lock-moved".into(),
@@ -306,6 +314,7 @@ impl Scenario {
             Self::Downgrade(survivor) => survivor.shows(),
             Self::MixedAgents(leading) => leading.shows(),
             Self::Patroni(drill) => drill.shows(),
+            Self::Operator(drill) => drill.shows(),
             Self::AllKilled { stores_silent: false } => {
                 "all etcds are killed, and their data remains; they are started again without a restore"
             }
@@ -377,6 +386,7 @@ impl Scenario {
             | Self::Downgrade(_)
             | Self::MixedAgents(_)
             | Self::Patroni(_)
+            | Self::Operator(_)
             | Self::OlderTable { .. }
             | Self::LockMoved
             | Self::SecondCluster
@@ -429,6 +439,7 @@ impl Scenario {
             Self::Downgrade(survivor) => downgrade::run(test, survivor).await,
             Self::MixedAgents(leading) => mixed_agents::run(test, leading).await,
             Self::Patroni(drill) => patroni::run(test, drill).await,
+            Self::Operator(drill) => operator::run(test, drill).await,
             Self::LockMoved => lock_moved::run(test).await,
             Self::SecondCluster => strangers::second_cluster(test).await,
             Self::StaleMember => strangers::stale_member(test).await,
@@ -466,7 +477,13 @@ pub fn named(name: &str) -> Result<Vec<Scenario>, Trouble> {
 pub async fn run(scenario: Scenario, options: &DrillOptions, tell: Tell) -> Report {
     let mut options = options.clone();
     scenario.prepare(&mut options);
-    let report = Report::empty(scenario.name(), scenario.shows(), &options);
+    let has_goals = matches!(
+        scenario,
+        Scenario::QuorumLost { .. }
+            | Scenario::AllDisksLost(Disks::Wiped | Disks::WithRootState)
+            | Scenario::Snapshots(Snapshots::Chain | Snapshots::Sealed)
+    );
+    let report = Report { has_goals, ..Report::empty(scenario.name(), scenario.shows(), &options) };
     let mut test = match TestCluster::open(&options, tell).await {
         Ok(test) => test,
         Err(trouble) => return report.not_started(&trouble),

@@ -6,6 +6,7 @@
 use crate::drill::{
     cluster::{Cluster, DrillOptions},
     host::Wipe,
+    recording::Recorder,
     report::{Lost, Report},
     status::RecoveryProgress,
     timeline::{Tell, Timeline, TimelineEntry},
@@ -58,6 +59,9 @@ pub(super) struct TestCluster {
     pub(super) other_binary: Option<PathBuf>,
     /// The directory that `.ci/tools-patroni` fills.
     pub(super) patroni_dir: Option<PathBuf>,
+    /// The directory of Prometheus.
+    pub(super) prometheus_dir: Option<PathBuf>,
+    recorder: Recorder,
     cuts: Vec<Instant>,
     tell: Tell,
     lost: Vec<Lost>,
@@ -75,6 +79,9 @@ impl TestCluster {
         )));
         let timeline = Timeline::follow(cluster.sockets(), tell.clone());
         let inc = cluster.ready().await?;
+        let recorder = Recorder::start(
+            cluster.hosts.iter().map(|host| (host.name.clone(), Some(host.socket()))).collect(),
+        );
         let writer = Writer::start(&cluster.urls());
         Ok(Self {
             cluster,
@@ -85,6 +92,8 @@ impl TestCluster {
             newer_etcd_dir: options.newer_etcd_dir.clone(),
             other_binary: options.other_binary.clone(),
             patroni_dir: options.patroni_dir.clone(),
+            prometheus_dir: options.prometheus_dir.clone(),
+            recorder,
             cuts: Vec::new(),
             tell,
             lost: Vec::new(),
@@ -94,7 +103,9 @@ impl TestCluster {
 
     /// Prints a step of the drill.
     pub(super) fn print(&self, line: impl Into<String>) {
-        (self.tell)(TimelineEntry::Line(line.into()));
+        let line = line.into();
+        self.recorder.note(&line);
+        (self.tell)(TimelineEntry::Line(line));
     }
 
     /// The number of members of a majority.
@@ -340,6 +351,7 @@ impl TestCluster {
     pub(super) fn report(self, ended: &Result<(), Trouble>, report: Report, keeps: bool) -> Report {
         let mut report = Report {
             figures: self.timeline.figures(|cut| self.writer.first_after(cut)),
+            recording: self.recorder.finish(),
             lost: self.lost,
             hashes: self.hashes,
             checks: self.checks,
