@@ -37,18 +37,20 @@ impl HostCluster {
                 hosts.statuses().await?.iter().all(refused).then_some(())
             })
             .await?;
-        let printed = self.hosts.nodes[0].shell("/opt/bin/requorum explain || true").await?;
         let told = |line: &&str| {
             ["ETCD_REFUSES", "certificate expired", "ETCDCTL_CERT"]
                 .iter()
                 .all(|part| line.contains(part))
         };
-        let line = printed.lines().find(told);
-        self.checks.note(
-            "`explain` names the expired certificate and the setting",
-            line.is_some(),
-            line.unwrap_or(&printed).trim(),
-        );
+        // Key and certificate are replaced one after the other. An agent that reads them in between first reports
+        // that they do not match.
+        let check = "`explain` names the expired certificate and the setting";
+        let line = self.hosts.until(check, async |hosts| {
+            let printed = hosts.nodes[0].shell("/opt/bin/requorum explain || true").await.ok()?;
+            printed.lines().find(told).map(str::to_owned)
+        });
+        let line = line.await?;
+        self.checks.note(check, true, line.trim());
         // Only time can show that nothing happens: longer than the agents wait for a lost quorum.
         let timers = self.hosts.pace.timers();
         tokio::time::sleep(Duration::from_millis(timers.permanent.0 + timers.replace.0)).await;
