@@ -213,6 +213,7 @@ impl Sim {
         if let Some(volume) = &mut copy.volume {
             volume.fs = format!("fs-{}", copy.instance);
         }
+        copy.underlay.fs = format!("root-{}", copy.instance);
         (copy.etcd, copy.on, copy.frozen) = (None, true, false);
         self.machines.push(copy);
         let at = self.machines.len() - 1;
