@@ -45,7 +45,7 @@ pub enum Effect {
     /// [`Lane::LockTable`].
     Table(TableEffect),
     /// Write my vote, then read the votes of all seats.
-    ExchangeVotes(Option<Vote>),
+    ExchangeVotes(Option<Box<Vote>>),
     /// Read the state of etcd, its process, the data dir and the agent's own files.
     Observe {
         /// If set, also ask etcd for the hash and the number of its keys at this revision.

@@ -32,6 +32,11 @@ pub struct FenceStatus {
     /// The seats that may have intact data and have not shown it: they have no fence record, or their log
     /// can't be read.
     pub awaited: Vec<SeatId>,
+    /// The seats of voters that are fenced although their log, which is not known to be lost, could not be read.
+    pub unread: Vec<SeatId>,
+    /// Whether only an unread log may show that members were removed by hand. Then a member without a fence
+    /// may be a quorum of its own.
+    pub may_hide_a_change: bool,
     /// Whether the fences block every configuration that may be active.
     pub blocks: bool,
     /// For each configuration that is not blocked, the members that are not fenced.
@@ -51,17 +56,7 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
         .iter()
         .filter_map(|seat_id| Some((*seat_id, fence_of_attempt(ctrl, records, *seat_id)?)))
         .collect();
-    let fenced_ids: BTreeSet<MemberId> = fences
-        .iter()
-        .flat_map(|(seat_id, fence)| fenced_members(ctrl, records, *seat_id, fence))
-        .collect();
-    let unwritten = seats.iter().filter(|seat_id| {
-        mutant::is(Mutant::AttestedUnwritten) && records.is_attested(**seat_id, ctrl.inc)
-    });
-    let fenced_ids: BTreeSet<MemberId> = unwritten
-        .flat_map(|seat_id| members_at(ctrl, records, *seat_id))
-        .chain(fenced_ids)
-        .collect();
+    let fenced_ids = all_fenced_members(ctrl, records, &fences);
     let kept = fences.iter().filter(|(_, fence)| fence.kind == Evidence::Consent);
     let kept: Vec<_> = kept.filter_map(|(_, fence)| fence.log.as_ref()).collect();
     let before =
@@ -100,8 +95,16 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     let (intact_ids, possible_ids) = (ids(&intact), &ids(&intact) | &ids(&waited));
     let unfenced = |seat_id: &SeatId| fence_of(*seat_id).is_none();
     let may_live = configs_that_may_live(ctrl, configs, &fences, &intact_ids);
+    let (missing, mut unread): (Vec<SeatId>, Vec<SeatId>) =
+        waited.iter().copied().partition(unfenced);
+    unread.retain(|seat_id| votes(seat_id) && !records.is_attested(*seat_id, ctrl.inc));
+    // A change is in the logs of a quorum. Operators can make none before clients are let in.
+    let would_show_it =
+        !ctrl.opened || configs.iter().all(|config| is_blocked(config, &intact_ids));
     FenceStatus {
-        missing: seats.iter().copied().filter(has_agent).filter(unfenced).collect(),
+        may_hide_a_change: !would_show_it && !unread.is_empty() && seats.iter().any(unfenced),
+        missing,
+        unread,
         blocks: !ctrl.members.is_empty() && open_configs.is_empty(),
         fenced: fences.iter().map(|(seat_id, fence)| (*seat_id, fence.kind)).collect(),
         recoverable: restart_suffices(&closure, &logs_of(ctrl, records, &fences, &intact)),
@@ -111,6 +114,20 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
         awaited: waited,
         unblocked_configs: open_configs,
     }
+}
+
+/// The members that these fence records stand for.
+fn all_fenced_members(
+    ctrl: &ClusterRecord,
+    records: &Records,
+    fences: &[(SeatId, &Fence)],
+) -> BTreeSet<MemberId> {
+    let written =
+        fences.iter().flat_map(|(seat_id, fence)| fenced_members(ctrl, records, *seat_id, fence));
+    let unwritten = seats_concerned(ctrl).into_iter().filter(|seat_id| {
+        mutant::is(Mutant::AttestedUnwritten) && records.is_attested(*seat_id, ctrl.inc)
+    });
+    unwritten.flat_map(|seat_id| members_at(ctrl, records, seat_id)).chain(written).collect()
 }
 
 /// The members that a seat's machine may run: the one on record, or else those that are planned for the seat.
@@ -453,6 +470,30 @@ mod tests {
         assert!(with(None).blocks, "two of four");
         let status = with(Some(log(&[&[A]])));
         assert!(!status.blocks, "A is a cluster by itself: {status:?}");
+    }
+
+    #[test]
+    fn an_unread_log_may_show_a_change_after_those_that_were_read() {
+        // A, B and C were removed by hand, one after the other. Then D may have been, so that E serves alone.
+        let member = |at: u8| Member { seat_id: SeatId(at), id: MemberId(0xa + u64::from(at)) };
+        let [a, b, c, d, e] = [0, 1, 2, 3, 4].map(member);
+        let members = vec![a, b, c, d, e];
+        let mut ctrl =
+            ClusterRecord { members, intent: None, op: None, opened: true, ..promoting() };
+        let seat = ctrl.seats[0].clone();
+        ctrl.seats.extend([d, e].map(|member| Seat { id: member.seat_id, ..seat.clone() }));
+        let read =
+            |member, config: &[Member]| fenced(member, Evidence::Consent, Some(log(&[config])));
+        let with = |last: Vec<(SeatId, SeatRecord)>| {
+            let mut seats = vec![read(a, &[b, c, d, e]), read(b, &[c, d, e]), read(c, &[c, d, e])];
+            seats.extend(last);
+            fence_status(&ctrl, &Records { ctrl: Some(ctrl.clone()), seats, ..Records::default() })
+        };
+        let unread = |member| fenced(member, Evidence::Consent, None);
+        let status = with(vec![unread(d)]);
+        assert!(status.blocks && status.may_hide_a_change, "{status:?}");
+        assert!(!with(vec![read(d, &[c, d, e])]).may_hide_a_change, "D's log shows no change");
+        assert!(!with(vec![unread(d), unread(e)]).may_hide_a_change, "nobody is left to serve");
     }
 
     #[test]

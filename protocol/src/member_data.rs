@@ -49,7 +49,7 @@ pub enum DataState {
     ReadOnly,
     /// There is no log on the volume that the member ran on. The database may still be there.
     NoLog,
-    /// There is no log, and the volume that the member ran on is not mounted here.
+    /// The volume that the member ran on is not mounted here, and this one has no log that it could use.
     VolumeAway,
     /// There is no log, and another volume is mounted here. The one that the member ran on has not been
     /// attached to this machine for a long time.
@@ -108,6 +108,14 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
         LogState::Present { .. } if on_its_volume && is_of_earlier_incarnation(data, of.ran) => {
             DataState::OlderCopy
         }
+        // A restore put the member on another volume. This data never counts as its lost one, because it may
+        // be another cluster's, and would be moved aside.
+        LogState::Present { cluster_id, .. }
+            if is_of_earlier_incarnation(data, of.ran)
+                && of.cluster.is_some_and(|present| present != *cluster_id) =>
+        {
+            DataState::VolumeAway
+        }
         LogState::Present { cluster_id, member_id }
             if of.member.is_some_and(|id| id != *member_id) =>
         {
@@ -141,7 +149,7 @@ pub const fn is_other_half_lost(
     ran.is_some() || belongs.is_some() || is_swapping
 }
 
-/// Whether the data is from an earlier incarnation than the one that this machine ran on this volume.
+/// Whether the data is from an earlier incarnation than the one that this machine ran.
 fn is_of_earlier_incarnation(data: &MemberData, ran: Option<&MemberHost>) -> bool {
     data.incarnation.as_ref().zip(ran).is_some_and(|(belongs, ran)| belongs.inc < ran.inc)
 }

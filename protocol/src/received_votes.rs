@@ -39,6 +39,8 @@ struct ReceivedVote {
     failing_since: Option<Moment>,
     /// Since when its last votes were `stopped`; `None`: the last one was not.
     stopped_since: Option<Moment>,
+    /// When its learner was last seen to have applied more.
+    applied_at: Option<Moment>,
     /// When this vote was first read.
     unchanged_since: Moment,
 }
@@ -101,6 +103,7 @@ impl ReceivedVotes {
                 advanced_at: asked,
                 failing_since,
                 stopped_since: None,
+                applied_at: None,
                 unchanged_since: asked,
             };
             *seat = Some(first);
@@ -119,11 +122,16 @@ impl ReceivedVotes {
                 advanced_at: asked,
                 failing_since: None,
                 stopped_since: None,
+                applied_at: None,
                 unchanged_since: asked,
             };
             return;
         }
         let is_other_incarnation = received.vote.inc != vote.inc;
+        let before = received.vote.learner_applied.filter(|applied| *applied > 0);
+        if before.is_some() && vote.learner_applied > before {
+            received.applied_at = Some(asked);
+        }
         received.vote = Arc::clone(vote);
         received.advanced = true;
         received.advanced_at = asked;
@@ -180,6 +188,20 @@ impl ReceivedVotes {
     pub fn stopped_since(&self, seat_id: SeatId, now: Moment, timers: &Timers) -> Option<Moment> {
         let received = self.received(seat_id).filter(|received| received.is_fresh(now, timers))?;
         received.failing_since.and(received.stopped_since)
+    }
+
+    /// Whether the learner of `seat_id` has applied less than `index`, and nothing for as long as a vote is fresh.
+    pub fn learner_stalls(
+        &self,
+        seat_id: SeatId,
+        index: u64,
+        now: Moment,
+        timers: &Timers,
+    ) -> bool {
+        self.received(seat_id).is_some_and(|received| {
+            let is_behind = received.vote.learner_applied.is_some_and(|applied| applied < index);
+            is_behind && received.applied_at.is_none_or(|at| now.since(at) > timers.lin)
+        })
     }
 
     /// Whether a fresh vote proves a quorum of incarnation `inc` (T3).
@@ -322,6 +344,7 @@ mod tests {
             full: None,
             etcd_error: None,
             follows_lock: true,
+            learner_applied: None,
             versions: crate::version::InstalledVersions::default(),
         })
     }
@@ -346,6 +369,25 @@ mod tests {
             received.record(Moment(at * 1000), &[vote(0, seq, health)], &TIMERS);
         }
         assert!(!received.veto(1, Moment(9_000), &TIMERS));
+    }
+
+    #[test]
+    fn a_learner_stalls_if_it_is_behind_and_applies_nothing() {
+        let stalls = |applied: [Option<u64>; 2], now| {
+            let mut received = ReceivedVotes::default();
+            for (seq, learner_applied) in (0..).zip(applied) {
+                let vote = Vote { learner_applied, ..Vote::clone(&vote(0, seq, Health::NoQuorum)) };
+                received.record(Moment(seq * 5_000), &[vote.into()], &TIMERS);
+            }
+            received.learner_stalls(SeatId(0), 20, Moment(now), &TIMERS)
+        };
+        assert!(stalls([Some(9), Some(9)], 5_000), "it is cut off");
+        assert!(stalls([Some(9), Some(0)], 5_000), "it hangs");
+        assert!(stalls([Some(0), Some(9)], 5_000), "it only answers again");
+        assert!(!stalls([Some(9), Some(12)], 5_000), "it catches up");
+        assert!(stalls([Some(9), Some(12)], 20_001), "that was long ago");
+        assert!(!stalls([Some(20), Some(20)], 20_001), "nothing is written");
+        assert!(!stalls([None, None], 5_000), "an agent of the first release does not say");
     }
 
     #[test]

@@ -47,6 +47,9 @@ pub struct Vote {
     pub etcd_error: Option<String>,
     /// Whether the agent finds the lock table after it was moved. Those of the first release do not.
     pub follows_lock: bool,
+    /// The last raft index that the member applied, while its seat is being refilled; 0 if it does not answer.
+    /// Nothing else shows that a learner is in contact with etcd's leader, because it serves no linearizable read.
+    pub learner_applied: Option<u64>,
 }
 
 /// The health of a member, as its agent sees it.

@@ -34,6 +34,7 @@ fn vote(seat_id: u8) -> Vote {
         full: None,
         etcd_error: None,
         follows_lock: true,
+        learner_applied: None,
         versions: InstalledVersions::default(),
     }
 }

@@ -87,7 +87,7 @@ async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect)
             TableEffect::ReadRecords => executor.read_registry(&uid).await,
             TableEffect::Write(change) => executor.write(&uid, change).await,
         },
-        Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_ref()).await,
+        Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_deref()).await,
         Effect::Observe { check_at } => executor.observe(*check_at).await,
         Effect::Machine(effect) => executor.change_machine(effect).await,
         Effect::Data(effect) => match effect {

@@ -342,7 +342,7 @@ impl Coordinator {
         if exchanges && self.lanes.is_free(Lane::Votes, now) {
             let vote = self.view(now).ok().and_then(|view| view.my_vote());
             let votes = vote.is_some();
-            if self.begin(now, Effect::ExchangeVotes(vote), None, turn) {
+            if self.begin(now, Effect::ExchangeVotes(vote.map(Into::into)), None, turn) {
                 self.known.votes_asked = Some(now);
                 self.known.seq += u64::from(votes);
             }

@@ -357,7 +357,7 @@ impl ClusterView<'_> {
         if self.ctrl.parked.is_some() {
             return (NextStep::AwaitOperator, None);
         }
-        if !standing.blocks || self.scope_is_open(&standing) {
+        if self.needs_more_fences(&standing) {
             let due = left(timers.fence, self.in_phase());
             return (NextStep::AwaitFences(names(&standing.missing)), due);
         }

@@ -45,6 +45,8 @@ struct VoteV1<'a> {
     etcd_error: Option<&'a str>,
     #[serde(skip_serializing_if = "core::ops::Not::not")]
     follows_lock: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    learner_applied: Option<u64>,
 }
 
 /// The stored form of a vote.
@@ -67,6 +69,7 @@ pub fn encode_vote(vote: &Vote) -> Vec<u8> {
         etcdutl_version: vote.versions.etcdutl.map(|version| format!("{version}")),
         etcd_error: vote.etcd_error.as_deref().map(|text| beginning(text, ETCD_ERROR_MAX)),
         follows_lock: vote.follows_lock,
+        learner_applied: vote.learner_applied,
     })
 }
 
@@ -101,6 +104,7 @@ pub fn parse_vote(bytes: &[u8]) -> Result<Vote, WireError> {
             },
             etcd_error: at.get("etcd_error").optional(Node::text)?,
             follows_lock: at.get("follows_lock").optional(Node::flag)?.unwrap_or(false),
+            learner_applied: at.get("learner_applied").optional(Node::number)?,
         })
     })
 }
@@ -129,6 +133,7 @@ mod tests {
             versions: InstalledVersions::default(),
             etcd_error: Some(long.clone()),
             follows_lock: true,
+            learner_applied: None,
         };
         let read = parse_vote(&encode_vote(&vote)).expect("others read it");
         assert!(read.conflict.is_some_and(|text| long.starts_with(&text) && text.len() > 1000));

@@ -92,6 +92,7 @@ pub(crate) fn full_vote() -> Vote {
         full: None,
         etcd_error: None,
         follows_lock: false,
+        learner_applied: None,
         versions: InstalledVersions::default(),
     }
 }
@@ -113,6 +114,7 @@ pub(crate) fn minimal_vote() -> Vote {
         full: None,
         etcd_error: None,
         follows_lock: false,
+        learner_applied: None,
         versions: InstalledVersions::default(),
     }
 }

@@ -95,6 +95,7 @@ impl World {
                 full: None,
                 etcd_error: None,
                 follows_lock: true,
+                learner_applied: None,
                 versions: InstalledVersions::default(),
             })
         };

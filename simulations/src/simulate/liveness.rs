@@ -262,8 +262,9 @@ impl Sim {
             return self.take_out_by_hand(listed.unwrap_or(seat_id));
         }
         // the operation waits for a machine that never returns; in a scenario the agents have to end it
-        // themselves
-        let gone = if self.options.scenario.is_none() { self.gone_for_good() } else { Vec::new() };
+        // themselves, unless the seat that waits asks for an operator
+        let by_hand = self.options.scenario.is_none() || self.lacks_its_volume(seat_id, &records);
+        let gone = if by_hand { self.gone_for_good() } else { Vec::new() };
         let is_lost =
             |op: &&Operation| unhealthy.contains(&op.seat_id) || gone.contains(&op.seat_id);
         let stuck = ctrl.op.as_ref().filter(is_lost);
@@ -273,6 +274,14 @@ impl Sim {
         } else {
             Command::Replace { seat_id, because }
         });
+    }
+
+    /// Whether the machine that ran a seat's member has other data mounted in its place.
+    fn lacks_its_volume(&self, seat_id: SeatId, records: &Records) -> bool {
+        let Some(ran) = &records.seat(seat_id).ran else { return false };
+        let mut dirs =
+            self.machines.iter().filter(|it| it.instance == ran.instance).map(|it| it.dir());
+        dirs.any(|dir| dir.fs != ran.fs && dir.member.is_some())
     }
 
     /// Replaces a machine whose log shows old voters that nobody can fence any more, if no other log shows

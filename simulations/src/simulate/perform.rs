@@ -95,7 +95,7 @@ impl Sim {
                 let uid = self.bucket.write_uid(&founding);
                 self.unless_lost(Outcome::ClusterCreated { uid })
             }
-            Effect::ExchangeVotes(vote) => self.exchange(process, vote.as_ref()),
+            Effect::ExchangeVotes(vote) => self.exchange(process, vote.as_deref()),
             Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
             Effect::Machine(MachineEffect::Start(start)) => self.start_etcd(machine, &start),
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),

@@ -123,6 +123,14 @@ impl ClusterView<'_> {
             DataState::Damaged => {
                 "etcd refuses this data, and a copy of it too; it counts as lost and is kept".into()
             }
+            DataState::VolumeAway if self.held().is_some() && self.is_of_an_older_incarnation() => {
+                alloc::format!(
+                    "the last restore put the member on another file system, and this one holds \
+                     older data or another cluster's: mount what was mounted then, or run \
+                     `requorum replace {}` to put this data aside",
+                    self.core.me.name
+                )
+            }
             DataState::VolumeAway if self.held().is_some() => {
                 "etcd refuses this data, which is not on the volume that the member ran on: mount \
                  that volume. If it is not attached for long, the member's data counts as lost"

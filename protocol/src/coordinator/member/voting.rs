@@ -8,6 +8,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{LogState, Process},
     reason::ReasonCode,
+    registry::Phase,
     vote::{Health, Vote},
 };
 
@@ -21,6 +22,7 @@ impl ClusterView<'_> {
         known.votes.read_at()?; // until then the seat's last vote is unknown, and would be overwritten
         let voted = known.votes.last(self.seat_id).filter(|vote| vote.inc == self.ctrl.inc);
         let voted = voted.map_or(0, |vote| vote.revision).min(REVISION_MAX);
+        let joins = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
         Some(Vote {
             seat_id: self.seat_id,
             instance: self.core.me.instance.clone(),
@@ -41,6 +43,7 @@ impl ClusterView<'_> {
             versions: self.my_versions(),
             etcd_error: self.observation.etcd_error.clone(),
             follows_lock: true,
+            learner_applied: joins.then(|| self.answer().map_or(0, |status| status.applied)),
         })
     }
 
@@ -98,6 +101,12 @@ impl ClusterView<'_> {
         Step::wait(ReasonCode::EtcdFailed, lines?)
     }
 
+    /// Whether the log could not be read for the open attempt. `stopped` would tell the leader that it can be now.
+    fn log_is_refused(&self) -> bool {
+        let refused = matches!(self.core.known.log, Some((of, None)) if of == self.ctrl.attempt);
+        refused && self.ctrl.phase == Phase::Fencing
+    }
+
     fn health_of_a_stopped_member(&self) -> Health {
         if !self.ran_here() {
             let may_take_over =
@@ -118,6 +127,7 @@ impl ClusterView<'_> {
             DataState::Unproven | DataState::Intact if self.is_kept_down() => {
                 Health::StoppedByOperator
             }
+            DataState::Unproven | DataState::Intact if self.log_is_refused() => Health::Unknown,
             DataState::Unproven | DataState::Intact => Health::Stopped,
             DataState::NoLog | DataState::NewVolume | DataState::OlderCopy | DataState::Damaged => {
                 Health::DataLost

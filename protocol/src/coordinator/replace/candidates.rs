@@ -171,6 +171,15 @@ impl ClusterView<'_> {
         reported && !self.is_attested_away(seat_id)
     }
 
+    /// Whether etcd would need a seat's learner for its quorum once that votes, and the learner receives nothing.
+    pub(crate) fn would_be_missed(&self, seat_id: SeatId) -> bool {
+        let voters = &self.ctrl.members;
+        let healthy = voters.iter().filter(|voter| self.is_healthy(voter.seat_id)).count();
+        let applied = self.answer().map_or(0, |status| status.applied);
+        healthy < quorum(voters.len() + 1)
+            && self.core.known.votes.learner_stalls(seat_id, applied, self.now, self.timers())
+    }
+
     fn serves(&self, id: MemberId) -> bool {
         let voter = self.ctrl.members.iter().find(|voter| voter.id == id);
         voter.is_some_and(|voter| self.is_healthy(voter.seat_id))

@@ -327,6 +327,15 @@ impl ClusterView<'_> {
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);
         }
+        // It does so too if the learner was cut off since, until that is a tenth of the log behind.
+        if self.would_be_missed(op.seat_id) {
+            let text = alloc::format!(
+                "{} can be promoted once it receives etcd's entries, because the quorum would \
+                 depend on it: check that the other members reach its peer URL",
+                self.name(op.seat_id)
+            );
+            return Step::wait(ReasonCode::ReplaceWaits, text);
+        }
         Step::act(
             EtcdEffect::Promote(id),
             ReasonCode::Replacing,

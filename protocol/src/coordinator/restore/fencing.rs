@@ -18,13 +18,13 @@ use crate::{
     },
     effect::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
     fence::{self, FenceStatus},
-    limits::REFUSALS,
+    limits::{ABORTS_PER_WINDOW, REFUSALS},
     manifest::SnapshotTrigger,
     member_data::DataState,
     mutant::{self, Mutant},
     observation::{AttemptId, EntryId, LogState, LogSummary},
     reason::{Reason, ReasonCode},
-    registry::{Evidence, Fence},
+    registry::{Evidence, Fence, Phase},
     snapshot_checks,
     time::{Moment, Span},
     vote::Health,
@@ -324,10 +324,10 @@ impl ClusterView<'_> {
                 ),
             );
         }
-        if let Some(step) = self.fence_attested(&standing) {
+        if let Some(step) = self.fence_attested(&standing).or_else(|| self.log_is_back(&standing)) {
             return Some(step);
         }
-        if !standing.blocks || self.scope_is_open(&standing) {
+        if self.needs_more_fences(&standing) {
             return self.wait_for_evidence(&standing);
         }
         self.wait_to_gather(&standing).or_else(|| self.choose_and_commit(&standing))
@@ -336,6 +336,26 @@ impl ClusterView<'_> {
     pub(crate) fn abort_attempt(&self, code: ReasonCode, why: &str) -> Option<Step> {
         let text = alloc::format!("aborts attempt {}: {why}", self.ctrl.attempt);
         Step::act(TableEffect::Write(change::abort(self.ctrl)), code, text)
+    }
+
+    /// Aborts the attempt if a voter was fenced without its log, and has its data again. An attempt keeps the
+    /// first fence of a seat, so only the next one would count that data. The aborts are limited, because a
+    /// disk may stall in each attempt.
+    fn log_is_back(&self, standing: &FenceStatus) -> Option<Step> {
+        let named = self.ctrl.request.as_ref().is_some_and(|request| request.source.is_some());
+        if named || !self.ctrl.is_guarded() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
+            return None;
+        }
+        let has_data = |seat_id: &&SeatId| {
+            let stopped = self.vote(**seat_id).is_some_and(|vote| vote.health == Health::Stopped);
+            stopped && self.ctrl.is_member(**seat_id)
+        };
+        let name = self.name(*standing.unread.iter().find(has_data)?);
+        let mut why = alloc::format!("the data of {name} can be read again");
+        if self.ctrl.request.is_some() {
+            why += "; if etcd does not come back with it, run `requorum restore` again";
+        }
+        self.abort_attempt(ReasonCode::Recoverable, &why)
     }
 
     /// Writes a fence for a seat whose machine was attested to be gone.
@@ -363,7 +383,12 @@ impl ClusterView<'_> {
         )
     }
 
-    pub(crate) fn scope_is_open(&self, standing: &FenceStatus) -> bool {
+    /// Whether the attempt can't be committed with the fences that it has.
+    pub(crate) fn needs_more_fences(&self, standing: &FenceStatus) -> bool {
+        !standing.blocks || standing.may_hide_a_change || self.scope_is_open(standing)
+    }
+
+    fn scope_is_open(&self, standing: &FenceStatus) -> bool {
         let is_fenced =
             |seat_id: &SeatId| standing.fenced.iter().any(|(fenced, _)| fenced == seat_id);
         self.ctrl.request.as_ref().is_some_and(|request| !request.scope.iter().all(is_fenced))
@@ -424,7 +449,18 @@ impl ClusterView<'_> {
                  {name} --because ...`"
             ))
         };
-        let lacking: Vec<String> = standing.missing.iter().map(lacks).collect();
+        let hides = |seat_id: &SeatId| {
+            let is_away = self.vote(*seat_id).is_some_and(|vote| vote.health == Health::Unmounted);
+            alloc::format!(
+                "{}: its log could not be read, and may show that members were changed: {}, or \
+                 have all other members fenced",
+                self.name(*seat_id),
+                if is_away { "mount its volume" } else { "see `requorum explain` there" }
+            )
+        };
+        let is_held_up = standing.may_hide_a_change && self.ctrl.phase == Phase::Fencing;
+        let unread = standing.unread.iter().filter(|_| is_held_up).map(hides);
+        let lacking: Vec<String> = standing.missing.iter().map(lacks).chain(unread).collect();
         if !lacking.is_empty() {
             return lacking;
         }

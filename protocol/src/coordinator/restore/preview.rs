@@ -8,6 +8,7 @@ use crate::{
     registry::{Phase, RestoreRequest},
     time::Moment,
     version::EtcdVersion,
+    vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -80,12 +81,27 @@ impl ClusterView<'_> {
         let silent: Vec<String> =
             seats.filter(is_silent).filter(is_needed).map(|id| self.name(id)).collect();
         let all = self.ctrl.members.len();
-        let needed = if request.rollback { all } else { blocking(all) };
+        let needed =
+            if request.rollback || self.may_need_every_fence() { all } else { blocking(all) };
         let text = format!(
             "nothing proves that etcd is stopped on {}: bring the machine back, or if it is gone for \
              good, run `requorum attest NAME --because TEXT`",
             silent.join(", ")
         );
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))
+    }
+
+    /// Whether a log is away, and too few are left to show that no member was removed by hand.
+    fn may_need_every_fence(&self) -> bool {
+        let voters = &self.ctrl.members;
+        let healths = || voters.iter().filter_map(|it| Some(self.vote(it.seat_id)?.health));
+        let has_log = |health: &Health| {
+            matches!(
+                health,
+                Health::Healthy | Health::NoQuorum | Health::Stopped | Health::StoppedByOperator
+            )
+        };
+        healths().any(|health| health == Health::Unmounted)
+            && healths().filter(has_log).count() < blocking(voters.len())
     }
 }

@@ -72,7 +72,7 @@ impl World {
             Effect::Table(TableEffect::CreateCluster(founding)) => {
                 Outcome::ClusterCreated { uid: self.bucket.write_uid(&founding) }
             }
-            Effect::ExchangeVotes(vote) => self.exchange(&uid, vote.as_ref()),
+            Effect::ExchangeVotes(vote) => self.exchange(&uid, vote.as_deref()),
             Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
             Effect::Machine(MachineEffect::Stop) => {
                 self.end_etcd(machine);
