@@ -255,7 +255,7 @@ impl Agent {
         }
     }
 
-    /// Logs each reason whose text is new for its code. `Blind` is left out: it only tells that a read is
+    /// Logs the reasons that are worth a line. `Blind` is left out: it only tells that a read is
     /// under way.
     fn log_reasons(&mut self, reasons: &[Reason]) {
         let mut shown: Vec<Reason> =
@@ -270,7 +270,7 @@ impl Agent {
             shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
             shown.sort_by_key(|reason| !reason.code.needs_operator());
         }
-        for reason in self.reason_log.add(&shown) {
+        for reason in self.reason_log.add(&shown, self.now()) {
             tracing::info!(reason = reason.code.name(), "{}", reason.text);
         }
         if !shown.is_empty() {
