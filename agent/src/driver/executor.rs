@@ -5,7 +5,7 @@ use crate::{
         cache::SnapshotCache, keys::SnapshotKeys, manifest_cache::ManifestCache,
         open_chain::OpenChain,
     },
-    driver::{lock::Locks, reporting::SharedReports},
+    driver::{lock::Locks, reporting::SharedReports, unused_seats::UnusedSeats},
     ports::{
         clock::Clock,
         cloud::Cloud,
@@ -82,6 +82,8 @@ pub(crate) struct Executor {
     pub(crate) vote_etag: Arc<Mutex<Option<String>>>,
     /// Why votes could not be read the last time, so that each reason is logged once and not every second.
     pub(crate) unreadable: Arc<Mutex<BTreeMap<SeatId, String>>>,
+    /// The seats whose votes are not read.
+    pub(crate) unused_seats: Arc<Mutex<UnusedSeats>>,
     /// Manifests, and objects that are none, that were read before.
     pub(crate) manifest_cache: Arc<Mutex<ManifestCache>>,
     /// The chain of snapshots that is being extended.
@@ -119,6 +121,7 @@ impl Executor {
             bucket_searched: Arc::default(),
             vote_etag: Arc::default(),
             unreadable: Arc::default(),
+            unused_seats: Arc::default(),
             manifest_cache: Arc::default(),
             chain: Arc::default(),
             cache: SnapshotCache::default(),

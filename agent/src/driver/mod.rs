@@ -24,6 +24,7 @@ mod events;
 mod reporting;
 pub mod background;
 mod reason_log;
+mod unused_seats;
 pub mod effect_runner;
 #[cfg(test)]
 mod save_tests;

@@ -36,7 +36,10 @@ impl Executor {
         let (mut votes, mut unreadable, mut forbidden) = (Vec::new(), BTreeMap::new(), None);
         for seat_id in 0..SLOTS_MAX {
             let seat_id = SeatId(u8::try_from(seat_id).unwrap_or(u8::MAX));
-            let key = keys.vote(seat_id);
+            let (key, now) = (keys.vote(seat_id), self.ports.clock.now());
+            if self.unused_seats.lock().await.contains(seat_id, now) {
+                continue;
+            }
             let object = match self.ports.store.poll(&key, VOTE_BYTES).await {
                 Err(StoreError::Bad(why)) => Err(why),
                 // perhaps only this object is refused, because somebody encrypted it with another key
@@ -46,6 +49,7 @@ impl Executor {
                 }
                 read => Ok(read.map_err(store_failed)?),
             };
+            self.unused_seats.lock().await.take_read(seat_id, matches!(object, Ok(None)), now);
             let vote = object.and_then(|object| {
                 let read = &mut self.reports.lock().read;
                 match object.as_ref().and_then(|object| node::detach(&object.bytes)) {

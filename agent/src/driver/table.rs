@@ -141,6 +141,7 @@ impl Executor {
             self.ports.registry.update_copy(ctrl).await;
             records.in_bucket = self.state_in_bucket(ctrl).await?;
         }
+        self.unused_seats.lock().await.take_records(&records);
         Ok(Outcome::Records(records.into()))
     }
 
