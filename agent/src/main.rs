@@ -43,7 +43,7 @@ use agent::{
         snapshots::Snapshots,
     },
     render::{self, OutputFormat},
-    report::progress::ProgressMeter,
+    report::{cost::RequestCounter, progress::ProgressMeter},
 };
 use async_trait::async_trait;
 use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind};
@@ -157,7 +157,11 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     let certificates = settled.and_then(|settings| settings.certificates.clone());
     let user = settled.and_then(|settings| settings.user.clone());
     let etcd = EtcdClient::new(timeout, timeout).with_certificates(certificates).with_user(user);
-    let factory = RealPortFactory { etcd: Arc::new(etcd), unfinished: OpenUploads::default() };
+    let factory = RealPortFactory {
+        etcd: Arc::new(etcd),
+        unfinished: OpenUploads::default(),
+        requests: RequestCounter::default(),
+    };
     if let (Verb::Agent { .. }, Ok(settings)) = (&cli.verb, &settings) {
         // held until the process ends, so that no second agent starts while this one aborts its uploads or
         // writes to its disks
@@ -180,7 +184,11 @@ async fn act(
         let watchdog = Arc::new(Notify::default());
         let (ports, proven) = proven_ports(&settings, factory, create_table).await?;
         let background = background(&settings, factory);
-        return cli::agent::run(&settings, ports, bootstrap, proven, watchdog, background).await;
+        let requests = factory.requests.clone();
+        return cli::agent::run(
+            &settings, ports, bootstrap, proven, watchdog, background, requests,
+        )
+        .await;
     }
     let etcd = factory.etcd.clone();
     let (output, progress) = (cli.output, ProgressMeter::default());
@@ -237,6 +245,8 @@ struct RealPortFactory {
     etcd: Arc<EtcdClient>,
     /// Uploads to the bucket that are in progress.
     unfinished: OpenUploads,
+    /// Counts the requests of all clients that are made.
+    requests: RequestCounter,
 }
 
 impl RealPortFactory {
@@ -248,10 +258,16 @@ impl RealPortFactory {
     }
 }
 
-async fn clients(settings: &Settings) -> Result<AwsClients, Problem> {
+async fn clients(settings: &Settings, requests: &RequestCounter) -> Result<AwsClients, Problem> {
     let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").map(PathBuf::from);
     let (s3, proxy) = (settings.s3.clone(), settings.proxy.clone());
-    let overrides = aws::AwsOverrides { ca_bundle, s3, proxy, ..aws::AwsOverrides::default() };
+    let overrides = aws::AwsOverrides {
+        ca_bundle,
+        s3,
+        proxy,
+        requests: requests.clone(),
+        ..aws::AwsOverrides::default()
+    };
     aws::clients(&overrides).await.map_err(|error| {
         let next = match error {
             NoClients::NoRegion | NoClients::BadRegion(_) => "export AWS_REGION=...",
@@ -264,7 +280,7 @@ async fn clients(settings: &Settings) -> Result<AwsClients, Problem> {
 #[async_trait]
 impl PortFactory for RealPortFactory {
     async fn ports(&self, settings: &Settings) -> Result<Ports, Problem> {
-        let clients = clients(settings).await?;
+        let clients = clients(settings, &self.requests).await?;
         let store = self.store(&clients, settings);
         let memory = self.machine(settings).memory().await.ok();
         let is_new = memory.as_ref().is_some_and(|memory| memory.uid.is_none());
@@ -328,7 +344,7 @@ impl PortFactory for RealPortFactory {
     }
 
     async fn bucket(&self, settings: &Settings) -> Result<Arc<dyn BucketChecks>, Problem> {
-        Ok(self.store(&clients(settings).await?, settings))
+        Ok(self.store(&clients(settings, &self.requests).await?, settings))
     }
 
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>> {

@@ -11,6 +11,7 @@ use agent::{
         object_store::{ObjectStore, PutOutcome, StoreError},
         registry::Registry,
     },
+    report::cost::RequestKind,
 };
 use aws_smithy_async::time::{SharedTimeSource, TimeSource};
 use protocol::wire::Keys;
@@ -80,6 +81,29 @@ async fn node_may_write_below_its_prefix_but_not_delete() {
     let named = |what: &str| refused.iter().any(|line| line.contains(what));
     assert!(named("node is not authorized to perform: s3:DeleteObject on resource"), "{refused:?}");
     assert!(named("votes/0.json") && refused.len() == 4, "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_clients_count_the_requests_that_the_stores_get() {
+    let (stores, _dir) = stores().await;
+    let settings = settings(&stores.env(Client::Node));
+    let AwsClients { s3, dynamodb, .. } = clients(&settings).await.expect("a region is set");
+    let (bucket, table) = (S3Store::new(s3.clone(), BUCKET), DynamoTable::new(dynamodb, TABLE));
+    let vote = Keys::new(PREFIX, "u1").under("votes/0.json");
+    bucket.put_if_absent(&vote, b"{}".to_vec()).await.expect("written");
+    for _ in 0..3 {
+        bucket.get(&vote, usize::MAX).await.expect("read");
+        s3.list_objects_v2().bucket(BUCKET).prefix(&vote).send().await.expect("listed");
+    }
+    table.read("u1").await.expect_err("there is no table, and the request counts all the same");
+    let got = stores.calls(Client::Node);
+    let kinds = [
+        (RequestKind::S3Reads, "s3:GetObject"),
+        (RequestKind::S3Writes, "s3:PutObject"),
+        (RequestKind::S3Listings, "s3:ListBucket"),
+        (RequestKind::DynamodbReads, "dynamodb:Query"),
+    ];
+    assert_eq!(settings.requests.totals(), kinds.map(|(kind, action)| (kind, got[action])).into());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,6 +20,7 @@ use crate::{
         object_store::StoreError, service::NotOwned, snapshots::SnapshotError, watchdog::Watchdog,
     },
     render,
+    report::cost::RequestCounter,
 };
 use protocol::{
     cluster::Nonce,
@@ -135,6 +136,7 @@ pub async fn run(
     proven: bool,
     watchdog: Arc<dyn Watchdog>,
     background: BackgroundSettings,
+    requests: RequestCounter,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -159,7 +161,9 @@ pub async fn run(
     });
     tracing::info!(name = settings.name, instance = %settings.instance, "agent starts");
     let policy = policy(settings, bootstrap, proven);
-    let agent = Agent::new(policy, identity(settings), ports, node_config).with_watchdog(watchdog);
+    let agent = Agent::new(policy, identity(settings), ports, node_config)
+        .with_watchdog(watchdog)
+        .with_request_counter(requests);
     let mut tasks = background::start(agent.executor(), messages, background);
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;

@@ -101,6 +101,9 @@ pub enum Verb {
         /// acting
         #[arg(long)]
         exit_code: bool,
+        /// Show each agent's requests to the stores in an hour instead, and their price
+        #[arg(long, conflicts_with = "exit_code")]
+        cost: bool,
         /// How often to repeat it.
         #[command(flatten)]
         watch: WatchFlag,
@@ -329,7 +332,10 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
         Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),
-        Verb::Status { exit_code, watch } => {
+        Verb::Status { cost: true, watch, .. } => {
+            operator_commands::cost(context, watch.watch).await
+        }
+        Verb::Status { exit_code, watch, .. } => {
             operator_commands::status(context, exit_code, watch.watch).await
         }
         Verb::Explain(flag) => operator_commands::explain(context, flag.watch).await,

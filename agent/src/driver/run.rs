@@ -12,6 +12,7 @@ use crate::{
     driver::executor::{Executor, NodeConfig, Ports},
     ports::watchdog::Watchdog,
     report::{
+        cost::{RequestCounter, RequestWindow},
         history::{EventKind, HistoryEvent},
         node::NodeReport,
         overview::{OverviewDocument, OverviewSources},
@@ -62,6 +63,8 @@ pub struct Agent {
     effects: JoinSet<()>,
     /// Notified after each turn.
     watchdog: Option<Arc<dyn Watchdog>>,
+    /// Its requests to the stores, if they are counted.
+    requests: Option<RequestWindow>,
 }
 
 impl Agent {
@@ -103,12 +106,18 @@ impl Agent {
             answers: mpsc::channel(64),
             effects: JoinSet::new(),
             watchdog: None,
+            requests: None,
         }
     }
 
     /// Notifies this watchdog after each turn.
     pub fn with_watchdog(self, watchdog: Arc<dyn Watchdog>) -> Self {
         Self { watchdog: Some(watchdog), ..self }
+    }
+
+    /// Reports the requests that this counter counts.
+    pub fn with_request_counter(self, counter: RequestCounter) -> Self {
+        Self { requests: Some(RequestWindow::new(counter)), ..self }
     }
 
     /// An executor that shares this agent's reports and events.
@@ -222,12 +231,15 @@ impl Agent {
         let seat_id = seen.and_then(|(status, _)| self.seat_in(status));
         let report =
             self.reporter.report(seen, seat_id, &self.reasons, self.executor.ports.clock.unix());
-        let progress = self.executor.progress.read(self.now());
+        let now = self.now();
+        let progress = self.executor.progress.read(now);
+        let requests = self.requests.as_mut().and_then(|window| window.report(now));
         let shared = self.executor.reports.lock();
         NodeReport {
             decided: shared.decided.clone(),
             disk: shared.disk.clone(),
             progress,
+            requests,
             ..report
         }
     }

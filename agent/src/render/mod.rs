@@ -2,6 +2,7 @@
 //!
 //! A document is shown as a table, or as JSON with `-o json`.
 
+mod cost;
 mod doctor;
 mod metrics;
 mod recoveries;
@@ -11,6 +12,7 @@ mod status;
 mod tables;
 mod terminal;
 
+pub use cost::cost_text;
 pub use doctor::doctor_text;
 pub use metrics::metrics_text;
 pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
@@ -30,7 +32,7 @@ use crate::{
         setup::SetupDocument,
         snapshots::{PruneDocument, SnapshotListDocument, SnapshotPartsDocument},
     },
-    report::{history::HistoryDocument, progress::ProgressDocument},
+    report::{cost::CostDocument, history::HistoryDocument, progress::ProgressDocument},
 };
 use std::{
     fmt::{Display, Write as _},
@@ -133,6 +135,14 @@ pub fn saved_text(saved: &SavedDocument) -> String {
         );
     }
     text
+}
+
+/// Prints what the agents' requests cost. If this node knows no members, it prints the status, which says why.
+pub fn cost(document: &StatusDocument, output: OutputFormat) {
+    let overview = document.overview.as_ref().filter(|overview| !overview.members.is_empty());
+    let Some(overview) = overview else { return status(document, output) };
+    let members = overview.members.iter().map(|it| (it.name.clone(), it.requests.clone()));
+    show(&CostDocument::new(members), cost_text, output);
 }
 
 /// Prints the result of `check`.

@@ -9,4 +9,5 @@ mod sentences;
 pub mod history;
 pub mod webhook_body;
 pub mod progress;
+pub mod cost;
 pub mod units;

@@ -3,7 +3,7 @@
 //!
 //! Agents of the first release ignore it and write none. A report that can't be read counts as none.
 
-use super::progress::ProgressDocument;
+use super::{cost::RequestReport, progress::ProgressDocument};
 use protocol::{
     limits::{BECAUSE_MAX, VOTE_BYTES},
     manifest::Manifest,
@@ -38,6 +38,8 @@ pub struct NodeReport {
     pub progress: Option<ProgressDocument>,
     /// Facts about its disk.
     pub disk: DiskReport,
+    /// Its requests to the stores.
+    pub requests: Option<RequestReport>,
 }
 
 /// What an agent expects to happen. It holds only while the cluster is as the agent saw it.

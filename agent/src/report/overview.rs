@@ -5,6 +5,7 @@
 //! only while its vote is fresh, and a forecast only while the cluster is as its agent saw it.
 
 use super::{
+    cost::RequestReport,
     node::{
         DecisionDocument, DiskReport, Forecast, NextDocument, NodeReport, ReasonDocument,
         SnapshotDocument,
@@ -90,6 +91,9 @@ pub struct MemberOverview {
     pub progress: Option<ProgressDocument>,
     /// Its node's disk as last reported, or null.
     pub disk: Option<DiskReport>,
+    /// Its agent's requests to the stores, or null.
+    #[serde(default)]
+    pub requests: Option<RequestReport>,
 }
 
 /// All that an overview is made from.
@@ -295,6 +299,7 @@ impl<'a> OverviewSources<'a> {
                 .into(),
             progress: current.and_then(|report| report.progress.clone()),
             disk: current.or(last).map(|report| report.disk.clone()),
+            requests: current.and_then(|report| report.requests.clone()),
         }
     }
 }

@@ -12,11 +12,15 @@ pub mod errors;
 pub(crate) mod ec2_answers;
 pub mod ec2;
 pub mod time;
+mod counting;
 pub(crate) mod credentials;
 pub mod proxy;
 
-use crate::adapters::aws::{
-    credentials::CredentialSource, proxy::Proxy, time::StoreTime, trust::BadBundle,
+use crate::{
+    adapters::aws::{
+        credentials::CredentialSource, proxy::Proxy, time::StoreTime, trust::BadBundle,
+    },
+    report::cost::RequestCounter,
 };
 use aws_config::{BehaviorVersion, Region, SdkConfig};
 use aws_credential_types::{Credentials, provider::SharedCredentialsProvider};
@@ -62,6 +66,8 @@ pub struct AwsOverrides {
     pub s3: S3Access,
     /// The proxy for `https://` endpoints.
     pub proxy: Option<Proxy>,
+    /// Counts the requests of both clients.
+    pub requests: RequestCounter,
 }
 
 /// What is different for S3 than for the other services.
@@ -205,7 +211,8 @@ fn s3(sdk: &SdkConfig, settings: &AwsOverrides, time: &StoreTime) -> aws_sdk_s3:
     let own_endpoint = settings.s3_endpoint.is_some() || endpoint(sdk, "S3").is_some();
     let mut config = aws_sdk_s3::config::Builder::from(sdk)
         .force_path_style(settings.s3.path_style.unwrap_or(own_endpoint))
-        .interceptor(time.clone());
+        .interceptor(time.clone())
+        .interceptor(settings.requests.clone());
     if let Some(region) = &settings.s3.region {
         config = config.region(Region::new(region.clone()));
     }
@@ -227,7 +234,9 @@ fn dynamodb(
     settings: &AwsOverrides,
     time: &StoreTime,
 ) -> aws_sdk_dynamodb::Client {
-    let mut config = aws_sdk_dynamodb::config::Builder::from(sdk).interceptor(time.clone());
+    let mut config = aws_sdk_dynamodb::config::Builder::from(sdk)
+        .interceptor(time.clone())
+        .interceptor(settings.requests.clone());
     if let Some(url) = &settings.dynamodb_endpoint {
         config = config.endpoint_url(url);
     }

@@ -56,7 +56,6 @@ impl Intercept for StoreTime {
     ) -> Result<(), BoxError> {
         let headers = context.response().headers();
         // an answer from a cache has the date at which it was stored there
-        // r there store_date
         let date = headers.get("date").filter(|_| headers.get("age").is_none());
         let there = date.and_then(|date| DateTime::from_str(date, Format::HttpDate).ok());
         if let (Some(there), Some(clock)) = (there, components.time_source()) {

@@ -22,6 +22,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     ];
     test.restart_agents(&settings).await?;
     test.load(LOAD).await?;
+    cost(test).await?;
     without_agent(test).await?;
     test.writer.rest().await?;
     let (victims, _) = test.majority_and_rest().await;
@@ -56,6 +57,28 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
         .await?;
     history(test, &receiver.bodies()).await?;
     test.check_writes(Loss::Nothing).await
+}
+
+/// One node knows the requests of all agents. None of them keeps asking for the votes of seats that do not exist.
+async fn cost(test: &mut TestCluster) -> Result<(), Trouble> {
+    test.all_show("status --cost", &["USD a month", "S3 READS", "etcd3"]).await?;
+    // an exchange writes one vote and reads each member's; the bucket may hold the lock table too
+    let most = test.cluster.hosts.len() as u64 + 4;
+    let is_counted = |member: &Value| {
+        let count = |kind: &str| member["per_hour"][kind].as_u64().unwrap_or(0);
+        (1..most * count("s3_writes")).contains(&count("s3_reads"))
+    };
+    let check = "`status --cost` counts a few reads for each vote of each agent";
+    let text = test.cluster.until(check, async |cluster| {
+        let json = printed(&cluster.hosts[0], "status --cost -o json").await.ok()?;
+        let cost: Value = serde_json::from_str(&json).ok()?;
+        let counted = items(&cost["members"]).iter().filter(|it| is_counted(it)).count();
+        (counted == cluster.hosts.len()).then_some(())?;
+        printed(&cluster.hosts[0], "status --cost").await.ok()
+    });
+    let text = text.await?;
+    test.checks.note(check, true, text);
+    Ok(())
 }
 
 /// The agent of one machine ends. Commands there tell what the others do.
