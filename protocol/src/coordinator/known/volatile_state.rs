@@ -28,6 +28,9 @@ use crate::{
 
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
+/// After so many starts in vain, what a copy showed of the data no longer counts.
+const STARTS_PER_TEST: u32 = 8;
+
 /// What a phase's timeouts are counted for: phase, attempt and plan. A new plan restarts them.
 type Standstill = (Phase, u64, Option<Digest>);
 
@@ -501,7 +504,7 @@ impl VolatileState {
             MachineEffect::Retire(inc) => self.retired = self.retired.max(*inc),
             MachineEffect::Start(_) => {
                 self.unstarted = None;
-                if self.starts == 0 {
+                if self.starts.is_multiple_of(STARTS_PER_TEST) {
                     self.opened_data = None; // the data may have been damaged since then
                 }
                 self.starts = self.starts.saturating_add(1);

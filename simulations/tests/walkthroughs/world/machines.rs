@@ -28,6 +28,8 @@ pub(super) struct Faults {
     log_deleted: bool,
     /// etcd ends as soon as it is started.
     pub(super) broken: bool,
+    /// etcd is started, and ends before it answers.
+    pub(super) crashes: bool,
     /// The peer URL in its settings, if it has another one by now.
     pub(super) outdated_url: Option<String>,
     /// The version of the installed etcd, if the agent can tell.

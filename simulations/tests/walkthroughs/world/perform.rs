@@ -203,7 +203,7 @@ impl World {
         if self.faults[machine].broken {
             return unavailable("etcd ends at once");
         }
-        if here.dir().spoiled {
+        if here.dir().spoiled || self.faults[machine].crashes {
             return Outcome::Ok; // it was started and has ended again
         }
         let joining = instant_raft::joining(&self.machines, &here.peer_url);

@@ -24,6 +24,7 @@ const DISTURBANCES: &[&str] = &[
     "opening",
     "opened",
     "break-etcd",
+    "crash-etcd",
     "mend-etcd",
     "override",
     "obey",
@@ -135,6 +136,7 @@ impl World {
                 "kill-etcd"
                     | "operator-stops"
                     | "break-etcd"
+                    | "crash-etcd"
                     | "spoil"
                     | "wipe"
                     | "new-disk"
@@ -168,7 +170,8 @@ impl World {
                 let here = self.agents.iter_mut().filter(|agent| agent.machine == machine);
                 here.for_each(|agent| agent.cut = cut);
             }
-            if matches!(verb, "break-etcd" | "mend-etcd") {
+            if matches!(verb, "break-etcd" | "crash-etcd" | "mend-etcd") {
+                self.faults[machine].crashes = verb == "crash-etcd";
                 self.faults[machine].broken = verb == "break-etcd";
             }
             if matches!(verb, "override" | "obey") {
