@@ -10,7 +10,7 @@
 
 use crate::{
     closure::{Closure, ids_of},
-    cluster::{MemberId, SeatId, quorum},
+    cluster::{Member, MemberId, SeatId, quorum},
     mutant::{self, Mutant},
     observation::{EntryId, LogSummary},
     registry::{ClusterRecord, Evidence, Fence, Records},
@@ -94,6 +94,7 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     };
     let (intact_ids, possible_ids) = (ids(&intact), &ids(&intact) | &ids(&waited));
     let unfenced = |seat_id: &SeatId| fence_of(*seat_id).is_none();
+    let may_run = |seat_id: &SeatId| unfenced(seat_id) && !was_never_started(ctrl, *seat_id);
     let may_live = configs_that_may_live(ctrl, configs, &fences, &intact_ids);
     let (missing, mut unread): (Vec<SeatId>, Vec<SeatId>) =
         waited.iter().copied().partition(unfenced);
@@ -102,7 +103,7 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     let would_show_it =
         !ctrl.opened || configs.iter().all(|config| is_blocked(config, &intact_ids));
     FenceStatus {
-        may_hide_a_change: !would_show_it && !unread.is_empty() && seats.iter().any(unfenced),
+        may_hide_a_change: !would_show_it && !unread.is_empty() && seats.iter().any(may_run),
         missing,
         unread,
         blocks: !ctrl.members.is_empty() && open_configs.is_empty(),
@@ -114,6 +115,13 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
         awaited: waited,
         unblocked_configs: open_configs,
     }
+}
+
+/// Whether this is the number of a voter without an agent that etcd listed as never started. Nobody can fence it,
+/// and it has no data to serve.
+fn was_never_started(ctrl: &ClusterRecord, seat_id: SeatId) -> bool {
+    let mut unstarted = ctrl.unattended.iter().filter(|member| !member.started);
+    unstarted.any(|member| ctrl.members.contains(&Member { seat_id, id: member.id }))
 }
 
 /// The members that these fence records stand for.
@@ -334,9 +342,9 @@ pub fn best_database(
 mod tests {
     use super::*;
     use crate::{
-        cluster::{Instance, Member, Seat},
+        cluster::{Instance, Seat},
         observation::{LogTerms, MemberHost},
-        registry::{Attestation, Operation, SeatRecord, Stage},
+        registry::{Attestation, Operation, SeatRecord, Stage, UnattendedMember},
     };
     use alloc::{string::String, vec};
 
@@ -494,6 +502,28 @@ mod tests {
         assert!(status.blocks && status.may_hide_a_change, "{status:?}");
         assert!(!with(vec![read(d, &[c, d, e])]).may_hide_a_change, "D's log shows no change");
         assert!(!with(vec![unread(d), unread(e)]).may_hide_a_change, "nobody is left to serve");
+    }
+
+    #[test]
+    fn an_unread_log_is_not_needed_against_a_voter_that_was_never_started() {
+        let stranger = Member { seat_id: SeatId(8), id: MemberId(8) };
+        let holds_up = |started| {
+            let peer_url = String::new();
+            let listed = UnattendedMember { id: stranger.id, peer_url, learner: false, started };
+            let (members, unattended) = (vec![A, B, C, stranger], vec![listed]);
+            let ctrl = ClusterRecord {
+                members,
+                unattended,
+                intent: None,
+                op: None,
+                opened: true,
+                ..promoting()
+            };
+            let seats = [A, B, C].map(|member| fenced(member, Evidence::Consent, None)).into();
+            let records = Records { ctrl: Some(ctrl.clone()), seats, ..Records::default() };
+            fence_status(&ctrl, &records).may_hide_a_change
+        };
+        assert!(holds_up(true) && !holds_up(false));
     }
 
     #[test]
