@@ -54,6 +54,21 @@ const DISTURBANCES: &[&str] = &[
     "reconnect",
 ];
 
+/// The disturbances that end a running etcd.
+const ENDING_ETCD: &[&str] = &[
+    "kill-etcd",
+    "operator-stops",
+    "break-etcd",
+    "crash-etcd",
+    "spoil",
+    "wipe",
+    "new-disk",
+    "copied-disk",
+    "put-back",
+    "power-off",
+    "terminate",
+];
+
 impl World {
     pub(super) fn run_command(&mut self, order: &str) {
         let words: Vec<&str> = order.split_whitespace().collect();
@@ -131,20 +146,7 @@ impl World {
         }
         for name in rest.iter().map(|name| self.leader_or(name)).collect::<Vec<_>>() {
             let machine = self.machine(&name);
-            if matches!(
-                verb,
-                "kill-etcd"
-                    | "operator-stops"
-                    | "break-etcd"
-                    | "crash-etcd"
-                    | "spoil"
-                    | "wipe"
-                    | "new-disk"
-                    | "copied-disk"
-                    | "put-back"
-                    | "power-off"
-                    | "terminate"
-            ) {
+            if ENDING_ETCD.contains(&verb) {
                 self.end_etcd(machine);
             }
             if matches!(verb, "operator-stops" | "operator-starts" | "power-off") {
