@@ -109,6 +109,14 @@ fn a_late_fence_of_the_old_machine_is_refused() {
 }
 
 #[test]
+fn a_late_fence_of_a_replaced_member_is_refused() {
+    let late = change::fence_own(SEAT, &seat(), fence(7));
+    let ran = Some(MemberHost { member_id: MemberId(2), ..ran("i-1") });
+    let replaced = SeatRecord { ran, ..seat() };
+    assert_eq!(result_of(&replaced, &late), WriteOutcome::Refused, "it has another member's log");
+}
+
+#[test]
 fn an_operators_stop_on_the_old_machine_does_not_count_on_the_new_one() {
     let stopped = Some(OperatorStop { boot_id: "the old machine's".into() });
     let before = SeatRecord { stopped, ..seat() };

@@ -183,9 +183,11 @@ fn fence_change(seat_id: SeatId, before: &SeatRecord, witness: Guard, fence: Fen
 
 /// Evidence C and D: written by the machine that ran the member, whether it owns the seat or not.
 pub fn fence_own(seat_id: SeatId, before: &SeatRecord, fence: Fence) -> Change {
-    let witness =
-        Guard::All(vec![number("ran.inc", fence.inc), text("ran.instance", &fence.instance.0)]);
-    fence_change(seat_id, before, witness, fence)
+    let mut witness = vec![number("ran.inc", fence.inc), text("ran.instance", &fence.instance.0)];
+    // The write may arrive after the member was replaced, and must not stand for the next one.
+    let member = before.ran.as_ref().map(|ran| alloc::format!("{}", ran.member_id));
+    witness.extend(member.map(|id| text("ran.member_id", &id)));
+    fence_change(seat_id, before, Guard::All(witness), fence)
 }
 
 /// Evidence N: written by the owner of a seat that never ran this incarnation.
