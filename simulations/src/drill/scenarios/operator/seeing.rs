@@ -30,6 +30,8 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     let quorum = format!("unless {} members answer", test.majority());
     test.all_show("status", &["QUORUM LOST", "from its newest data in ", &quorum, "dead"]).await?;
     same_overview(test).await?;
+    // within one second the history has events in the order in which they reach the bucket
+    test.all_show("history", &["quorum-lost"]).await?;
     test.check_command(0, "pause --for 4s --because looking", 0, "paused").await?;
     test.all_show("status", &["for another", "looking (until 20"]).await?;
     test.all_show("status", &["wait for you", "requorum approve 1", "fenced"]).await?;
