@@ -73,6 +73,7 @@ test: tools
 test-processes:
 	env -u MAKEFLAGS cargo test --workspace --locked
 	@for name in $(DRILLS); do target/debug/drill $$name || exit 1; done
+	target/debug/drill --prometheus target/tools/prometheus operator
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 
@@ -86,7 +87,6 @@ test-hosts:
 	target/proof/simulate --seeds 50 --lock s3
 	target/proof/explore --members 3 --faults all
 	target/proof/explore --mutants
-	target/debug/drill --prometheus target/tools/prometheus operator
 	target/debug/drill lock-moved
 	target/debug/drill --lock s3 older-table:repaired
 
