@@ -34,8 +34,8 @@ pub struct FenceStatus {
     pub awaited: Vec<SeatId>,
     /// The seats of voters that are fenced although their log, which is not known to be lost, could not be read.
     pub unread: Vec<SeatId>,
-    /// Whether only an unread log may show that members were removed by hand. Then a member without a fence
-    /// may be a quorum of its own.
+    /// Whether members may have been removed by hand although no log that was read shows it: another log is unread,
+    /// or a difference is on record. Then a member without a fence may be a quorum of its own.
     pub may_hide_a_change: bool,
     /// Whether the fences block every configuration that may be active.
     pub blocks: bool,
@@ -102,8 +102,10 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     // A change is in the logs of a quorum. Operators can make none before clients are let in.
     let would_show_it =
         !ctrl.opened || configs.iter().all(|config| is_blocked(config, &intact_ids));
+    let is_in_doubt = (!unread.is_empty() && seats.iter().any(may_run))
+        || (ctrl.drift.is_some() && !missing.is_empty());
     FenceStatus {
-        may_hide_a_change: !would_show_it && !unread.is_empty() && seats.iter().any(may_run),
+        may_hide_a_change: !would_show_it && is_in_doubt,
         missing,
         unread,
         blocks: !ctrl.members.is_empty() && open_configs.is_empty(),

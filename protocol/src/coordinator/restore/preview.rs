@@ -91,7 +91,7 @@ impl ClusterView<'_> {
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))
     }
 
-    /// Whether a log is away, and too few are left to show that no member was removed by hand.
+    /// Whether members were changed by hand or a log is away, and too few logs are left to show the voters.
     fn may_need_every_fence(&self) -> bool {
         let voters = &self.ctrl.members;
         let healths = || voters.iter().filter_map(|it| Some(self.vote(it.seat_id)?.health));
@@ -101,7 +101,7 @@ impl ClusterView<'_> {
                 Health::Healthy | Health::NoQuorum | Health::Stopped | Health::StoppedByOperator
             )
         };
-        healths().any(|health| health == Health::Unmounted)
+        (self.ctrl.drift.is_some() || healths().any(|health| health == Health::Unmounted))
             && healths().filter(has_log).count() < blocking(voters.len())
     }
 }
