@@ -3,7 +3,6 @@
 use std::{
     ffi::OsStr,
     net::{Ipv4Addr, TcpListener},
-    path::PathBuf,
     process::{Child, Command, Stdio},
     time::{Duration, Instant},
 };
@@ -27,21 +26,27 @@ impl Moto {
 
     /// Starts moto with more arguments.
     pub(crate) fn with(words: &[&OsStr]) -> Option<(Self, String)> {
-        let below = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/moto/bin/moto_server");
+        let python = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/moto/bin/python3");
         let absent = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/tools/moto/absent");
         if std::path::Path::new(absent).exists() {
             return None;
         }
-        let program = std::env::var_os("REQUORUM_MOTO").map_or_else(|| below.into(), PathBuf::from);
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let free = free.and_then(|it| it.local_addr()).expect("a port");
-        let child = Command::new(&program)
-            .args(["-H", "127.0.0.1", "-p", &free.port().to_string()])
+        let child = Command::new(python)
+            .args([
+                "-c",
+                include_str!("moto.py"),
+                "-H",
+                "127.0.0.1",
+                "-p",
+                &free.port().to_string(),
+            ])
             .args(words)
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .unwrap_or_else(|e| panic!("moto at {program:?}: {e}; `.ci/tools-moto` installs it"));
+            .unwrap_or_else(|e| panic!("{python}: {e}; `.ci/tools-moto` installs it"));
         let mut moto = Self(child);
         let began = Instant::now();
         while std::net::TcpStream::connect(free).is_err() {
