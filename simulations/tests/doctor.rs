@@ -14,6 +14,7 @@ use aws_sdk_s3::types::{
     BucketLifecycleConfiguration, ExpirationStatus, LifecycleExpiration, LifecycleRule,
     LifecycleRuleFilter, Tag, Transition, TransitionStorageClass,
 };
+use etcd_client::{AlarmAction, AlarmType, Client as Etcd};
 use front::{Front, Message};
 use serde_json::{Value, json};
 use simulations::drill::{cluster::free_ips, host::Host, stores::Client};
@@ -121,6 +122,7 @@ async fn doctor_reports_each_fault() {
     s3_has_keys_of_its_own(&mut cluster.hosts[0]).await;
     an_old_etcd_is_refused(&mut cluster.hosts[0]).await;
     foreign_owner_of_the_data_is_reported(&cluster.hosts[0]).await;
+    an_alarm_is_reported(&mut cluster.hosts).await;
 
     cluster.stores.objects.cut(true);
     cluster.hosts[0].kill_etcd().expect("killed");
@@ -132,6 +134,16 @@ async fn doctor_reports_each_fault() {
         .collect();
     assert_eq!(code, 23, "no answer is neither a failure nor ok: {findings:#?}");
     assert_eq!(unseen, ["bucket", "etcd", "listing", "transfers", "uploads", "versions"]);
+}
+
+async fn an_alarm_is_reported(hosts: &mut [Host]) {
+    hosts.iter_mut().for_each(Host::kill_agent); // they would disarm it
+    let mut etcd = Etcd::connect([&hosts[0].client_url.url], None).await.expect("a client");
+    etcd.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.expect("it is raised");
+    let (code, findings) = run_doctor(&hosts[0]).await;
+    let (outcome, text) = &findings["etcd"];
+    assert_eq!((code, outcome.as_str()), (22, "warning"), "{findings:#?}");
+    assert!(text.contains("NOSPACE") && text.contains("requorum compact"), "{text}");
 }
 
 /// DynamoDB gets the keys of the operator, whose policy is the present one. S3 would refuse them with this secret.

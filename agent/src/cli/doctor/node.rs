@@ -16,7 +16,7 @@ use crate::{
         snapshots::{keeps_promotions, supports_quarantine, supports_restore},
     },
 };
-use protocol::observation::ProbeResult;
+use protocol::observation::{Alarm, AlarmKind, ProbeResult};
 use std::path::Path;
 
 /// Checks that etcd, etcdctl and etcdutl are there and new enough for a restore.
@@ -180,8 +180,25 @@ pub(super) async fn etcd(context: &Context<'_>, settings: &Settings) -> Finding 
                      data was deleted: run `requorum save`, and do not stop etcd before",
                 )
         }
-        Ok(status) => running(&status.version, status.linearizable, &url),
+        Ok(status) => {
+            with_alarms(running(&status.version, status.linearizable, &url), &status.alarms)
+        }
     }
+}
+
+/// An alarm hinders no agent, but it matters more than any other warning.
+fn with_alarms(finding: Finding, alarms: &[Alarm]) -> Finding {
+    let worst = alarms.iter().map(|alarm| alarm.kind).max();
+    let Some(kind) = worst.filter(|_| finding.outcome != CheckOutcome::Failure) else {
+        return finding;
+    };
+    let says = match kind {
+        AlarmKind::NoSpace => {
+            "etcd refuses writes: a database has reached its quota (alarm NOSPACE)"
+        }
+        AlarmKind::Corrupt => "etcd refuses writes: its members' data differ (alarm CORRUPT)",
+    };
+    Finding::new("etcd", CheckOutcome::Warning, says).next(kind.cure())
 }
 
 /// The finding for an etcd that answers. Its version counts, because a script or a container may run another etcd than
