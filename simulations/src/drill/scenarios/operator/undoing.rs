@@ -110,25 +110,27 @@ async fn names_and_files(
         .await
 }
 
-/// The bucket does not answer, so the command is sure to be at work when the signal comes.
+/// The bucket does not answer, so the command is at work for a while. If it gives up before the signal, it runs again.
 async fn interrupt_a_download(test: &mut TestCluster) -> Result<(), Trouble> {
     let dir = test.cluster.dir().join("got");
     fs::create_dir(&dir).map_err(|error| Trouble::of(dir.display(), error))?;
     let left = || fs::read_dir(&dir).map_or(0, Iterator::count);
     test.cluster.stores.cut_bucket(true);
     let file = dir.join("half.db").display().to_string();
-    let mut get = test.cluster.hosts[1].spawn(&["snapshot", "get", "latest", &file])?;
-    let pid = get.id().ok_or_else(|| Trouble("`snapshot get` ended at once".into()))?;
-    let begun = test.cluster.until("`snapshot get` has begun its file", async |_| {
-        let runs = get.try_wait().ok()?.is_none();
-        (left() > 0 || !runs).then_some(())
+    let interrupted = test.cluster.until("a signal ends `snapshot get`", async |cluster| {
+        let mut get = cluster.hosts[1].spawn(&["snapshot", "get", "latest", &file]).ok()?;
+        let begun = cluster.until("`snapshot get` has begun its file", async |_| {
+            let runs = get.try_wait().ok()?.is_none();
+            (left() > 0 || !runs).then_some(())
+        });
+        begun.await.ok()?;
+        process::signal(get.id()?, Signal::INT).ok()?;
+        // a bucket that does not answer has another exit code
+        (get.wait().await.ok()?.code() == Some(1)).then_some(())
     });
-    begun.await?;
-    process::signal(pid, Signal::INT)?;
-    let ended = get.wait().await.map_err(|error| Trouble::of("`snapshot get`", error))?;
+    interrupted.await?;
     test.cluster.stores.cut_bucket(false);
-    let seen = format!("{ended}, {} files left", left());
-    test.checks.note("an interrupted `snapshot get` leaves no file", left() == 0, seen);
+    test.checks.equal("an interrupted `snapshot get` leaves no file", &left(), &0);
     Ok(())
 }
 
