@@ -262,8 +262,11 @@ impl Sim {
             return self.take_out_by_hand(listed.unwrap_or(seat_id));
         }
         // the operation waits for a machine that never returns; in a scenario the agents have to end it
-        // themselves, unless the seat that waits asks for an operator
-        let by_hand = self.options.scenario.is_none() || self.lacks_its_volume(seat_id, &records);
+        // themselves, unless only an operator can have the other seat refilled
+        let was_removed_by_hand = ctrl.is_member(seat_id) && !self.lists(seat_id);
+        let by_hand = self.options.scenario.is_none()
+            || was_removed_by_hand
+            || self.lacks_its_volume(seat_id, &records);
         let gone = if by_hand { self.gone_for_good() } else { Vec::new() };
         let is_lost =
             |op: &&Operation| unhealthy.contains(&op.seat_id) || gone.contains(&op.seat_id);
