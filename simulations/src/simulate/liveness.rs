@@ -263,7 +263,10 @@ impl Sim {
         }
         // the operation waits for a machine that never returns; in a scenario the agents have to end it
         // themselves, unless only an operator can have the other seat refilled
-        let was_removed_by_hand = ctrl.is_member(seat_id) && !self.lists(seat_id);
+        let was_removed_by_hand = ctrl
+            .members
+            .iter()
+            .any(|it| it.seat_id == seat_id && self.removed_by_hand.contains(&it.id));
         let by_hand = self.options.scenario.is_none()
             || was_removed_by_hand
             || self.lacks_its_volume(seat_id, &records);

@@ -113,6 +113,7 @@ impl Sim {
         let Some(goes) = listed else { return };
         let gone = peers.remove(goes);
         if self.change_by_hand(via, peers) {
+            self.removed_by_hand.push(gone.id);
             self.say("op", &format!("removes member {} by hand", gone.id));
         }
     }

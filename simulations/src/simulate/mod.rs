@@ -53,7 +53,7 @@ use crate::{
 use agents::Agent;
 
 use protocol::{
-    cluster::{ClusterId, SeatId},
+    cluster::{ClusterId, MemberId, SeatId},
     coordinator::Policy,
     effect::{Effect, Lane},
     observation::{Alarm, TableState},
@@ -138,6 +138,8 @@ pub struct Sim {
     faults_ended: bool,
     /// An operator changed etcd's members, and the lock table does not show it yet.
     changed_by_hand: bool,
+    /// The members that operators removed without the agents.
+    removed_by_hand: Vec<MemberId>,
     /// When an operator last replaced or removed a member, or asked for a restore.
     operator_acted_at: u64,
     /// How far the scenario is.
@@ -195,6 +197,7 @@ impl Sim {
             raft_scheduled: false,
             faults_ended: false,
             changed_by_hand: false,
+            removed_by_hand: Vec::new(),
             operator_acted_at: 0,
             progress: scenarios::ScenarioProgress::default(),
             history: History::default(),
