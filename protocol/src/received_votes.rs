@@ -41,8 +41,10 @@ struct ReceivedVote {
     stopped_since: Option<Moment>,
     /// When its learner was last seen to have applied more.
     applied_at: Option<Moment>,
-    /// When this vote was first read.
+    /// When a read last showed a higher number than the read before, or another process.
     unchanged_since: Moment,
+    /// The number in the last read, which may be lower than that of `vote`.
+    read_seq: u64,
 }
 
 impl ReceivedVote {
@@ -105,15 +107,20 @@ impl ReceivedVotes {
                 stopped_since: None,
                 applied_at: None,
                 unchanged_since: asked,
+                read_seq: vote.seq,
             };
             *seat = Some(first);
             return;
         };
         let same_process = received.vote.nonce == vote.nonce;
+        // Otherwise one false number would make a living agent look silent, and its data could be given up.
+        if vote.seq > received.read_seq {
+            received.unchanged_since = asked;
+        }
+        received.read_seq = vote.seq;
         if same_process && vote.seq <= received.vote.seq {
             return; // the same vote, or an older one that was written late
         }
-        received.unchanged_since = asked;
         if !same_process {
             // The first vote of a new process may be old, so its number must rise before it counts.
             *received = ReceivedVote {
@@ -124,6 +131,7 @@ impl ReceivedVotes {
                 stopped_since: None,
                 applied_at: None,
                 unchanged_since: asked,
+                read_seq: vote.seq,
             };
             return;
         }
@@ -369,6 +377,20 @@ mod tests {
             received.record(Moment(at * 1000), &[vote(0, seq, health)], &TIMERS);
         }
         assert!(!received.veto(1, Moment(9_000), &TIMERS));
+    }
+
+    #[test]
+    fn a_number_that_is_too_high_does_not_make_an_agent_look_silent() {
+        let unchanged = |numbers: [u64; 4]| {
+            let mut received = ReceivedVotes::default();
+            for (at, seq) in (0..).zip(numbers) {
+                received.record(Moment(at * 5_000), &[vote(0, seq, Health::Stopped)], &TIMERS);
+            }
+            received.unchanged_for(SeatId(0))
+        };
+        assert_eq!(unchanged([u64::MAX, 1, 2, 3]), Span(0));
+        assert_eq!(unchanged([3, 1, 3, 3]), Span(5_000), "it may have reached that number");
+        assert_eq!(unchanged([3, 2, 2, 1]), Span(15_000), "old writes were applied late");
     }
 
     #[test]

@@ -191,7 +191,8 @@ impl ClusterView<'_> {
     fn why_no_save(&self) -> Option<Reason> {
         if self.owner().is_none() {
             let text = alloc::format!(
-                "another machine votes for {}: save the snapshot on that one",
+                "this agent does not hold the seat of {}: if it has just started, try again in a \
+                 moment; if another machine votes for the seat, save the snapshot there",
                 self.core.me.name
             );
             return Some(Reason::new(ReasonCode::SeatTaken, text));
