@@ -17,7 +17,7 @@ use aws_sdk_s3::types::{
 use etcd_client::{AlarmAction, AlarmType, Client as Etcd};
 use front::{Front, Message};
 use serde_json::{Value, json};
-use simulations::drill::{cluster::free_ips, host::Host, stores::Client};
+use simulations::drill::{cluster::free_ips, host::Host, stores::Client, trouble::until};
 use std::{
     collections::BTreeMap,
     fs,
@@ -139,7 +139,8 @@ async fn doctor_reports_each_fault() {
 async fn an_alarm_is_reported(hosts: &mut [Host]) {
     hosts.iter_mut().for_each(Host::kill_agent); // they would disarm it
     let mut etcd = Etcd::connect([&hosts[0].client_url.url], None).await.expect("a client");
-    etcd.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.expect("it is raised");
+    let raise = async || Ok(etcd.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.ok());
+    until("the alarm is raised", Duration::from_secs(120), raise).await.expect("etcd has a quorum");
     let (code, findings) = run_doctor(&hosts[0]).await;
     let (outcome, text) = &findings["etcd"];
     assert_eq!((code, outcome.as_str()), (22, "warning"), "{findings:#?}");
