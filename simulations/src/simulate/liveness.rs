@@ -7,10 +7,11 @@ use crate::world::{
     machine::{Role, Volume},
 };
 use protocol::{
-    cluster::{MemberId, SeatId, quorum},
+    cluster::{SeatId, quorum},
     coordinator::CloudTrust,
     event::Command,
-    observation::MemberHost,
+    fence::FenceStatus,
+    observation::{LogSummary, MemberHost},
     registry::{
         ApprovalReason, ClusterRecord, Evidence, Operation, Phase, Records, SeatRecord, Stage,
         WaitingFor,
@@ -249,6 +250,9 @@ impl Sim {
             self.operator_acted_at = self.now;
             self.remove_outdated_machine(ctrl, &records);
             self.ask_for_a_restore();
+        } else if lost && waited && is_latest_log_outdated(ctrl, &records) {
+            self.operator_acted_at = self.now;
+            self.remove_outdated_machine(ctrl, &records);
         }
         let Some(seat_id) = unhealthy.first().copied().filter(|_| waited) else { return };
         self.operator_acted_at = self.now;
@@ -299,13 +303,7 @@ impl Sim {
         }
         let shows = |seat_id: &SeatId| {
             let log = records.seat(*seat_id).fence.as_ref().and_then(|fence| fence.log.as_ref());
-            let open = |config: &Vec<MemberId>| {
-                standing
-                    .unblocked_configs
-                    .iter()
-                    .any(|free| free.iter().all(|id| config.contains(id)))
-            };
-            log.is_some_and(|log| log.configs.iter().any(open))
+            log.is_some_and(|log| shows_unblocked_voters(log, &standing))
         };
         let Some((seat_id, kind)) = standing.fenced.iter().find(|(seat_id, _)| shows(seat_id))
         else {
@@ -480,4 +478,20 @@ impl Sim {
         let open = standing.map(|standing| format!("\n    {:?}", standing)).unwrap_or_default();
         lines.chain([open]).collect()
     }
+}
+
+/// Whether a fenced log shows voters that nobody can fence, and no readable log is later. Then none can show that they
+/// are over, and the agents ask for an operator.
+fn is_latest_log_outdated(ctrl: &ClusterRecord, records: &Records) -> bool {
+    let standing = protocol::fence::fence_status(ctrl, records);
+    let log_of = |seat_id: &SeatId| records.seat(*seat_id).fence.as_ref()?.log.as_ref();
+    let latest = standing.survivors.iter().filter_map(log_of).map(|log| log.commit).max();
+    let mut logs = standing.fenced.iter().filter_map(|(seat_id, _)| log_of(seat_id));
+    standing.missing.is_empty()
+        && logs.any(|log| Some(log.commit) >= latest && shows_unblocked_voters(log, &standing))
+}
+
+fn shows_unblocked_voters(log: &LogSummary, standing: &FenceStatus) -> bool {
+    let mut unblocked = standing.unblocked_configs.iter();
+    unblocked.any(|free| log.configs.iter().any(|config| free.iter().all(|id| config.contains(id))))
 }
