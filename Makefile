@@ -6,7 +6,7 @@
 export PROTOC ?= $(shell command -v protoc || echo $(CURDIR)/target/tools/protoc/bin/protoc)
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-processes test-hosts prove proof bench-snapshots bench-growth tools build fmt install install-systemd package
+.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery tools build fmt install install-systemd package
 
 # Loses a majority of a real cluster with its disks and watches it come back.
 drill: build
@@ -126,6 +126,11 @@ bench-snapshots: tools
 bench-growth: build
 	.ci/tools-released
 	target/debug/bench-growth
+
+# How long a restore takes, beside a scripted recovery; a release build, on a machine that does nothing else.
+bench-recovery: tools
+	cargo build --release --locked --workspace --bin requorum --bin bench-recovery
+	target/release/bench-recovery $(if $(CASES),--cases $(CASES))
 
 DRILLS = quorum-lost one-member-lost all-disks-lost snapshots
 

@@ -1,6 +1,6 @@
 //! Counts what agents ask of the stores, and whether that grows with members, other clusters or old snapshots.
 //!
-//! In: real agents and etcd with the timers of production, and the drills' stores, which count calls. Out: the last
+//! In: real agents and etcd with the timers of production, and the drills' stores, which count calls. Out: a
 //! part of `docs/benchmarks.md`. Each cluster is counted twice: alone in new stores, and after they were filled.
 
 use super::{Fallible, page};
@@ -92,7 +92,7 @@ pub async fn run(options: &DrillOptions, released: &Path, file: &Path) -> Fallib
         page::GROWTH,
         page::machine()?,
     );
-    std::fs::write(file, page::parts(file).0 + "\n" + &part)?;
+    page::write_part(file, &part)?;
     Ok(part)
 }
 
@@ -209,7 +209,7 @@ async fn time_commands(cluster: &mut Cluster, released: &Path) -> Fallible<Strin
     Ok(rows)
 }
 
-async fn run_command(host: &Host, command: &str) -> Fallible<()> {
+pub(super) async fn run_command(host: &Host, command: &str) -> Fallible<()> {
     let output = host.run(&command.split(' ').collect::<Vec<_>>()).await?;
     if output.status.success() {
         return Ok(());

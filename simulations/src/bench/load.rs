@@ -32,10 +32,10 @@ fn value(random: &mut fastrand::Rng) -> Vec<u8> {
 }
 
 /// Fills the database until it has this size.
-pub(super) async fn fill(places: &Places, bytes: u64) -> Fallible<()> {
+pub(super) async fn fill(url: &str, bytes: u64) -> Fallible<()> {
     let began = Instant::now();
     let mut client = loop {
-        if let Ok(mut client) = Client::connect([&places.etcd], None).await
+        if let Ok(mut client) = Client::connect([url], None).await
             && client.status().await.is_ok()
         {
             break client;

@@ -18,13 +18,15 @@ mod shares;
 mod figures;
 mod page;
 pub mod growth;
+pub mod recovery;
 
+use crate::drill::process::interrupted;
 use clap::Parser;
 use cluster::{BenchCluster, Places, ask};
 use figures::SnapshotFigures;
 use load::{ENTRY, fill};
 use shares::Sample;
-use std::{error::Error, path::PathBuf};
+use std::{error::Error, path::PathBuf, process::ExitCode};
 use ways::Measured;
 
 /// The result of any step.
@@ -102,14 +104,34 @@ pub async fn run(arguments: &Arguments) -> Fallible<String> {
     let page = page::page(&figures, arguments.rounds, arguments.writes())?;
     std::fs::create_dir_all("target/bench")?;
     std::fs::write(DOCUMENT, document)?;
-    std::fs::write(&arguments.page, format!("{page}\n{}", page::parts(&arguments.page).1))?;
+    page::write_part(&arguments.page, &page)?;
     Ok(page)
+}
+
+/// Runs a benchmark until it ends or a signal comes, and prints its text or its error.
+#[expect(clippy::print_stdout, reason = "the page goes to stdout")]
+pub async fn conclude(name: &str, work: impl Future<Output = Fallible<String>>) -> ExitCode {
+    let done = tokio::select! {
+        biased;
+        () = interrupted() => return ExitCode::from(130),
+        done = work => done,
+    };
+    match done {
+        Ok(text) => {
+            println!("{text}");
+            ExitCode::SUCCESS
+        }
+        Err(why) => {
+            eprintln!("{name}: {why}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Measures how long each way takes.
 async fn measure_times(arguments: &Arguments, figures: &mut SnapshotFigures) -> Fallible<()> {
     let cluster = BenchCluster::start(&arguments.etcd).await?;
-    fill(cluster.places(), arguments.before(ways::LINKS)).await?;
+    fill(&cluster.places().etcd, arguments.before(ways::LINKS)).await?;
     let _: Measured = ask(ways::SOURCE, &cluster, arguments).await?;
     for round in 1..=arguments.rounds {
         eprintln!("round {round} of {}", arguments.rounds);
@@ -126,7 +148,7 @@ async fn measure_times(arguments: &Arguments, figures: &mut SnapshotFigures) -> 
 /// Measures how much of the database is uploaded.
 async fn measure_shares(arguments: &Arguments, figures: &mut SnapshotFigures) -> Fallible<()> {
     let cluster = BenchCluster::start(&arguments.etcd).await?;
-    fill(cluster.places(), arguments.before(shares::WARM_UP)).await?;
+    fill(&cluster.places().etcd, arguments.before(shares::WARM_UP)).await?;
     let samples: Vec<Sample> = ask(shares::WAY, &cluster, arguments).await?;
     figures.set_samples(samples);
     cluster.stop().await;

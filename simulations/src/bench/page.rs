@@ -34,14 +34,24 @@ const SHARES: [(Minutes, &str); 4] = [
     (Minutes::Ten, "ten in a row, with a compaction up to a minute ago every five (mean)"),
 ];
 
-/// The heading of the last part of the page, which `bench-growth` writes.
+/// The heading of the part that `bench-growth` writes.
 pub(super) const GROWTH: &str = "## Growth";
+/// The heading of the part that `bench-recovery` writes.
+pub(super) const RECOVERY: &str = "## Recovery";
 
-/// The page as it is now: before that heading, and from it on.
-pub(super) fn parts(file: &std::path::Path) -> (String, String) {
-    let text = std::fs::read_to_string(file).unwrap_or_default();
-    let (before, rest) = text.split_at(text.find(GROWTH).unwrap_or(text.len()));
-    (format!("{}\n", before.trim_end()), rest.to_owned())
+/// Replaces the part of the page that begins with the same heading, and keeps those of the other benchmarks.
+pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<()> {
+    std::fs::write(file, with_part(&std::fs::read_to_string(file).unwrap_or_default(), part))
+}
+
+fn with_part(page: &str, part: &str) -> String {
+    let (before, recovery) = page.split_at(page.find(RECOVERY).unwrap_or(page.len()));
+    let (snapshots, growth) = before.split_at(before.find(GROWTH).unwrap_or(before.len()));
+    let mut parts = [snapshots, growth, recovery];
+    let later = [GROWTH, RECOVERY].iter().position(|heading| part.starts_with(heading));
+    parts[later.map_or(0, |at| at + 1)] = part;
+    let parts = parts.map(str::trim_end).into_iter().filter(|part| !part.is_empty());
+    parts.collect::<Vec<_>>().join("\n\n") + "\n"
 }
 
 /// The part of the page about snapshots.
@@ -54,7 +64,7 @@ pub(super) fn page(figures: &SnapshotFigures, rounds: usize, writes: u64) -> Fal
     let (small, large) = (small / 1_000_000, large / 1_000_000);
     let bases = figures.minutes(Minutes::Ten).iter().filter(|minute| minute.base).count();
     Ok(format!(
-        "# What snapshots and agents cost\n\n\
+        "# What snapshots, agents and recoveries cost\n\n\
          `make bench-snapshots` measures and writes all above [Growth](#growth). The database has {least} to {most} MB, in \
          values of 1 KB that do not compress. Each way is measured {rounds} times, each time in a process of its \
          own. etcd and an S3 server that keeps its objects in memory run on the same machine: {machine}.\n\n\
@@ -172,4 +182,17 @@ pub(super) fn machine() -> Fallible<String> {
         total.and_then(|rest| rest.split_whitespace().next()).unwrap_or("0").parse()?;
     let build = if cfg!(debug_assertions) { "a development build" } else { "a release build" };
     Ok(format!("{} cores ({name}, {} GB of memory), {build}", names.len(), kilobytes >> 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::with_part;
+
+    #[test]
+    fn each_benchmark_replaces_only_its_own_part() {
+        let parts = ["## Recovery\n\nr\n", "# Title\n\ns\n", "## Growth\n\ng\n"];
+        let page = parts.iter().fold(String::new(), |page, part| with_part(&page, part));
+        assert_eq!(page, "# Title\n\ns\n\n## Growth\n\ng\n\n## Recovery\n\nr\n");
+        assert_eq!(with_part(&page, "## Growth\n\nnew\n"), page.replace("\ng\n", "\nnew\n"));
+    }
 }

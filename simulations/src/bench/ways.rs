@@ -112,7 +112,7 @@ pub(super) async fn once(way: &str, places: &Places, writes: u64) -> Fallible<Me
         SOURCE => source(places, writes, &file).await?,
         _ => return Err(format!("there is no measurement {way}").into()),
     }
-    measured.peak_mb = peak()?;
+    measured.peak_mb = peak(std::process::id())?;
     Ok(measured)
 }
 
@@ -174,7 +174,7 @@ async fn etcdutl(places: &Places, file: &Path, data_dir: &Path) -> Fallible<()> 
     done(command).await
 }
 
-async fn done(mut command: Command) -> Fallible<()> {
+pub(super) async fn done(mut command: Command) -> Fallible<()> {
     let quiet = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let status = quiet.kill_on_drop(true).status().await?;
     if status.success() { Ok(()) } else { Err(format!("{command:?}: {status}").into()) }
@@ -186,9 +186,9 @@ async fn copy(from: &Path, to: &Path) -> Fallible<()> {
     Ok(())
 }
 
-/// The highest resident memory of this process in MB.
-fn peak() -> Fallible<f64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
+/// The highest resident memory of a process in MB.
+pub(super) fn peak(pid: u32) -> Fallible<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
     let kilobytes = line.and_then(|rest| rest.split_whitespace().next()).unwrap_or("0");
     Ok(kilobytes.parse::<f64>()? * 1.024 / 1_000.0)

@@ -4,12 +4,10 @@
 //! Out: its part of the page on stdout and in `docs/benchmarks.md`. Exit code 0: done; 1: something failed; 130:
 //! interrupted. Ctrl-C ends every process and removes every file.
 
-#![expect(clippy::print_stdout, reason = "the page goes to stdout")]
-
 use clap::Parser;
 use simulations::{
-    bench::{Fallible, growth},
-    drill::{cluster::DrillOptions, process::interrupted},
+    bench::{self, Fallible, growth},
+    drill::cluster::DrillOptions,
 };
 use std::{path::PathBuf, process::ExitCode};
 
@@ -35,19 +33,5 @@ async fn run(arguments: Arguments) -> Fallible<String> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let done = tokio::select! {
-        biased;
-        () = interrupted() => return ExitCode::from(130),
-        done = run(Arguments::parse()) => done,
-    };
-    match done {
-        Ok(text) => {
-            println!("{text}");
-            ExitCode::SUCCESS
-        }
-        Err(why) => {
-            eprintln!("bench-growth: {why}");
-            ExitCode::FAILURE
-        }
-    }
+    bench::conclude("bench-growth", run(Arguments::parse())).await
 }

@@ -226,6 +226,11 @@ impl Host {
         self.agent.is_some()
     }
 
+    /// The process id of the agent.
+    pub fn agent_pid(&self) -> Option<u32> {
+        self.agent.as_ref().map(Child::id)
+    }
+
     /// A sentence about it if the agent has ended by itself.
     pub fn agent_ended(&self) -> Option<String> {
         let agent = self.agent.as_ref()?;

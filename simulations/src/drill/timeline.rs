@@ -114,6 +114,11 @@ impl Timeline {
         lock(&self.track).source
     }
 
+    /// When an agent first reported a lost quorum after the last failure.
+    pub fn suspected(&self) -> Option<Instant> {
+        lock(&self.track).suspected
+    }
+
     /// All changes so far.
     pub fn changes(&self) -> Vec<Change> {
         lock(&self.track).changes.clone()

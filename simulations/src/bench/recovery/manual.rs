@@ -1,0 +1,58 @@
+//! A recovery by a script that knows at once what to do: each machine downloads the snapshot and restores it, and then
+//! etcd is started on all. Nothing is fenced or compared.
+
+use super::super::{Fallible, growth::run_command, snapshot_runner::BUMP, ways::done};
+use crate::drill::{cluster::Cluster, host::Host, writer::Writer};
+use agent::{
+    adapters::{disk::local_file::LocalFile, s3::S3Store},
+    ports::object_store::ObjectStore as _,
+};
+use futures::future::try_join_all;
+use std::{path::Path, time::Instant};
+use tokio::process::Command;
+
+/// The snapshot as a plain file in the bucket.
+const KEY: &str = "manual.db";
+
+/// Stores it anew for each round, so that it is as likely to be cached as the agents' snapshots.
+async fn store_snapshot(cluster: &Cluster) -> Fallible<()> {
+    let file = cluster.dir().join(KEY);
+    run_command(&cluster.hosts[0], &format!("snapshot get latest {}", file.display())).await?;
+    cluster.stores.bucket().await?.upload(KEY, &mut LocalFile::open(&file).await?).await?;
+    Ok(std::fs::remove_file(file)?)
+}
+
+/// Recovers beside the cluster. Returns the seconds until the first write: in all, and from etcd's start on.
+pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<(f64, f64)> {
+    store_snapshot(cluster).await?;
+    cluster.hosts.iter().try_for_each(Host::pause_agent)?; // a save would slow this down
+    tokio::task::spawn_blocking(rustix::fs::sync).await?;
+    let (mut hosts, store) = (cluster.second()?, cluster.stores.bucket().await?);
+    let began = Instant::now();
+    try_join_all(hosts.iter().map(|host| restore(host, &store, etcd_dir))).await?;
+    let started = Instant::now();
+    hosts.iter_mut().try_for_each(|host| host.start_etcd(etcd_dir))?;
+    let urls: Vec<_> = hosts.iter().map(|host| host.client_url.clone()).collect();
+    let writer = Writer::start(&urls);
+    let written =
+        cluster.until("etcd takes a write", async |_| writer.first_after(started)).await?;
+    writer.stop().await;
+    for host in &mut hosts {
+        host.vanish()?;
+    }
+    store.delete(KEY).await?;
+    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
+    Ok(((written - began).as_secs_f64(), (written - started).as_secs_f64()))
+}
+
+async fn restore(host: &Host, store: &S3Store, etcd_dir: &Path) -> Fallible<()> {
+    let file = host.state_dir().join(KEY);
+    store.download(KEY, &file).await?.ok_or("the snapshot is not in the bucket")?;
+    let mut command = Command::new(etcd_dir.join("etcdutl"));
+    command.args(["snapshot", "restore", "--name", &host.name, "--mark-compacted"]);
+    command.args(["--initial-advertise-peer-urls", &host.peer_url]);
+    command.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"]]);
+    command.args(["--bump-revision", &BUMP.to_string(), "--data-dir"]);
+    command.arg(host.data_dir()).arg(file);
+    done(command).await
+}

@@ -1,0 +1,183 @@
+//! Measures how long a restore takes once the loss of the quorum is confirmed.
+//!
+//! In: real agents and etcd with databases of several sizes. Out: a part of `docs/benchmarks.md`, and its chart. In each
+//! round the agents recover from two losses, and a script recovers from one ([`manual`]). So a machine that becomes
+//! slower affects all of them.
+
+mod chart;
+mod manual;
+mod tables;
+
+use super::{Fallible, figures::Spread, growth::run_command, load::fill, page, ways::peak};
+use crate::{
+    drill::{
+        cluster::{Cluster, DrillOptions},
+        host::{Host, Wipe},
+        stores::PREFIX,
+        timeline::Timeline,
+        writer::Writer,
+    },
+    pace::Pace,
+};
+use agent::ports::object_store::ObjectStore as _;
+use std::{path::Path, str::FromStr, sync::Arc, time::Instant};
+
+/// Writes before a loss, so that a survivor has some that no snapshot has.
+const WRITES: usize = 200;
+/// With etcd's defaults the filling would end at 2 GB, and each member would keep all of it in memory.
+const SETTINGS: &[(&str, &str)] =
+    &[("ETCD_QUOTA_BACKEND_BYTES", "8589934592"), ("ETCD_SNAPSHOT_COUNT", "1000")];
+/// Three members, the script's three with their downloads, an old member and the bucket each have the database.
+const COPIES: u64 = 14;
+
+/// A size of the database, and the agents' timers: `1000` or `1000:quick`.
+#[derive(Clone, Copy, Debug)]
+pub struct Case {
+    megabytes: u64,
+    pace: Pace,
+}
+
+impl FromStr for Case {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (size, pace) =
+            text.strip_suffix(":quick").map_or((text, Pace::Production), |it| (it, Pace::Quick));
+        let megabytes = size.parse().map_err(|_| "write a size in MB, as in 1000 or 1000:quick")?;
+        Ok(Self { megabytes, pace })
+    }
+}
+
+impl std::fmt::Display for Case {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let timers = if self.pace == Pace::Quick { ", short timers" } else { "" };
+        write!(f, "{} MB{timers}", self.megabytes)
+    }
+}
+
+/// The seconds until the first acknowledged write, over all rounds of a case.
+struct Measured {
+    case: Case,
+    all_lost: Spread,
+    two_lost: Spread,
+    manual: Spread,
+    etcd_start: Spread,
+    /// The highest resident memory of any agent.
+    peak_mb: f64,
+}
+
+/// Measures, and writes the page and the chart beside it.
+///
+/// # Errors
+/// If any step failed, because then a figure could be wrong.
+pub async fn run(
+    options: &DrillOptions,
+    cases: &[Case],
+    rounds: usize,
+    file: &Path,
+) -> Fallible<String> {
+    let needed = COPIES * cases.iter().map(|case| case.megabytes).max().unwrap_or(0);
+    let disk = rustix::fs::statvfs(std::env::temp_dir())?;
+    let free = disk.f_bavail * disk.f_frsize / 1_000_000;
+    if free < needed {
+        let next = "set TMPDIR, or choose smaller --cases";
+        return Err(
+            format!("{needed} MB are needed for temporary files, {free} are free: {next}").into()
+        );
+    }
+    let (mut all, mut part) = (Vec::new(), String::new());
+    for case in cases {
+        let options = DrillOptions { pace: case.pace, settings: SETTINGS, ..options.clone() };
+        all.push(measure(&options, *case, rounds).await?);
+        // after each case, because a later one may fail
+        part = tables::part(&all, rounds)?;
+        std::fs::write(file.with_file_name(chart::FILE), chart::svg(&all))?;
+        page::write_part(file, &part)?;
+    }
+    Ok(part)
+}
+
+async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<Measured> {
+    let cluster = filled_cluster(options, case).await?;
+    let timeline = Timeline::follow(cluster.sockets(), Arc::new(drop));
+    let mut writer = Writer::start(&cluster.urls());
+    let mut seconds = Vec::new();
+    for round in 1..=rounds {
+        let all_lost = recover(&cluster, &timeline, &mut writer, 3).await?;
+        let two_lost = recover(&cluster, &timeline, &mut writer, 2).await?;
+        let (manual, etcd_start) = manual::recover(&cluster, &options.etcd_dir).await?;
+        let took = [all_lost, two_lost, manual, etcd_start];
+        eprintln!("{case}, round {round} of {rounds}: {took:.1?} s");
+        seconds.push(took);
+    }
+    let mut peak_mb: f64 = 0.0;
+    for host in &cluster.hosts {
+        peak_mb = peak_mb.max(peak(host.agent_pid().ok_or("an agent has ended")?)?);
+    }
+    let spread = |at: usize| Spread::of(seconds.iter().map(|took| took[at])).ok_or("no rounds");
+    Ok(Measured {
+        case,
+        all_lost: spread(0)?,
+        two_lost: spread(1)?,
+        manual: spread(2)?,
+        etcd_start: spread(3)?,
+        peak_mb,
+    })
+}
+
+/// A cluster with a database of the case's size, and a snapshot of it.
+async fn filled_cluster(options: &DrillOptions, case: Case) -> Fallible<Cluster> {
+    let mut cluster = Cluster::start(options).await?;
+    let inc = cluster.ready().await?;
+    cluster.hosts.iter_mut().for_each(Host::kill_agent); // they would save while it is filled
+    fill(&cluster.hosts[0].client_url.url, case.megabytes * 1_000_000).await?;
+    let endpoint = cluster.stores.objects.direct_url();
+    for host in &mut cluster.hosts {
+        host.set("AWS_ENDPOINT_URL_S3", &endpoint);
+        host.start_agent()?;
+    }
+    cluster.healed(inc).await?;
+    let save = async |cluster: &Cluster| match run_command(&cluster.hosts[0], "save").await {
+        // the agent has not claimed its seat again yet
+        Err(why) if why.to_string().contains("SEAT_TAKEN") => None,
+        ended => Some(ended),
+    };
+    cluster.until("the agent saves", save).await??;
+    Ok(cluster)
+}
+
+/// Deletes the data of so many members. Returns the seconds from the confirmed loss to the first write.
+async fn recover(
+    cluster: &Cluster,
+    timeline: &Timeline,
+    writer: &mut Writer,
+    lost: usize,
+) -> Fallible<f64> {
+    let (inc, enough) = (cluster.ready().await?, writer.acknowledged() + WRITES);
+    tokio::task::spawn_blocking(rustix::fs::sync).await?; // what was written before must not slow this down
+    writer.go_on();
+    cluster
+        .until("writes go through", async |_| (writer.acknowledged() >= enough).then_some(()))
+        .await?;
+    let order = cluster.leader_first().await;
+    timeline.cut();
+    order.into_iter().take(lost).try_for_each(|index| cluster.hosts[index].wipe(Wipe::Data))?;
+    let wiped = Instant::now();
+    let written = cluster.until("etcd takes a write", async |_| writer.first_after(wiped)).await?;
+    let confirmed = timeline.suspected().ok_or("no agent reported a lost quorum")?;
+    writer.rest().await?;
+    if cluster.ready().await? != inc + 1 {
+        return Err("the cluster was not restored exactly once".into());
+    }
+    make_room(cluster, inc).await?;
+    Ok((written - confirmed).as_secs_f64())
+}
+
+/// Deletes the snapshots of an incarnation that has ended, because each recovery adds the database's size.
+async fn make_room(cluster: &Cluster, inc: u64) -> Fallible<()> {
+    let (store, folder) = (cluster.stores.bucket().await?, format!("/inc/{inc}/data/"));
+    for key in store.list(PREFIX).await?.iter().filter(|key| key.contains(&folder)) {
+        store.delete(key).await?;
+    }
+    Ok(())
+}

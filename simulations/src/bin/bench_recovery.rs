@@ -1,0 +1,40 @@
+//! The command line of `bench-recovery`: measures how long a restore takes, beside a scripted recovery
+//! (`simulations/src/bench/recovery/mod.rs`).
+//!
+//! Out: its part of the page on stdout and in `docs/benchmarks.md`. Exit code 0: done; 1: something failed; 130:
+//! interrupted. Ctrl-C ends every process and removes every file.
+
+use clap::Parser;
+use simulations::{
+    bench::{self, Fallible, recovery},
+    drill::cluster::DrillOptions,
+};
+use std::{path::PathBuf, process::ExitCode};
+
+/// Measures recoveries of three members.
+#[derive(Debug, Parser)]
+struct Arguments {
+    /// Sizes of the database in MB. `:quick` behind one chooses the short timers of drills.
+    #[arg(long, value_delimiter = ',', default_value = "10,1000,4000,1000:quick")]
+    cases: Vec<recovery::Case>,
+    /// Number of rounds.
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Directory of etcd and etcdutl.
+    #[arg(long, env = "REQUORUM_ETCD_DIR", default_value = "target/tools/etcd/bin")]
+    etcd: PathBuf,
+    /// File for the page.
+    #[arg(long, default_value = "docs/benchmarks.md")]
+    page: PathBuf,
+}
+
+async fn run(arguments: Arguments) -> Fallible<String> {
+    let binary = std::env::current_exe()?.with_file_name("requorum");
+    let options = DrillOptions::new(std::path::absolute(arguments.etcd)?, binary);
+    recovery::run(&options, &arguments.cases, arguments.rounds, &arguments.page).await
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    bench::conclude("bench-recovery", run(Arguments::parse())).await
+}
