@@ -180,30 +180,13 @@ pub(super) async fn etcd(context: &Context<'_>, settings: &Settings) -> Finding 
                      data was deleted: run `requorum save`, and do not stop etcd before",
                 )
         }
-        Ok(status) => {
-            with_alarms(running(&status.version, status.linearizable, &url), &status.alarms)
-        }
+        Ok(status) => running(&status.version, status.linearizable, &status.alarms, &url),
     }
-}
-
-/// An alarm hinders no agent, but it matters more than any other warning.
-fn with_alarms(finding: Finding, alarms: &[Alarm]) -> Finding {
-    let worst = alarms.iter().map(|alarm| alarm.kind).max();
-    let Some(kind) = worst.filter(|_| finding.outcome != CheckOutcome::Failure) else {
-        return finding;
-    };
-    let says = match kind {
-        AlarmKind::NoSpace => {
-            "etcd refuses writes: a database has reached its quota (alarm NOSPACE)"
-        }
-        AlarmKind::Corrupt => "etcd refuses writes: its members' data differ (alarm CORRUPT)",
-    };
-    Finding::new("etcd", CheckOutcome::Warning, says).next(kind.cure())
 }
 
 /// The finding for an etcd that answers. Its version counts, because a script or a container may run another etcd than
 /// the installed one.
-fn running(version: &str, has_quorum: bool, url: &str) -> Finding {
+fn running(version: &str, has_quorum: bool, alarms: &[Alarm], url: &str) -> Finding {
     let finding = |outcome, rest: &str| {
         Finding::new("etcd", outcome, format!("etcd {version} answers at {url}{rest}"))
     };
@@ -217,6 +200,12 @@ fn running(version: &str, has_quorum: bool, url: &str) -> Finding {
         finding(CheckOutcome::Failure, rest).next(upgrade)
     } else if !has_quorum {
         finding(CheckOutcome::Warning, " but has no quorum").next("requorum check")
+    } else if let Some(kind) = alarms.iter().map(|alarm| alarm.kind).max() {
+        let rest = match kind {
+            AlarmKind::NoSpace => " but refuses writes: a database is at its quota (alarm NOSPACE)",
+            AlarmKind::Corrupt => " but refuses writes: its members' data differ (alarm CORRUPT)",
+        };
+        finding(CheckOutcome::Warning, rest).next(kind.cure())
     } else if !keeps_promotions(version) {
         let rest = "; before 3.5.26 an upgrade to 3.6 makes promoted members learners again";
         finding(CheckOutcome::Warning, rest)
@@ -266,10 +255,17 @@ mod tests {
             ("3.5.26", CheckOutcome::Ok, "has a quorum"),
             ("3.7.0-rc.1", CheckOutcome::Ok, "has a quorum"),
         ] {
-            let finding = running(version, true, "http://a:2379");
+            let finding = running(version, true, &[], "http://a:2379");
             assert!(finding.outcome == outcome && finding.says.contains(named), "{finding:?}");
         }
-        assert_eq!(running("3.7.4", false, "http://a:2379").outcome, CheckOutcome::Warning);
+        assert_eq!(running("3.7.4", false, &[], "http://a:2379").outcome, CheckOutcome::Warning);
+    }
+
+    #[test]
+    fn an_alarm_does_not_hide_a_lost_quorum() {
+        let alarms = [Alarm { kind: AlarmKind::NoSpace, member: None }];
+        let says = |has_quorum| running("3.7.4", has_quorum, &alarms, "http://a:2379").says;
+        assert!(says(true).contains("NOSPACE") && says(false).contains("no quorum"));
     }
 
     #[test]
