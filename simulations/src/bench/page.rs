@@ -64,7 +64,7 @@ pub(super) fn page(figures: &SnapshotFigures, rounds: usize, writes: u64) -> Fal
     let (small, large) = (small / 1_000_000, large / 1_000_000);
     let bases = figures.minutes(Minutes::Ten).iter().filter(|minute| minute.base).count();
     Ok(format!(
-        "# What snapshots, agents and recoveries cost\n\n\
+        "# Benchmarks\n\n\
          `make bench-snapshots` measures and writes all above [Growth](#growth). The database has {least} to {most} MB, in \
          values of 1 KB that do not compress. Each way is measured {rounds} times, each time in a process of its \
          own. etcd and an S3 server that keeps its objects in memory run on the same machine: {machine}.\n\n\
