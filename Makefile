@@ -6,7 +6,7 @@
 export PROTOC ?= $(shell command -v protoc || echo $(CURDIR)/target/tools/protoc/bin/protoc)
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery tools build fmt install install-systemd package
+.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
 
 # Loses a majority of a real cluster with its disks and watches it come back.
 drill: build
@@ -88,6 +88,8 @@ test-hosts:
 	target/proof/explore --members 3 --faults all
 	target/proof/explore --mutants
 	target/debug/drill lock-moved
+	target/debug/drill prepared
+	target/debug/drill slow-pace
 	target/debug/drill --lock s3 older-table:repaired
 
 # Seeds that no commit played before: a number from this one's id. What they find is replayed by the command they print.
@@ -131,6 +133,10 @@ bench-growth: build
 bench-recovery: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-recovery
 	target/release/bench-recovery $(if $(CASES),--cases $(CASES))
+
+# What agents cost while all is well; takes 70 minutes, nearly all of them idle.
+bench-cost: build
+	target/debug/bench-cost
 
 DRILLS = quorum-lost one-member-lost all-disks-lost snapshots
 

@@ -21,6 +21,7 @@ use tokio::{
 
 fn view_without_seats() -> AgentView {
     let status = core::ClusterStatus {
+        pace: protocol::pace::AgentPace::Fast,
         uid: "u".into(),
         inc: 1,
         phase: Phase::Idle,

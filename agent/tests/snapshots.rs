@@ -6,6 +6,8 @@ mod common;
 mod bucket;
 #[path = "snapshots/full_disk.rs"]
 mod full_disk;
+#[path = "snapshots/prepared.rs"]
+mod prepared;
 #[path = "snapshots/rehearsal.rs"]
 mod rehearsal;
 #[path = "snapshots/sealed.rs"]

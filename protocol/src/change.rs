@@ -14,6 +14,7 @@ use crate::{
     fence::{is_misread, seats_concerned},
     mutant::{self, Mutant},
     observation::{AttemptId, OperatorStop},
+    pace::AgentPace,
     plan::Plan,
     registry::{
         Change, ClusterRecord, Guard, Lease, ObjectRef, Owner, Phase, RecordChange, Records, Row,
@@ -207,6 +208,7 @@ fn incarnation(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> Clust
         attempt: if mutant::is(Mutant::AttemptReset) { 0 } else { ctrl.attempt },
         plan: Some(plan_ref.clone()),
         source: Some(plan.source.clone()),
+        draft: None,
         request: ctrl.request.clone().filter(|_| mutant::is(Mutant::RequestKept)),
         op: None,
         intent: None,
@@ -248,6 +250,7 @@ pub fn abort(ctrl: &ClusterRecord) -> Change {
         phase: Phase::Aborted,
         aborted: Some(AttemptId { inc: ctrl.inc, attempt: ctrl.attempt }),
         request: if carried { None } else { ctrl.request.clone() },
+        draft: None,
         parked: None,
         approved: Vec::new(),
         aborts: ctrl.aborts.saturating_add(1),
@@ -332,6 +335,7 @@ pub fn repair(ctrl: &ClusterRecord, after: ClusterRecord) -> Change {
         (Row::Seat(member.seat_id), Guard::All(vec![number("ran.inc", after.inc), id]))
     };
     let checks = after.voters_with_agents().map(runs).collect();
+    let after = ClusterRecord { draft: None, ..after };
     let record = Box::new(RecordChange::Ctrl { before: Some(ctrl.clone()), after });
     Change { name: "repair", guard: number("v", ctrl.version), record, checks }
 }
@@ -341,6 +345,17 @@ pub fn operator_command(ctrl: &ClusterRecord, after: ClusterRecord) -> Change {
     let after = ClusterRecord { version: ctrl.version + 1, ..after };
     let record = Box::new(RecordChange::Ctrl { before: Some(ctrl.clone()), after });
     Change { name: "operator", guard: number("v", ctrl.version), record, checks: Vec::new() }
+}
+
+/// Records a draft, or removes it. Any agent may, because a draft decides nothing.
+pub fn draft(ctrl: &ClusterRecord, draft: Option<Plan>) -> Change {
+    let after = ClusterRecord { draft: draft.map(Box::new), ..ctrl.clone() };
+    Change { name: "draft", ..operator_command(ctrl, after) }
+}
+
+/// Records another pace. Any agent may.
+pub fn pace(ctrl: &ClusterRecord, pace: AgentPace) -> Change {
+    Change { name: "pace", ..operator_command(ctrl, ClusterRecord { pace, ..ctrl.clone() }) }
 }
 
 /// Gives a seat to a voter that has none. No agent may have claimed its number.

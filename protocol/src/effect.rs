@@ -28,6 +28,8 @@ pub enum Lane {
     Machine,
     /// Snapshots, downloads and restores. Takes minutes.
     Data,
+    /// Restoring a draft. Takes minutes, and no other work waits for it.
+    Draft,
     /// Changes to etcd: members and alarms.
     Etcd,
     /// Questions to the cloud's API about machines.
@@ -55,6 +57,8 @@ pub enum Effect {
     Machine(MachineEffect),
     /// [`Lane::Data`].
     Data(DataEffect),
+    /// [`Lane::Draft`].
+    Draft(DraftEffect),
     /// [`Lane::Etcd`], except for one that compares the data of members.
     Etcd(EtcdEffect),
     /// Ask the cloud's API for the state of these machines.
@@ -96,6 +100,14 @@ pub enum MachineEffect {
     /// Write the copy of `ran` to the root disk. Must follow the write of `ran` to the lock table and precede
     /// the member's first start.
     StoreRan(MemberHost),
+    /// Make the member that was prepared for a draft the restored member of a plan. Allowed only if the cluster
+    /// record names that plan, and the plan has that draft.
+    TakePrepared {
+        /// The draft's digest.
+        draft: Digest,
+        /// The plan's digest.
+        plan: Digest,
+    },
     /// Put the member that this plan restored in the place of the old one. Continues if it was interrupted.
     /// Allowed from phase STARTING on.
     Swap {
@@ -137,6 +149,13 @@ pub enum DataEffect {
         /// The incarnation's cluster id in etcd.
         cluster_id: ClusterId,
     },
+    /// The same while the member runs without a quorum. Leaves a tenth of the volume free.
+    SalvageRunning {
+        /// The incarnation of the data.
+        inc: u64,
+        /// The incarnation's cluster id in etcd.
+        cluster_id: ClusterId,
+    },
     /// Read the manifests of an incarnation: those that the bucket lists, and those that votes and salvages
     /// name.
     ReadCatalogue {
@@ -149,11 +168,26 @@ pub enum DataEffect {
     Verify(RestoreSource),
 }
 
+/// Work on a restore that is not committed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum DraftEffect {
+    /// Download the draft's snapshot, restore it into `.requorum/new/<draft>`, and compare the result with the
+    /// snapshot. Leaves a tenth of the volume free.
+    Prepare(Box<Plan>),
+    /// Delete what was restored and never put in place.
+    Discard {
+        /// The plan whose member stays.
+        keep: Option<Digest>,
+    },
+}
+
 /// Reads and changes of etcd's members and alarms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum EtcdEffect {
     /// Read etcd's member list after a linearizable read.
     ListMembers,
+    /// Count the members at these client URLs that answer.
+    Ping(Vec<String>),
     /// Remove a member. The cluster record must name the intended voters before.
     RemoveMember(MemberId),
     /// Add a learner with this peer URL, unless etcd lists one already.
@@ -191,6 +225,12 @@ impl From<DataEffect> for Effect {
     }
 }
 
+impl From<DraftEffect> for Effect {
+    fn from(effect: DraftEffect) -> Self {
+        Self::Draft(effect)
+    }
+}
+
 impl From<EtcdEffect> for Effect {
     fn from(effect: EtcdEffect) -> Self {
         Self::Etcd(effect)
@@ -215,6 +255,9 @@ pub struct SaveRequest {
     pub keeps_foreign_file: bool,
     /// The client URLs of the members that are asked for their hash at the same revision.
     pub peers: Vec<String>,
+    /// The manifest keys in the votes of other agents. While they and the chain stay the same, nobody else has saved
+    /// anything.
+    pub pointers: Vec<String>,
     /// The number of keys in the snapshot that the incarnation was restored from.
     pub source_keys: Option<u64>,
     /// The snapshots that operators adopted.
@@ -244,6 +287,7 @@ impl SaveRequest {
             export: false,
             keeps_foreign_file: false,
             peers: Vec::new(),
+            pointers: Vec::new(),
             source_keys: None,
             adopted: Vec::new(),
         }
@@ -318,6 +362,8 @@ impl Effect {
             Self::Table(effect) => effect.name(),
             Self::Machine(effect) => effect.name(),
             Self::Data(effect) => effect.name(),
+            Self::Draft(DraftEffect::Prepare(_)) => "prepare",
+            Self::Draft(DraftEffect::Discard { .. }) => "discard",
             Self::Etcd(effect) => effect.name(),
             Self::ExchangeVotes(_) => "exchange votes",
             Self::Observe { .. } => "look",
@@ -335,6 +381,7 @@ impl Effect {
             // the comparison reads all data of all members
             Self::Etcd(EtcdEffect::Disarm { same_as, .. }) if !same_as.is_empty() => Lane::Data,
             Self::Data(_) => Lane::Data,
+            Self::Draft(_) => Lane::Draft,
             Self::Etcd(_) => Lane::Etcd,
             Self::ReadInstanceStates(_) => Lane::Cloud,
         }
@@ -365,6 +412,7 @@ impl MachineEffect {
             Self::StoreOpened(_) => "remember opened",
             Self::StoreSeat(..) => "remember seat",
             Self::StoreRan(_) => "remember ran",
+            Self::TakePrepared { .. } => "take prepared",
             Self::Swap { .. } => "swap",
             Self::MoveAside { .. } => "move aside",
             Self::Start(_) => "start",
@@ -383,6 +431,7 @@ impl DataEffect {
             Self::Restore(..) => "restore",
             Self::Save(_) => "save",
             Self::SalvageCopy { .. } => "salvage",
+            Self::SalvageRunning { .. } => "salvage early",
             Self::ReadCatalogue { .. } => "read catalogue",
             Self::Verify(_) => "verify",
         }
@@ -399,6 +448,7 @@ impl EtcdEffect {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::ListMembers => "list members",
+            Self::Ping(_) => "ping",
             Self::RemoveMember(_) => "remove member",
             Self::AddLearner { .. } => "add learner",
             Self::Promote(_) => "promote",

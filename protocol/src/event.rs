@@ -8,7 +8,7 @@ use crate::{
     observation::{InstanceState, LogSummary, NodeObservation},
     plan::Plan,
     registry::{ObjectRef, Records, RestoreRequest, WriteOutcome},
-    time::Moment,
+    time::{Moment, Span},
     version::EtcdVersion,
     vote::Vote,
 };
@@ -57,6 +57,8 @@ pub enum Outcome {
         read: Vec<Arc<Vote>>,
         /// The seats whose votes have an unknown format, each with a sentence that names the object.
         unreadable: Vec<(SeatId, String)>,
+        /// How long ago votes were written, by the dates in them. Only a command without an agent goes by that.
+        ages: Vec<(SeatId, Span)>,
     },
     /// Of `Observe`.
     Observed(NodeObservation),
@@ -74,12 +76,23 @@ pub enum Outcome {
     Catalogue(Vec<Manifest>),
     /// Of `Verify`, instead of `Ok`, if the file names the oldest etcd that can open it.
     NeedsEtcd(EtcdVersion),
+    /// Of `Prepare`.
+    Prepared {
+        /// The digest of the restored member's key space.
+        content: Digest,
+        /// The oldest etcd that can open the snapshot, if the file names one.
+        min_etcd: Option<EtcdVersion>,
+    },
+    /// Of `Ping`: how many members answered.
+    Answering(usize),
     /// Of `ListMembers`.
     Members(Vec<ListedMember>),
     /// Of `AddLearner`.
     LearnerAdded(MemberId),
     /// Of `ReadInstanceStates`: the state of each machine.
     InstanceStates(Vec<(Instance, InstanceState)>),
+    /// The effect was ended early, because a turn asked for that.
+    Cancelled,
     /// The effect failed. Whether it changed anything is unknown.
     Failed(Failure),
 }
@@ -87,7 +100,7 @@ pub enum Outcome {
 impl Outcome {
     /// Of `ExchangeVotes`, if all votes could be read.
     pub const fn votes(read: Vec<Arc<Vote>>) -> Self {
-        Self::Votes { read, unreadable: Vec::new() }
+        Self::Votes { read, unreadable: Vec::new(), ages: Vec::new() }
     }
 }
 

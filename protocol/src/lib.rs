@@ -4,7 +4,7 @@
 //! ```text
 //! observation -> vote -> received_votes -> lease -> fence -> source -> plan
 //!
-//! coordinator::handle(now, event) -> Turn { effects, wake_at, reasons, replies }
+//! coordinator::handle(now, event) -> Turn { effects, cancelled, wake_at, reasons, replies }
 //! ```
 //!
 //! The modules stand in reading order. `coordinator` uses all of them; only `wire` knows file formats.
@@ -32,6 +32,7 @@ pub mod pack;
 pub mod retention;
 pub mod old_members;
 pub mod source;
+pub mod pace;
 pub mod plan;
 pub mod change;
 pub mod effect;

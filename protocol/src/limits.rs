@@ -28,6 +28,12 @@ pub const FAILURES_OF_A_LEADER: u32 = 5;
 /// After how many periods without a sign of the saver another agent takes its turn. It may have missed one,
 /// and a save may take longer than a period.
 pub const TURNS_MISSED: u64 = 3;
+/// At the slow pace, with the lock table in the bucket, a saver renews its claim for so many saves at once. A write
+/// costs eight times as much there as in DynamoDB.
+pub const SAVES_PER_CLAIM: u64 = 5;
+/// How often a running member's data is copied while one loss of the quorum is confirmed. A copy fails if etcd still
+/// writes.
+pub const EARLY_SALVAGES: u32 = 3;
 /// A save may take at most one part in this many of the time. If streaming the file takes longer than a third
 /// of the period, saves become rarer, because a stream keeps one core of etcd's machine busy.
 pub const SAVE_SHARE: u64 = 3;
@@ -113,9 +119,8 @@ pub struct Timers {
     pub permanent: Span,
     /// How long an attempt may last whose fences do not suffice.
     pub fence: Span,
-    /// How long the leader waits for acknowledgements that are under way before it chooses the snapshot
-    /// (`docs/protocol.md#fencing`).
-    pub drain: Span,
+    /// How often an agent reads the lock table from the first sign of a lost quorum until clients are let in.
+    pub hurry: Span,
     /// How long the lease lasts. The leader stops acting after half of this.
     pub lease_ttl: Span,
     /// How often the leader renews the lease.
@@ -142,6 +147,12 @@ pub struct Timers {
     pub alone: Span,
     /// How often the recorded members are compared with etcd's list.
     pub reconcile: Span,
+    /// How long all must have been well before the agents go to the slow pace.
+    pub calm: Span,
+    /// How often an agent reads the lock table at the slow pace, unless `confirm` is too short for that.
+    pub slow_poll: Span,
+    /// How often it exchanges votes at the slow pace.
+    pub slow_vote: Span,
 }
 
 impl Timers {
@@ -154,7 +165,7 @@ impl Timers {
         gather: Span::seconds(120),
         permanent: Span::seconds(600),
         fence: Span::seconds(300),
-        drain: Span::seconds(2),
+        hurry: Span(200),
         lease_ttl: Span::seconds(20),
         lease_renew: Span::seconds(5),
         lease_margin: Span::seconds(5),
@@ -167,6 +178,9 @@ impl Timers {
         export: Span::seconds(900),
         alone: Span::seconds(30),
         reconcile: Span::seconds(60),
+        calm: Span::seconds(300),
+        slow_poll: Span::seconds(30),
+        slow_vote: Span::seconds(420),
     };
 
     /// Short timers for tests with real processes. Their relations are those of `PRODUCTION`.
@@ -178,7 +192,7 @@ impl Timers {
         gather: Span(3_000),
         permanent: Span::seconds(20),
         fence: Span::seconds(15),
-        drain: Span(500),
+        hurry: Span(250),
         lease_ttl: Span(3_000),
         lease_renew: Span(750),
         lease_margin: Span(750),
@@ -191,7 +205,21 @@ impl Timers {
         export: Span::seconds(30),
         alone: Span(3_000),
         reconcile: Span::seconds(5),
+        calm: Span::seconds(45),
+        slow_poll: Span(1_500),
+        slow_vote: Span::seconds(20),
     };
+
+    /// The longest time between two reads of the lock table with which a wake-up takes less than `confirm`.
+    pub fn longest_slow_poll(&self) -> Span {
+        let left = self.confirm.0.saturating_sub((self.vote.times(2) + self.poll).0);
+        self.slow_poll.min(Span(left)).max(self.poll)
+    }
+
+    /// After this time without a new vote, an agent at the slow pace is late.
+    pub fn slow_vote_late(&self) -> Span {
+        self.slow_vote + self.vote.times(3)
+    }
 
     const fn is_consistent(&self) -> bool {
         self.lease_renew.0 * 2 < self.lease_ttl.half().0 * 2 // renewed before the holder stops acting
@@ -200,8 +228,9 @@ impl Timers {
             && self.vote.0 * 2 < self.lin.0 // a healthy vote is renewed before it is outdated
             && self.gather.0 < self.fence.0 // an attempt has time to wait for the other members
             && self.lin.0 <= self.confirm.0
-            && self.drain.0 <= self.gather.0
+            && self.hurry.0 <= self.poll.0
             && self.gap.0 < self.alone.0 // one slow answer of a store does not count as an outage
+            && self.vote.0 * 2 + self.poll.0 < self.lin.0 // a wake-up fits into the shortest `confirm`
     }
 }
 

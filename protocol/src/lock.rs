@@ -4,6 +4,7 @@
 use crate::{
     cluster::SeatId,
     observation::TableState,
+    pace::AgentPace,
     registry::{ClusterRecord, Phase, Records},
     vote::Vote,
 };
@@ -67,7 +68,7 @@ pub struct MoveFacts<'a> {
 pub enum MoveRefusal {
     /// The table is an older copy.
     Outdated,
-    /// A restore or a replacement is under way or was asked for.
+    /// A restore or a replacement is under way or was asked for, or the agents are not at the fast pace.
     Busy,
     /// The agent of the member with this name does not vote.
     Silent(String),
@@ -84,7 +85,8 @@ impl MoveFacts<'_> {
         {
             return Some(MoveRefusal::Outdated);
         }
-        if ctrl.phase != Phase::Idle || ctrl.op.is_some() || ctrl.request.is_some() {
+        let is_idle = ctrl.phase == Phase::Idle && ctrl.pace == AgentPace::Fast;
+        if !is_idle || ctrl.op.is_some() || ctrl.request.is_some() {
             return Some(MoveRefusal::Busy);
         }
         ctrl.seats.iter().find_map(|seat| match self.fresh_vote(seat.id) {

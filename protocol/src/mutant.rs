@@ -107,6 +107,10 @@ mutants! {
     VoterUncounted "voter-uncounted" "a voter without an agent is not put on record",
     SecondClusterHeard "second-cluster-heard" "an agent of another cluster on the same machine votes for the member there",
     SeatForEver "seat-for-ever" "the seat of a machine that does not vote any more is never claimed",
+    AnyDraftTaken "any-draft-taken" "a prepared member is used although the plan has another draft",
+    OpenUncompared "open-uncompared" "clients are let in at once although not all members were prepared",
+    SlowIsSilent "slow-is-silent" "silence counts although the agents are not at the fast pace",
+    OldRecordUsed "old-record-used" "an agent at the slow pace acts on the records that it read last",
 }
 
 #[cfg(debug_assertions)]

@@ -2,8 +2,8 @@
 //! changes it. Agents follow it only if the cluster record names its key and SHA-256 (S10).
 
 use crate::{
-    cluster::{ClusterId, Member, Seat, cluster_id, member_id},
-    registry::RestoreSource,
+    cluster::{ClusterId, Digest, Member, MemberId, Seat, cluster_id, member_id},
+    version::EtcdVersion,
 };
 use alloc::{string::String, vec::Vec};
 
@@ -34,6 +34,51 @@ pub struct Plan {
     pub because: String,
 }
 
+/// Names an object in the bucket and the content that it must have.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct ObjectRef {
+    /// The object's key below the cluster's prefix, such as `inc/1/plan/3-4-5feceb66ffc8.json`.
+    pub key: String,
+    /// The SHA-256 of its content.
+    pub sha256: Digest,
+}
+
+/// The snapshot that an incarnation is restored from.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct RestoreSource {
+    /// The snapshot; `None` if the cluster begins empty.
+    pub object: Option<ObjectRef>,
+    /// The revision of the snapshot.
+    pub revision: u64,
+    /// How much the restore adds to the revision (`etcdutl --bump-revision`), so that no client sees a
+    /// revision twice.
+    pub bump: u64,
+    /// The number of keys at that revision, if the manifest has it.
+    pub live_keys: Option<u64>,
+    /// The size in bytes.
+    pub size: u64,
+    /// The members of the snapshot's incarnation whose data it does not hold; empty if unknown. An alarm that
+    /// names one of them does not make the snapshot doubtful.
+    pub other_members: Vec<MemberId>,
+    /// The oldest etcd that can open it, such as 3.6.0; `None` if no limit is known.
+    pub min_etcd: Option<EtcdVersion>,
+}
+
+impl RestoreSource {
+    /// The source of a cluster that begins without data.
+    pub const fn empty() -> Self {
+        Self {
+            object: None,
+            revision: 1,
+            bump: 0,
+            live_keys: Some(0),
+            size: 0,
+            other_members: Vec::new(),
+            min_etcd: None,
+        }
+    }
+}
+
 /// [`Plan::loss`] in words.
 pub fn loss_text(loss: u64) -> String {
     match loss {
@@ -44,6 +89,36 @@ pub fn loss_text(loss: u64) -> String {
 }
 
 impl Plan {
+    /// A draft: all of a plan that the restored data depends on (`docs/protocol.md#preparing-a-restore`).
+    pub const fn draft(
+        uid: String,
+        inc: u64,
+        token: String,
+        seats: Vec<Seat>,
+        source: RestoreSource,
+    ) -> Self {
+        Self {
+            uid,
+            inc,
+            attempt: 0,
+            epoch: 0,
+            token,
+            seats,
+            source,
+            fallbacks: Vec::new(),
+            loss: 0,
+            because: String::new(),
+        }
+    }
+
+    /// The digest of its draft. Plans with the same one restore the same data.
+    pub fn draft_digest(&self) -> Digest {
+        let file = self.source.object.as_ref().map(|object| alloc::format!("{}", object.sha256));
+        let text = [&self.token, &self.initial_cluster(), &file.unwrap_or_default()];
+        let text = text.map(|part| alloc::format!("{}:{part}", part.len())).concat();
+        Digest::of(alloc::format!("{text}+{}", self.source.bump).as_bytes())
+    }
+
     /// The new voters, with the ids that etcd will give them.
     pub fn members(&self) -> Vec<Member> {
         self.seats

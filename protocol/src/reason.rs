@@ -118,6 +118,10 @@ pub enum ReasonCode {
     Salvaging,
     /// A snapshot is being taken.
     Saving,
+    /// A restore is prepared while the loss of the quorum is confirmed.
+    Preparing,
+    /// The agents change how often they ask the stores.
+    Pace,
     /// A plan is being restored.
     Restoring,
     /// Restored members are starting.
@@ -229,6 +233,8 @@ impl ReasonCode {
             Self::EtcdFailed => "ETCD_FAILED",
             Self::Salvaging => "SALVAGING",
             Self::Saving => "SAVING",
+            Self::Preparing => "PREPARING",
+            Self::Pace => "PACE",
             Self::Restoring => "RESTORING",
             Self::Starting => "STARTING",
             Self::Verifying => "VERIFYING",

@@ -5,11 +5,13 @@
 //! they do so for a minute. A single fresh vote that proves a quorum outweighs all of them.
 //!
 //! Claims: T1 A vote counts only if this agent saw its number rise. T2 After a gap in reading, all
-//! failures start anew. T3 A fresh healthy vote proves a quorum.
+//! failures start anew. T3 A fresh healthy vote proves a quorum. T4 Silence counts only at the fast pace.
 
 use crate::{
     cluster::{Nonce, SeatId, blocking},
     limits::{REVISION_MAX, SLOTS_MAX, Timers},
+    mutant::{self, Mutant},
+    pace::AgentPace,
     registry::{ClusterRecord, Phase, Records},
     time::{Moment, Span},
     vote::{Health, Vote},
@@ -26,6 +28,10 @@ pub struct ReceivedVotes {
     reading_since: Option<Moment>,
     /// The highest revision in any vote that was read.
     highest: u64,
+    /// The pace on record is not the fast one.
+    may_be_slow: bool,
+    /// From when on all agents that run know that they must vote often.
+    woken: Moment,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,7 +74,8 @@ pub enum QuorumState {
 impl ReceivedVotes {
     /// Adds the votes of one successful read that began at `asked`.
     pub fn record(&mut self, asked: Moment, votes: &[Arc<Vote>], timers: &Timers) {
-        if self.read_at.is_none_or(|before| asked.since(before) > timers.gap) {
+        let had_gap = self.read_at.is_none_or(|before| asked.since(before) > timers.gap);
+        if had_gap {
             self.forget_freshness(asked);
             self.reading_since = Some(asked);
         }
@@ -80,10 +87,29 @@ impl ReceivedVotes {
             self.record_vote(asked, vote);
         }
         for received in self.received.iter_mut().flatten() {
+            // It may be minutes old, and no newer one need follow.
+            received.advanced &= !(had_gap && received.vote.calm.is_some());
             if !received.is_fresh(asked, timers) {
                 received.failing_since = None;
             }
         }
+    }
+
+    /// Takes a new pace on record, which was read at `now` (T4).
+    pub fn change_pace(&mut self, now: Moment, pace: AgentPace) {
+        self.may_be_slow = pace != AgentPace::Fast && !mutant::is(Mutant::SlowIsSilent);
+        self.woken = match pace {
+            _ if mutant::is(Mutant::SlowIsSilent) => Moment(0),
+            AgentPace::Fast => self.woken.min(now),
+            AgentPace::Slow(_) => Moment(u64::MAX),
+            AgentPace::Waking(poll) => now + poll,
+        };
+    }
+
+    /// The last vote of `seat_id` if its agent was calm, and when that vote was first read.
+    pub fn calm(&self, seat_id: SeatId) -> Option<(&Vote, Moment)> {
+        let received = self.received(seat_id).filter(|received| received.vote.calm.is_some())?;
+        Some((&received.vote, received.advanced_at))
     }
 
     /// T2: after a gap in reading, each vote's number must rise again before it counts.
@@ -174,14 +200,14 @@ impl ReceivedVotes {
     pub fn unchanged_for(&self, seat_id: SeatId) -> Span {
         let since =
             self.received(seat_id).map(|received| received.unchanged_since).or(self.reading_since);
-        let seen = since.zip(self.read_at);
-        seen.map_or(Span(0), |(since, read_at)| read_at.since(since))
+        let seen = since.zip(self.read_at).filter(|_| !self.may_be_slow);
+        seen.map_or(Span(0), |(since, read_at)| read_at.since(since.max(self.woken)))
     }
 
     /// How long ago the number of the vote of `seat_id` last rose.
     pub fn age(&self, seat_id: SeatId, now: Moment) -> Option<Span> {
         self.received(seat_id)
-            .filter(|received| received.advanced)
+            .filter(|received| received.advanced || self.may_be_slow)
             .map(|received| now.since(received.advanced_at))
     }
 
@@ -353,6 +379,7 @@ mod tests {
             etcd_error: None,
             follows_lock: true,
             learner_applied: None,
+            calm: None,
             versions: crate::version::InstalledVersions::default(),
         })
     }
@@ -472,6 +499,42 @@ mod tests {
         assert_eq!(received.unchanged_for(SeatId(0)), Span(5_000));
         received.record(Moment(3_600_000), &[vote(0, 1, Health::Healthy)], &TIMERS);
         assert_eq!(received.unchanged_for(SeatId(0)), Span(0), "there was a gap in reading");
+    }
+
+    #[test]
+    fn silence_counts_only_once_all_agents_know_of_the_wake_up() {
+        let mut received = ReceivedVotes::default();
+        let mut read_until = |seconds: core::ops::Range<u64>, pace| {
+            received.change_pace(Moment(seconds.start * 1000), pace);
+            for second in seconds.step_by(5) {
+                received.record(Moment(second * 1000), &[vote(0, 1, Health::Healthy)], &TIMERS);
+            }
+            received.unchanged_for(SeatId(0))
+        };
+        let poll = TIMERS.longest_slow_poll();
+        assert_eq!(read_until(0..100, AgentPace::Slow(poll)), Span(0));
+        assert_eq!(read_until(100..140, AgentPace::Waking(poll)), Span(0));
+        assert_eq!(read_until(140..141, AgentPace::Fast), Span::seconds(10));
+    }
+
+    #[test]
+    fn a_calm_vote_that_is_read_after_a_gap_proves_no_quorum() {
+        let calm =
+            |seq| Vote { calm: Some(Span(1)), ..Vote::clone(&vote(0, seq, Health::Healthy)) };
+        let mut received = ReceivedVotes::default();
+        received.record(Moment(0), &[calm(1).into()], &TIMERS);
+        received.record(Moment(400_000), &[calm(2).into()], &TIMERS);
+        assert!(!received.veto(1, Moment(400_000), &TIMERS));
+        received.record(Moment(405_000), &[calm(3).into()], &TIMERS);
+        assert!(received.veto(1, Moment(405_000), &TIMERS));
+    }
+
+    #[test]
+    fn a_wake_up_takes_less_time_than_any_confirmation() {
+        for confirm in (TIMERS.lin.0..120_000).step_by(1_000).map(Span) {
+            let timers = Timers { confirm, ..TIMERS };
+            assert!(AgentPace::Waking(timers.longest_slow_poll()).time_to_wake(&timers) < confirm);
+        }
     }
 
     #[test]

@@ -8,6 +8,7 @@ pub mod adoption;
 mod conditional;
 mod records;
 
+pub use crate::plan::{ObjectRef, RestoreSource};
 pub use adoption::Adoption;
 pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
 pub use records::{Records, Saver};
@@ -18,9 +19,10 @@ use crate::{
         AttemptId, ContentCheck, EntryId, LogSummary, MemberHost, MemberLocation, MemberProgress,
         OperatorStop, TableState,
     },
-    version::EtcdVersion,
+    pace::AgentPace,
+    plan::Plan,
 };
-use alloc::{string::String, vec::Vec};
+use alloc::{boxed::Box, string::String, vec::Vec};
 
 /// What the cluster is doing (`docs/protocol.md#phases`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -89,6 +91,10 @@ pub struct ClusterRecord {
     pub plan: Option<ObjectRef>,
     /// The snapshot that this incarnation was restored from.
     pub source: Option<RestoreSource>,
+    /// The plan that the agents prepare while a loss of the quorum is confirmed. It decides nothing.
+    pub draft: Option<Box<Plan>>,
+    /// How often the agents ask the stores.
+    pub pace: AgentPace,
     /// The restore that an operator asked for.
     pub request: Option<RestoreRequest>,
     /// The replacement of a member that is under way. There is at most one.
@@ -143,51 +149,6 @@ pub struct Lease {
     pub rvn: String,
     /// The leader gave the lease up.
     pub released: bool,
-}
-
-/// Names an object in the bucket and the content that it must have.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct ObjectRef {
-    /// The object's key below the cluster's prefix, such as `inc/1/plan/3-4-5feceb66ffc8.json`.
-    pub key: String,
-    /// The SHA-256 of its content.
-    pub sha256: Digest,
-}
-
-/// The snapshot that an incarnation is restored from.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct RestoreSource {
-    /// The snapshot; `None` if the cluster begins empty.
-    pub object: Option<ObjectRef>,
-    /// The revision of the snapshot.
-    pub revision: u64,
-    /// How much the restore adds to the revision (`etcdutl --bump-revision`), so that no client sees a
-    /// revision twice.
-    pub bump: u64,
-    /// The number of keys at that revision, if the manifest has it.
-    pub live_keys: Option<u64>,
-    /// The size in bytes.
-    pub size: u64,
-    /// The members of the snapshot's incarnation whose data it does not hold; empty if unknown. An alarm that
-    /// names one of them does not make the snapshot doubtful.
-    pub other_members: Vec<MemberId>,
-    /// The oldest etcd that can open it, such as 3.6.0; `None` if no limit is known.
-    pub min_etcd: Option<EtcdVersion>,
-}
-
-impl RestoreSource {
-    /// The source of a cluster that begins without data.
-    pub const fn empty() -> Self {
-        Self {
-            object: None,
-            revision: 1,
-            bump: 0,
-            live_keys: Some(0),
-            size: 0,
-            other_members: Vec::new(),
-            min_etcd: None,
-        }
-    }
 }
 
 /// A restore that an operator asked for.
@@ -407,6 +368,8 @@ pub struct RestoreReport {
     pub plan: Digest,
     /// The attempt during which the report was written.
     pub attempt: u64,
+    /// The digest of the restored member's key space, if it was prepared.
+    pub content: Option<Digest>,
     /// The state of the started member; `None` if it was restored and not started yet.
     pub started: Option<StartReport>,
     /// The restore is impossible on this machine: the disk is too small, or an object can't be read.
@@ -449,6 +412,8 @@ impl ClusterRecord {
             aborted: None,
             plan: None,
             source: None,
+            draft: None,
+            pace: AgentPace::Fast,
             request: None,
             op: None,
             drift: None,

@@ -8,6 +8,7 @@
 use crate::{
     cluster::{Instance, Nonce, SeatId},
     manifest::Doubt,
+    time::Span,
     version::InstalledVersions,
 };
 use alloc::string::String;
@@ -50,6 +51,9 @@ pub struct Vote {
     /// The last raft index that the member applied, while its seat is being refilled; 0 if it does not answer.
     /// Nothing else shows that a learner is in contact with etcd's leader, because it serves no linearizable read.
     pub learner_applied: Option<u64>,
+    /// Set if all has been well for long enough that this agent would go to the slow pace, or is there: the longest
+    /// time between two reads of the lock table that its settings allow.
+    pub calm: Option<Span>,
 }
 
 /// The health of a member, as its agent sees it.

@@ -50,6 +50,8 @@ fn new_agent(bootstrap: bool) -> Coordinator {
         restart_means: RestartMeans::Resume,
         min_members: None,
         max_loss: None,
+        prepares: true,
+        slows: true,
         exports: true,
         seats: seats(),
         cloud: CloudTrust::Off,

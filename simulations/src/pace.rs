@@ -54,7 +54,7 @@ impl Pace {
             ("gather", t.gather),
             ("permanent", t.permanent),
             ("fence", t.fence),
-            ("drain", t.drain),
+            ("hurry", t.hurry),
             ("lease", t.lease_ttl),
             ("renew", t.lease_renew),
             ("margin", t.lease_margin),
@@ -65,6 +65,9 @@ impl Pace {
             ("snapshot", t.snapshot),
             ("alone", t.alone),
             ("reconcile", t.reconcile),
+            ("calm", t.calm),
+            ("slow poll", t.slow_poll),
+            ("slow vote", t.slow_vote),
         ];
         let words: Vec<String> =
             pairs.iter().map(|(name, span)| format!("{name} {}", seconds(*span))).collect();

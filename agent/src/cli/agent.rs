@@ -208,6 +208,8 @@ pub(super) fn policy(settings: &Settings, bootstrap: bool, proven: bool) -> Poli
         min_members: settings.min_members,
         max_loss: settings.max_loss,
         exports: settings.export,
+        prepares: settings.prepares,
+        slows: settings.slows,
         cloud: settings.cloud,
         seats: settings.seats.clone(),
         bootstrap,

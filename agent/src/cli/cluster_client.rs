@@ -4,6 +4,7 @@
 //! The observer reads the lock table and the votes, and stores commands, but never acts on the cluster. It
 //! has to watch for a while before it answers, because a vote counts only once its number was seen to rise.
 
+use super::waking::wake_agents;
 use super::{
     Context,
     agent::{identity, node_config, policy},
@@ -30,6 +31,8 @@ const PERIODS: u64 = 3;
 pub(super) enum WatchTime {
     /// Until the votes of running agents count.
     FreshVotes,
+    /// The same after the agents were woken, because a slow vote may be that of a machine that has died since.
+    FastVotes,
     /// Until a missing vote counts as missing, which `attest` and `rename` need.
     MissingVotes,
 }
@@ -65,8 +68,11 @@ impl ClusterClient {
         })?;
         let ports = context.factory.ports(settings).await?;
         let timers = &settings.timers;
+        if !matches!(watch, WatchTime::FreshVotes) {
+            wake_agents(context, &Executor::new(ports.clone(), node_config(settings))).await?;
+        }
         let watch = match watch {
-            WatchTime::FreshVotes => timers.vote.times(PERIODS),
+            WatchTime::FreshVotes | WatchTime::FastVotes => timers.vote.times(PERIODS),
             WatchTime::MissingVotes => timers.lin + timers.vote.times(PERIODS),
         };
         let watch = Duration::from_millis(watch.0);

@@ -4,6 +4,7 @@ use super::Context;
 use crate::{
     cli::{
         agent::{store_problem, unproven},
+        waking::wake_agents,
         without_agent::{
             discover, not_founded, open_cluster, read_records, read_votes, registry_lost,
         },
@@ -84,6 +85,7 @@ pub(super) async fn move_lock(context: &Context<'_>, to: LockKind) -> Result<(),
         let tested =
             probe_lock(&*executor.ports.store, &settings.prefix, locks, to, &settings.instance);
         tested.await.map_err(|error| unproven(&error))?;
+        wake_agents(context, &executor).await?;
         if to == LockKind::DynamoDb {
             all_reach_dynamodb(locks, ctrl, &records, &settings.timers).await?;
         }

@@ -9,6 +9,7 @@ pub mod etcdadm;
 mod direct;
 mod cluster_client;
 mod operator_commands;
+mod waking;
 mod without_agent;
 mod restarting;
 mod repair_table;

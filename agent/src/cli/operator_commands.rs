@@ -135,7 +135,13 @@ pub(super) async fn command(
     check_texts(request)?;
     let needs_silence =
         matches!(request, AgentRequest::Attest { .. } | AgentRequest::Rename { .. });
-    let watch = if needs_silence { WatchTime::MissingVotes } else { WatchTime::FreshVotes };
+    let watch = if needs_silence {
+        WatchTime::MissingVotes
+    } else if matches!(request, AgentRequest::Restore { .. }) {
+        WatchTime::FastVotes
+    } else {
+        WatchTime::FreshVotes
+    };
     let client = ClusterClient::find(context, watch).await?;
     let reply: ReplyDocument = client.ask(request).await?;
     if reply.accepted {

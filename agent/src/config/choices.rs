@@ -94,6 +94,22 @@ pub(super) fn restart_means(env: &Environment) -> Result<RestartMeans, Problem> 
     }
 }
 
+pub(super) fn prepares(env: &Environment) -> Result<bool, Problem> {
+    match env.get("REQUORUM_PREPARE").map_or("on", String::as_str) {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        other => Err(wrong("REQUORUM_PREPARE", other, "`on` or `off`")),
+    }
+}
+
+pub(super) fn slows(env: &Environment) -> Result<bool, Problem> {
+    match env.get("REQUORUM_PACE").map_or("automatic", String::as_str) {
+        "automatic" => Ok(true),
+        "fast" => Ok(false),
+        other => Err(wrong("REQUORUM_PACE", other, "`automatic` or `fast`")),
+    }
+}
+
 pub(super) fn number(
     env: &Environment,
     key: &str,

@@ -158,6 +158,8 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         snapshot_keys,
         mode: mode(env)?,
         restart_means: restart_means(env)?,
+        prepares: choices::prepares(env)?,
+        slows: choices::slows(env)?,
         threshold: threshold(env)?,
         min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=seats.len() as u64)?
             .map(|n| n as usize),
@@ -303,6 +305,8 @@ mod tests {
             ("REQUORUM_MODE", "yes"),
             ("REQUORUM_THRESHOLD", "half"),
             ("REQUORUM_RESTART_MEANS", "yes"),
+            ("REQUORUM_PACE", "slow"),
+            ("REQUORUM_PREPARE", "always"),
             ("REQUORUM_MIN_MEMBERS", "0"),
             ("REQUORUM_MAX_LOSS", "-1"),
         ];

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Requorum's own settings.
-const OURS: [&str; 30] = [
+const OURS: [&str; 32] = [
     "REQUORUM_CLIENT_URLS",
     "REQUORUM_CLOUD",
     "REQUORUM_CLUSTER_YAML",
@@ -26,6 +26,8 @@ const OURS: [&str; 30] = [
     "REQUORUM_MAX_LOSS",
     "REQUORUM_MIN_MEMBERS",
     "REQUORUM_MODE",
+    "REQUORUM_PACE",
+    "REQUORUM_PREPARE",
     "REQUORUM_RESTART_MEANS",
     "REQUORUM_RUNTIME_DIR",
     "REQUORUM_S3_SSE",

@@ -86,6 +86,10 @@ pub struct Settings {
     pub mode: Mode,
     /// `REQUORUM_RESTART_MEANS`: `resume` (default), `restore`.
     pub restart_means: RestartMeans,
+    /// `REQUORUM_PREPARE`: `on` (default), `off`.
+    pub prepares: bool,
+    /// `REQUORUM_PACE`: `automatic` (default), `fast`.
+    pub slows: bool,
     /// `REQUORUM_THRESHOLD`: `quorum` (default), `1/N`.
     pub threshold: Threshold,
     /// `REQUORUM_MIN_MEMBERS`, default a quorum of the seats.

@@ -83,6 +83,8 @@ fn in_force(settings: &Settings) -> Vec<(&'static str, String)> {
         (KEEP_OLD, settings.keep_old.map_or_else(|| "forever".into(), |keep| format!("{keep}s"))),
         ("REQUORUM_MODE", mode(settings.mode).to_owned()),
         ("REQUORUM_RESTART_MEANS", restart_means(settings.restart_means).to_owned()),
+        ("REQUORUM_PREPARE", if settings.prepares { "on" } else { "off" }.to_owned()),
+        ("REQUORUM_PACE", if settings.slows { "automatic" } else { "fast" }.to_owned()),
         ("REQUORUM_SNAPSHOT_EXPORT", if settings.export { "plain" } else { "off" }.to_owned()),
         ("REQUORUM_SNAPSHOT_EXPORT_INTERVAL", seconds(timers.export) + "s"),
         (

@@ -5,12 +5,14 @@
 //! there.
 
 /// Settings whose value is one of a few words.
-const CHOICES: [&str; 12] = [
+const CHOICES: [&str; 14] = [
     "REQUORUM_CLOUD",
     "REQUORUM_KEEP_OLD",
     "REQUORUM_LOCK",
     "REQUORUM_LOCK_NOT_ATOMIC",
     "REQUORUM_MODE",
+    "REQUORUM_PACE",
+    "REQUORUM_PREPARE",
     "REQUORUM_RESTART_MEANS",
     "REQUORUM_S3_SSE",
     "REQUORUM_SERVICE",

@@ -3,7 +3,7 @@
 use crate::report::history::{EventKind, HistoryEvent};
 use protocol::{
     coordinator::ClusterStatus,
-    effect::{DataEffect, Effect, EtcdEffect, MachineEffect, TableEffect},
+    effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, TableEffect},
     event::Command,
     manifest::SnapshotTrigger,
     reason::{Reason, ReasonCode},
@@ -11,7 +11,8 @@ use protocol::{
 };
 
 /// Writes of the lock table that say nothing to an operator.
-const ROUTINE: [&str; 6] = ["renew", "release", "progress", "save turn", "claim", "first start"];
+const ROUTINE: [&str; 7] =
+    ["pace", "renew", "release", "progress", "save turn", "claim", "first start"];
 
 /// An event at the present state of the cluster. `at`: seconds since 1970.
 pub(super) fn event(
@@ -46,7 +47,12 @@ pub(super) fn of_effect(effect: &Effect, reason: &Reason) -> Option<(EventKind, 
         if matches!(save.reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand));
     let matters = matches!(
         effect,
-        Effect::Data(DataEffect::Save(_) | DataEffect::SalvageCopy { .. } | DataEffect::Verify(_))
+        Effect::Data(
+            DataEffect::Save(_)
+                | DataEffect::SalvageCopy { .. }
+                | DataEffect::SalvageRunning { .. }
+                | DataEffect::Verify(_)
+        ) | Effect::Draft(DraftEffect::Prepare(_))
             | Effect::Machine(
                 MachineEffect::Start(_)
                     | MachineEffect::Swap { .. }

@@ -90,6 +90,8 @@ pub(crate) struct Executor {
     pub(crate) chain: Arc<Mutex<Option<OpenChain>>>,
     /// The snapshot that was verified last.
     pub(crate) cache: SnapshotCache,
+    /// Held while `.requorum/new` is written to or emptied, because two lanes do that.
+    pub(crate) restoring: Arc<Mutex<()>>,
     /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.
     pub(crate) last_full: Arc<Mutex<Option<UploadedParts>>>,
     /// Whether the store was tested for `If-Match` on completed uploads.
@@ -125,6 +127,7 @@ impl Executor {
             manifest_cache: Arc::default(),
             chain: Arc::default(),
             cache: SnapshotCache::default(),
+            restoring: Arc::default(),
             last_full: Arc::default(),
             copy_condition_tested: Arc::default(),
             check: Arc::default(),

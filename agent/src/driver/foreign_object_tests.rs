@@ -35,6 +35,7 @@ fn vote(seat_id: u8) -> Vote {
         etcd_error: None,
         follows_lock: true,
         learner_applied: None,
+        calm: None,
         versions: InstalledVersions::default(),
     }
 }
@@ -81,7 +82,7 @@ async fn an_invalid_vote_is_reported_and_the_others_are_read() {
         fakes.put(vote_key(1), foreign);
         fakes.put(vote_key(2), encode_vote(&vote(2)));
         let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0))).await;
-        let Ok(Outcome::Votes { read, unreadable }) = exchanged else {
+        let Ok(Outcome::Votes { read, unreadable, .. }) = exchanged else {
             panic!("the votes are not read: {exchanged:?}")
         };
         assert_eq!(read, [Arc::new(vote(0)), Arc::new(vote(2))]);
@@ -98,7 +99,7 @@ async fn an_unreadable_vote_is_reported_and_the_others_are_read() {
     fakes.put(vote_key(2), encode_vote(&vote(2)));
     fakes.make_unreadable(vote_key(1));
     let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0))).await;
-    let Ok(Outcome::Votes { read, unreadable }) = exchanged else {
+    let Ok(Outcome::Votes { read, unreadable, .. }) = exchanged else {
         panic!("the votes are not read: {exchanged:?}")
     };
     assert_eq!(read, [Arc::new(vote(0)), Arc::new(vote(2))]);

@@ -6,7 +6,8 @@ use crate::driver::{
     save_tests::{UID, chained, put, saved},
 };
 use protocol::{
-    manifest::{Doubt, Manifest},
+    effect::SaveRequest,
+    manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::ClusterRecord,
     wire::Keys,
 };
@@ -65,7 +66,7 @@ async fn the_newest_names_are_the_end_of_the_whole_listing() {
 }
 
 #[tokio::test]
-async fn a_save_lists_once_after_the_first() {
+async fn a_save_lists_once_after_the_first_and_a_regular_one_not_at_all() {
     let fakes = old_bucket();
     let executor = fakes.executor();
     (0..=OLD).for_each(|_| fakes.write(1));
@@ -74,8 +75,11 @@ async fn a_save_lists_once_after_the_first() {
     for _ in 0..3 {
         fakes.write(1);
         assert_eq!(saved(&executor, &chained()).await.doubt, None);
-        assert_eq!(fakes.listings(), [33]);
+        assert_eq!(fakes.listings(), [0; 0]);
     }
+    fakes.write(1);
+    saved(&executor, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
+    assert_eq!(fakes.listings(), [36]);
 }
 
 #[tokio::test]

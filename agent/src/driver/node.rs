@@ -7,8 +7,9 @@ use crate::{
         executor::{Executor, PendingCheck},
         failures::{EffectResult, unavailable},
     },
-    ports::machine::MachineError,
+    ports::{etcd::MemberEndpoint, machine::MachineError},
 };
+use futures_util::future::join_all;
 use protocol::{
     boot::{StartDecision, permitted},
     cluster::ClusterId,
@@ -120,6 +121,9 @@ impl Executor {
             MachineEffect::StoreOpened(inc) => machine.remember_opened(*inc).await?,
             MachineEffect::StoreSeat(uid, seat_id) => machine.remember_seat(uid, *seat_id).await?,
             MachineEffect::StoreRan(ran) => machine.remember_ran(ran).await?,
+            MachineEffect::TakePrepared { draft, plan } => {
+                machine.take_prepared(*draft, *plan).await?
+            }
             MachineEffect::Swap { plan, digest, old_inc } => {
                 machine.swap(*digest, plan.inc, *old_inc).await?
             }
@@ -154,6 +158,17 @@ impl Executor {
         match effect {
             EtcdEffect::ListMembers => {
                 Ok(Outcome::Members(etcd.members(&endpoint).await.map_err(unavailable)?))
+            }
+            EtcdEffect::Ping(urls) => {
+                let ask =
+                    async |url: &String| etcd.probe(&MemberEndpoint::Client(url.clone())).await;
+                let answers = join_all(urls.iter().map(ask)).await;
+                Ok(Outcome::Answering(
+                    answers
+                        .iter()
+                        .filter(|answer| matches!(answer, ProbeResult::Status(_)))
+                        .count(),
+                ))
             }
             EtcdEffect::RemoveMember(id) => {
                 etcd.remove(&endpoint, *id).await.map(|()| Outcome::Ok).map_err(unavailable)

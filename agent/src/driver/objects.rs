@@ -14,6 +14,7 @@ use protocol::{
     limits::{PLAN_BYTES, SLOTS_MAX, VOTE_BYTES},
     plan::Plan,
     registry::ObjectRef,
+    time::Span,
     vote::Vote,
     wire::{Keys, encode_plan, encode_vote, parse_plan, parse_vote},
 };
@@ -67,7 +68,17 @@ impl Executor {
             return Err(store_failed(StoreError::Forbidden(why)));
         }
         self.log_unreadable_votes(&unreadable).await;
-        Ok(Outcome::Votes { read: votes, unreadable: unreadable.into_iter().collect() })
+        Ok(Outcome::Votes {
+            read: votes,
+            unreadable: unreadable.into_iter().collect(),
+            ages: self.ages_of_votes(),
+        })
+    }
+
+    fn ages_of_votes(&self) -> Vec<(SeatId, Span)> {
+        let (now, reports) = (self.ports.clock.unix(), self.reports.lock());
+        let age = |written: u64| Span(now.saturating_sub(written)).times(1000);
+        reports.read.iter().map(|(seat_id, report)| (*seat_id, age(report.written))).collect()
     }
 
     /// Logs why votes can't be read, each reason once, because votes are read every few seconds.

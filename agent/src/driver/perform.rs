@@ -9,7 +9,7 @@ use crate::driver::{
 };
 use protocol::{
     cluster::{Instance, SeatId},
-    effect::{DataEffect, Effect, Lane, TableEffect},
+    effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
     event::Outcome,
     registry::RecordChange,
 };
@@ -35,7 +35,7 @@ const fn deadline(lane: Lane, size: u64) -> Duration {
         Lane::LockTable | Lane::Votes | Lane::Etcd | Lane::Cloud => 15,
         Lane::Observe => 10,
         Lane::Machine => 60,
-        Lane::Data => 1800,
+        Lane::Data | Lane::Draft => 1800,
     };
     Duration::from_secs(seconds + size / LOWEST_RATE)
 }
@@ -45,9 +45,14 @@ const fn deadline(lane: Lane, size: u64) -> Duration {
 async fn size_of_data(executor: &Executor, effect: &Effect) -> u64 {
     match effect {
         Effect::Data(DataEffect::Verify(source)) => source.size,
-        Effect::Data(DataEffect::Restore(plan, _)) => plan.source.size,
+        Effect::Data(DataEffect::Restore(plan, _)) | Effect::Draft(DraftEffect::Prepare(plan)) => {
+            plan.source.size
+        }
         Effect::Data(
-            DataEffect::Save(_) | DataEffect::SalvageCopy { .. } | DataEffect::OpenCopy,
+            DataEffect::Save(_)
+            | DataEffect::SalvageCopy { .. }
+            | DataEffect::SalvageRunning { .. }
+            | DataEffect::OpenCopy,
         ) => {
             let data = executor.ports.machine.data();
             let data = tokio::time::timeout(deadline(Lane::Observe, 0), data).await;
@@ -98,12 +103,17 @@ async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect)
             DataEffect::SalvageCopy { inc, cluster_id } => {
                 executor.salvage(&uid, seat(context)?, *inc, *cluster_id).await
             }
+            DataEffect::SalvageRunning { inc, cluster_id } => {
+                executor.salvage_running(&uid, seat(context)?, *inc, *cluster_id).await
+            }
             DataEffect::OpenCopy => executor.open_copy().await,
             DataEffect::ReadCatalogue { inc, pointers } => {
                 executor.read_catalogue(&uid, *inc, pointers).await
             }
             DataEffect::Verify(source) => executor.verify(&uid, source).await,
         },
+        Effect::Draft(DraftEffect::Prepare(draft)) => executor.prepare(&uid, draft).await,
+        Effect::Draft(DraftEffect::Discard { keep }) => executor.discard(*keep).await,
         Effect::Etcd(effect) => executor.change_etcd(effect).await,
         Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,
     }

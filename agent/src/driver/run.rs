@@ -61,6 +61,8 @@ pub struct Agent {
     answers: (mpsc::Sender<EffectAnswer>, mpsc::Receiver<EffectAnswer>),
     /// Running effects. They are aborted when the agent ends.
     effects: JoinSet<()>,
+    /// Ends the latest effect of each lane early.
+    cancellers: BTreeMap<Lane, oneshot::Sender<()>>,
     /// Notified after each turn.
     watchdog: Option<Arc<dyn Watchdog>>,
     /// Its requests to the stores, if they are counted.
@@ -105,6 +107,7 @@ impl Agent {
             reason_log: ReasonLog::default(),
             answers: mpsc::channel(64),
             effects: JoinSet::new(),
+            cancellers: BTreeMap::new(),
             watchdog: None,
             requests: None,
         }
@@ -170,6 +173,9 @@ impl Agent {
                 drop(sender.send(reply.clone())); // nobody may wait for it any more
             }
         }
+        for canceller in turn.cancelled.iter().filter_map(|lane| self.cancellers.remove(lane)) {
+            canceller.send(()).ok(); // the effect may have ended just now
+        }
         let status = self.core.status(self.now()).ok();
         let seat_id = status.as_ref().and_then(|status| self.seat_in(status));
         let context = EffectContext { uid: self.core.uid().map(ToOwned::to_owned), seat_id };
@@ -212,13 +218,19 @@ impl Agent {
         let (executor, answers, asked) =
             (self.executor.clone(), self.answers.0.clone(), self.now());
         while self.effects.try_join_next().is_some() {} // their outcomes came through the channel
+        let (canceller, cancelled) = oneshot::channel();
+        self.cancellers.insert(effect.lane(), canceller);
         self.effects.spawn(async move {
             tracing::debug!(effect = effect.name(), "begins");
-            let outcome = perform(&executor, &context, &effect).await;
+            let outcome = tokio::select! {
+                biased;
+                Ok(()) = cancelled => Outcome::Cancelled,
+                outcome = perform(&executor, &context, &effect) => outcome,
+            };
             let is_refused = matches!(outcome, Outcome::Written(it) if it != WriteOutcome::Applied);
-            if let Some(event) =
-                event.filter(|_| !is_refused && !matches!(outcome, Outcome::Failed(_)))
-            {
+            if let Some(event) = event.filter(|_| {
+                !is_refused && !matches!(outcome, Outcome::Failed(_) | Outcome::Cancelled)
+            }) {
                 executor.reports.lock().record(event);
             }
             // this fails only if the agent is ending

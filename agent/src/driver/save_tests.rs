@@ -154,6 +154,38 @@ async fn many_doubtful_snapshots_do_not_hide_good_ones() {
 }
 
 #[tokio::test]
+async fn a_regular_save_lists_nothing_until_a_vote_names_another_snapshot() {
+    let fakes = FakePorts::new(4);
+    let executor = fakes.executor();
+    fakes.set_live_keys(100);
+    saved(&executor, &chained()).await;
+    assert!(!fakes.listings().is_empty());
+    fakes.write(1);
+    assert_eq!(saved(&executor, &chained()).await.doubt, None);
+    assert_eq!(fakes.listings(), [0; 0]);
+    // somebody has saved by hand on another node, when there were many more keys
+    let pointers = vec![put(&fakes, 1_000, 900, None).key()];
+    fakes.write(2);
+    assert_eq!(
+        saved(&executor, &SaveRequest { pointers, ..chained() }).await.doubt,
+        Some(Doubt::Shrunk)
+    );
+}
+
+#[tokio::test]
+async fn a_save_without_a_listing_is_compared_with_the_one_before() {
+    let fakes = FakePorts::new(4);
+    let executor = fakes.executor();
+    for (keys, doubt) in
+        [(10, None), (100, None), (40, Some(Doubt::Shrunk)), (40, Some(Doubt::Shrunk))]
+    {
+        fakes.write(1);
+        fakes.set_live_keys(keys);
+        assert_eq!(saved(&executor, &chained()).await.doubt, doubt, "with {keys} keys");
+    }
+}
+
+#[tokio::test]
 async fn at_most_32_manifests_are_read_if_none_is_doubtful() {
     let fakes = FakePorts::new(4);
     (1..=50).for_each(|revision| drop(put(&fakes, revision, 100, None)));

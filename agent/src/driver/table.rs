@@ -141,6 +141,7 @@ impl Executor {
             self.ports.registry.update_copy(ctrl).await;
             records.in_bucket = self.state_in_bucket(ctrl).await?;
         }
+        records.is_one_object = self.ports.registry.address(uid).kind == LockKind::S3;
         self.unused_seats.lock().await.take_records(&records);
         Ok(Outcome::Records(records.into()))
     }

@@ -11,7 +11,7 @@ use protocol::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a missing vote is not asked for again.
-const PAUSE: Span = Span::seconds(600);
+const PAUSE: Span = Span::seconds(3600);
 
 /// The seat numbers that are not on record, and have no vote.
 #[derive(Debug, Default)]

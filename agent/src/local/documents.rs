@@ -66,6 +66,9 @@ pub struct StatusDocument {
     /// When the pause ends by itself, in seconds since 1970, or null.
     #[serde(default)]
     pub paused_until: Option<u64>,
+    /// `fast`, `slow` or `waking`: how often the agents ask the stores; null until the records were read.
+    #[serde(default)]
+    pub pace: Option<String>,
     /// When snapshots were last pruned, or else when the history was begun; null if it was not read.
     #[serde(default)]
     pub unpruned_since: Option<u64>,
@@ -224,6 +227,7 @@ fn unknown() -> StatusDocument {
         waiting: String::new(),
         reasons: Vec::new(),
         paused_until: None,
+        pace: None,
         unpruned_since: None,
         unsaved_since: None,
         overview: None,
@@ -248,6 +252,7 @@ fn known_status(status: &core::ClusterStatus) -> StatusDocument {
         alarms: status.alarms.iter().map(AlarmDocument::from).collect(),
         leader: status.leader.clone().map(|(name, epoch)| LeaderDocument { name, epoch }),
         paused_until: status.paused_until,
+        pace: Some(status.pace.name().into()),
         opened: status.opened,
         members: status.members.iter().map(member).collect(),
         source: status.source.as_ref().map(|source| SourceDocument {

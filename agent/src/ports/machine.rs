@@ -56,6 +56,9 @@ pub trait Machine: Send + Sync {
     /// Copies the lock table's record of the member on this machine (`ran`) to the root disk, and notes in
     /// the data directory which incarnation the member belongs to.
     async fn remember_ran(&self, ran: &MemberHost) -> Result<(), MachineError>;
+    /// Renames `.requorum/new/<draft>` to `.requorum/new/<plan>`.
+    async fn take_prepared(&self, draft: Digest, plan: Digest) -> Result<(), MachineError>;
+
     /// Replaces `member` by `.requorum/new/<plan>/member`, which a restore made. The old one is moved to
     /// `.requorum/old/inc-<k>-<plan>`. Both renames are recorded in `.requorum/swap.json` first, and fsynced.
     async fn swap(&self, plan: Digest, new_inc: u64, old_inc: u64) -> Result<(), MachineError>;

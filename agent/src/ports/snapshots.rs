@@ -52,6 +52,15 @@ pub struct InspectedSnapshot {
     pub min_etcd: Option<EtcdVersion>,
 }
 
+/// A restored member that holds what its snapshot holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoredMember {
+    /// A digest of its key space with all revisions.
+    pub content: Digest,
+    /// The oldest etcd that can open the snapshot; `None` if no limit is known.
+    pub min_etcd: Option<EtcdVersion>,
+}
+
 /// What was salvaged of a stopped member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SalvagedData {
@@ -141,6 +150,15 @@ pub trait Snapshots: Send + Sync {
         plan: &Plan,
         digest: Digest,
     ) -> Result<(), SnapshotError>;
+    /// Checks that the member in `.requorum/new/<digest>` has exactly the key space of `file`, and the plan's raised
+    /// revision. No etcd is started. A difference fails as [`SnapshotError::Bad`].
+    async fn compare_restored(
+        &self,
+        file: &VerifiedFile,
+        plan: &Plan,
+        digest: Digest,
+    ) -> Result<RestoredMember, SnapshotError>;
+
     /// Makes a snapshot from a copy of the stopped member's data and writes it to `file`, below
     /// [`Snapshots::scratch`]. It contains the whole log, including entries that the member did not know to
     /// be committed.
@@ -164,6 +182,9 @@ pub trait Snapshots: Send + Sync {
     async fn read_chunks(&self, file: &Path) -> Result<Box<dyn ChunkSource>, SnapshotError>;
     /// Free bytes where temporary files are written; `None` if unknown.
     fn free_space(&self) -> Option<u64>;
+
+    /// The size of that file system in bytes; `None` if unknown.
+    fn volume_size(&self) -> Option<u64>;
     /// A directory for temporary files on the file system of the data directory.
     fn scratch(&self) -> PathBuf;
     /// Removes what a killed agent left in that directory. No other agent may be using it.

@@ -49,6 +49,12 @@ pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
             .iter()
             .filter_map(|member| Some(("old data", old_data(member, overview.now)?))),
     );
+    if status.pace.as_deref() == Some("slow") {
+        facts.push((
+            "pace",
+            "slow, because all is well: what other nodes report may be minutes old".into(),
+        ));
+    }
     facts.push(("cluster", cluster(status)));
     let parts =
         [head(status, overview, colours), members(status, overview, colours), labelled(&facts)];

@@ -151,7 +151,8 @@ fn per_hour(report: &RequestReport) -> Requests {
     PRICES.map(|(kind, _)| (kind, count(kind).saturating_mul(3600) / report.seconds)).into()
 }
 
-fn usd_per_month(per_hour: &Requests) -> f64 {
+/// The price of so many requests an hour.
+pub fn usd_per_month(per_hour: &Requests) -> f64 {
     let usd = PRICES.map(|(kind, price)| per_hour.get(&kind).map_or(0.0, |it| *it as f64 * price));
     in_cents(usd.iter().sum::<f64>() * HOURS_A_MONTH / 1e6)
 }

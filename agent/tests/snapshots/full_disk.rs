@@ -24,8 +24,8 @@ use agent::{
 };
 use protocol::{
     cluster::{Digest, MemberId, SeatId},
-    effect::{DataEffect, Effect, SaveRequest},
-    event::Outcome,
+    effect::{DataEffect, DraftEffect, Effect, SaveRequest},
+    event::{FailureKind, Outcome},
     manifest::SnapshotTrigger,
     observation::{AttemptId, PersistentState},
     plan::Plan,
@@ -212,4 +212,41 @@ async fn members_of_abandoned_plans_leave_room_for_the_next_restore() {
     let verified = agent.perform(&Effect::Data(DataEffect::Verify(source))).await;
     assert!(matches!(verified, Outcome::NeedsEtcd(_)), "{verified:?}");
     assert_eq!(restored(&dirs.data()).len(), 2, "there is room enough");
+}
+
+#[tokio::test]
+async fn a_draft_leaves_a_tenth_of_the_volume_free() {
+    if !has_own_mounts_as_root("full_disk::a_draft_leaves_a_tenth_of_the_volume_free") {
+        return;
+    }
+    let (cluster, bucket, dirs) =
+        (Cluster::start(1, &[]), Arc::new(Bucket::default()), Dirs::new());
+    cluster.members[0].put("a", "b");
+    let disk = SmallDisk::mount(dirs.data(), 1000);
+    let agent = runner(&cluster, &bucket, &dirs, SnapshotKeys::default());
+    let manifest = saved(&agent, SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
+    let draft = Box::new(Plan { source: source::from_manifest(&manifest, 0), ..plan(1, 0) });
+    let prepare = Effect::Draft(DraftEffect::Prepare(draft.clone()));
+    let salvage =
+        Effect::Data(DataEffect::SalvageRunning { inc: 1, cluster_id: manifest.cluster_id });
+    disk.fill(200 << 20); // a restore needs 134 MB
+    for effect in [&prepare, &salvage] {
+        let outcome = agent.perform(effect).await;
+        assert!(
+            matches!(&outcome, Outcome::Failed(it) if it.kind == FailureKind::NoSpace),
+            "{outcome:?}"
+        );
+    }
+    let restore = Effect::Data(DataEffect::Restore(draft.clone(), Digest::of(b"committed")));
+    assert_eq!(agent.perform(&restore).await, Outcome::Ok, "after a commit all room may be used");
+
+    disk.make_room();
+    let outcome = agent.perform(&prepare).await;
+    assert!(matches!(outcome, Outcome::Prepared { .. }), "{outcome:?}");
+    assert_eq!(restored(&dirs.data()), [draft.draft_digest().short()]);
+    assert_eq!(
+        agent.perform(&Effect::Draft(DraftEffect::Discard { keep: None })).await,
+        Outcome::Ok
+    );
+    assert_eq!(restored(&dirs.data()), [""; 0]);
 }

@@ -11,10 +11,12 @@ use crate::{
     observation::{
         AttemptId, EtcdStatus, LogState, MemberData, NodeObservation, ProbeResult, Process,
     },
+    pace::AgentPace,
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Owner, Records, SeatRecord},
     time::Moment,
+    vote::Health,
 };
 use alloc::{borrow::Cow, string::String};
 use core::fmt::Display;
@@ -189,7 +191,9 @@ impl<'a> ClusterView<'a> {
 
     /// Whether this machine's member or any fresh vote proves a quorum.
     pub(crate) fn quorum_is_proven(&self) -> bool {
-        self.reaches_quorum() || self.core.known.votes.veto(self.ctrl.inc, self.now, self.timers())
+        self.reaches_quorum()
+            || self.core.known.votes.veto(self.ctrl.inc, self.now, self.timers())
+            || self.ctrl.seats.iter().any(|seat| self.slow_vote(seat.id).is_some())
     }
 
     /// Whether the latest observation proves that etcd is stopped.
@@ -225,7 +229,28 @@ impl<'a> ClusterView<'a> {
 
     /// A seat's vote, if it is fresh.
     pub(crate) fn vote(&self, seat_id: SeatId) -> Option<&'a crate::vote::Vote> {
-        self.core.known.votes.fresh(seat_id, self.now, self.timers())
+        self.core
+            .known
+            .votes
+            .fresh(seat_id, self.now, self.timers())
+            .or_else(|| self.slow_vote(seat_id))
+    }
+
+    /// A vote of the slow pace that is not overdue. It counts only while this agent's own member has a quorum, so it
+    /// never hides a loss. A command without an agent has no member, and goes by the vote's date.
+    fn slow_vote(&self, seat_id: SeatId) -> Option<&'a crate::vote::Vote> {
+        if self.ctrl.pace == AgentPace::Fast {
+            return None;
+        }
+        let (vote, read) = self.core.known.votes.calm(seat_id)?;
+        let age = if self.core.observes {
+            let mut ages = self.core.known.vote_ages.iter().filter(|_| self.ctrl.pace.is_slow());
+            ages.find(|(of, _)| *of == seat_id)?.1
+        } else {
+            self.reaches_quorum().then(|| self.now.since(read))?
+        };
+        let is_current = age <= self.timers().slow_vote_late() + self.timers().gap;
+        (is_current && vote.inc == self.ctrl.inc && vote.health == Health::Healthy).then_some(vote)
     }
 
     /// What an operator can do about a seat whose vote can't be read, because another

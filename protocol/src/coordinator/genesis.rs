@@ -255,9 +255,9 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::NotFounded, text);
         }
         let plan = self.first_plan();
-        match &self.core.known.drafted {
-            Some((pin, drafted)) if drafted.uid == plan.uid && drafted.inc == plan.inc => {
-                let change = change::commit_first(self.ctrl, drafted, pin);
+        match &self.core.known.written_plan {
+            Some((pin, written)) if written.uid == plan.uid && written.inc == plan.inc => {
+                let change = change::commit_first(self.ctrl, written, pin);
                 Step::act(
                     TableEffect::Write(change),
                     ReasonCode::Leading,

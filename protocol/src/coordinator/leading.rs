@@ -12,6 +12,7 @@ use crate::{
     limits::{ABORTS_PER_WINDOW, FAILURES_OF_A_LEADER},
     mutant::{self, Mutant},
     observation::ProbeResult,
+    pace::AgentPace,
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{Lease, Phase},
@@ -22,17 +23,19 @@ use crate::{
 impl ClusterView<'_> {
     /// Whether the cluster has a quorum, as far as this agent can tell.
     pub(crate) fn verdict(&self) -> QuorumState {
-        if self.reaches_quorum() {
+        if self.quorum_is_proven() {
             return QuorumState::QuorumAlive;
         }
         let (votes, served) = (&self.core.known.votes, self.served());
         votes.quorum_state(self.ctrl, self.records, served, self.now, self.timers())
     }
 
-    /// When this agent first saw that the present incarnation is open to clients.
+    /// From when on failures count: this agent saw that the present incarnation is open to clients, and members that
+    /// had not started by then have had some time for that.
     pub(crate) fn served(&self) -> Moment {
         let since = self.core.known.opened_since.filter(|(inc, _)| *inc == self.ctrl.inc);
-        since.map(|(_, at)| at).unwrap_or_default()
+        let to_start = self.timers().confirm.times(self.was_opened_unstarted().into());
+        since.map(|(_, at)| at + to_start).unwrap_or_default()
     }
 
     /// The leader's steps, or those of an agent that may become the leader.
@@ -40,6 +43,9 @@ impl ClusterView<'_> {
         let Some(owner) = self.owner() else { return self.lost_seat() };
         if let Some(step) = self.seats_differ() {
             return Some(step);
+        }
+        if self.ctrl.pace != AgentPace::Fast && !mutant::is(Mutant::SlowIsSilent) {
+            return self.report_cluster_state(); // a healthy vote may still be to come (S26)
         }
         let known = &self.core.known;
         if let Some(lease) =

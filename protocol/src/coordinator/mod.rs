@@ -8,7 +8,7 @@
 //!
 //! `known/` is what an agent remembers, and `cluster_view` what a turn decides from. `member/` runs this
 //! machine's etcd, `leading` holds the lease, `restore/` restores the whole cluster, `replace/` replaces one
-//! member, and `saving` takes snapshots.
+//! member, `saving` takes snapshots, and `pacing` sets how often the stores are asked.
 
 mod policy;
 pub(crate) mod known;
@@ -20,6 +20,7 @@ mod outdated;
 mod genesis;
 mod addresses;
 mod without_seat;
+mod pacing;
 mod leading;
 mod saving;
 mod operator;
@@ -43,16 +44,18 @@ pub use turn::{RequestedEffect, Turn};
 
 use crate::{
     cluster::Digest,
-    effect::{Effect, Lane, TableEffect},
+    effect::{Effect, EtcdEffect, Lane, TableEffect},
     event::{Event, Outcome},
+    mutant::{self, Mutant},
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::WriteOutcome,
     time::Moment,
 };
-use alloc::{string::String, vec::Vec};
+use alloc::{boxed::Box, string::String, vec::Vec};
 use cluster_view::{ClusterView, Step};
 use known::{commands::PendingCommands, lanes::Lanes, volatile_state::VolatileState};
+use pacing::Periods;
 
 impl Coordinator {
     /// An agent that has read nothing yet.
@@ -78,7 +81,11 @@ impl Coordinator {
         match event {
             Event::Tick => {}
             Event::Done { lane, asked, outcome } => self.take_outcome(now, lane, asked, outcome),
-            Event::Operator(ticket, command) => self.commands.add(now, ticket, command),
+            Event::Operator(ticket, command) => {
+                self.known.pace.disturb("an operator has given a command");
+                self.known.pace.commanded = Some(now);
+                self.commands.add(now, ticket, command);
+            }
         }
         self.settle_uid();
         self.decide(now)
@@ -86,6 +93,9 @@ impl Coordinator {
 
     fn take_outcome(&mut self, now: Moment, lane: Lane, asked: Moment, outcome: Outcome) {
         let Some(effect) = self.lanes.end(lane) else { return };
+        if outcome == Outcome::Cancelled {
+            return;
+        }
         self.commands.take_outcome(&effect, &outcome);
         if let Outcome::Failed(failure) = outcome {
             self.lanes.failed(lane, now, failure.kind, &self.policy.timers);
@@ -107,14 +117,19 @@ impl Coordinator {
     }
 
     fn decide(&mut self, now: Moment) -> Turn {
+        let periods = self.set_pace(now);
+        let (effects, reasons, replies) = Default::default();
         let mut turn =
-            Turn { effects: Vec::new(), wake_at: now, reasons: Vec::new(), replies: Vec::new() };
+            Turn { effects, cancelled: self.needless_work(now), wake_at: now, reasons, replies };
         self.answer_commands(now, &mut turn);
         let view = self.view(now).is_ok();
         self.known.update_blind_since(now, view);
         let steps = self.steps(now);
         for step in steps {
             match step {
+                Step::Do(effect, _) if self.needs_newer_records(now, &effect) => {
+                    self.known.must_read = true
+                }
                 Step::Do(effect, reason) => {
                     let failed = self.why_retried(&effect, &reason);
                     let begins = self.begin(now, effect, Some(&reason), &mut turn);
@@ -124,9 +139,37 @@ impl Coordinator {
             }
         }
         turn.reasons.sort_by_key(|reason| !reason.code.needs_operator());
-        self.begin_reads(now, &mut turn);
-        turn.wake_at = self.next_wake(now);
+        self.begin_reads(now, periods, &mut turn);
+        self.begin_exchange(now, periods, &mut turn);
+        turn.wake_at = self.next_wake(now, periods);
         turn
+    }
+
+    /// The lanes whose work is no longer needed. That is seen without the stores too, if the quorum is back.
+    fn needless_work(&self, now: Moment) -> Vec<Lane> {
+        let works =
+            [Lane::Draft, Lane::Data].into_iter().any(|lane| self.lanes.running(lane).is_some());
+        let view = works.then(|| self.last_view(now).ok()).flatten();
+        view.map(|view| view.needless_work()).unwrap_or_default()
+    }
+
+    /// Whether the lock table must be read before this effect begins. At the slow pace a view may be older than one
+    /// that anything is changed on (S27).
+    fn needs_newer_records(&self, now: Moment, effect: &Effect) -> bool {
+        let only_asks =
+            matches!(effect, Effect::Etcd(EtcdEffect::ListMembers | EtcdEffect::Ping(_)));
+        let begins = !only_asks && self.lanes.is_free(effect.lane(), now);
+        begins
+            && self.slow_poll(now).is_some()
+            && self.has_old_records(now)
+            && !mutant::is(Mutant::OldRecordUsed)
+    }
+
+    fn has_old_records(&self, now: Moment) -> bool {
+        self.known
+            .records
+            .as_ref()
+            .is_some_and(|(asked, _)| now.since(*asked) > self.policy.timers.gap)
     }
 
     /// Adds the last failure to the reason if the same kind of work is tried again.
@@ -155,6 +198,9 @@ impl Coordinator {
         let free = self.lanes.is_free(effect.lane(), now);
         if free {
             self.counter += 1;
+            if effect.lane() == Lane::Draft {
+                self.known.preparation.began();
+            }
             self.lanes.begin(&effect);
             turn.effects.push(RequestedEffect { effect, reason: reason.cloned() });
         }
@@ -183,12 +229,16 @@ impl Coordinator {
                 let stated = older.and_then(|older| older.record_member_again());
                 let no_seat = reason.as_ref().filter(|reason| reason.code == ReasonCode::NoSeat);
                 let added = no_seat.and_then(|_| self.add_own_seat(now));
-                let steps = [alone, stated, added, first, reason.map(Step::Wait)];
+                let woken = self
+                    .records_without_seat(now)
+                    .and_then(|(ctrl, _)| self.wake_for_command(now, ctrl));
+                let steps = [alone, stated, woken, added, first, reason.map(Step::Wait)];
                 return steps.into_iter().flatten().collect();
             }
         };
         let mut steps = Vec::new();
         steps.extend(view.member_part());
+        steps.extend(view.pace_part());
         steps.extend(view.ask_cloud());
         steps.extend(view.attest_silent());
         steps.extend(view.leader_part());
@@ -196,6 +246,8 @@ impl Coordinator {
         steps.extend(view.record_volume());
         steps.extend(view.record_progress());
         steps.extend(view.saver_part());
+        steps.extend(view.draft_part());
+        steps.extend(view.prepare_part());
         steps.extend(view.report_alarms());
         steps.extend(view.report_doubtful_snapshot());
         steps.extend(view.report_etcd_refusal());
@@ -226,9 +278,7 @@ impl Coordinator {
         if !(self.policy.proven || known.proven) {
             return Err(self.unproven());
         }
-        if known.must_read
-            || known.records.as_ref().is_some_and(|(read_at, _)| now.since(*read_at) > gap)
-        {
+        if known.must_read || (self.has_old_records(now) && self.slow_poll(now).is_none()) {
             return Err(blind(
                 "the lock table has changed since it was read, or was read too long ago",
             ));
@@ -307,12 +357,13 @@ impl Coordinator {
         Reason::new(ReasonCode::RegistryLost, text)
     }
 
-    /// Begins the regular reads of this machine, the table and the votes.
-    fn begin_reads(&mut self, now: Moment, turn: &mut Turn) {
+    /// Begins the regular reads of this machine and of the table.
+    fn begin_reads(&mut self, now: Moment, periods: Periods, turn: &mut Turn) {
         let timers = self.policy.timers;
         let due = |last: Option<Moment>, period| last.is_none_or(|last| now.since(last) >= period);
         // A view is expensive, so it is built only if the lane is free.
-        let observes_now = self.known.must_observe || due(self.known.observe_asked, timers.poll);
+        let observes_now =
+            self.known.must_observe || due(self.known.observe_asked, periods.observe);
         if observes_now && self.lanes.is_free(Lane::Observe, now) {
             let check_at = self.view(now).ok().and_then(|view| view.check_at());
             if self.begin(now, Effect::Observe { check_at }, None, turn) {
@@ -320,15 +371,18 @@ impl Coordinator {
             }
         }
         let reads = self.known.uid.is_some();
+        let is_for_vote = self.slow_poll(now).is_some()
+            && self.has_old_records(now)
+            && due(self.known.votes_asked, periods.vote);
         if reads
-            && (self.known.must_read || due(self.known.read_asked, timers.poll))
+            && (self.known.must_read || is_for_vote || due(self.known.read_asked, periods.read))
             && self.begin(now, Effect::Table(TableEffect::ReadRecords), None, turn)
         {
             self.known.read_asked = Some(now);
         }
         // Another agent may create or adopt the cluster that this one found no trace of.
         let is_missing = !reads && self.known.discovered == Some(None);
-        let period = if is_missing { timers.vote } else { timers.reconcile };
+        let period = if is_missing { timers.vote } else { periods.discover };
         if is_missing && self.known.discover_asked.is_none() {
             self.known.discover_asked = Some(now);
         }
@@ -338,24 +392,36 @@ impl Coordinator {
         {
             self.known.discover_asked = Some(now);
         }
-        let exchanges = reads && due(self.known.votes_asked, timers.vote);
-        if exchanges && self.lanes.is_free(Lane::Votes, now) {
-            let vote = self.view(now).ok().and_then(|view| view.my_vote());
-            let votes = vote.is_some();
-            if self.begin(now, Effect::ExchangeVotes(vote.map(Into::into)), None, turn) {
-                self.known.votes_asked = Some(now);
-                self.known.seq += u64::from(votes);
-            }
-        }
     }
 
-    fn next_wake(&self, now: Moment) -> Moment {
+    /// Begins the regular exchange of votes.
+    fn begin_exchange(&mut self, now: Moment, periods: Periods, turn: &mut Turn) {
+        let is_due = self.known.votes_asked.is_none_or(|last| now.since(last) >= periods.vote);
+        if self.known.uid.is_none() || !is_due || !self.lanes.is_free(Lane::Votes, now) {
+            return;
+        }
+        let view = self.view(now).ok().filter(|_| !self.has_old_records(now));
+        // Without a view no vote is written. At the slow pace the next chance would be minutes away.
+        let is_reading = self.lanes.running(Lane::LockTable).is_some() || self.known.must_observe;
+        if view.is_none() && is_reading && self.known.pace.recorded.0.is_slow() {
+            return;
+        }
+        let vote = view.and_then(|view| view.my_vote()).map(Box::new);
+        if let Some(vote) = &vote {
+            self.known.seq += 1;
+            self.known.pace.sent = vote.calm.map(|_| vote.clone());
+        }
+        self.known.votes_asked = Some(now);
+        self.begin(now, Effect::ExchangeVotes(vote), None, turn);
+    }
+
+    fn next_wake(&self, now: Moment, periods: Periods) -> Moment {
         let timers = self.policy.timers;
         let next = |last: Option<Moment>, period| last.map_or(now, |last: Moment| last + period);
         let dues = [
-            next(self.known.observe_asked, timers.poll),
-            next(self.known.read_asked, timers.poll),
-            next(self.known.votes_asked, timers.vote),
+            next(self.known.observe_asked, periods.observe),
+            next(self.known.read_asked, periods.read),
+            next(self.known.votes_asked, periods.vote),
         ];
         let due = dues.into_iter().filter(|moment| *moment > now).min();
         due.into_iter().chain(self.lanes.next_try(now)).min().unwrap_or(now + timers.poll)

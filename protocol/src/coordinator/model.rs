@@ -53,7 +53,7 @@ const fn windows(window: Span) -> Timers {
         gather: window,
         permanent: window,
         fence: window,
-        drain: window,
+        hurry: Span(1),
         lease_ttl: window,
         lease_renew: Span(u64::MAX / 8),
         lease_margin: window,
@@ -66,6 +66,9 @@ const fn windows(window: Span) -> Timers {
         export: window,
         alone: window,
         reconcile: Span(1),
+        calm: window,
+        slow_poll: window,
+        slow_vote: window,
     }
 }
 
@@ -83,6 +86,7 @@ impl Coordinator {
         }
         known.votes_asked = Some(NOW);
         known.discover_asked = Some(NOW);
+        known.pace.begin_turn(occasion.timers == HASTY);
         if let Some(lease) = occasion.expired_lease {
             known.watch.record(Moment(0), Some(lease), &self.policy.timers);
         }
@@ -174,6 +178,7 @@ impl Coordinator {
             save_asked: known.save_asked,
             bad: known.bad,
             unable: known.unable,
+            preparation: known.preparation.timeless(),
             instance_history: known.instance_history.timeless(),
             ..crate::coordinator::known::volatile_state::VolatileState::default()
         };

@@ -59,6 +59,15 @@ impl Coordinator {
         {
             return None; // the running save gives the reply
         }
+        // These rest on silence. The wake-up comes first, so that they succeed when they are given again.
+        let needs_silence =
+            matches!(pending.command, Command::Attest { .. } | Command::Rename { .. });
+        if needs_silence
+            && self.known.pace.recorded.0.is_slow()
+            && now.since(pending.received_at) < COMMAND_TIMEOUT
+        {
+            return None;
+        }
         if let Command::Rename { old, new } = &pending.command
             && let Some(records) = self.records_without_seat(now)
         {
@@ -340,6 +349,9 @@ impl ClusterView<'_> {
             );
             return refuse(ReasonCode::NoSeat, text);
         };
+        if let Some(reason) = self.core.await_fast_pace(self.ctrl) {
+            return Err(reason);
+        }
         if self.vote(seat_id).is_some_and(|vote| vote.instance == *machine) {
             let text = alloc::format!(
                 "{} still votes from machine {machine}, so that machine is not gone",

@@ -148,8 +148,10 @@ impl ClusterView<'_> {
     fn why_unknown(&self) -> Option<Reason> {
         let known = &self.core.known;
         let records = self.core.view(self.now).err().filter(|why| why.code != ReasonCode::Blind);
-        let is_read =
-            known.votes.read_at().is_some_and(|at| self.now.since(at) <= self.timers().gap);
+        let is_read = known.votes.read_at().is_some_and(|at| {
+            let is_rare = self.ctrl.pace.is_slow() && !known.failures.contains_key(&Lane::Votes);
+            is_rare || self.now.since(at) <= self.timers().gap
+        });
         let so = "until the agents can exchange votes, no failure counts";
         let unread = || Reason::new(ReasonCode::Blind, "the votes were not read yet");
         records
@@ -165,7 +167,7 @@ impl ClusterView<'_> {
         self.vote(seat_id).filter(|vote| vote.inc == self.ctrl.inc).map(|vote| vote.health)
     }
 
-    fn failing_since(&self, seat_id: SeatId) -> Option<Moment> {
+    pub(crate) fn failing_since(&self, seat_id: SeatId) -> Option<Moment> {
         self.health_of(seat_id)?;
         let since = self.core.known.votes.failing_since(seat_id, self.now, self.timers())?;
         Some(since.max(self.served()))

@@ -20,6 +20,10 @@ pub struct Policy {
     pub max_loss: Option<u64>,
     /// Saves may also write a plain copy of the snapshot to the old URI (`REQUORUM_SNAPSHOT_EXPORT`).
     pub exports: bool,
+    /// A restore is prepared while the loss of the quorum is confirmed (`REQUORUM_PREPARE`).
+    pub prepares: bool,
+    /// The agents may go to the slow pace (`REQUORUM_PACE`).
+    pub slows: bool,
     /// Which of the cloud's answers prove that a silent machine is gone.
     pub cloud: CloudTrust,
     /// The seats of a cluster that does not exist yet.

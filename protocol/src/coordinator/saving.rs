@@ -13,9 +13,10 @@ use crate::{
     change,
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, Effect, SaveRequest, TableEffect},
+    effect::{DataEffect, Effect, Lane, SaveRequest, TableEffect},
     limits::{SAVE_PERIOD_MAX, SAVE_SHARE, TURNS_MISSED},
     manifest::{Doubt, Manifest, SnapshotTrigger},
+    pace::AgentPace,
     reason::ReasonCode,
     registry::{Phase, Saver, adoption},
     time::{Moment, Span},
@@ -35,8 +36,11 @@ impl ClusterView<'_> {
         if self.quorum_is_proven() {
             return self.regular_save();
         }
-        let suspects =
-            self.ctrl.phase == Phase::Idle && self.is_failing_long() && !self.holds_nothing_new();
+        if let Some(step) = self.salvage_early() {
+            return Some(step);
+        }
+        let is_saved = self.holds_nothing_new() || self.is_salvaged_early();
+        let suspects = self.ctrl.phase == Phase::Idle && self.is_failing_long() && !is_saved;
         let why = "saves a snapshot of this member, because etcd seems to have lost its quorum";
         suspects
             .then(|| {
@@ -62,9 +66,15 @@ impl ClusterView<'_> {
             export: self.core.policy.exports && (by_clock || reason == SnapshotTrigger::Hand),
             keeps_foreign_file: self.ctrl.began_empty(),
             peers: if asks { self.peers() } else { Vec::new() },
+            pointers: self.others_manifests(),
             source_keys: self.ctrl.source.as_ref().and_then(|source| source.live_keys),
             adopted: self.ctrl.adopted.clone(),
         })))
+    }
+
+    fn others_manifests(&self) -> Vec<String> {
+        let others = self.ctrl.seats.iter().filter(|seat| seat.id != self.seat_id);
+        others.filter_map(|seat| self.core.known.votes.last(seat.id)?.manifest.clone()).collect()
     }
 
     /// The client URLs of the other members.
@@ -103,6 +113,9 @@ impl ClusterView<'_> {
         if off || !at_rest || !self.reaches_quorum() {
             return None;
         }
+        if self.is_slow() {
+            return self.slow_save();
+        }
         match self.unused_claim() {
             Some(saver) if !self.holds_nothing_new() => {
                 let effect = self.save(SnapshotTrigger::Timer, Some(saver.chain.clone()));
@@ -110,6 +123,48 @@ impl ClusterView<'_> {
             }
             Some(_) | None => self.claim_next_save(),
         }
+    }
+
+    /// The regular saves at the slow pace. Nobody takes them over, and the claim is renewed only after writes.
+    fn slow_save(&self) -> Option<Step> {
+        let (known, period) = (&self.core.known, self.save_period());
+        // A save that hangs must let the claim grow old.
+        let (saver, claimed) =
+            self.own_claim().filter(|_| self.core.lanes.running(Lane::Data).is_none())?;
+        if known.pace.written_since.is_some()
+            && self.now.since(claimed) >= period.times(self.saves_per_claim())
+        {
+            return self.claim_next_save();
+        }
+        let is_due = known
+            .saved
+            .as_ref()
+            .is_none_or(|(ended, _)| self.now.since(*ended) + known.save_took >= period);
+        let effect = || self.save(SnapshotTrigger::Timer, Some(saver.chain.clone()));
+        (is_due && !self.holds_nothing_new())
+            .then(|| Step::act(effect(), ReasonCode::Saving, "saves the next regular snapshot"))?
+    }
+
+    /// Whether the regular saves need the fast pace, at which another agent or process may take them over.
+    pub(crate) fn saver_is_late(&self) -> bool {
+        if self.timers().snapshot.0 == 0 || self.records.save_unreadable {
+            return false;
+        }
+        let Some(saver) = &self.records.save else { return true };
+        let patience = self.save_period().max(saver.period).times(self.saves_per_claim() + 1)
+            + self.timers().slow_poll;
+        let written = self.core.known.pace.written_since;
+        (saver.member == self.seat_id && self.own_claim().is_none())
+            || written.is_some_and(|since| self.now.since(since) > patience)
+    }
+
+    /// The claim on record if it is this process's, and when it was written. A renewal may not have been read yet.
+    fn own_claim(&self) -> Option<(&Saver, Moment)> {
+        let known = &self.core.known;
+        let (rvn, claimed) = known.claimed.as_ref()?;
+        let saver =
+            self.records.save.as_ref().filter(|saver| saver.rvn == *rvn || known.must_read)?;
+        Some((saver, *claimed))
     }
 
     /// Whether clients are served and nothing is being restored.
@@ -195,6 +250,9 @@ impl ClusterView<'_> {
     /// restarting does not begin a chain each time. That happens only once, because the save itself may be
     /// what ends the agent. Another member is followed if it is unhealthy too, or after several periods.
     fn passed_if_taken_over(&self, before: Option<&Saver>) -> Option<Vec<SeatId>> {
+        if self.ctrl.pace != AgentPace::Fast {
+            return None;
+        }
         let Some(saver) = before else {
             return (self.next_saver(&[]) == Some(self.seat_id)).then(Vec::new);
         };

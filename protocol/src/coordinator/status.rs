@@ -5,6 +5,7 @@ use crate::{
     coordinator::{alarms::RaisedAlarm, cluster_view::ClusterView, state::Coordinator},
     fence,
     manifest::Manifest,
+    pace::AgentPace,
     plan::Plan,
     reason::Reason,
     received_votes::QuorumState,
@@ -32,6 +33,8 @@ pub struct ClusterStatus {
     pub paused: Option<String>,
     /// When that pause ends, in seconds since 1970.
     pub paused_until: Option<u64>,
+    /// How often the agents ask the stores.
+    pub pace: AgentPace,
     /// The version of the cluster record.
     pub version: u64,
     /// The plan of the present incarnation, if this agent has read it.
@@ -107,6 +110,7 @@ impl Coordinator {
             parked: view.ctrl.parked,
             paused: view.ctrl.paused.clone(),
             paused_until: view.ctrl.paused_until,
+            pace: view.ctrl.pace,
             version: view.ctrl.version,
             plan: view.plan().cloned(),
             save_period: match (&view.records.save, self.policy.timers.snapshot) {

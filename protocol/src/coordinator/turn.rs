@@ -1,7 +1,10 @@
 //! What a coordinator returns for an event.
 
 use crate::{
-    coordinator::known::commands::CommandReply, effect::Effect, event::Ticket, reason::Reason,
+    coordinator::known::commands::CommandReply,
+    effect::{Effect, Lane},
+    event::Ticket,
+    reason::Reason,
     time::Moment,
 };
 use alloc::vec::Vec;
@@ -20,6 +23,8 @@ pub struct RequestedEffect {
 pub struct Turn {
     /// Effects to begin now, each in its own lane.
     pub effects: Vec<RequestedEffect>,
+    /// The lanes whose effects are no longer needed. Each should end early, with the outcome `Cancelled`.
+    pub cancelled: Vec<Lane>,
     /// Call again at this moment at the latest.
     pub wake_at: Moment,
     /// The reasons; those that need an operator's help come first.

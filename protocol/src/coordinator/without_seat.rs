@@ -125,6 +125,9 @@ impl Coordinator {
         if let Some(reason) = await_upgrade(ctrl, records) {
             return Err(reason);
         }
+        if let Some(reason) = self.await_fast_pace(ctrl) {
+            return Err(reason);
+        }
         let (votes, timers) = (&self.known.votes, &self.policy.timers);
         let is_silent = held == Some(seat.id) || votes.unchanged_for(seat.id) >= timers.lin;
         if !is_silent || votes.fresh(seat.id, now, timers).is_some() {

@@ -44,6 +44,8 @@ pub struct Records {
     /// The state that the cluster record must have reached, judging by the plans and snapshots in the bucket.
     /// It is read once, by an agent whose machine has no state of its own.
     pub in_bucket: TableState,
+    /// The records are one object in the bucket, so each write costs as much as a vote.
+    pub is_one_object: bool,
 }
 
 impl Records {

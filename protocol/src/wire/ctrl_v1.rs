@@ -1,5 +1,7 @@
 //! The format of the cluster record, row `ctrl` of the lock table, layout 1. `v` counts the changes of the
 //! record and is used in conditions. So the version of the format has another name, `layout`.
+//!
+//! Layout 3 is the same with `pace`. The first release refuses it, because it would take slow agents for dead.
 
 use super::{
     WireError,
@@ -8,16 +10,20 @@ use super::{
 };
 use crate::{
     cluster::{Digest, Nonce, SeatId},
+    pace::AgentPace,
+    plan::Plan,
     registry::{
         Adoption, Approval, ClusterRecord, Lease, Operation, Phase, RestoreRequest, Stage,
         UnattendedMember, WaitingFor,
     },
+    time::Span,
 };
-use alloc::{format, string::String, vec::Vec};
+use alloc::{boxed::Box, format, string::String, vec::Vec};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
 const LAYOUT: u64 = 1;
+const LAYOUT_WITH_PACE: u64 = 3;
 
 #[derive(Serialize)]
 struct CtrlV1<'a> {
@@ -50,6 +56,10 @@ struct CtrlV1<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     source: Option<parts_v1::SourceV1<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    draft: Option<DraftV1<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pace: Option<PaceV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     request: Option<RequestV1<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     op: Option<OperationV1<'a>>,
@@ -78,6 +88,20 @@ struct PauseEndV1 {
     at: u64,
     /// The short digest of `paused`.
     of: String,
+}
+
+#[derive(Serialize)]
+struct DraftV1<'a> {
+    inc: u64,
+    token: &'a str,
+    seats: Vec<parts_v1::SeatV1<'a>>,
+    source: parts_v1::SourceV1<'a>,
+}
+
+#[derive(Serialize)]
+struct PaceV1 {
+    name: &'static str,
+    poll_ms: u64,
 }
 
 #[derive(Serialize)]
@@ -149,7 +173,7 @@ struct OperationV1<'a> {
 /// All attributes of `ctrl`.
 pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
     row(&CtrlV1 {
-        layout: LAYOUT,
+        layout: if ctrl.pace == AgentPace::Fast { LAYOUT } else { LAYOUT_WITH_PACE },
         v: ctrl.version,
         uid: &ctrl.uid,
         inc: ctrl.inc,
@@ -172,6 +196,8 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
         aborted: ctrl.aborted.as_ref().map(parts_v1::in_attempt),
         plan: ctrl.plan.as_ref().map(parts_v1::pin),
         source: ctrl.source.as_ref().map(parts_v1::source),
+        draft: ctrl.draft.as_deref().map(draft),
+        pace: pace(ctrl.pace),
         request: ctrl.request.as_ref().map(request),
         op: ctrl.op.as_ref().map(operation),
         drift: ctrl.drift.as_deref(),
@@ -194,15 +220,18 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
 /// # Errors
 /// A sentence that names the attribute that is missing or wrong.
 pub fn parse_ctrl(attributes: &Map<String, Value>) -> Result<ClusterRecord, WireError> {
-    parse_row_of("row `ctrl`", attributes, LAYOUT, read)
+    let layout = if attributes.contains_key("pace") { LAYOUT_WITH_PACE } else { LAYOUT };
+    parse_row_of("row `ctrl`", attributes, layout, read)
 }
 
 fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
-    let inc = at.get("inc").number()?;
+    let (inc, uid) = (at.get("inc").number()?, at.get("uid").text()?);
     let adoptions = |all: &Node<'_>| all.list(|adoption| read_adoption(adoption, inc));
     Ok(ClusterRecord {
         version: at.get("v").number()?,
-        uid: at.get("uid").text()?,
+        draft: at.get("draft").optional(|draft| read_draft(draft, &uid))?,
+        pace: at.get("pace").optional(read_pace)?.unwrap_or_default(),
+        uid,
         inc,
         token: at.get("token").text()?,
         cluster_id: at.get("etcd_cluster_id").optional(Node::cluster_id)?,
@@ -237,6 +266,41 @@ fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
         approved: at.get("approved").optional(|all| all.list(read_approval))?.unwrap_or_default(),
         op_id: at.get("op_id").text()?,
     })
+}
+
+fn draft(draft: &Plan) -> DraftV1<'_> {
+    let (seats, source) = (parts_v1::seats(&draft.seats), parts_v1::source(&draft.source));
+    DraftV1 { inc: draft.inc, token: &draft.token, seats, source }
+}
+
+fn read_draft(node: &Node<'_>, uid: &str) -> Result<Box<Plan>, WireError> {
+    let at = node.map()?;
+    Ok(Box::new(Plan::draft(
+        uid.into(),
+        at.get("inc").number()?,
+        at.get("token").text()?,
+        parts_v1::read_seats(&at.get("seats"))?,
+        parts_v1::read_source(&at.get("source"))?,
+    )))
+}
+
+const fn pace(pace: AgentPace) -> Option<PaceV1> {
+    match pace {
+        AgentPace::Fast => None,
+        AgentPace::Slow(poll) | AgentPace::Waking(poll) => {
+            Some(PaceV1 { name: pace.name(), poll_ms: poll.0 })
+        }
+    }
+}
+
+fn read_pace(node: &Node<'_>) -> Result<AgentPace, WireError> {
+    let at = node.map()?;
+    let pace = |name: &str| match name {
+        "slow" => Some(AgentPace::Slow as fn(Span) -> AgentPace),
+        "waking" => Some(AgentPace::Waking as _),
+        _ => None,
+    };
+    Ok(at.get("name").named(pace)?(Span(at.get("poll_ms").number32()?.into())))
 }
 
 fn read_pause_end(ctrl: &Fields<'_>) -> Result<Option<u64>, WireError> {

@@ -131,6 +131,8 @@ struct ReachedV1 {
 struct RestoreV1 {
     plan: String,
     attempt: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<String>,
     failed: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     started: Option<StartedV1>,
@@ -358,6 +360,7 @@ fn restore(restored: &RestoreReport) -> RestoreV1 {
     RestoreV1 {
         plan: format!("{}", restored.plan),
         attempt: restored.attempt,
+        content: restored.content.map(|content| format!("{content}")),
         failed: restored.failed,
         started: restored.started.as_ref().map(started),
     }
@@ -366,6 +369,7 @@ fn restore(restored: &RestoreReport) -> RestoreV1 {
 fn read_restore(node: &Node<'_>) -> Result<RestoreReport, WireError> {
     let at = node.map()?;
     Ok(RestoreReport {
+        content: at.get("content").optional(Node::digest)?,
         plan: at.get("plan").digest()?,
         attempt: at.get("attempt").number()?,
         started: at.get("started").optional(read_started)?,

@@ -10,6 +10,7 @@ use crate::{
     cluster::{Instance, Nonce},
     limits::{BECAUSE_MAX, ETCD_ERROR_MAX, VOTE_BYTES},
     manifest::Doubt,
+    time::Span,
     version::InstalledVersions,
     vote::{Health, Vote},
 };
@@ -47,6 +48,8 @@ struct VoteV1<'a> {
     follows_lock: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     learner_applied: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    calm_ms: Option<u64>,
 }
 
 /// The stored form of a vote.
@@ -70,6 +73,7 @@ pub fn encode_vote(vote: &Vote) -> Vec<u8> {
         etcd_error: vote.etcd_error.as_deref().map(|text| beginning(text, ETCD_ERROR_MAX)),
         follows_lock: vote.follows_lock,
         learner_applied: vote.learner_applied,
+        calm_ms: vote.calm.map(|poll| poll.0),
     })
 }
 
@@ -105,6 +109,7 @@ pub fn parse_vote(bytes: &[u8]) -> Result<Vote, WireError> {
             etcd_error: at.get("etcd_error").optional(Node::text)?,
             follows_lock: at.get("follows_lock").optional(Node::flag)?.unwrap_or(false),
             learner_applied: at.get("learner_applied").optional(Node::number)?,
+            calm: at.get("calm_ms").optional(Node::number)?.map(Span),
         })
     })
 }
@@ -134,6 +139,7 @@ mod tests {
             etcd_error: Some(long.clone()),
             follows_lock: true,
             learner_applied: None,
+            calm: None,
         };
         let read = parse_vote(&encode_vote(&vote)).expect("others read it");
         assert!(read.conflict.is_some_and(|text| long.starts_with(&text) && text.len() > 1000));

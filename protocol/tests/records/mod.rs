@@ -93,6 +93,7 @@ pub(crate) fn full_vote() -> Vote {
         etcd_error: None,
         follows_lock: false,
         learner_applied: None,
+        calm: None,
         versions: InstalledVersions::default(),
     }
 }
@@ -115,6 +116,7 @@ pub(crate) fn minimal_vote() -> Vote {
         etcd_error: None,
         follows_lock: false,
         learner_applied: None,
+        calm: None,
         versions: InstalledVersions::default(),
     }
 }
@@ -279,6 +281,7 @@ pub(crate) fn full_ctrl() -> ClusterRecord {
         ],
         op_id: text("op-41"),
         outdated_urls: Vec::new(),
+        ..ClusterRecord::new(String::new(), Vec::new())
     }
 }
 
@@ -382,6 +385,7 @@ pub(crate) fn full_slot() -> SeatRecord {
         }),
         salvage: Some(Salvage { attempt: 7, manifest: Some(text("inc/1/snap/s.json")) }),
         restore: Some(RestoreReport {
+            content: None,
             plan: digest("plan"),
             attempt: 7,
             started: Some(StartReport {

@@ -35,7 +35,7 @@ const SNAPSHOTS: u64 = 3_000;
 const MINUTES: u32 = 2;
 const ROUNDS: usize = 3;
 /// The actions in each column.
-const COLUMNS: [&[&str]; 5] = [
+pub(super) const COLUMNS: [&[&str]; 5] = [
     &["s3:GetObject"],
     &["s3:PutObject"],
     &["s3:ListBucket"],
@@ -54,7 +54,9 @@ pub async fn run(options: &DrillOptions, released: &Path, file: &Path) -> Fallib
     for lock in [LockKind::DynamoDb, LockKind::S3] {
         for members in [3, 5, 7] {
             eprintln!("starting {members} members with the lock in {}", lock.name());
-            let options = DrillOptions { members, lock, pace: Pace::Production, ..options.clone() };
+            let settings = &[("REQUORUM_PACE", "fast")];
+            let options =
+                DrillOptions { members, lock, pace: Pace::Production, settings, ..options.clone() };
             let cluster = Cluster::start(&options).await?;
             cluster.ready().await?;
             clusters.push(cluster);
@@ -78,7 +80,7 @@ pub async fn run(options: &DrillOptions, released: &Path, file: &Path) -> Fallib
     let commands = time_commands(&mut clusters[0], released).await?;
     let part = format!(
         "{}\n\n`make bench-growth` measures this and writes this part, on {}.\n\n\
-         Calls of one agent in a minute, with the timers of production and a write a second, counted for {MINUTES} \
+         Calls of one agent in a minute at the fast pace, with the timers of production and a write a second, counted for {MINUTES} \
          minutes by the drills' stores. The first number is for a cluster alone in new stores. The second is for the \
          same cluster with {SNAPSHOTS} older snapshots, as one of {CLUSTERS} clusters in the bucket and the table. The \
          others are only objects and rows; no agents run for them.\n\n\

@@ -18,6 +18,7 @@ mod shares;
 mod figures;
 mod page;
 pub mod growth;
+pub mod cost;
 pub mod recovery;
 
 use crate::drill::process::interrupted;

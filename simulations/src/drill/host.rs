@@ -346,6 +346,11 @@ impl Host {
         command.spawn().map_err(|e| Trouble::of(self.binary.display(), e))
     }
 
+    /// The number of lines in the agent's log.
+    pub fn log_lines(&self) -> usize {
+        fs::read_to_string(self.dir.join("agent.log")).map_or(0, |log| log.lines().count())
+    }
+
     /// The end of the agent's log.
     pub fn log_tail(&self) -> String {
         let read = || -> std::io::Result<Vec<u8>> {

@@ -183,7 +183,7 @@ impl Report {
         let steps = [
             timers.confirm + timers.vote.times(2) + timers.poll,
             timers.poll.times(2),
-            timers.drain + timers.poll.times(4) + Span::seconds(2),
+            timers.poll.times(4) + Span::seconds(2),
             timers.poll.times(6) + Span::seconds(3),
             timers.vote + timers.poll.times(2) + Span::seconds(1),
         ];

@@ -115,6 +115,11 @@ impl Status {
         self.0["newest_snapshot"]["revision"].as_u64()
     }
 
+    /// Whether the slow pace is on record.
+    pub fn is_slow(&self) -> bool {
+        self.0["pace"] == "slow"
+    }
+
     /// The codes of its reasons.
     pub fn codes(&self) -> Vec<String> {
         let notes = self.0["reasons"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -19,7 +19,7 @@ use protocol::{
         Coordinator,
         model::{HASTY, NOW, PATIENT, TurnInput},
     },
-    effect::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
+    effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
     event::{Command, Event, Failure, FailureKind, Outcome},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{EntryId, InstanceState, NodeObservation},
@@ -183,7 +183,8 @@ impl TurnState<'_> {
             Effect::Data(DataEffect::Restore(plan, digest)) => self.restore(plan, digest),
             Effect::Data(DataEffect::Save(save)) => self.save(view, save.reason),
             Effect::Data(DataEffect::OpenCopy) => Outcome::Ok,
-            Effect::Data(DataEffect::SalvageCopy { .. }) => {
+            Effect::Draft(effect) => self.work_on_draft(effect),
+            Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. }) => {
                 self.save(view, SnapshotTrigger::Salvage)
             }
             Effect::Data(DataEffect::ReadCatalogue { inc, .. }) => {
@@ -212,6 +213,24 @@ impl TurnState<'_> {
         self.forbidden_start |=
             starts && self.machine.member().is_some_and(|member| bound(member.inc));
         done(self.machine.perform(effect))
+    }
+
+    fn work_on_draft(&mut self, effect: &DraftEffect) -> Outcome {
+        let keep = if let DraftEffect::Discard { keep } = effect {
+            keep.map(|plan| plan.short())
+        } else {
+            None
+        };
+        if let Some(disk) = &mut self.machine.volume {
+            disk.restored.retain(|name, _| Some(name) == keep.as_ref());
+        }
+        let DraftEffect::Prepare(draft) = effect else { return Outcome::Ok };
+        match (self.restore(draft, &draft.draft_digest()), &draft.source.object) {
+            (Outcome::Ok, Some(object)) => {
+                Outcome::Prepared { content: object.sha256, min_etcd: None }
+            }
+            _ => failed(FailureKind::Unavailable),
+        }
     }
 
     /// Restores the plan's snapshot beside the present data.
@@ -292,7 +311,7 @@ const fn order(effect: &Effect) -> u8 {
     match effect.lane() {
         Lane::LockTable => 0,
         Lane::Votes => 1,
-        Lane::Data | Lane::Etcd | Lane::Machine | Lane::Cloud => 2,
+        Lane::Data | Lane::Draft | Lane::Etcd | Lane::Machine | Lane::Cloud => 2,
         Lane::Observe => 3,
     }
 }

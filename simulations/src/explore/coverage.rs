@@ -8,6 +8,8 @@
 pub enum Coverage {
     /// A restored incarnation was opened to clients.
     Opened,
+    /// That was done before any of its members had started.
+    OpenedUnstarted,
     /// After a restore the cluster is complete and idle.
     Healed,
     /// An attempt was aborted.

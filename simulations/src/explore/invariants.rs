@@ -34,6 +34,7 @@ pub(super) const PRESERVED: &str = "S16 the data of members is kept";
 pub(super) const PAUSED: &str = "S19 nothing begins while paused";
 pub(super) const HEALTHY: &str = "S20 a member that sees a quorum is not fenced";
 pub(super) const SEAT: &str = "S22 only the owner of a seat writes its record";
+pub(super) const SILENCE: &str = "S26 silence counts only at the fast pace";
 
 // ---------------------------------------------------------------- states
 

@@ -193,6 +193,11 @@ impl ModelMachine {
             MachineEffect::Swap { plan, digest, .. } => {
                 return self.swap(plan.inc, &digest.short());
             }
+            MachineEffect::TakePrepared { draft, plan } => {
+                let Some(disk) = &mut self.volume else { return false };
+                let Some(member) = disk.restored.remove(&draft.short()) else { return false };
+                disk.restored.insert(plan.short(), member);
+            }
             MachineEffect::MoveAside { .. } => {
                 let Some(disk) = &mut self.volume else { return false };
                 disk.aside.extend(disk.member.take());

@@ -25,6 +25,8 @@ pub struct SubModel {
     pub members: usize,
     /// What has happened before it begins.
     pub begins: StartingPoint,
+    /// Whether the agents were at the slow pace then.
+    pub begins_slow: bool,
     /// The faults, and how often each may happen.
     pub faults: &'static [(FaultKind, u8)],
     /// Its bounds.
@@ -50,6 +52,8 @@ pub struct Bounds {
     /// Whether the restore goes on after the commit. If not, the search goes on with what is left of the
     /// old incarnation.
     pub restores: bool,
+    /// Up to which version of the cluster record a draft may be written; 0: restores are not prepared.
+    pub drafts: u64,
 }
 
 impl Bounds {
@@ -62,6 +66,7 @@ impl Bounds {
             "start fencing" => ctrl.attempt < self.attempts,
             "acquire" => epoch < self.leaders,
             "commit" => ctrl.inc == 1,
+            "draft" => ctrl.version <= self.drafts,
             "advance" | "report" => self.restores,
             "replan" | "membership" => false,
             _other => true,
@@ -130,7 +135,7 @@ impl SubModel {
             .iter()
             .map(|(fault, count)| format!("{fault:?} {}", often(*count)))
             .collect();
-        let Bounds { attempts, leaders, restores } = self.bounds;
+        let Bounds { attempts, leaders, restores, .. } = self.bounds;
         format!(
             "{} seats; at first {}; {}; attempts {attempts}, leaders {leaders}{}; machine steps {}",
             self.members,
@@ -144,7 +149,7 @@ impl SubModel {
 
 /// Up to the commit only, and with what old members may do after it.
 const fn decision(attempts: u64, leaders: u64) -> Bounds {
-    Bounds { attempts, leaders, restores: false }
+    Bounds { attempts, leaders, restores: false, drafts: 0 }
 }
 
 const BASE: SubModel = SubModel {
@@ -152,6 +157,7 @@ const BASE: SubModel = SubModel {
     covers: "",
     members: 3,
     begins: StartingPoint::Settled,
+    begins_slow: false,
     faults: &[],
     bounds: decision(1, 1),
     machine_at_once: true,
@@ -168,6 +174,23 @@ pub const ALL: &[SubModel] = &[
         faults: &[(FaultKind::Wipe, A_QUORUM)],
         bounds: Bounds { restores: true, ..decision(1, 1) },
         must_reach: &[Coverage::Opened, Coverage::Healed, Coverage::LostData, Coverage::Consented],
+        ..BASE
+    },
+    SubModel {
+        name: "drafts",
+        covers: "a restore is drafted and prepared at any time before the commit; explored until the cluster is complete again",
+        begins: StartingPoint::QuorumLost,
+        bounds: Bounds { restores: true, drafts: 2, ..decision(1, 1) },
+        must_reach: &[Coverage::OpenedUnstarted, Coverage::Healed],
+        ..BASE
+    },
+    SubModel {
+        name: "waking",
+        covers: "the quorum is lost at the slow pace, and an agent ends at any time",
+        begins: StartingPoint::QuorumLost,
+        begins_slow: true,
+        faults: &[(FaultKind::Crash, 1)],
+        must_reach: &[Coverage::LostData, Coverage::Reseated],
         ..BASE
     },
     SubModel {

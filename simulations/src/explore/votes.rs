@@ -96,6 +96,7 @@ impl World {
                 etcd_error: None,
                 follows_lock: true,
                 learner_applied: None,
+                calm: None,
                 versions: InstalledVersions::default(),
             })
         };

@@ -18,11 +18,13 @@ use protocol::{
     coordinator::{CloudTrust, Coordinator, Mode, Policy, Threshold, model::PATIENT},
     manifest::{Manifest, SnapshotTrigger},
     observation::{DataIncarnation, Identity, MemberHost, PersistentState},
+    pace::AgentPace,
     registry::{
         Change, ClusterRecord, ObjectRef, Owner, Phase, Records, RestoreSource, SeatRecord,
         WriteOutcome,
     },
     restart::RestartMeans,
+    time::Span,
 };
 
 /// The highest number of machines in one state.
@@ -168,6 +170,11 @@ impl World {
         self.first.bucket = self.first_snapshot(cluster);
         self.take_first_turns();
         let allowed = self.first.left;
+        if self.sub.begins_slow {
+            let mut records = self.records(&self.first).clone();
+            records.ctrl.iter_mut().for_each(|ctrl| ctrl.pace = AgentPace::Slow(Span(1)));
+            self.first.table = self.tables.add(&records);
+        }
         for action in self.sub.begins.actions(self.sub.members) {
             let before = State { left: Allowance::any(), ..self.first.clone() };
             let step = self.apply(&before, action).expect("the starting point is possible");
@@ -282,6 +289,8 @@ impl World {
             min_members: self.sub.breaks.then_some(1),
             max_loss: None,
             exports: true,
+            prepares: self.sub.bounds.drafts > 0,
+            slows: true,
             cloud: if terminates { CloudTrust::Terminated } else { CloudTrust::Off },
             seats: self.seats.clone(),
             bootstrap: false,

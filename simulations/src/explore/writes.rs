@@ -7,8 +7,8 @@ use super::{
     coverage::{Coverage, bit_if},
     etcd,
     invariants::{
-        EARLY_CLIENT, EVIDENCE, LINEAGE, MONOTONE, PAUSED, RECOVERABLE, SEAT, SINGLE_DECISION,
-        SOURCE, THRESHOLD, TOKEN, fences,
+        EARLY_CLIENT, EVIDENCE, LINEAGE, MONOTONE, PAUSED, RECOVERABLE, SEAT, SILENCE,
+        SINGLE_DECISION, SOURCE, THRESHOLD, TOKEN, fences,
     },
     machine::ModelMachine,
     world::{State, World},
@@ -17,6 +17,7 @@ use protocol::{
     cluster::{Instance, Member, MemberId, SeatId, quorum},
     manifest::Manifest,
     observation::MemberHost,
+    pace::AgentPace,
     registry::{Change, ClusterRecord, Evidence, Phase, RecordChange, Records, Row, SeatRecord},
 };
 
@@ -55,7 +56,7 @@ pub(super) fn written(
 fn head(change: &Change, old: &ClusterRecord, new: &ClusterRecord) -> Option<&'static str> {
     let epoch = |ctrl: &ClusterRecord| ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
     let RecordChange::Ctrl { before: read, .. } = &*change.record else { return None };
-    let of_a_leader = !matches!(change.name, "acquire" | "operator" | "genesis");
+    let of_a_leader = !matches!(change.name, "acquire" | "operator" | "draft" | "pace" | "genesis");
     if epoch(new) < epoch(old)
         || (of_a_leader && read.as_ref().is_some_and(|read| epoch(read) != epoch(old)))
     {
@@ -73,6 +74,9 @@ fn head(change: &Change, old: &ClusterRecord, new: &ClusterRecord) -> Option<&'s
     }
     if aborts && !decided(new) {
         return Some(SINGLE_DECISION);
+    }
+    if old.pace != AgentPace::Fast && new.attempt > old.attempt {
+        return Some(SILENCE);
     }
     let begins = commits || new.attempt > old.attempt;
     (old.paused.is_some() && begins).then_some(PAUSED)
@@ -166,6 +170,17 @@ impl World {
         if old.opened || !new.opened {
             return None;
         }
+        if old.phase == Phase::Restoring {
+            let content = |member: &Member| {
+                self.records(after).seat(member.seat_id).restore.as_ref()?.content
+            };
+            let source = new.source.as_ref()?.object.as_ref().map(|object| object.sha256);
+            return new
+                .members
+                .iter()
+                .any(|member| content(member) != source)
+                .then_some(EARLY_CLIENT);
+        }
         if old.phase != Phase::Verifying {
             return Some(EARLY_CLIENT);
         }
@@ -199,6 +214,9 @@ impl World {
         if strange || unfenced {
             return Some(SEAT);
         }
+        if change.name == "claim" && self.ctrl(before).pace != AgentPace::Fast {
+            return Some(SILENCE);
+        }
         let fence = new.fence.as_ref().filter(|_| old.fence != new.fence)?;
         let ctrl = self.ctrl(before);
         let counts = ctrl.phase == Phase::Fencing
@@ -218,6 +236,7 @@ impl World {
 fn coverage_of_write(old: &ClusterRecord, new: &ClusterRecord) -> u64 {
     let again = old.aborted.is_some_and(|aborted| aborted.inc == old.inc);
     let leads = |ctrl: &ClusterRecord| ctrl.lease.as_ref().map(|lease| lease.nonce.clone());
-    bit_if(Coverage::SecondAttempt, new.inc > old.inc && again)
+    bit_if(Coverage::OpenedUnstarted, (old.phase, new.phase) == (Phase::Restoring, Phase::Open))
+        | bit_if(Coverage::SecondAttempt, new.inc > old.inc && again)
         | bit_if(Coverage::TwoLeaders, leads(old).is_some() && leads(old) != leads(new))
 }

@@ -30,6 +30,10 @@ pub(super) struct Agent {
     read: Option<Arc<Records>>,
     /// When it read them, or when it started.
     pub(super) read_at: u64,
+    /// When it asked for them, by its own clock.
+    pub(super) read_asked: Moment,
+    /// The lanes whose effects it no longer needs.
+    pub(super) cancelled: Vec<Lane>,
     pub(super) observed_quorum: bool,
     /// Settings override what the agent decides for a start of etcd.
     pub(super) observed_conflict: bool,
@@ -73,6 +77,8 @@ impl Sim {
             vote,
             read,
             read_at: self.now,
+            read_asked: Moment::default(),
+            cancelled: Vec::new(),
             observed_quorum: false,
             observed_conflict: false,
             observed_marker: None,
@@ -132,6 +138,7 @@ impl Sim {
         let agent = &mut self.agents[index];
         if let Outcome::Records(records) = &outcome {
             (agent.read, agent.read_at) = (Some(Arc::clone(records)), self.now);
+            agent.read_asked = asked;
         }
         if let Outcome::Observed(look) = &outcome {
             agent.observed_quorum = match &look.etcd {
@@ -167,8 +174,9 @@ impl Sim {
         let machine = self.agents[index].machine;
         let now = self.machines[machine].moment(self.now);
         let agent = &mut self.agents[index];
-        let Turn { effects, wake_at, reasons: notes, replies: told } =
+        let Turn { effects, cancelled, wake_at, reasons: notes, replies: told } =
             agent.coordinator.handle(now, event);
+        agent.cancelled = cancelled;
         let process = agent.process;
         let wait = self.machines[machine].global_duration(wake_at.since(now).0.max(1));
         let asleep_until = std::mem::replace(&mut agent.wake_at, self.now + wait);
@@ -187,6 +195,7 @@ impl Sim {
         }
         for RequestedEffect { effect, .. } in effects {
             self.check_request(index, &effect);
+            self.check_pace(index, now, &effect);
             let lane = effect.lane();
             let after = self.one_way_delay(machine, &effect);
             let uid = Rc::clone(&uid);
@@ -231,6 +240,7 @@ impl Sim {
         }
         match effect.lane() {
             Lane::Data => base + self.rng.u64(10..500),
+            Lane::Draft => base + self.rng.u64(10..2_000) * self.options.pace.stretch(),
             Lane::Machine => base + self.rng.u64(1..60),
             Lane::LockTable | Lane::Votes | Lane::Observe | Lane::Etcd | Lane::Cloud => base,
         }

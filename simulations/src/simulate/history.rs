@@ -61,6 +61,8 @@ pub(super) struct History {
     pub(super) fenced: BTreeMap<u64, BTreeMap<MemberId, Option<u64>>>,
     /// What each seat last reported of its restored member, by plan.
     pub(super) reports: BTreeMap<(Digest, SeatId), ContentCheck>,
+    /// The content of each prepared member, by plan and seat.
+    pub(super) contents: BTreeMap<(Digest, SeatId), Digest>,
     /// For a salvage with entries that were perhaps never committed: the revision up to which they were.
     pub(super) known: BTreeMap<Digest, u64>,
     /// Snapshots that could not be read for a while. A restore may pass them over.

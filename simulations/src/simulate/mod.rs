@@ -29,6 +29,8 @@ mod closure;
 mod safety;
 mod service;
 mod membership;
+mod drafts;
+mod paces;
 mod evidence;
 mod lineage;
 pub mod scenarios;
@@ -165,13 +167,15 @@ impl Sim {
             })
             .collect();
         let policy = Policy {
-            timers: options.pace.timers(),
+            timers: options.timers(),
             mode: options.mode,
             threshold: options.threshold,
             restart_means: RestartMeans::Resume,
             min_members: None,
             max_loss: options.max_loss,
             exports: true,
+            prepares: !options.is_plain(),
+            slows: !options.is_plain(),
             cloud: options.cloud,
             seats,
             bootstrap: true,

@@ -14,6 +14,7 @@ use crate::{
 
 use protocol::{
     coordinator::{CloudTrust, Mode, Threshold},
+    limits::Timers,
     lock::LockKind,
 };
 use std::fmt;
@@ -108,6 +109,21 @@ impl Options {
     /// The number of seats: three, four or five, by the seed.
     pub fn seats(seed: u64) -> usize {
         3 + usize::try_from(seed % 3).unwrap_or(0)
+    }
+
+    /// The agents' timers. In two seeds of three they go to the slow pace soon, so that faults meet them there.
+    pub fn timers(&self) -> Timers {
+        let timers = self.pace.timers();
+        if (self.seed / 3).is_multiple_of(3) {
+            timers
+        } else {
+            Timers { calm: timers.lin, ..timers }
+        }
+    }
+
+    /// Whether the agents have `REQUORUM_PREPARE=off` and `REQUORUM_PACE=fast`, as in one seed of five.
+    pub const fn is_plain(&self) -> bool {
+        self.seed % 5 == 3
     }
 
     /// Draws the options of a seed. `minutes` is how long faults happen with the quick timers.

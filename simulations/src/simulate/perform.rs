@@ -14,12 +14,13 @@ use crate::{
 
 use protocol::{
     boot::{self, StartDecision},
-    effect::{DataEffect, Effect, MachineEffect, StartEtcd, TableEffect},
+    effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
     event::Outcome,
     lock::LockKind,
     observation::{EtcdStatus, ProbeResult},
     registry::{Change, RecordChange, WriteOutcome},
 };
+use std::sync::Arc;
 
 /// etcd's error for an agent whose login is refused.
 const NO_LOGIN: &str = "permission denied";
@@ -69,6 +70,11 @@ impl Sim {
     }
 
     fn carry_out(&mut self, process: u64, machine: usize, uid: &str, effect: Effect) -> Deferred {
+        if self.agent(process).is_some_and(|at| self.agents[at].cancelled.contains(&effect.lane()))
+        {
+            self.history.count("cancelled");
+            return Deferred::Ready(Outcome::Cancelled);
+        }
         let of_table =
             matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write(_)));
         if of_table && !self.table_answers(machine) {
@@ -80,7 +86,10 @@ impl Sim {
         let outcome = match effect {
             Effect::Table(TableEffect::ProbeStores) => Outcome::Ok,
             Effect::Table(TableEffect::ReadRecords) => {
-                let records = self.table.records(uid);
+                let mut records = self.table.records(uid);
+                if self.options.lock == LockKind::S3 {
+                    Arc::make_mut(&mut records).is_one_object = true;
+                }
                 if self.options.lock == LockKind::DynamoDb && self.chance(self.options.rates.torn) {
                     return Deferred::Torn { uid: uid.to_owned(), records };
                 }
@@ -101,6 +110,8 @@ impl Sim {
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
             Effect::Machine(effect) => self.change_machine(machine, &effect),
             Effect::Data(effect) => self.work_on_data(machine, uid, effect),
+            Effect::Draft(effect) => self.work_on_draft(machine, &effect),
+            Effect::Etcd(EtcdEffect::Ping(urls)) => self.ping(machine, &urls),
             Effect::Etcd(effect) => return self.call_etcd(process, machine, &effect),
             Effect::ReadInstanceStates(doubted) => self.call_cloud(&doubted),
         };
@@ -195,6 +206,7 @@ impl Sim {
             return unavailable("the restored member is gone");
         }
         self.check_change(machine, effect);
+        self.check_taken(machine, effect);
         self.check_kept(machine, effect);
         let had = self.kept(machine);
         self.machines[machine].change(effect);
@@ -276,6 +288,7 @@ impl Sim {
         let said = match effect {
             Effect::Table(TableEffect::ReadRecords)
             | Effect::Observe { .. }
+            | Effect::Etcd(EtcdEffect::Ping(_))
             | Effect::Table(TableEffect::Discover | TableEffect::Write(_)) => {
                 return;
             }

@@ -13,7 +13,7 @@ use crate::{
 
 use protocol::{
     cluster::{Digest, MemberId},
-    effect::{DataEffect, EtcdEffect, ListedMember},
+    effect::{DataEffect, DraftEffect, EtcdEffect, ListedMember},
     event::{Failure, FailureKind, Outcome},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     plan::Plan,
@@ -54,10 +54,17 @@ impl Sim {
                 return bad("etcd refuses a copy of this member");
             }
             DataEffect::OpenCopy => return Outcome::Ok,
-            DataEffect::SalvageCopy { .. } if self.refuses_copies(machine) => {
+            DataEffect::SalvageRunning { .. } if self.machines[machine].disk_full => {
+                unavailable("the copy does not fit")
+            }
+            DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. }
+                if self.refuses_copies(machine) =>
+            {
                 bad("etcd refuses a copy of this member")
             }
-            DataEffect::SalvageCopy { inc, .. } => self.salvage(machine, uid, inc),
+            DataEffect::SalvageCopy { inc, .. } | DataEffect::SalvageRunning { inc, .. } => {
+                self.salvage(machine, uid, inc)
+            }
             DataEffect::ReadCatalogue { inc, pointers } => {
                 let stale = self.chance(self.options.rates.stale);
                 let until = if stale { self.now.saturating_sub(STALE) } else { self.now };
@@ -66,6 +73,32 @@ impl Sim {
             DataEffect::Verify(source) => self.verify(&source),
         };
         self.unless_lost(outcome)
+    }
+
+    pub(super) fn work_on_draft(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
+        match effect {
+            DraftEffect::Discard { keep } => {
+                self.machines[machine].discard(*keep);
+                Outcome::Ok
+            }
+            DraftEffect::Prepare(draft) => {
+                self.machines[machine].discard(None);
+                match self.restore(machine, draft, draft.draft_digest()) {
+                    Outcome::Ok => self.unless_lost(self.machines[machine].prepared(draft)),
+                    failed => failed,
+                }
+            }
+        }
+    }
+
+    /// Counts the other members that answer this machine.
+    pub(super) fn ping(&self, machine: usize, urls: &[String]) -> Outcome {
+        let is_near = |at: usize| !self.machines[at].cut_from_peers;
+        let others = (0..self.machines.len())
+            .filter(|at| *at != machine && is_near(*at) && is_near(machine));
+        Outcome::Answering(
+            others.filter(|at| self.machines[*at].running().is_some()).count().min(urls.len()),
+        )
     }
 
     /// Whether etcd does not come up with a copy of the data: the data is damaged, or its log gives the

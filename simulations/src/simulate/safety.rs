@@ -38,6 +38,11 @@ impl Sim {
                 {
                     self.history.reports.insert((report.plan, *seat_id), check);
                 }
+                if let Some(report) = &new.restore
+                    && let Some(content) = report.content
+                {
+                    self.history.contents.insert((report.plan, *seat_id), content);
+                }
                 self.check_slot(change.name, old, new, wished, after);
             }
             // this row only names the agent that saves snapshots
@@ -50,7 +55,8 @@ impl Sim {
     /// S9: no write of a leader is applied after another one took the lease.
     fn check_token(&mut self, name: &str, read: Option<&ClusterRecord>, old: &ClusterRecord) {
         let epoch = |ctrl: &ClusterRecord| ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
-        let leads = !matches!(name, "acquire" | "operator" | "genesis" | "repair");
+        let leads =
+            !matches!(name, "acquire" | "operator" | "draft" | "pace" | "genesis" | "repair");
         if leads && read.is_some_and(|read| epoch(read) != epoch(old)) {
             self.fail(format!(
                 "S9: the write `{name}` was applied after its leader's epoch had ended"
@@ -101,6 +107,9 @@ impl Sim {
             self.fail("S19: a replacement began while the agents were paused".to_owned());
         }
         self.check_operation(old, new);
+        if new.pace != old.pace {
+            self.history.count(new.pace.name());
+        }
         if new.inc > old.inc {
             self.decided(old, Decision::Committed);
             self.check_commit(old, new, records);
@@ -118,7 +127,7 @@ impl Sim {
             self.history.opened.insert(new.inc);
         }
         if new.phase == Phase::Open && !matches!(old.phase, Phase::Open | Phase::Aborted) {
-            self.check_open(new);
+            self.check_open(old, new);
         }
         if new.inc > 1 && new.phase == Phase::Idle && old.phase == Phase::Healing {
             self.history.count("healed");
@@ -476,7 +485,7 @@ impl Sim {
 
     /// S14: a quorum reported the same content before clients are let in. S24: the first revision that they
     /// see is above all that clients saw before.
-    fn check_open(&mut self, new: &ClusterRecord) {
+    fn check_open(&mut self, old: &ClusterRecord, new: &ClusterRecord) {
         if new.inc > 1 {
             self.history.count("restored");
         }
@@ -487,6 +496,9 @@ impl Sim {
         let before = self.history.shown.range(..new.inc).map(|(_, shown)| *shown).max();
         if before.is_some_and(|before| before >= agreed) {
             self.fail(format!("S24: revision {agreed} is not above all that clients saw before"));
+        }
+        if old.phase == Phase::Restoring {
+            return self.check_open_unstarted(new);
         }
         // a seat with a new owner reports again, and the comparison used the earlier report
         let pinned = new.plan.as_ref().map(|pin| pin.sha256);

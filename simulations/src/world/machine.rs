@@ -6,18 +6,23 @@
 use super::etcd::MemberState;
 use protocol::{
     boot::{self, StartDecision, StoredCluster},
-    cluster::{Instance, MemberId, Nonce},
+    cluster::{Digest, Instance, MemberId, Nonce},
     effect::{MachineEffect, StartEtcd},
+    event::Outcome,
     mutant::{self, Mutant},
     observation::{
         AttemptId, DataIncarnation, EntryId, Identity, LogState, MemberData, MemberDatabase,
         MemberHost, MemberLocation, NodeObservation, PersistentState, ProbeResult, Process,
     },
+    plan::Plan,
     registry::{ClusterRecord, Records},
     time::Moment,
     version::InstalledVersions,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The content of a data volume.
 #[derive(Clone, Debug, Default)]
@@ -445,6 +450,11 @@ impl Machine {
                 self.root.ran = Some(ran.clone());
             }
             MachineEffect::MoveAside { inc } => self.move_aside(*inc),
+            MachineEffect::TakePrepared { draft, plan } => {
+                let restored = &mut self.dir_mut().restored;
+                let prepared = restored.remove(&draft.short());
+                restored.extend(prepared.map(|member| (plan.short(), member)));
+            }
             MachineEffect::Swap { plan, digest, old_inc } => {
                 self.move_aside(*old_inc);
                 let short = digest.short();
@@ -480,6 +490,23 @@ impl Machine {
             }
             _ => {}
         }
+    }
+
+    /// Deletes what was restored and never put in place, except for this plan.
+    pub fn discard(&mut self, keep: Option<Digest>) {
+        let Volume { restored, swap, .. } = self.dir_mut();
+        restored.retain(|name, _| {
+            swap.as_ref() == Some(name) || keep.is_some_and(|keep| keep.short() == *name)
+        });
+    }
+
+    /// The outcome of `Prepare`, once the member was restored for this draft.
+    pub fn prepared(&self, draft: &Plan) -> Outcome {
+        let member =
+            self.dir().restored.get(&draft.draft_digest().short()).expect("it was restored");
+        let content = member.content(BTreeSet::new());
+        let content = format!("{} {} {}", content.keys.len(), content.sum, member.revision());
+        Outcome::Prepared { content: Digest::of(content.as_bytes()), min_etcd: None }
     }
 
     /// Deletes the member's log and ends etcd. The database stays.

@@ -3,7 +3,7 @@
 
 use protocol::{
     cluster::{Digest, SeatId},
-    effect::{DataEffect, Effect, NewCluster, TableEffect},
+    effect::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
     manifest::Manifest,
     observation::{Alarm, TableState},
     plan::Plan,
@@ -189,6 +189,7 @@ pub const fn is_of_bucket(effect: &Effect) -> bool {
         }
         Effect::ExchangeVotes(_) => true,
         Effect::Data(effect) => !matches!(effect, DataEffect::OpenCopy),
+        Effect::Draft(effect) => matches!(effect, DraftEffect::Prepare(_)),
         Effect::Observe { .. }
         | Effect::Machine(_)
         | Effect::Etcd(_)

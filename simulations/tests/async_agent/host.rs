@@ -19,8 +19,8 @@ use agent::{
         clock::Clock,
         machine::{Machine, MachineError},
         snapshots::{
-            Comparison, InspectedSnapshot, RecordedContent, RehearsalResult, SalvagedData,
-            SnapshotError, Snapshots, VerifiedFile,
+            Comparison, InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember,
+            SalvagedData, SnapshotError, Snapshots, VerifiedFile,
         },
     },
 };
@@ -140,6 +140,8 @@ impl Host {
             min_members: self.min_members,
             max_loss: None,
             exports: true,
+            prepares: true,
+            slows: true,
             cloud: CloudTrust::Off,
             seats,
             bootstrap: true,
@@ -310,6 +312,14 @@ impl Machine for Host {
         Ok(())
     }
 
+    async fn take_prepared(&self, draft: Digest, plan: Digest) -> Result<(), MachineError> {
+        self.change("takes the prepared member", |machine| {
+            machine.change(&MachineEffect::TakePrepared { draft, plan })
+        })
+        .await;
+        Ok(())
+    }
+
     async fn swap(&self, plan: Digest, new_inc: u64, old_inc: u64) -> Result<(), MachineError> {
         let plan = plan.short();
         {
@@ -354,7 +364,8 @@ impl Machine for Host {
         Ok(())
     }
 
-    async fn delete_abandoned(&self, _: Option<Digest>) -> Result<(), MachineError> {
+    async fn delete_abandoned(&self, plan: Option<Digest>) -> Result<(), MachineError> {
+        self.shared.lock().machines[self.at].discard(plan);
         Ok(())
     }
 
@@ -371,6 +382,10 @@ impl Machine for Host {
 #[async_trait]
 impl Snapshots for Host {
     fn free_space(&self) -> Option<u64> {
+        None
+    }
+
+    fn volume_size(&self) -> Option<u64> {
         None
     }
 
@@ -405,6 +420,17 @@ impl Snapshots for Host {
         })
         .await;
         Ok(())
+    }
+
+    async fn compare_restored(
+        &self,
+        file: &VerifiedFile,
+        _: &Plan,
+        _: Digest,
+    ) -> Result<RestoredMember, SnapshotError> {
+        pause(20).await;
+        let content = Digest::of(format!("{:?}", read_snapshot(file.path())?).as_bytes());
+        Ok(RestoredMember { content, min_etcd: None })
     }
 
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {

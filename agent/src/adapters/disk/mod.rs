@@ -288,6 +288,14 @@ impl Machine for Disk {
         self.change(move |disk| disk.record_ran(&ran)).await
     }
 
+    async fn take_prepared(&self, draft: Digest, plan: Digest) -> Result<(), MachineError> {
+        self.change(move |disk| {
+            let [from, to] = [draft, plan].map(|digest| disk.paths.new_of(&digest.short()));
+            durable::rename(&from, &to).map_err(|why| memory_file::failed(&from, &why))
+        })
+        .await
+    }
+
     async fn swap(&self, plan: Digest, new_inc: u64, old_inc: u64) -> Result<(), MachineError> {
         self.change(move |disk| {
             let swap = Swap::new(&disk.data_dir, &plan.short(), new_inc, old_inc);

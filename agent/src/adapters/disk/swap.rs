@@ -167,13 +167,23 @@ impl SwapPaths {
     /// # Errors
     /// A directory can't be read or deleted, or it is not known which one is being put in place.
     pub(crate) fn delete_abandoned(&self, plan: Option<&str>) -> Result<(), MachineError> {
+        self.delete_restored(|name| plan.is_some_and(|plan| name == plan))
+    }
+
+    /// Deletes only what interrupted restores left.
+    pub(crate) fn delete_incomplete(&self) -> Result<(), MachineError> {
+        self.delete_restored(|_| true)
+    }
+
+    /// `stays`: whether the member of this name stays if it is complete.
+    fn delete_restored(&self, stays: impl Fn(&OsStr) -> bool) -> Result<(), MachineError> {
         let swapping = self.unfinished()?;
         let new = self.own().join("new");
         for dir in listed(&new).map_err(|why| failed(&new, &why))? {
             let name = name_of(&dir);
             let is_plan =
                 name.len() == 12 && name.as_encoded_bytes().iter().all(u8::is_ascii_hexdigit);
-            let is_wanted = plan.is_some_and(|plan| name == plan) && exists(&dir.join("complete"))?;
+            let is_wanted = stays(name) && exists(&dir.join("complete"))?;
             if is_plan && !is_wanted && swapping.as_deref().is_none_or(|swapping| name != swapping)
             {
                 fs::remove_dir_all(&dir).map_err(|why| failed(&dir, &why))?;

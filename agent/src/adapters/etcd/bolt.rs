@@ -1,8 +1,8 @@
 //! Reads etcd's database file: the layout of its pages, and the small buckets `meta`, `members` and `cluster`.
 //! From the `snap/db` of a stopped member, or a copy, it returns the last raft log entry that the database
-//! contains, the members, the versions, and the number of bytes in use. It reads at most [`PAGES_MAX`] pages of a
-//! damaged file, and writes only versions and the state of a downgrade, into copies. Layout: bbolt
-//! `internal/common`, page.go, meta.go, inode.go.
+//! contains, the members, the versions, and the number of bytes in use. For that it reads at most [`PAGES_MAX`] pages
+//! of a damaged file. It also walks through a large bucket. It writes only versions and the state of a downgrade, into
+//! copies. Layout: bbolt `internal/common`, page.go, meta.go, inode.go.
 
 use protocol::{
     cluster::MemberId,
@@ -33,8 +33,10 @@ pub(crate) const MAGIC: u32 = 0xED0C_DAED;
 pub(crate) const META: usize = HEADER + 64;
 /// Possible page sizes. bbolt uses that of the machine, mostly 4 KiB.
 pub(crate) const PAGE_SIZES: RangeInclusive<usize> = 512..=65_536;
-/// Most pages that are read for one bucket. The buckets that are read here have some KiB.
+/// Most pages that are read for a small bucket. Those have some KiB.
 const PAGES_MAX: usize = 1024;
+/// The longest page with its overflow pages. A leaf holds up to four values, and etcd advises at most 10 MiB for one.
+const PAGE_BYTES_MAX: usize = 48 << 20;
 
 /// Bucket and key of the version that a cluster's members have agreed on.
 const CLUSTER_VERSION: (&[u8], &[u8]) = (b"cluster", b"clusterVersion");
@@ -236,68 +238,102 @@ impl Database {
         file.write_all_at(&length.to_le_bytes(), element.length_at)
     }
 
-    /// The elements of a top-level bucket; none if there is no such bucket.
+    /// The elements of a small top-level bucket; none if there is no such bucket.
     fn bucket(&self, name: &[u8]) -> io::Result<BTreeMap<Vec<u8>, Element>> {
+        self.root_of(name)?.map_or_else(|| Ok(BTreeMap::new()), |root| self.elements(root))
+    }
+
+    /// Passes each key and value of a top-level bucket of any size to `take`, in the order of the keys.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub(crate) fn for_each_in(
+        &self,
+        name: &[u8],
+        mut take: impl FnMut(&[u8], &[u8]),
+    ) -> io::Result<()> {
+        let Some(root) = self.root_of(name)? else { return Ok(()) };
+        let pages = self.file.metadata()?.len() / self.meta.page as u64;
+        self.walk(root, pages as usize, |page, _, key, value| {
+            take(&page.bytes[key], &page.bytes[value])
+        })
+    }
+
+    fn root_of(&self, name: &[u8]) -> io::Result<Option<Page>> {
         let Some(bucket) = self.elements(self.page(self.meta.root)?)?.remove(name) else {
-            return Ok(BTreeMap::new());
+            return Ok(None);
         };
         match bucket.value.get(..BUCKET).map(|bucket| long(bucket, 0)) {
             None => Err(self.damaged("a bucket has no root")),
             // a small bucket is stored inline
-            Some(0) => self.elements(Page {
+            Some(0) => Ok(Some(Page {
                 at: bucket.value_at + BUCKET as u64,
                 bytes: bucket.value[BUCKET..].to_vec(),
-            }),
-            Some(root) => self.elements(self.page(root)?),
+            })),
+            Some(root) => self.page(root).map(Some),
         }
     }
 
-    /// All elements of the tree below `root`.
+    /// All elements of the small tree below `root`.
     fn elements(&self, root: Page) -> io::Result<BTreeMap<Vec<u8>, Element>> {
-        let (mut open, mut read, mut found) = (Vec::new(), 0, BTreeMap::new());
-        let mut next = Some(root);
-        while let Some(Page { at, bytes: page }) = next {
-            read += page.len().div_ceil(self.meta.page);
-            if read > PAGES_MAX {
-                return Err(self.damaged("a small bucket has too many pages"));
+        let mut found = BTreeMap::new();
+        self.walk(root, PAGES_MAX, |page, index, key, value| {
+            let element = Element {
+                value_at: page.at + value.start as u64,
+                value: page.bytes[value].to_vec(),
+                length_at: page.at + (HEADER + ELEMENT * index + 12) as u64,
+            };
+            found.insert(page.bytes[key].to_vec(), element);
+        })?;
+        Ok(found)
+    }
+
+    /// Passes each element of the tree below `root` to `take`, in order: its page, its index there, and the places of
+    /// its key and value. A tree of more than `most` pages is damaged.
+    fn walk(
+        &self,
+        root: Page,
+        most: usize,
+        mut take: impl FnMut(&Page, usize, Range<usize>, Range<usize>),
+    ) -> io::Result<()> {
+        let (mut open, mut read, mut next) = (Vec::new(), 0, Some(root));
+        let damaged = || self.damaged("a page is damaged");
+        while let Some(page) = next {
+            read += page.bytes.len().div_ceil(self.meta.page);
+            if read + open.len() > most {
+                return Err(self.damaged("a bucket has too many pages"));
             }
-            match page.get(..HEADER).map(|header| short(header, 8)) {
+            match page.bytes.get(..HEADER).map(|header| short(header, 8)) {
                 Some(BRANCH) => {
-                    for child in children(&page) {
-                        let (_, child) = child.ok_or_else(|| self.damaged("a page is damaged"))?;
-                        open.push(child);
-                    }
+                    let children: Option<Vec<_>> = children(&page.bytes).collect();
+                    open.extend(
+                        children.ok_or_else(damaged)?.iter().rev().map(|(_, child)| *child),
+                    );
                 }
                 Some(LEAF) => {
-                    for (index, element) in places(&page).enumerate() {
-                        let (_, key, value) =
-                            element.ok_or_else(|| self.damaged("a page is damaged"))?;
-                        let element = Element {
-                            value: page[value.clone()].to_vec(),
-                            value_at: at + value.start as u64,
-                            length_at: at + (HEADER + ELEMENT * index + 12) as u64,
-                        };
-                        found.insert(page[key].to_vec(), element);
+                    for (index, element) in places(&page.bytes).enumerate() {
+                        let (_, key, value) = element.ok_or_else(damaged)?;
+                        take(&page, index, key, value);
                     }
                 }
                 Some(_) | None => return Err(self.damaged("a page has the wrong type")),
             }
             next = open.pop().map(|child| self.page(child)).transpose()?;
         }
-        Ok(found)
+        Ok(())
     }
 
     /// A page with its overflow pages.
     fn page(&self, id: u64) -> io::Result<Page> {
-        let mut header = [0; HEADER];
-        let at = id.saturating_mul(self.meta.page as u64);
-        self.read(&mut header, at)?;
-        let pages = (number(&header, 12) as usize).saturating_add(1);
-        if long(&header, 0) != id || id < 2 || pages > PAGES_MAX {
+        let (size, mut bytes) = (self.meta.page, vec![0; self.meta.page]);
+        let at = id.saturating_mul(size as u64);
+        self.read(&mut bytes, at)?;
+        let length = (number(&bytes, 12) as usize).saturating_add(1).saturating_mul(size);
+        if long(&bytes, 0) != id || id < 2 || length > PAGE_BYTES_MAX {
             return Err(self.damaged("a page has the wrong id"));
         }
-        let mut bytes = vec![0; pages * self.meta.page];
-        self.read(&mut bytes, at)?;
+        bytes.resize(length, 0);
+        self.read(&mut bytes[size..], at + size as u64)?;
         Ok(Page { at, bytes })
     }
 

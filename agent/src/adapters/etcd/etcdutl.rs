@@ -7,7 +7,7 @@
 use super::{
     bolt::Database,
     child::run,
-    opening,
+    key_space, opening,
     rehearsal::{self, RehearsalRun},
     salvage::{self, StoppedMember},
     tools::{blocking, reported_version, tool_error},
@@ -25,8 +25,8 @@ use crate::{
     ports::{
         chunk_source::ChunkSource,
         snapshots::{
-            InspectedSnapshot, RecordedContent, RehearsalResult, SalvagedData, SnapshotError,
-            Snapshots, UNPACK, VerifiedFile, supports_restore,
+            InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
+            SnapshotError, Snapshots, UNPACK, VerifiedFile, supports_restore,
         },
     },
 };
@@ -213,6 +213,17 @@ impl Snapshots for Etcdutl {
         self.restore_into(&dir, file.path(), seat, plan).await
     }
 
+    async fn compare_restored(
+        &self,
+        file: &VerifiedFile,
+        plan: &Plan,
+        digest: Digest,
+    ) -> Result<RestoredMember, SnapshotError> {
+        let (snapshot, source) = (file.path().to_owned(), plan.source.clone());
+        let restored = self.paths.new_of(&digest.short()).join("member/snap/db");
+        blocking(move || key_space::compare(&snapshot, &restored, &source)).await
+    }
+
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {
         salvage::salvage(&self.etcd_dir, &self.member()?, &self.scratch(), file).await
     }
@@ -246,6 +257,11 @@ impl Snapshots for Etcdutl {
         Some(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
+    fn volume_size(&self) -> Option<u64> {
+        let stats = rustix::fs::statvfs(&self.data_dir).ok()?;
+        Some(stats.f_blocks.saturating_mul(stats.f_frsize))
+    }
+
     fn scratch(&self) -> PathBuf {
         let dir = self.paths.own().join("scratch");
         if let Err(why) = durable::make_dirs(&dir) {
@@ -256,6 +272,9 @@ impl Snapshots for Etcdutl {
 
     async fn clear_scratch(&self) -> Result<(), SnapshotError> {
         let dir = self.paths.own().join("scratch");
+        if let Err(why) = self.paths.delete_incomplete() {
+            tracing::warn!("what an interrupted restore left can't be deleted: {why}");
+        }
         blocking(move || clear_scratch(&dir)).await
     }
 }

@@ -1,6 +1,7 @@
 //! etcd's API, its tools, and members that are started on copies of data.
 
 pub(crate) mod opening;
+mod key_space;
 pub(crate) mod child;
 pub(crate) mod flags;
 pub(crate) mod flags_as_file;

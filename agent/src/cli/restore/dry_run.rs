@@ -223,6 +223,6 @@ fn too_full(status: &StatusDocument, size: u64) -> Vec<ReasonDocument> {
 
 /// Seconds from the first fence until clients are let in.
 fn estimate(check: Span, size: u64, timers: &Timers) -> u64 {
-    let waits = timers.drain + timers.poll.times(ROUNDS);
+    let waits = timers.poll.times(ROUNDS);
     (waits + check.times(PASSES) + time_to_start(size)).0.div_ceil(1000)
 }

@@ -178,6 +178,9 @@ impl ChangeWatcher {
         // agents of the first release do not report their snapshots
         let is_known = overview.members.iter().all(|it| it.disk.is_some() || it.state != "healthy");
         let serves = matches!(state, ClusterState::Healthy | ClusterState::Degraded);
+        // At the slow pace the saver's report is minutes old, so only the saver can tell.
+        let is_saver = status.newest.as_ref().is_some_and(|own| own.revision == saved);
+        let is_known = is_known && (is_saver || !status.pace.is_slow());
         let waits = self.unsaved.filter(|(revision, _)| saved < *revision);
         let unsaved = waits.or_else(|| (saved < highest).then_some((highest, overview.now)));
         self.unsaved = unsaved.filter(|_| serves && is_known && status.save_period.0 > 0);

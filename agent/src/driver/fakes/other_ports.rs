@@ -9,8 +9,8 @@ use crate::ports::{
     registry::{Registry, RowWrite, TableRow},
     service::{Service, ServiceError},
     snapshots::{
-        InspectedSnapshot, RecordedContent, RehearsalResult, SalvagedData, SnapshotError,
-        Snapshots, VerifiedFile,
+        InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
+        SnapshotError, Snapshots, VerifiedFile,
     },
 };
 use async_trait::async_trait;
@@ -123,6 +123,10 @@ impl Machine for FakePorts {
         no_disk()
     }
 
+    async fn take_prepared(&self, _: Digest, _: Digest) -> Result<(), MachineError> {
+        no_disk()
+    }
+
     async fn swap(&self, _: Digest, _: u64, _: u64) -> Result<(), MachineError> {
         no_disk()
     }
@@ -139,6 +143,9 @@ impl Machine for FakePorts {
         no_disk()
     }
 }
+
+/// The size of the data volume in bytes.
+const VOLUME: u64 = 10_000_000_000;
 
 /// A file that is read in one chunk. The flag is set once it was read.
 struct Whole(Vec<u8>, bool);
@@ -175,6 +182,15 @@ impl Snapshots for FakePorts {
         no_tool()
     }
 
+    async fn compare_restored(
+        &self,
+        _: &VerifiedFile,
+        _: &Plan,
+        _: Digest,
+    ) -> Result<RestoredMember, SnapshotError> {
+        no_tool()
+    }
+
     async fn salvage(&self, _: &Path) -> Result<SalvagedData, SnapshotError> {
         no_tool()
     }
@@ -202,6 +218,10 @@ impl Snapshots for FakePorts {
 
     fn free_space(&self) -> Option<u64> {
         self.state().room
+    }
+
+    fn volume_size(&self) -> Option<u64> {
+        Some(VOLUME)
     }
 
     fn scratch(&self) -> PathBuf {

@@ -12,6 +12,7 @@ pub(crate) mod manifest_cache;
 pub(crate) mod temporary_file;
 mod counted;
 mod old_member;
+mod prepare;
 pub(crate) mod diff;
 pub(crate) mod content;
 pub(crate) mod catalogue;
@@ -132,6 +133,7 @@ impl Executor {
         if manifest.data == data.key {
             step.join(&mut chain); // not earlier: a pack must not build on data without a manifest
         }
+        self.manifest_cache.lock().await.keep_for_next_save(save, before, &manifest);
         if save.exports(manifest.doubt, !is_pack(&data.key)) {
             self.renew_export(uid, &data.key, &manifest, save.keeps_foreign_file).await?;
         }
@@ -159,7 +161,10 @@ impl Executor {
         uid: &str,
         save: &SaveRequest,
     ) -> Result<Vec<Manifest>, Failure> {
-        let read = self.manifests(uid, save.inc, &[]).await;
+        if let Some(known) = self.manifest_cache.lock().await.take_unchanged(save) {
+            return Ok(known);
+        }
+        let read = self.manifests(uid, save.inc, &save.pointers).await;
         match (read, save.reason) {
             (Err(failure), SnapshotTrigger::Suspicion | SnapshotTrigger::BeforeRollback) => {
                 tracing::warn!(
@@ -337,6 +342,9 @@ impl Executor {
             return self.earlier_manifest(uid, &key).await;
         }
         match manifest.doubt {
+            None if manifest.reason == SnapshotTrigger::Timer => {
+                tracing::debug!(key, "snapshot published")
+            }
             None | Some(Doubt::Uncommitted) => tracing::info!(
                 key,
                 revision = manifest.revision,
@@ -365,6 +373,7 @@ impl Executor {
         };
         self.cache.forget().await; // the disk may be too small for two snapshots
         if self.has_space(space::needed(source.size), "to download a snapshot").is_err() {
+            let _alone = self.restoring.lock().await;
             self.delete_abandoned(None).await; // what the present plan needs is restored again
         }
         let file = self.fetch(uid, object_ref, source.size).await?;
@@ -384,6 +393,7 @@ impl Executor {
         let Some(object_ref) = &plan.source.object else {
             return Err(bad("the plan has no snapshot to restore"));
         };
+        let _alone = self.restoring.lock().await;
         self.delete_abandoned(Some(digest)).await;
         let size = plan.source.size;
         let is_here = self.cache.is_of(object_ref).await;

@@ -42,6 +42,12 @@ impl Executor {
         Err(Failure { kind: FailureKind::NoSpace, text })
     }
 
+    /// The same, with a tenth of the volume to spare.
+    pub(crate) fn has_spare_space(&self, needed: u64, purpose: &str) -> Result<(), Failure> {
+        let spare = self.ports.snapshots.volume_size().unwrap_or(0) / 10;
+        self.has_space(needed.saturating_add(spare), &format!("{purpose} ahead of time"))
+    }
+
     /// Adds to a failure for lack of space how much is free and what to do. The system's own error, when a
     /// disk fills up during a write, says neither.
     pub(crate) fn with_advice(&self, failure: Failure) -> Failure {

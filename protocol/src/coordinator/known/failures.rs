@@ -93,7 +93,14 @@ impl VolatileState {
 
     /// Records a failure.
     pub(crate) fn failed(&mut self, now: Moment, effect: &Effect, failure: Failure) {
+        self.pace.disturb("a call has failed");
         match effect {
+            Effect::Draft(effect) => self.preparation.ended_in_failure(effect),
+            // The restore needs no early salvage, so its failure is no shortage that others should wait for.
+            Effect::Data(DataEffect::SalvageRunning { .. }) => {
+                self.preparation.failed_salvages += 1;
+                return;
+            }
             Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_)) => {
                 self.must_read = true;
             }
@@ -103,7 +110,7 @@ impl VolatileState {
             | Effect::ReadInstanceStates(_) => {}
             Effect::Machine(effect) => self.machine_failed(now, effect, failure.kind),
             Effect::Data(effect) => self.data_failed(effect, failure.kind),
-            Effect::Etcd(EtcdEffect::ListMembers) => {}
+            Effect::Etcd(EtcdEffect::ListMembers | EtcdEffect::Ping(_)) => {}
             Effect::Etcd(EtcdEffect::Disarm { .. }) => self.disarmed = Some(now),
             // etcd may have changed its members, and only the answer was lost.
             Effect::Etcd(
@@ -131,6 +138,10 @@ impl VolatileState {
             }
             MachineEffect::RemoveFenceMarker(_) => {
                 self.marker = None; // the marker may be gone; the next observation shows it
+                self.mark_changed(now);
+            }
+            MachineEffect::TakePrepared { .. } => {
+                self.preparation.prepared = None; // the snapshot is restored anew
                 self.mark_changed(now);
             }
             // The effect may be half done, so earlier observations no longer count.
@@ -170,6 +181,7 @@ impl VolatileState {
                 self.tried_data(EtcdVerdict::Refused);
             }
             DataEffect::OpenCopy
+            | DataEffect::SalvageRunning { .. }
             | DataEffect::FetchPlan(_)
             | DataEffect::PutPlan(_)
             | DataEffect::Verify(_)

@@ -5,6 +5,8 @@ pub(crate) mod failures;
 pub(crate) mod contradictions;
 pub(crate) mod instance_history;
 pub(crate) mod operator_stops;
+pub(crate) mod pace;
+pub(crate) mod preparation;
 pub(crate) mod progress;
 pub(crate) mod lanes;
 pub(crate) mod commands;

@@ -43,9 +43,14 @@ impl Progress {
         self.recorded = Some(at);
     }
 
-    /// The progress to record now.
-    pub(crate) fn due(&self, now: Moment, member: MemberId) -> Option<MemberProgress> {
-        let rested = self.recorded.is_some_and(|at| now.since(at) >= PERIOD);
+    /// The progress to record now. `rarely`: the least time between two records, if that is longer than usual.
+    pub(crate) fn due(
+        &self,
+        now: Moment,
+        member: MemberId,
+        rarely: Span,
+    ) -> Option<MemberProgress> {
+        let rested = self.recorded.is_some_and(|at| now.since(at) >= PERIOD.max(rarely));
         self.on_disk.filter(|reached| rested && reached.member_id == member)
     }
 }
@@ -77,7 +82,9 @@ mod tests {
     fn progress_is_recorded_once_it_has_settled() {
         let mut progress = Progress::default();
         let due = |progress: &Progress, second: u64, member| {
-            progress.due(Moment(second * 1000), MemberId(member)).map(|reached| reached.index)
+            progress
+                .due(Moment(second * 1000), MemberId(member), Span(0))
+                .map(|reached| reached.index)
         };
         for second in 0..=70 {
             progress.see(Moment(second * 1000), &status(1, 100 + second));

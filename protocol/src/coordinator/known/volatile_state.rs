@@ -4,10 +4,17 @@
 use crate::{
     cluster::{ClusterId, Digest, MemberId, Nonce, SeatId},
     coordinator::known::{
-        contradictions::Contradictions, instance_history::InstanceHistory,
-        operator_stops::OperatorStops, progress::Progress,
+        contradictions::Contradictions,
+        instance_history::InstanceHistory,
+        operator_stops::OperatorStops,
+        pace::PaceHistory,
+        preparation::{Preparation, PreparedMember},
+        progress::Progress,
     },
-    effect::{DataEffect, Effect, Lane, ListedMember, MachineEffect, SaveRequest, TableEffect},
+    effect::{
+        DataEffect, DraftEffect, Effect, Lane, ListedMember, MachineEffect, SaveRequest,
+        TableEffect,
+    },
     event::{Failure, Outcome},
     lease::LeaseWatch,
     limits::Timers,
@@ -19,8 +26,8 @@ use crate::{
     plan::Plan,
     received_votes::ReceivedVotes,
     registry::{
-        ApprovalReason, Change, ObjectRef, Phase, RecordChange, Records, RestoreSource, SeatRecord,
-        WaitingFor, WriteOutcome,
+        ApprovalReason, Change, ClusterRecord, ObjectRef, Phase, RecordChange, Records,
+        RestoreSource, SeatRecord, WaitingFor, WriteOutcome,
     },
     time::{Moment, Span},
     version::EtcdVersion,
@@ -119,6 +126,8 @@ pub(crate) struct VolatileState {
     pub(crate) votes: ReceivedVotes,
     /// The seats whose votes could not be read the last time, and why.
     pub(crate) unreadable_votes: Vec<(SeatId, String)>,
+    /// How old the votes were when they were read last, by their dates.
+    pub(crate) vote_ages: Vec<(SeatId, Span)>,
     pub(crate) votes_asked: Option<Moment>,
     pub(crate) seq: u64,
     /// The highest revision of this machine's member, with its incarnation.
@@ -161,7 +170,10 @@ pub(crate) struct VolatileState {
     pub(crate) peers_asked: Option<Moment>,
 
     pub(crate) plan: Option<(ObjectRef, Plan)>,
-    pub(crate) drafted: Option<(ObjectRef, Plan)>,
+    /// The plan that this leader wrote to the bucket and has not committed yet.
+    pub(crate) written_plan: Option<(ObjectRef, Plan)>,
+    pub(crate) preparation: Preparation,
+    pub(crate) pace: PaceHistory,
     /// The snapshots of the present incarnation.
     pub(crate) catalogue: Option<Catalogue>,
     /// Those of the previous incarnation, which are needed until the present one is open.
@@ -228,20 +240,13 @@ impl VolatileState {
             (Effect::Table(TableEffect::Write(change)), Outcome::Written(written)) => {
                 self.wrote(asked, &change, written)
             }
-            (_, Outcome::Votes { read, unreadable }) => {
+            (_, Outcome::Votes { read, unreadable, ages }) => {
                 self.votes.record(asked, &read, timers);
                 let ctrl = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());
                 self.contradictions.compare_votes(now, ctrl, &read);
-                self.unreadable_votes = unreadable;
+                (self.unreadable_votes, self.vote_ages) = (unreadable, ages);
             }
-            (_, Outcome::Observed(observation)) => {
-                if self.observation.is_none() {
-                    // The first observation shows what earlier processes of this agent
-                    // have read of the table.
-                    self.contradictions.has_reached(now, observation.persistent_state.reached());
-                }
-                self.record_observation(asked, observation);
-            }
+            (_, Outcome::Observed(observation)) => self.record_observation(now, asked, observation),
             (Effect::Machine(MachineEffect::ReadLog), Outcome::Log(log)) => {
                 self.log = self.marker.map(|marker| (marker.attempt, Some(log)))
             }
@@ -253,15 +258,16 @@ impl VolatileState {
                 self.tried_data(EtcdVerdict::Started)
             }
             (Effect::Data(DataEffect::PutPlan(plan)), Outcome::PlanWritten(pin)) => {
-                self.drafted = Some((pin, *plan))
+                self.written_plan = Some((pin, *plan))
             }
             (Effect::Data(DataEffect::Save(save)), Outcome::Saved(manifest)) => {
                 self.saved_by(now, asked, &save, manifest)
             }
-            (Effect::Data(DataEffect::SalvageCopy { .. }), Outcome::Saved(manifest)) => {
-                self.saved = Some((now, manifest));
-                self.catalogue = None;
+            (Effect::Data(salvage), Outcome::Saved(manifest)) => {
+                self.salvaged(now, &salvage, manifest)
             }
+            (Effect::Draft(effect), outcome) => self.draft_effect_ended(now, &effect, &outcome),
+            (_, Outcome::Answering(answering)) => self.pace.take_ping(asked, answering),
             (
                 Effect::Data(DataEffect::ReadCatalogue { inc, pointers }),
                 Outcome::Catalogue(manifests),
@@ -278,12 +284,45 @@ impl VolatileState {
                 self.instance_history.take(asked, &answers);
             }
             (Effect::Machine(effect), Outcome::Ok) => self.machine_changed(now, &effect),
-            (Effect::Data(DataEffect::Restore(..)), Outcome::Ok) => self.etcd_changed(now),
+            (Effect::Data(DataEffect::Restore(..)), Outcome::Ok) => {
+                self.preparation.prepared = None;
+                self.etcd_changed(now);
+            }
             (Effect::Etcd(effect), Outcome::Ok | Outcome::LearnerAdded(_)) => {
                 self.etcd_changed(now);
                 self.disarmed = effect.disarms().then_some(now).or(self.disarmed);
             }
             (effect, outcome) => unreachable!("the driver answered {effect:?} with {outcome:?}"),
+        }
+    }
+
+    fn salvaged(&mut self, now: Moment, salvage: &DataEffect, manifest: Manifest) {
+        self.preparation.is_salvaged = matches!(salvage, DataEffect::SalvageRunning { .. });
+        self.saved = Some((now, manifest));
+        self.catalogue = None;
+    }
+
+    fn draft_effect_ended(&mut self, now: Moment, effect: &DraftEffect, outcome: &Outcome) {
+        self.mark_changed(now);
+        self.preparation.has_files = Some(matches!(effect, DraftEffect::Prepare(_)));
+        if let (DraftEffect::Prepare(draft), &Outcome::Prepared { content, min_etcd }) =
+            (effect, outcome)
+        {
+            self.preparation.prepared =
+                Some(PreparedMember { draft: draft.draft_digest(), content });
+            self.min_etcd.extend(draft.source.object.as_ref().map(|pin| pin.sha256).zip(min_etcd));
+        }
+    }
+
+    /// Notes since when the pace and the draft are on record.
+    fn track_pace_and_draft(&mut self, now: Moment, ctrl: &ClusterRecord) {
+        if self.pace.recorded.0 != ctrl.pace {
+            self.pace.recorded = (ctrl.pace, now);
+            self.votes.change_pace(now, ctrl.pace);
+        }
+        let before = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());
+        if before.is_some_and(|before| before.draft != ctrl.draft) {
+            self.preparation.draft_changed = Some(now);
         }
     }
 
@@ -301,6 +340,7 @@ impl VolatileState {
         self.instance_history.see(now, &records);
         if let Some(ctrl) = &records.ctrl {
             self.watch.record(now, ctrl.lease.as_ref(), timers);
+            self.track_pace_and_draft(now, ctrl);
             let stands = (ctrl.phase, ctrl.attempt, ctrl.plan.as_ref().map(|pin| pin.sha256));
             if self.phase_since.is_none_or(|(stood, _)| stood != stands) {
                 self.phase_since = Some((stands, now));
@@ -338,6 +378,7 @@ impl VolatileState {
             let stands = self.saver_since.as_ref().is_some_and(|(rvn, _)| *rvn == saver.rvn);
             if !stands {
                 self.saver_since = Some((saver.rvn.clone(), now));
+                self.pace.written_since = None;
             }
         }
         let before = self.records.as_ref().filter(|_| !self.bad.is_empty());
@@ -427,7 +468,12 @@ impl VolatileState {
         }
     }
 
-    fn record_observation(&mut self, asked: Moment, observation: NodeObservation) {
+    fn record_observation(&mut self, now: Moment, asked: Moment, observation: NodeObservation) {
+        if self.observation.is_none() {
+            // The first observation shows what earlier processes of this agent have read of the table.
+            self.contradictions.has_reached(now, observation.persistent_state.reached());
+        }
+        self.preparation.has_files.get_or_insert(!observation.data.restored.is_empty());
         self.must_observe = self.changed.is_some_and(|changed| asked < changed);
         if self.marker_removed.is_none_or(|marker_removed| marker_removed < asked) {
             self.marker = self.marker.max(observation.persistent_state.fence_marker); // an older one shows the removed marker
@@ -439,8 +485,10 @@ impl VolatileState {
             self.starts = 0;
             self.opened_data = Some((Some(status.member_id), EtcdVerdict::Started));
             self.progress.see(asked, status);
+            self.pace.see(asked, status);
             if status.linearizable {
                 self.reached = Some((status.cluster_id, asked));
+                self.preparation.reached_quorum();
             }
             let inc = observation.persistent_state.ran.as_ref().map_or(0, |ran| ran.inc);
             if self.revision.0 == inc {
@@ -514,6 +562,7 @@ impl VolatileState {
                 self.opened_data = None;
                 self.starts = 0;
             }
+            MachineEffect::TakePrepared { .. } => self.preparation.has_files = Some(false),
             MachineEffect::Stop
             | MachineEffect::StoreOpened(_)
             | MachineEffect::StoreSeat(..)
@@ -551,9 +600,9 @@ mod tests {
         for change in changes {
             let mut known = VolatileState::default();
             change(&mut known);
-            known.record_observation(Moment(4), observation());
+            known.record_observation(Moment(4), Moment(4), observation());
             assert!(known.must_observe, "it was asked for before");
-            known.record_observation(Moment(5), observation());
+            known.record_observation(Moment(5), Moment(5), observation());
             assert!(!known.must_observe);
         }
     }

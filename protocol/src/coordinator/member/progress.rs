@@ -19,7 +19,11 @@ impl ClusterView<'_> {
             progress.on_disk.filter(|reached| reached.member_id == ran.member_id)?
         } else {
             progress
-                .due(self.now, ran.member_id)
+                .due(
+                    self.now,
+                    ran.member_id,
+                    self.timers().slow_vote.times(2 * u64::from(self.spares_writes())),
+                )
                 .filter(|reached| reached.index > self.reached())?
         };
         let change = change::record_progress(self.seat_id, self.mine, ran, reached);

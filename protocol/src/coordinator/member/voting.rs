@@ -44,6 +44,7 @@ impl ClusterView<'_> {
             etcd_error: self.observation.etcd_error.clone(),
             follows_lock: true,
             learner_applied: joins.then(|| self.answer().map_or(0, |status| status.applied)),
+            calm: self.core.is_calm(self.now).then(|| self.timers().longest_slow_poll()),
         })
     }
 

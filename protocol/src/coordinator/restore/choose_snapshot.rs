@@ -146,19 +146,30 @@ impl ClusterView<'_> {
     fn choose(&self, catalogue: &[Manifest]) -> Result<(RestoreSource, Vec<String>), Step> {
         // A snapshot that was whole in an earlier attempt may be gone now.
         let since = self.core.known.phase_since.map(|(_, since)| since).unwrap_or_default();
+        let Some((source, fallbacks)) = self.best_source(catalogue) else {
+            return self.choose_another();
+        };
+        self.prepared_or_proven(&source, since).map(|()| (source, fallbacks))
+    }
+
+    /// The source that would be restored now, and the keys of the next older snapshots.
+    pub(crate) fn best_source(
+        &self,
+        catalogue: &[Manifest],
+    ) -> Option<(RestoreSource, Vec<String>)> {
+        let highest = self.highest_seen(catalogue);
         match source::choose(self.ctrl, catalogue, &self.bad_snapshots()) {
             SourceChoice::Manifest(manifest, fallbacks) => {
-                let source = RestoreSource {
-                    other_members: source::other_members(self.ctrl, &manifest),
-                    ..source::from_manifest(&manifest, self.highest_seen(catalogue))
-                };
-                self.proven(&source, since).map(|()| (source, fallbacks))
+                let other_members = source::other_members(self.ctrl, &manifest);
+                Some((
+                    RestoreSource { other_members, ..source::from_manifest(&manifest, highest) },
+                    fallbacks,
+                ))
             }
             SourceChoice::Again(source) => {
-                let source = source::restore_again(&source, self.highest_seen(catalogue));
-                self.proven(&source, since).map(|()| (source, Vec::new()))
+                Some((source::restore_again(&source, highest), Vec::new()))
             }
-            SourceChoice::None => self.choose_another(),
+            SourceChoice::None => None,
         }
     }
 
@@ -397,12 +408,12 @@ impl ClusterView<'_> {
     ) -> Option<Step> {
         let (source, fallbacks) = chosen;
         let epoch = self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
-        let drafted = self.core.known.drafted.as_ref().filter(|(_, plan)| {
+        let written = self.core.known.written_plan.as_ref().filter(|(_, plan)| {
             let same = (plan.attempt, plan.epoch, plan.inc)
                 == (self.ctrl.attempt, epoch, self.ctrl.inc + 1);
             same && plan.source == source && plan.seats == self.new_seats(source.min_etcd)
         });
-        if let Some((pin, plan)) = drafted {
+        if let Some((pin, plan)) = written {
             let counted: Vec<_> = standing.fenced.iter().map(|(seat_id, _)| *seat_id).collect();
             let text = alloc::format!(
                 "commits restore attempt {}: incarnation {} ends, and revision {} is restored; {}",
@@ -440,6 +451,10 @@ impl ClusterView<'_> {
         alloc::format!("; passed over, since they could not be restored: {}", keys.join(", "))
     }
 
+    pub(crate) fn new_token(&self, inc: u64) -> String {
+        alloc::format!("{}-{inc}-{}", self.ctrl.uid, self.core.fresh("token"))
+    }
+
     pub(crate) fn new_plan(
         &self,
         source: RestoreSource,
@@ -456,7 +471,10 @@ impl ClusterView<'_> {
             inc,
             attempt: self.ctrl.attempt,
             epoch: self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch),
-            token: alloc::format!("{}-{inc}-{}", self.ctrl.uid, self.core.fresh("token")),
+            token: self
+                .drafted_token(&source)
+                .filter(|_| inc > self.ctrl.inc)
+                .unwrap_or_else(|| self.new_token(inc)),
             seats: self.new_seats(source.min_etcd),
             source,
             fallbacks,

@@ -93,6 +93,7 @@ impl ClusterView<'_> {
         if !answers
             || self.core.known.final_snapshot == Some(self.ctrl.attempt)
             || self.is_saved_lately()
+            || self.is_salvaged_early()
         {
             return None;
         }
@@ -111,7 +112,7 @@ impl ClusterView<'_> {
         }
         let saving = matches!(
             self.core.lanes.running(effect.lane()),
-            Some(Effect::Data(DataEffect::Save(_)))
+            Some(Effect::Data(DataEffect::Save(_) | DataEffect::SalvageRunning { .. }))
         );
         saving.then(|| {
             Step::Wait(Reason::new(
@@ -471,12 +472,7 @@ impl ClusterView<'_> {
     /// member has newer data, and for `timers.permanent`, if a silent machine may make a restart enough.
     fn wait_to_gather(&self, standing: &FenceStatus) -> Option<Step> {
         let blocking = self.waited_since(self.core.known.blocking_since.map(|(_, since)| since));
-        if blocking < self.timers().drain {
-            return Step::wait(
-                ReasonCode::Gathering,
-                "waits for Raft messages that may still be on their way",
-            );
-        }
+
         let may_recover = self.ctrl.is_guarded()
             && standing.may_recover
             && !standing.recoverable // they have moved

@@ -8,4 +8,5 @@ pub(crate) mod fencing;
 pub(crate) mod healing;
 pub(crate) mod restoring;
 pub(crate) mod versions;
+mod preparing;
 pub(crate) mod preview;

@@ -1,6 +1,6 @@
 //! The phases COMMITTED to OPEN (docs/protocol.md#new-incarnation): each agent restores the plan's snapshot
 //! beside its old data, puts it in place and starts etcd in quarantine. The leader compares the members and
-//! lets clients in.
+//! lets clients in. If all members were prepared, it compares them before their start, and none needs a quarantine.
 //!
 //! A member follows only the plan that the cluster record names. The leader reads the members' reports from
 //! the lock table and never connects to them.
@@ -73,7 +73,13 @@ impl ClusterView<'_> {
             };
             return Step::wait(ReasonCode::Unable, text);
         }
-        self.report(RestoreReport { plan, attempt: self.ctrl.attempt, started: None, failed: true })
+        self.report(RestoreReport {
+            plan,
+            content: None,
+            attempt: self.ctrl.attempt,
+            started: None,
+            failed: true,
+        })
     }
 
     /// Restores the snapshot beside the old data, and reports it.
@@ -120,15 +126,20 @@ impl ClusterView<'_> {
             return self.report_failure(digest);
         }
         if !empty && !ready {
-            return Step::act(
-                DataEffect::Restore(plan.clone().into(), digest),
-                ReasonCode::Restoring,
-                "restores the plan's snapshot beside the old data",
-            );
+            let text = "restores the plan's snapshot beside the old data";
+            let restore = || {
+                Step::act(
+                    DataEffect::Restore(plan.clone().into(), digest),
+                    ReasonCode::Restoring,
+                    text,
+                )
+            };
+            return self.take_prepared(plan, digest).or_else(restore);
         }
         if has_failed || reported.is_none_or(|restored| restored.attempt != self.ctrl.attempt) {
             return self.report(RestoreReport {
                 plan: digest,
+                content: self.prepared_content(plan),
                 attempt: self.ctrl.attempt,
                 started: None,
                 failed: false,
@@ -216,6 +227,7 @@ impl ClusterView<'_> {
             StartReport { cluster_id: status.cluster_id, leader: status.leader, revision, check };
         self.report(RestoreReport {
             plan,
+            content: None,
             attempt: self.ctrl.attempt,
             started: Some(started),
             failed: false,
@@ -241,6 +253,11 @@ impl ClusterView<'_> {
             .collect()
     }
 
+    /// Whether clients were let in before any member had started.
+    pub(crate) fn was_opened_unstarted(&self) -> bool {
+        self.ctrl.phase == Phase::Open && is_same_content(&self.reports())
+    }
+
     /// No member starts before all have restored the snapshot, or after `timers.restore` a quorum of them.
     pub(crate) fn lead_restoring(&self) -> Option<Step> {
         let reports = self.reports();
@@ -249,6 +266,13 @@ impl ClusterView<'_> {
         let all = self.ctrl.members.len();
         let enough = ready >= quorum(all)
             && (ready + failed == all || self.in_phase() >= self.timers().restore);
+        if ready == all && is_same_content(&reports) {
+            return self.go(
+                Phase::Open,
+                ReasonCode::Opening,
+                &alloc::format!("{all} members were prepared with the same data"),
+            );
+        }
         if ready == all || enough {
             return self.go(
                 Phase::Starting,
@@ -297,14 +321,14 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::MinMembers, text);
         }
         let epoch = self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
-        let drafted = self.core.known.drafted.as_ref().filter(|(pin, plan)| {
+        let written = self.core.known.written_plan.as_ref().filter(|(pin, plan)| {
             let same =
                 (plan.inc, plan.attempt, plan.epoch) == (self.ctrl.inc, self.ctrl.attempt, epoch);
             same && plan.source == source
                 && plan.seats == seats
                 && Some(pin) != self.ctrl.plan.as_ref()
         });
-        if let Some((pin, plan)) = drafted {
+        if let Some((pin, plan)) = written {
             let text = alloc::format!(
                 "records another plan, from revision {}: too few nodes could restore the last one",
                 plan.source.revision
@@ -419,4 +443,11 @@ impl ClusterView<'_> {
         }
         None
     }
+}
+
+/// Whether all these members were prepared, and hold the same key space (S14).
+fn is_same_content(reports: &[(SeatId, &RestoreReport)]) -> bool {
+    let mut contents: BTreeSet<_> = reports.iter().map(|(_, report)| report.content).collect();
+    contents.retain(|content| content.is_some() || !mutant::is(Mutant::OpenUncompared));
+    contents.len() == 1 && !contents.contains(&None)
 }

@@ -5,6 +5,7 @@
 //! slower affects all of them.
 
 mod chart;
+mod latency;
 mod manual;
 mod tables;
 
@@ -24,11 +25,14 @@ use std::{path::Path, str::FromStr, sync::Arc, time::Instant};
 
 /// Writes before a loss, so that a survivor has some that no snapshot has.
 const WRITES: usize = 200;
+const LATENCY_ROUNDS: usize = 3;
 /// With etcd's defaults the filling would end at 2 GB, and each member would keep all of it in memory.
 const SETTINGS: &[(&str, &str)] =
     &[("ETCD_QUOTA_BACKEND_BYTES", "8589934592"), ("ETCD_SNAPSHOT_COUNT", "1000")];
 /// Three members, the script's three with their downloads, an old member and the bucket each have the database.
 const COPIES: u64 = 14;
+/// Above this size in MB there is one round, which takes a quarter of an hour.
+const LARGE: u64 = 2000;
 
 /// A size of the database, and the agents' timers: `1000` or `1000:quick`.
 #[derive(Clone, Copy, Debug)]
@@ -62,6 +66,9 @@ struct Measured {
     two_lost: Spread,
     manual: Spread,
     etcd_start: Spread,
+    /// The 99th percentile of write latency in ms: without agents, with them, and during saves. Short timers allow no
+    /// pause of the agents.
+    latency: Option<[Spread; 3]>,
     /// The highest resident memory of any agent.
     peak_mb: f64,
 }
@@ -90,7 +97,7 @@ pub async fn run(
         let options = DrillOptions { pace: case.pace, settings: SETTINGS, ..options.clone() };
         all.push(measure(&options, *case, rounds).await?);
         // after each case, because a later one may fail
-        part = tables::part(&all, rounds)?;
+        part = tables::part(&all)?;
         std::fs::write(file.with_file_name(chart::FILE), chart::svg(&all))?;
         page::write_part(file, &part)?;
     }
@@ -100,8 +107,21 @@ pub async fn run(
 async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<Measured> {
     let cluster = filled_cluster(options, case).await?;
     let timeline = Timeline::follow(cluster.sockets(), Arc::new(drop));
+    let mut latencies = Vec::new();
+    for _ in (0..LATENCY_ROUNDS).filter(|_| case.pace == Pace::Production) {
+        tokio::task::spawn_blocking(rustix::fs::sync).await?;
+        latencies.push(latency::measure(&cluster).await?);
+        keep_newest_snapshot(&cluster).await?;
+    }
+    let latency = [0, 1, 2].map(|at| Spread::of(latencies.iter().map(|p99| p99[at])));
+    let latency = if let [Some(without), Some(beside), Some(saving)] = latency {
+        Some([without, beside, saving])
+    } else {
+        None
+    };
     let mut writer = Writer::start(&cluster.urls());
     let mut seconds = Vec::new();
+    let rounds = if case.megabytes > LARGE { 1 } else { rounds };
     for round in 1..=rounds {
         let all_lost = recover(&cluster, &timeline, &mut writer, 3).await?;
         let two_lost = recover(&cluster, &timeline, &mut writer, 2).await?;
@@ -121,6 +141,7 @@ async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<
         two_lost: spread(1)?,
         manual: spread(2)?,
         etcd_start: spread(3)?,
+        latency,
         peak_mb,
     })
 }
@@ -171,6 +192,18 @@ async fn recover(
     }
     make_room(cluster, inc).await?;
     Ok((written - confirmed).as_secs_f64())
+}
+
+/// Deletes the full snapshots that the operator's saves have added, but the last.
+async fn keep_newest_snapshot(cluster: &Cluster) -> Fallible<()> {
+    let store = cluster.stores.bucket().await?;
+    let mut full = store.list_stored(PREFIX).await?;
+    full.retain(|it| it.key.contains("/data/") && it.key.ends_with(".db") && it.size > 100_000_000);
+    full.sort_by_key(|it| it.age);
+    for old in full.iter().skip(1) {
+        store.delete(&old.key).await?;
+    }
+    Ok(())
 }
 
 /// Deletes the snapshots of an incarnation that has ended, because each recovery adds the database's size.

@@ -21,6 +21,8 @@ mod operator;
 mod snapshots;
 mod damage;
 mod saved;
+mod prepared;
+mod slow_pace;
 mod sealed;
 mod store_down;
 mod strangers;
@@ -30,7 +32,7 @@ mod upgrade;
 
 pub use self::{
     downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
-    operator::OperatorDrill, patroni::PatroniDrill,
+    operator::OperatorDrill, patroni::PatroniDrill, prepared::Preparation,
 };
 
 use super::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
@@ -148,6 +150,10 @@ pub enum Scenario {
     Twice,
     /// An etcd lease expires between the restore and phase OPEN.
     ShortLease,
+    /// A restore is prepared while the loss is confirmed.
+    Prepared(Preparation),
+    /// The quorum is lost while the agents are at the slow pace.
+    SlowPace,
     /// S3 can't be reached from before the failure on.
     S3Down,
     /// Disks are lost in the middle of a downgrade of etcd.
@@ -186,7 +192,7 @@ pub enum Scenario {
 }
 
 /// All drills, the short ones first.
-pub const ALL: [Scenario; 57] = [
+pub const ALL: [Scenario; 61] = [
     Scenario::QuorumLost { rested: false },
     Scenario::QuorumLost { rested: true },
     Scenario::OneMemberLost(Part::Everything),
@@ -206,6 +212,10 @@ pub const ALL: [Scenario; 57] = [
     Scenario::Operator(OperatorDrill::Undo),
     Scenario::Operator(OperatorDrill::OldMember),
     Scenario::Operator(OperatorDrill::Prometheus),
+    Scenario::Prepared(Preparation::InTime),
+    Scenario::Prepared(Preparation::FalseAlarm),
+    Scenario::Prepared(Preparation::AgentsKilled),
+    Scenario::SlowPace,
     Scenario::Reboot,
     Scenario::Twice,
     Scenario::ShortLease,
@@ -265,6 +275,8 @@ impl Scenario {
             Self::LeaderKilled(point) => format!("leader-killed:{point}"),
             Self::NoEvidence(Outcome::Replacements) => "no-evidence:replacements".into(),
             Self::NoEvidence(Outcome::MinMembersOne) => "no-evidence:min-members-1".into(),
+            Self::Prepared(what) => what.name().into(),
+            Self::SlowPace => "slow-pace".into(),
             Self::Reboot => "reboot".into(),
             Self::Twice => "twice".into(),
             Self::ShortLease => "short-lease".into(),
@@ -314,6 +326,8 @@ impl Scenario {
             Self::Downgrade(survivor) => survivor.shows(),
             Self::MixedAgents(leading) => leading.shows(),
             Self::Patroni(drill) => drill.shows(),
+            Self::Prepared(what) => what.shows(),
+            Self::SlowPace => "the agents go to the slow pace and save on; then the quorum is lost",
             Self::Operator(drill) => drill.shows(),
             Self::AllKilled { stores_silent: false } => {
                 "all etcds are killed, and their data remains; they are started again without a restore"
@@ -381,6 +395,8 @@ impl Scenario {
             | Self::OneMemberLost(_)
             | Self::AllKilled { .. }
             | Self::NoEvidence(_)
+            | Self::Prepared(_)
+            | Self::SlowPace
             | Self::Reboot
             | Self::S3Down
             | Self::Downgrade(_)
@@ -403,6 +419,12 @@ impl Scenario {
         }
         if matches!(self, Self::Downgrade(_)) {
             options.settings = downgrade::SETTINGS;
+        }
+        if let Self::Prepared(what) = self {
+            options.settings = what.settings();
+        }
+        if matches!(options.hold, Some("starting" | "verifying")) {
+            options.settings = &[("REQUORUM_PREPARE", "off")]; // a prepared restore skips these phases
         }
         if let Self::Patroni(drill) = self {
             drill.prepare(options);
@@ -433,6 +455,8 @@ impl Scenario {
             Self::Reboot => no_restore::reboot(test).await,
             Self::LeaderKilled(point) => leader_killed::run(test, point).await,
             Self::NoEvidence(after) => evidence::run(test, after).await,
+            Self::Prepared(what) => prepared::run(test, what).await,
+            Self::SlowPace => slow_pace::run(test).await,
             Self::Twice => twice::run(test).await,
             Self::ShortLease => lease::run(test).await,
             Self::S3Down => store_down::run(test).await,

@@ -87,7 +87,7 @@ pub(super) async fn reboot(test: &mut TestCluster) -> Result<(), Trouble> {
         .await?;
     // Only time can show this: the leader must not commit within these windows.
     let timers = test.cluster.pace.timers();
-    tokio::time::sleep(lasting(timers.gather + timers.drain + timers.poll.times(2))).await;
+    tokio::time::sleep(lasting(timers.gather + timers.poll.times(4))).await;
     let inc = test.highest_inc();
     test.checks.equal("the agents wait for the machine that reboots", &inc, &test.inc);
     test.cluster.hosts[rebooting].start_agent()?;

@@ -19,7 +19,7 @@ use machines::Faults;
 use protocol::{
     cluster::SeatId,
     coordinator::{CloudTrust, Coordinator, Mode, Policy, RequestedEffect, Threshold},
-    effect::{DataEffect, Effect, Lane},
+    effect::{DataEffect, DraftEffect, Effect, Lane},
     event::{Event, Outcome},
     limits::Timers,
     observation::{Alarm, ProbeResult},
@@ -58,6 +58,8 @@ struct Agent {
     /// Neither the lock table nor the bucket answers this agent.
     cut: bool,
     saw_quorum: bool,
+    /// The lanes whose effects it no longer needs.
+    cancelled: Vec<Lane>,
 }
 
 /// The simulated cluster.
@@ -75,6 +77,8 @@ pub(crate) struct World {
     bucket: Bucket,
     /// The seats whose votes were overwritten by other files.
     overwritten_votes: BTreeSet<SeatId>,
+    /// When each seat last voted.
+    voted_at: BTreeMap<SeatId, u64>,
     policy: Policy,
     s3_cut: bool,
     table_cut: bool,
@@ -107,6 +111,8 @@ impl World {
             min_members: None,
             max_loss: None,
             exports: true,
+            prepares: true,
+            slows: true,
             seats: Vec::new(),
             cloud: CloudTrust::Off,
             bootstrap: true,
@@ -124,6 +130,7 @@ impl World {
             table_backup: LockTable::default(),
             bucket: Bucket::default(),
             overwritten_votes: BTreeSet::new(),
+            voted_at: BTreeMap::new(),
             policy,
             s3_cut: false,
             table_cut: false,
@@ -171,6 +178,7 @@ impl World {
             read: None,
             cut: false,
             saw_quorum: false,
+            cancelled: Vec::new(),
         });
         self.push(0, process, QueuedEvent::Wake);
     }
@@ -234,6 +242,7 @@ impl World {
         let wait = turn.wake_at.since(now).0.max(1);
         agent.wake_at = self.now + wait;
         agent.notes = turn.reasons;
+        agent.cancelled = turn.cancelled;
         for (_, told) in &turn.replies {
             self.print_reply(told);
         }
@@ -274,10 +283,11 @@ impl World {
             Effect::Data(
                 DataEffect::Save(_)
                     | DataEffect::SalvageCopy { .. }
+                    | DataEffect::SalvageRunning { .. }
                     | DataEffect::OpenCopy
                     | DataEffect::Restore(..)
                     | DataEffect::Verify(_)
-            )
+            ) | Effect::Draft(DraftEffect::Prepare(_))
         );
         if moves_data {
             return self.data_delay;
@@ -287,7 +297,7 @@ impl World {
             Lane::Votes => 25,
             Lane::Observe => 15,
             Lane::Machine => 60,
-            Lane::Data => 40,
+            Lane::Data | Lane::Draft => 40,
             Lane::Etcd | Lane::Cloud => 30,
         }
     }

@@ -3,13 +3,14 @@
 use super::World;
 use protocol::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
-    effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
+    effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
     event::{Failure, FailureKind, Outcome},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{InstanceState, TableState},
     plan::Plan,
     reason::Reason,
     registry::{Change, RecordChange, Records, RestoreSource, WriteOutcome},
+    time::Span,
     vote::Vote,
     wire,
 };
@@ -35,6 +36,10 @@ impl World {
         effect: Effect,
         reason: Option<&Reason>,
     ) -> Outcome {
+        if self.agents[agent].cancelled.contains(&effect.lane()) {
+            self.print_cancelled(agent, &effect);
+            return Outcome::Cancelled;
+        }
         let cut = self.agents[agent].cut;
         if (cut || self.table_cut)
             && matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write(_)))
@@ -49,8 +54,11 @@ impl World {
         let moves = matches!(
             effect,
             Effect::Data(
-                DataEffect::Restore(..) | DataEffect::Verify(_) | DataEffect::SalvageCopy { .. }
-            )
+                DataEffect::Restore(..)
+                    | DataEffect::Verify(_)
+                    | DataEffect::SalvageCopy { .. }
+                    | DataEffect::SalvageRunning { .. }
+            ) | Effect::Draft(DraftEffect::Prepare(_))
         );
         if moves && self.machines[machine].disk_full {
             let text = "/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned();
@@ -98,7 +106,7 @@ impl World {
                 let doubt = differs.then_some(Doubt::Differs);
                 self.save(machine, &uid, (save.reason, save.inc), doubt)
             }
-            Effect::Data(DataEffect::SalvageCopy { .. })
+            Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. })
                 if self.logs_refused || self.machines[machine].dir().spoiled =>
             {
                 bad("etcd refuses a copy of this member")
@@ -109,7 +117,10 @@ impl World {
             Effect::Data(DataEffect::OpenCopy) | Effect::Table(TableEffect::ProbeStores) => {
                 Outcome::Ok
             }
-            Effect::Data(DataEffect::SalvageCopy { inc, .. }) => self.salvage(machine, &uid, inc),
+            Effect::Draft(effect) => self.work_on_draft(machine, &effect),
+            Effect::Data(
+                DataEffect::SalvageCopy { inc, .. } | DataEffect::SalvageRunning { inc, .. },
+            ) => self.salvage(machine, &uid, inc),
             Effect::Data(DataEffect::ReadCatalogue { inc, pointers }) => {
                 Outcome::Catalogue(self.bucket.manifests(inc, self.now, &pointers))
             }
@@ -148,6 +159,7 @@ impl World {
             let version = self.bucket.vote_version(vote.seat_id);
             self.bucket.put_vote(vote, version);
             self.overwritten_votes.remove(&vote.seat_id);
+            self.voted_at.insert(vote.seat_id, self.now);
         }
         let is_vote = |vote: &&Arc<Vote>| !self.overwritten_votes.contains(&vote.seat_id);
         let read = self.bucket.votes().filter(is_vote).cloned().collect();
@@ -156,7 +168,8 @@ impl World {
             (*seat_id, format!("{}: {error}", wire::Keys::new("p", uid).vote(*seat_id)))
         };
         let unreadable = self.overwritten_votes.iter().map(unreadable).collect();
-        Outcome::Votes { read, unreadable }
+        let age = |(seat_id, at): (&SeatId, &u64)| (*seat_id, Span(self.now - at));
+        Outcome::Votes { read, unreadable, ages: self.voted_at.iter().map(age).collect() }
     }
 
     fn instance_states(&self, instances: Vec<Instance>) -> Outcome {
@@ -231,6 +244,27 @@ impl World {
         Outcome::Ok
     }
 
+    fn work_on_draft(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
+        let draft = match effect {
+            DraftEffect::Prepare(draft) => draft,
+            DraftEffect::Discard { keep } => {
+                self.machines[machine].discard(*keep);
+                return Outcome::Ok;
+            }
+        };
+        self.machines[machine].discard(None);
+        let restored = self.restore(machine, draft, draft.draft_digest());
+        if restored != Outcome::Ok {
+            return restored;
+        }
+        let Outcome::Prepared { content, .. } = self.machines[machine].prepared(draft) else {
+            return restored;
+        };
+        let content =
+            if self.differs.contains(&machine) { Digest::of(b"other data") } else { content };
+        Outcome::Prepared { content, min_etcd: self.min_etcd }
+    }
+
     fn verify(&self, source: &RestoreSource) -> Outcome {
         match self.content(source) {
             Some(_) => self.min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd),
@@ -291,6 +325,12 @@ impl World {
     }
 
     fn ask_etcd(&mut self, machine: usize, effect: &EtcdEffect) -> Outcome {
+        if let EtcdEffect::Ping(_) = effect {
+            let others = self.machines.iter().enumerate().filter(|(at, _)| *at != machine);
+            return Outcome::Answering(
+                others.filter(|(_, other)| other.running().is_some()).count(),
+            );
+        }
         let here = &self.machines[machine];
         let Some((_, state)) = here.running().filter(|_| here.leader().is_some()) else {
             return unavailable("etcd has no leader");

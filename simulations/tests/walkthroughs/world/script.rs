@@ -52,6 +52,8 @@ impl World {
             ("max-loss", count) => self.policy.max_loss = Some(number(count)),
             ("cloud", "terminated") => self.policy.cloud = CloudTrust::Terminated,
             ("threshold", "1/N") => self.policy.threshold = Threshold::OneNth,
+            ("prepare", "off") => self.policy.prepares = false,
+            ("pace", "fast") => self.policy.slows = false,
             ("exports", "no") => self.policy.exports = false,
             ("proven", "no") => self.policy.proven = false,
             ("seats", names) => self.policy.seats = seats(&names.split(',').collect::<Vec<_>>()),

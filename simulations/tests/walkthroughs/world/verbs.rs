@@ -301,6 +301,7 @@ impl World {
         let Some(ctrl) = &records.ctrl else { return false };
         match what.split_once('=') {
             None if what == "serving" => self.serves() == self.policy.seats.len(),
+            None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
             None if what == "replaced" => ctrl.op.is_none(),
             None if what == "drifted" => ctrl.drift.is_some(),
@@ -322,6 +323,7 @@ impl World {
                 salvage.is_some_and(|salvage| salvage.manifest.is_some())
             }
             Some(("serving", count)) => self.serves() >= number(count) as usize,
+            Some(("pace", pace)) => ctrl.pace.name() == pace,
             Some(("inc", inc)) => ctrl.inc == number(inc),
             Some(("attempt", attempt)) => ctrl.attempt == number(attempt),
             Some(("fences", count)) => {

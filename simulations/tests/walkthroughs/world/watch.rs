@@ -36,6 +36,7 @@ fn ctrl_figures(name: &str, after: &ClusterRecord, before: &Records) -> String {
     match name {
         "acquire" => format!("epoch {}", after.lease.as_ref().map_or(0, |lease| lease.epoch)),
         "start fencing" => format!("attempt {}", after.attempt),
+        "pace" => after.pace.name().to_owned(),
         "advance" => after.phase.name().to_owned(),
         "commit" | "first commit" => {
             let counted = |record: &SeatRecord| {
@@ -92,10 +93,16 @@ impl World {
             }
             Effect::Machine(
                 MachineEffect::Start(_)
+                | MachineEffect::TakePrepared { .. }
                 | MachineEffect::Swap { .. }
                 | MachineEffect::MoveAside { .. },
             )
-            | Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::OpenCopy)
+            | Effect::Data(
+                DataEffect::SalvageCopy { .. }
+                | DataEffect::SalvageRunning { .. }
+                | DataEffect::OpenCopy,
+            )
+            | Effect::Draft(_)
             | Effect::Etcd(
                 EtcdEffect::RemoveMember(_)
                 | EtcdEffect::AddLearner { .. }
@@ -105,6 +112,11 @@ impl World {
         };
         let who = self.name(agent);
         self.print(&who, &line(effect.name(), &figures, reason));
+    }
+
+    pub(super) fn print_cancelled(&mut self, agent: usize, effect: &Effect) {
+        let who = self.name(agent);
+        self.print(&who, &format!("{} cancelled", effect.name()));
     }
 
     pub(super) fn print_reply(&mut self, reply: &CommandReply) {

@@ -1,0 +1,67 @@
+//! Compares the key space of a restored database with that of its snapshot, without starting etcd.
+//!
+//! The key space is bucket `key`: one entry for each revision of a key, in the order of revisions. `etcdutl snapshot
+//! restore --bump-revision` leaves it as it is, and adds one empty entry with the raised revision.
+
+use super::bolt::Database;
+use crate::ports::snapshots::RestoredMember;
+use protocol::{cluster::Digest, registry::RestoreSource};
+use std::{io, path::Path};
+
+/// A summary of the entries up to a revision.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Entries {
+    count: u64,
+    /// CRC-32C of keys and values, as etcd's own HashKV uses.
+    sum: u32,
+    /// The revision of the last one.
+    revision: u64,
+}
+
+impl Entries {
+    fn add(&mut self, revision: u64, key: &[u8], value: &[u8]) {
+        self.sum = crc32c::crc32c_append(crc32c::crc32c_append(self.sum, key), value);
+        (self.count, self.revision) = (self.count + 1, revision);
+    }
+}
+
+/// The entries up to revision `last`, and those after it.
+fn read(database: &Database, last: u64) -> io::Result<[Entries; 2]> {
+    let mut parts: [Entries; 2] = Default::default();
+    database.for_each_in(b"key", |key, value| {
+        let revision = key.first_chunk().map_or(0, |main| u64::from_be_bytes(*main));
+        parts[usize::from(revision > last)].add(revision, key, value);
+    })?;
+    Ok(parts)
+}
+
+/// # Errors
+/// Kind `InvalidData`: a file is damaged, the two differ, or a revision is not that of `source`.
+pub(super) fn compare(
+    snapshot: &Path,
+    restored: &Path,
+    source: &RestoreSource,
+) -> io::Result<RestoredMember> {
+    let snapshot = Database::open(snapshot)?;
+    let [saved, later] = read(&snapshot, source.revision)?;
+    let [kept, added] = read(&Database::open(restored)?, source.revision)?;
+    let raised = source.revision + source.bump;
+    let why = if saved.revision != source.revision || later.count > 0 {
+        format!(
+            "the snapshot holds revision {}, its manifest says {}",
+            saved.revision.max(later.revision),
+            source.revision
+        )
+    } else if kept != saved {
+        format!(
+            "{} holds other data than the snapshot that it was restored from",
+            restored.display()
+        )
+    } else if (added.count, added.revision) != (1, raised) {
+        format!("{} does not end with revision {raised}", restored.display())
+    } else {
+        let content = Digest::of(format!("{} {} {raised}", kept.count, kept.sum).as_bytes());
+        return Ok(RestoredMember { content, min_etcd: snapshot.versions()?.min_etcd() });
+    };
+    Err(io::Error::new(io::ErrorKind::InvalidData, why))
+}

@@ -1,0 +1,47 @@
+//! Brings the agents to the fast pace for a command that goes by their votes and runs without an agent
+//! (docs/protocol.md#pace).
+
+use super::Context;
+use crate::{
+    driver::{
+        Executor,
+        perform::{EffectContext, perform},
+    },
+    exit::Problem,
+    render,
+};
+use protocol::{change, effect::TableEffect, event::Outcome, pace::AgentPace, time::Span};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// Returns once the fast pace is on record. The command records that itself if no agent does. If a store fails it
+/// returns too: the command reads the records again, and says what is wrong.
+pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> Result<(), Problem> {
+    let (timers, clock) = (&context.settings()?.timers, &executor.ports.clock);
+    let found = perform(executor, &EffectContext::default(), &TableEffect::Discover.into()).await;
+    let Outcome::Discovered(uid @ Some(_)) = found else { return Ok(()) };
+    let cluster = EffectContext { uid, seat_id: None };
+    let call = async |effect: TableEffect| perform(executor, &cluster, &effect.into()).await;
+    let mut seen = None;
+    while let Outcome::Records(records) = call(TableEffect::ReadRecords).await
+        && let Some(ctrl) = records.ctrl.as_ref().filter(|ctrl| ctrl.pace != AgentPace::Fast)
+    {
+        if seen.is_none() {
+            let seconds = ctrl.pace.time_to_wake(timers).0.div_ceil(1000);
+            render::notice(
+                &format!("waking the agents from their slow pace, which takes up to {seconds} s"),
+                context.output,
+            );
+        }
+        seen =
+            seen.filter(|(pace, _)| *pace == ctrl.pace).or_else(|| Some((ctrl.pace, clock.now())));
+        let stood = seen.map_or(Span(0), |(_, since)| clock.now().since(since));
+        if let Some(next) = ctrl.pace.towards_fast(stood, timers)
+            && let Outcome::Failed(_) = call(TableEffect::Write(change::pace(ctrl, next))).await
+        {
+            break;
+        }
+        sleep(Duration::from_millis(timers.poll.half().0)).await;
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Remembers since when all has been well, and since when the pace on record stands.
+
+use crate::{
+    observation::EtcdStatus,
+    pace::AgentPace,
+    time::{Moment, Span},
+    vote::Vote,
+};
+use alloc::boxed::Box;
+
+/// What an agent's own pace depends on, beside the present view.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct PaceHistory {
+    /// The pace on record, and when it was first read.
+    pub(crate) recorded: (AgentPace, Moment),
+    /// Since when nothing has been amiss; `None`: something is.
+    pub(crate) calm_since: Option<Moment>,
+    /// What last ended the calm.
+    pub(crate) disturbance: Option<&'static str>,
+    /// When an operator last gave a command.
+    pub(crate) commanded: Option<Moment>,
+    /// The last vote that this agent sent.
+    pub(crate) sent: Option<Box<Vote>>,
+    /// When the other members were last asked at the slow pace, and how many answered.
+    pub(crate) pinged: Option<(Moment, usize)>,
+    /// Raft's term and the applied index, as this machine's member last reported them.
+    seen: Option<(u64, u64)>,
+    /// When the member first applied more after the saver's last claim.
+    pub(crate) written_since: Option<Moment>,
+    /// Every wake-up counts as long past. Only the explorer sets this.
+    pub(crate) is_woken: bool,
+}
+
+impl PaceHistory {
+    pub(crate) const fn disturb(&mut self, why: &'static str) {
+        if self.calm_since.is_some() || self.disturbance.is_none() {
+            self.disturbance = Some(why);
+        }
+        (self.calm_since, self.pinged) = (None, None);
+    }
+
+    pub(crate) fn see(&mut self, at: Moment, status: &EtcdStatus) {
+        if let Some((term, applied)) = self.seen.replace((status.term, status.applied)) {
+            if term != status.term {
+                self.disturb("etcd has had an election");
+            }
+            if applied != status.applied {
+                self.written_since.get_or_insert(at);
+            }
+        }
+    }
+
+    /// A member that never answers is no sign, because a firewall may keep this agent from it.
+    pub(crate) fn take_ping(&mut self, asked: Moment, answering: usize) {
+        if self.pinged.replace((asked, answering)).is_some_and(|(_, before)| answering < before) {
+            self.disturb("another member no longer answers");
+        }
+    }
+
+    /// How long the pace on record has stood.
+    pub(crate) fn stood(&self, now: Moment) -> Span {
+        if self.is_woken { Span(u64::MAX) } else { now.since(self.recorded.1) }
+    }
+
+    /// Lets all timeouts of the pace have passed, or none.
+    #[cfg(debug_assertions)]
+    pub(crate) const fn begin_turn(&mut self, is_hasty: bool) {
+        self.is_woken = is_hasty;
+    }
+}

@@ -1,0 +1,256 @@
+//! Sets how often this agent asks the stores, and records the pace for all (docs/protocol.md#pace).
+//!
+//! In: the latest view, however old. Out: the periods of the regular reads, and writes of the pace. An agent is slow
+//! only while the record says so and it has seen nothing amiss itself. So it is fast at the first sign, before it could
+//! tell anybody.
+
+use crate::{
+    change,
+    cluster::{Seat, SeatId},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        policy::Mode,
+        state::Coordinator,
+    },
+    effect::{EtcdEffect, TableEffect},
+    limits::SAVES_PER_CLAIM,
+    pace::AgentPace,
+    reason::{Reason, ReasonCode},
+    registry::{ClusterRecord, Phase},
+    time::{Moment, Span},
+    vote::Vote,
+};
+
+/// How often the regular reads are made.
+#[derive(Clone, Copy)]
+pub(crate) struct Periods {
+    pub(crate) observe: Span,
+    pub(crate) read: Span,
+    pub(crate) vote: Span,
+    pub(crate) discover: Span,
+}
+
+impl Coordinator {
+    /// Notes whether anything is amiss, and returns the periods for this turn.
+    pub(crate) fn set_pace(&mut self, now: Moment) -> Periods {
+        let timers = self.policy.timers;
+        let view = self.last_view(now).ok();
+        let hurries = view.as_ref().is_some_and(ClusterView::hurries);
+        let compares = hurries && view.as_ref().is_some_and(|view| view.check_at().is_some());
+        match view.map_or(Some("it has just started, or could not use the records"), |view| {
+            view.disturbance()
+        }) {
+            Some(why) => self.known.pace.disturb(why),
+            None => _ = self.known.pace.calm_since.get_or_insert(now),
+        }
+        let poll = |hurries: bool| if hurries { timers.hurry } else { timers.poll };
+        let (observe, discover) = (poll(compares), timers.reconcile);
+        match self.slow_poll(now) {
+            Some(read) => Periods {
+                observe,
+                read,
+                vote: self.slow_vote_period(),
+                discover: timers.slow_vote.times(4),
+            },
+            None => Periods { observe, read: poll(hurries), vote: timers.vote, discover },
+        }
+    }
+
+    /// Whether all has been well for long enough to go to the slow pace.
+    pub(crate) fn is_calm(&self, now: Moment) -> bool {
+        self.known.pace.calm_since.is_some_and(|since| now.since(since) >= self.policy.timers.calm)
+    }
+
+    /// How often this agent reads the lock table, if it is at the slow pace.
+    pub(crate) fn slow_poll(&self, now: Moment) -> Option<Span> {
+        let AgentPace::Slow(poll) = self.known.pace.recorded.0 else { return None };
+        self.is_calm(now).then_some(poll)
+    }
+
+    /// Votes are read until each is a calm one, which may have come after this agent's last read. One that has not
+    /// changed is read again when it becomes late, so that nobody is woken because two agents wrote at the same time.
+    fn slow_vote_period(&self) -> Span {
+        let (known, timers) = (&self.known, &self.policy.timers);
+        let asked = known.votes_asked.unwrap_or_default();
+        let period = |seat: &Seat| match known.votes.calm(seat.id) {
+            None => Some(timers.vote),
+            Some((_, read)) => {
+                Some((read + timers.slow_vote_late()).since(asked)).filter(|left| left.0 > 0)
+            }
+        };
+        let ctrl = known.records.iter().flat_map(|(_, records)| &records.ctrl);
+        ctrl.flat_map(|ctrl| &ctrl.seats).filter_map(period).fold(timers.slow_vote, Span::min)
+    }
+
+    /// The write that wakes the other agents, or ends a wake-up. An agent without a seat does that only for an
+    /// operator's command.
+    pub(crate) fn wake_for_command(&self, now: Moment, ctrl: &ClusterRecord) -> Option<Step> {
+        self.known.pace.commanded.filter(|at| now.since(*at) < self.policy.timers.calm)?;
+        self.wake(now, ctrl)
+    }
+
+    /// Why a command that rests on silence must be given again.
+    pub(crate) fn await_fast_pace(&self, ctrl: &ClusterRecord) -> Option<Reason> {
+        let timers = &self.policy.timers;
+        let seconds = (ctrl.pace.time_to_wake(timers) + timers.vote.times(2)).0.div_ceil(1000);
+        let text = || {
+            alloc::format!(
+                "the agents were at the slow pace, so silence proves nothing yet: run this again in {seconds} s"
+            )
+        };
+        (ctrl.pace != AgentPace::Fast).then(|| Reason::new(ReasonCode::Retrying, text()))
+    }
+
+    fn wake(&self, now: Moment, ctrl: &ClusterRecord) -> Option<Step> {
+        if ctrl.pace == AgentPace::Fast || self.slow_poll(now).is_some() {
+            return None;
+        }
+        let (known, timers) = (&self.known, &self.policy.timers);
+        let is_awake = |seat: &Seat| {
+            known.votes.fresh(seat.id, now, timers).is_some_and(|vote| vote.calm.is_none())
+        };
+        let next = ctrl.pace.towards_fast(known.pace.stood(now), timers);
+        let next = next.or_else(|| ctrl.seats.iter().all(is_awake).then_some(AgentPace::Fast))?;
+        let text = match known.pace.disturbance.filter(|_| ctrl.pace.is_slow()) {
+            Some(why) => alloc::format!("wakes the other agents: {why}"),
+            None => "records that every agent that runs is at the fast pace".into(),
+        };
+        Step::act(TableEffect::Write(change::pace(ctrl, next)), ReasonCode::Pace, text)
+    }
+}
+
+impl ClusterView<'_> {
+    /// This agent's part in the pace of all.
+    pub(crate) fn pace_part(&self) -> Option<Step> {
+        self.core.wake(self.now, self.ctrl).or_else(|| self.slow_down()).or_else(|| self.ping())
+    }
+
+    /// Whether this agent is at the slow pace.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.core.slow_poll(self.now).is_some()
+    }
+
+    /// Whether regular writes to the lock table are made rarely, because they would be most of the cost.
+    pub(crate) fn spares_writes(&self) -> bool {
+        self.is_slow() && self.records.is_one_object
+    }
+
+    /// For how many saves a claim lasts at the slow pace.
+    pub(crate) const fn saves_per_claim(&self) -> u64 {
+        if self.records.is_one_object { SAVES_PER_CLAIM } else { 1 }
+    }
+
+    /// Agents of the first release never vote `calm`, so the pace stays fast while one of them has a seat.
+    fn slow_down(&self) -> Option<Step> {
+        if self.ctrl.pace != AgentPace::Fast
+            || !self.core.is_calm(self.now)
+            || !self.is_first_healthy()
+        {
+            return None;
+        }
+        let calm = |seat_id: SeatId| {
+            let owner = self.records.seat(seat_id).owner.as_ref()?;
+            self.vote(seat_id).filter(|vote| vote.nonce == owner.nonce)?.calm
+        };
+        let poll = self.ctrl.seats.iter().map(|seat| calm(seat.id)).min()??;
+        let poll = poll.min(self.timers().longest_slow_poll()).max(self.timers().poll);
+        let change = change::pace(self.ctrl, AgentPace::Slow(poll));
+        Step::act(
+            TableEffect::Write(change),
+            ReasonCode::Pace,
+            "all is well, so the agents go to the slow pace",
+        )
+    }
+
+    /// Asks the other members, which costs nothing. Their votes would show a dead machine only after minutes.
+    fn ping(&self) -> Option<Step> {
+        let poll = self.core.slow_poll(self.now)?;
+        let is_due = self.core.known.pace.pinged.is_none_or(|(at, _)| self.now.since(at) >= poll);
+        is_due.then(|| {
+            Step::act(
+                EtcdEffect::Ping(self.peers()),
+                ReasonCode::AllWell,
+                "asks whether the other members answer",
+            )
+        })?
+    }
+
+    /// Why this agent must not be slow now.
+    fn disturbance(&self) -> Option<&'static str> {
+        let ctrl = self.ctrl;
+        // The loss of a restore is measured by the revisions in the votes.
+        let is_allowed =
+            self.policy().slows && self.policy().max_loss.is_none() && !self.core.observes;
+        let is_busy = || {
+            ctrl.phase != Phase::Idle
+                || matches!(ctrl.pace, AgentPace::Waking(_))
+                || ctrl.op.is_some()
+                || ctrl.request.is_some()
+                || ctrl.drift.is_some()
+                || self.draft().is_some()
+        };
+        Some(if !is_allowed {
+            "its settings keep it at the fast pace"
+        } else if self.owner().is_none() {
+            "it has just started"
+        } else if !self.reaches_quorum() {
+            "its member has no quorum"
+        } else if self.answer().is_some_and(|status| !status.alarms.is_empty()) {
+            "etcd has an alarm"
+        } else if is_busy() {
+            "the cluster record names work to do"
+        } else if self.has_missed_a_read() {
+            "it has missed a read"
+        } else if !ctrl
+            .seats
+            .iter()
+            .all(|seat| ctrl.is_member(seat.id) && self.votes_healthy(seat.id))
+        {
+            "a member is not healthy, or its vote is late"
+        } else if self.saver_is_late() {
+            "the agent that saves snapshots is late"
+        } else if self.is_slow() && self.has_news() {
+            "it has something to report"
+        } else {
+            return None;
+        })
+    }
+
+    fn has_missed_a_read(&self) -> bool {
+        let (known, gap) = (&self.core.known, self.timers().gap);
+        let longest = self.core.slow_poll(self.now).map_or(gap, |poll| poll + gap);
+        known.records.as_ref().is_none_or(|(asked, _)| self.now.since(*asked) > longest)
+            || self.now.since(self.observed_at) > gap
+            || self.core.outdated(self.ctrl).is_some()
+    }
+
+    /// Whether its next vote would differ from the last in more than the revision and the newest snapshot.
+    fn has_news(&self) -> bool {
+        let (Some(sent), Some(next)) = (&self.core.known.pace.sent, self.my_vote()) else {
+            return true;
+        };
+        let (seq, revision, manifest) = (sent.seq, sent.revision, sent.manifest.clone());
+        **sent != Vote { seq, revision, manifest, ..next }
+    }
+
+    /// Whether a restore is about to begin or under way. An attempt that waits for long, or for an operator, is not
+    /// worth five reads a second.
+    fn hurries(&self) -> bool {
+        let timers = self.timers();
+        if self.core.observes || self.ctrl.parked.is_some() || self.ctrl.paused.is_some() {
+            return false;
+        }
+        match self.ctrl.phase {
+            Phase::Genesis | Phase::Aborted => false,
+            Phase::Idle | Phase::Open | Phase::Healing => {
+                let is_recent = |since| self.now.since(since) < timers.confirm + timers.fence;
+                self.policy().mode != Mode::Off && self.first_sign().is_some_and(is_recent)
+            }
+            Phase::Fencing
+            | Phase::Committed
+            | Phase::Restoring
+            | Phase::Starting
+            | Phase::Verifying => self.in_phase() < timers.fence,
+        }
+    }
+}

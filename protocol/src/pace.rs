@@ -1,0 +1,49 @@
+//! How often the agents ask the stores (`docs/protocol.md#pace`). The cluster record names the pace, so that no agent
+//! takes another for dead because that votes rarely.
+
+use crate::{limits::Timers, time::Span};
+
+/// The pace on record. The span is the time between two reads of the lock table at the slow pace.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub enum AgentPace {
+    /// Every agent that runs votes every few seconds. Only now does silence count.
+    #[default]
+    Fast,
+    /// All is well, and the agents vote rarely.
+    Slow(Span),
+    /// An agent has woken the others, which may not have read that yet.
+    Waking(Span),
+}
+
+impl AgentPace {
+    /// Its fixed name.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Fast => "fast",
+            Self::Slow(_) => "slow",
+            Self::Waking(_) => "waking",
+        }
+    }
+
+    /// Whether it is `Slow`.
+    pub const fn is_slow(self) -> bool {
+        matches!(self, Self::Slow(_))
+    }
+
+    /// The next pace on the way to the fast one, if it may be recorded after this one has stood for so long.
+    pub fn towards_fast(self, stood: Span, timers: &Timers) -> Option<Self> {
+        match self {
+            Self::Fast => None,
+            Self::Slow(poll) => Some(Self::Waking(poll)),
+            Self::Waking(_) => (stood >= self.time_to_wake(timers)).then_some(Self::Fast),
+        }
+    }
+
+    /// How long a wake-up must stand until every agent that runs has read it and voted twice.
+    pub fn time_to_wake(self, timers: &Timers) -> Span {
+        match self {
+            Self::Fast => Span(0),
+            Self::Slow(poll) | Self::Waking(poll) => poll + timers.vote.times(2),
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! A restore is prepared while the loss of the quorum is confirmed: in time, in vain, or by agents that are killed.
+
+use crate::drill::{
+    cluster::Cluster,
+    host::{Host, Wipe},
+    scenarios::test_cluster::{LOAD, Loss, TestCluster},
+    status::place,
+    trouble::Trouble,
+};
+use std::{fs, path::PathBuf};
+
+/// What happens to the preparation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Preparation {
+    /// It is complete before the attempt begins.
+    InTime,
+    /// The quorum comes back.
+    FalseAlarm,
+    /// All agents are killed in the middle of it.
+    AgentsKilled,
+}
+
+impl Preparation {
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::InTime => "prepared:in-time",
+            Self::FalseAlarm => "prepared:false-alarm",
+            Self::AgentsKilled => "prepared:agents-killed",
+        }
+    }
+
+    pub(super) const fn shows(self) -> &'static str {
+        match self {
+            Self::InTime => {
+                "a majority loses its disks; the restore is prepared before the attempt, and etcd starts once"
+            }
+            Self::FalseAlarm => {
+                "lost data comes back while a restore is prepared; nothing is stopped, and no file is left"
+            }
+            Self::AgentsKilled => {
+                "all agents are killed while they prepare a restore; it completes all the same"
+            }
+        }
+    }
+
+    /// The time for which a loss is confirmed must be enough on a busy machine.
+    pub(super) const fn settings(self) -> &'static [(&'static str, &'static str)] {
+        const LIMIT: &str = "ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT";
+        match self {
+            Self::InTime => &[(LIMIT, "20")],
+            Self::FalseAlarm => &[(LIMIT, "600")],
+            Self::AgentsKilled => &[],
+        }
+    }
+}
+
+pub(super) async fn run(test: &mut TestCluster, what: Preparation) -> Result<(), Trouble> {
+    test.load(LOAD).await?;
+    let (victims, survivors) = test.majority_and_rest().await;
+    if what == Preparation::FalseAlarm {
+        return false_alarm(test, &victims).await;
+    }
+    test.lose_disks(&victims, Wipe::Data)?;
+    let known = test.known_revision(&survivors).await;
+    if what == Preparation::InTime {
+        in_time(test).await?;
+    } else {
+        let has_begun = async |cluster: &Cluster| {
+            cluster.hosts.iter().any(|host| !drafts(host).is_empty()).then_some(())
+        };
+        test.cluster.until("an agent restores the draft", has_begun).await?;
+        test.cluster.hosts.iter_mut().for_each(Host::kill_agent);
+        test.print("all agents are killed and started again");
+        test.cluster.hosts.iter_mut().try_for_each(Host::start_agent)?;
+        test.restored().await?;
+    }
+    check_nothing_left(test).await?;
+    test.check_writes(Loss::LastRoundTrip { known: Some(known) }).await
+}
+
+async fn in_time(test: &mut TestCluster) -> Result<(), Trouble> {
+    all_prepared(test).await?;
+    check_no_attempt(test, "all members are prepared before an attempt begins");
+    test.restored().await?;
+    test.check_command(0, "history --all", 0, "members were prepared with the same data").await?;
+    let is_quarantine = |at: usize| (place("starting")..place("open")).contains(&at);
+    let changes = test.timeline.changes();
+    let seen =
+        changes.iter().any(|it| it.progress.inc == test.inc && is_quarantine(it.progress.place));
+    test.checks.equal("clients were let in without a quarantine", &!seen, &true);
+    Ok(())
+}
+
+async fn false_alarm(test: &mut TestCluster, victims: &[usize]) -> Result<(), Trouble> {
+    test.print("the data of a majority is moved away");
+    move_members(test, victims, ("member", "away"))?;
+    test.cut();
+    all_prepared(test).await?;
+    test.print("the data is moved back");
+    move_members(test, victims, ("away", "member"))?;
+    test.healed_without_restore().await?;
+    check_no_attempt(test, "no attempt began");
+    check_nothing_left(test).await?;
+    test.check_writes(Loss::Nothing).await
+}
+
+fn move_members(
+    test: &TestCluster,
+    which: &[usize],
+    (from, to): (&str, &str),
+) -> Result<(), Trouble> {
+    let hosts = || which.iter().map(|index| &test.cluster.hosts[*index]);
+    hosts().try_for_each(Host::pause_agent)?;
+    for host in hosts() {
+        host.kill_etcd()?;
+        fs::rename(host.data_dir().join(from), host.data_dir().join(to))
+            .map_err(|e| Trouble::of(from, e))?;
+    }
+    hosts().try_for_each(Host::continue_agent)
+}
+
+fn check_no_attempt(test: &mut TestCluster, what: &str) {
+    let attempt = test.timeline.latest().map(|status| status.attempt());
+    test.checks.equal(what, &attempt, &Some(0));
+}
+
+async fn all_prepared(test: &TestCluster) -> Result<(), Trouble> {
+    let is_prepared = |host: &Host| drafts(host).iter().any(|dir| dir.join("complete").exists());
+    let all = async |cluster: &Cluster| cluster.hosts.iter().all(is_prepared).then_some(());
+    test.cluster.until("each agent has restored the draft", all).await
+}
+
+async fn check_nothing_left(test: &mut TestCluster) -> Result<(), Trouble> {
+    let what = "no file of the preparation is left";
+    let is_tidy = |host: &Host| drafts(host).is_empty() && listed(host, "scratch").is_empty();
+    test.cluster
+        .until(what, async |cluster| cluster.hosts.iter().all(is_tidy).then_some(()))
+        .await?;
+    test.checks.note(what, true, ".requorum/new and .requorum/scratch are empty");
+    Ok(())
+}
+
+fn drafts(host: &Host) -> Vec<PathBuf> {
+    listed(host, "new")
+}
+
+fn listed(host: &Host, folder: &str) -> Vec<PathBuf> {
+    let entries = fs::read_dir(host.data_dir().join(".requorum").join(folder));
+    entries.into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+}

@@ -1,0 +1,55 @@
+//! Checks what agents do at the slow pace, and while they wake up: S26 and S27.
+
+use super::Sim;
+use protocol::{
+    effect::{Effect, EtcdEffect, MachineEffect, TableEffect},
+    pace::AgentPace,
+    registry::{Change, RecordChange},
+    time::Moment,
+};
+
+impl Sim {
+    /// Checks an effect that an agent asks for at `now` by its own clock.
+    pub(super) fn check_pace(&mut self, agent: usize, now: Moment, effect: &Effect) {
+        let agent = &self.agents[agent];
+        let (pace, age) = (agent.ctrl().map(|ctrl| ctrl.pace), now.since(agent.read_asked));
+        if pace.is_none_or(|pace| pace == AgentPace::Fast) {
+            return;
+        }
+        if matches!(effect, Effect::Table(TableEffect::Write(change)) if rests_on_silence(change)) {
+            self.fail(format!("S26: `{}` is written although agents may be slow", effect.name()));
+        }
+        if changes_something(effect) && age > self.policy.timers.gap {
+            self.fail(format!("S27: `{}` begins on records of {} ms ago", effect.name(), age.0));
+        }
+        if matches!(effect, Effect::Data(_)) && pace.is_some_and(AgentPace::is_slow) {
+            self.history.count("saved at the slow pace");
+        }
+    }
+}
+
+fn rests_on_silence(change: &Change) -> bool {
+    match &*change.record {
+        RecordChange::Ctrl { .. } => {
+            matches!(change.name, "acquire" | "start fencing" | "membership")
+        }
+        RecordChange::Seat { before, .. } => {
+            change.name == "attest" || (change.name == "claim" && before.owner.is_some())
+        }
+        RecordChange::Save { before, after } => {
+            before.as_ref().is_some_and(|before| before.chain != after.chain)
+        }
+    }
+}
+
+/// Starts and stops are left out, because the boot rule allows them without the stores.
+fn changes_something(effect: &Effect) -> bool {
+    match effect {
+        Effect::Table(effect) => matches!(effect, TableEffect::Write(_)),
+        Effect::ExchangeVotes(vote) => vote.is_some(),
+        Effect::Machine(effect) => !matches!(effect, MachineEffect::Start(_) | MachineEffect::Stop),
+        Effect::Etcd(effect) => !matches!(effect, EtcdEffect::ListMembers | EtcdEffect::Ping(_)),
+        Effect::Data(_) | Effect::Draft(_) => true,
+        Effect::Observe { .. } | Effect::ReadInstanceStates(_) => false,
+    }
+}
