@@ -201,7 +201,11 @@ async fn removal(test: &mut TestCluster) -> Result<(), Trouble> {
     let listed = document(&test.cluster.hosts[1], "snapshot ls --all").await?;
     let stored: Vec<_> =
         items(&listed["snapshots"]).iter().filter(|it| it["old_member"] == true).collect();
-    let is_apart = matches!(stored[..], [one] if one["inc"] == 1 && one["trusted"] == false);
+    // The undo has adopted a salvage of the same member by its hash. Now and then this one has the same bytes.
+    let is_adopted =
+        |it: &serde_json::Value| it["adopted"]["because"] == "to undo a restore: regret";
+    let is_apart =
+        matches!(stored[..], [one] if one["inc"] == 1 && one["trusted"] == is_adopted(one));
     test.checks.note(
         "its last state is in the bucket, and no restore chooses it",
         is_apart,
