@@ -32,7 +32,7 @@ pub(super) enum WatchTime {
     /// Until the votes of running agents count.
     FreshVotes,
     /// The same after the agents were woken, because a slow vote may be that of a machine that has died since.
-    FastVotes,
+    AfterWaking,
     /// Until a missing vote counts as missing, which `attest` and `rename` need.
     MissingVotes,
 }
@@ -72,7 +72,7 @@ impl ClusterClient {
             wake_agents(context, &Executor::new(ports.clone(), node_config(settings))).await?;
         }
         let watch = match watch {
-            WatchTime::FreshVotes | WatchTime::FastVotes => timers.vote.times(PERIODS),
+            WatchTime::FreshVotes | WatchTime::AfterWaking => timers.vote.times(PERIODS),
             WatchTime::MissingVotes => timers.lin + timers.vote.times(PERIODS),
         };
         let watch = Duration::from_millis(watch.0);

@@ -138,7 +138,7 @@ pub(super) async fn command(
     let watch = if needs_silence {
         WatchTime::MissingVotes
     } else if matches!(request, AgentRequest::Restore { .. }) {
-        WatchTime::FastVotes
+        WatchTime::AfterWaking
     } else {
         WatchTime::FreshVotes
     };

@@ -214,7 +214,7 @@ impl<'a> ClusterView<'a> {
             .then(|| self.record_draft(self.as_tested(source.clone())))
             .flatten()
             .or_else(|| {
-                draft.and(self.wanted_draft())?;
+                draft.and_then(|_| self.wanted_draft())?;
                 Step::wait(ReasonCode::Preparing, "waits until it has restored the draft itself")
             });
         Err(instead.unwrap_or(test))

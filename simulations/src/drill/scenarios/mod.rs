@@ -356,9 +356,7 @@ impl Scenario {
             Self::OlderTable { repaired_first: false } => {
                 "the lock table is an older copy when the quorum is lost; nothing is restored before its repair"
             }
-            Self::LockMoved => {
-                "the lock table is moved to the bucket and back; a restore follows each"
-            }
+            Self::LockMoved => "the lock moves to the bucket and back; a restore follows each move",
             Self::SecondCluster => {
                 "another cluster's agents on the same machines get the same prefix; they change nothing"
             }
