@@ -18,7 +18,7 @@ pub const PREFIX: &str = "drill/";
 /// Writers at the same time, so that several writes are under way at any failure.
 const LANES: usize = 4;
 /// How long a write may take. A longer time would hide an election.
-const TIMEOUT: Duration = Duration::from_millis(1_000);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The pause between two writes of a lane. All lanes together write about 200 keys a second on an idle
 /// machine.
 const PAUSE: Duration = Duration::from_millis(20);

@@ -1,7 +1,11 @@
 //! Measures etcd's write latency without agents, with them, and while one saves a snapshot.
 
 use super::super::{Fallible, growth::run_command};
-use crate::drill::{cluster::Cluster, host::Host, writer::connect};
+use crate::drill::{
+    cluster::Cluster,
+    host::Host,
+    writer::{TIMEOUT, connect},
+};
 use std::{
     cell::Cell,
     time::{Duration, Instant},
@@ -39,7 +43,12 @@ async fn p99_during(cluster: &Cluster, work: impl Future<Output = Fallible<()>>)
     let writes = async {
         while !is_done.get() {
             let sent = Instant::now();
-            etcd.put("latency", "value", None).await?;
+            // A write that times out is a slow one, not the end of the benchmark.
+            if let Err(why) = etcd.put("latency", "value", None).await
+                && sent.elapsed() < TIMEOUT
+            {
+                return Err(why.into());
+            }
             took.push(sent.elapsed());
             tokio::time::sleep(PAUSE).await;
         }

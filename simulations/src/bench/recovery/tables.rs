@@ -30,7 +30,7 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          |---|--:|---|--:|--:|---|\n{goals}\n\
          The 99th percentile of etcd's write latency in ms, for one client that writes again after 2 ms. It is measured in \
          turn with the agents paused, with them at the fast pace, and while a follower's agent saves full snapshots. The \
-         goal is at most 1.1 times the first.\n\n\
+         goal is at most 1.1 times the first. The client gives a write up after 1 s, and counts that time.\n\n\
          | database | without agents | with agents | ratio | during saves | ratio |\n\
          |---|--:|--:|--:|--:|--:|\n{latencies}",
         page::RECOVERY,
