@@ -200,7 +200,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Makes a snapshot from a copy of the stopped member's data, to the end of its log. `cluster_id` is used
+    /// Makes a snapshot from a copy of the member's data, to the end of its log. `cluster_id` is used
     /// if there is no log to read it from.
     pub(super) async fn salvage(
         &self,
@@ -211,7 +211,7 @@ impl Executor {
     ) -> EffectResult {
         self.cache.forget().await; // the copy of the member and its snapshot need the space
         let file = self.scratch();
-        let _work = self.begin_work("makes a snapshot from its stopped member", 0);
+        let _work = self.begin_work("makes a snapshot from a copy of its data", 0);
         // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
         let (salvaged, cluster_id, member) = match self.ports.machine.data().await.log {
             LogState::Present { cluster_id, member_id } => {
