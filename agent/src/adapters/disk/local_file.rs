@@ -86,7 +86,7 @@ impl RunningHash {
 /// while the next chunks are received.
 #[derive(Debug)]
 pub(crate) struct FileWriter {
-    to: mpsc::Sender<Vec<Bytes>>,
+    to: mpsc::Sender<Bytes>,
     written_file: JoinHandle<Result<SizeAndDigest, StoreError>>,
     file: Option<PathBuf>,
 }
@@ -122,10 +122,10 @@ impl FileWriter {
         Self { to, written_file, file: path }
     }
 
-    /// Takes the next chunks. If the file can't be written, [`Self::finish`] returns the reason.
-    pub(crate) async fn take(&mut self, chunks: Vec<Bytes>) -> Result<(), StoreError> {
+    /// Takes the next chunk. If the file can't be written, [`Self::finish`] returns the reason.
+    pub(crate) async fn take(&mut self, chunk: Bytes) -> Result<(), StoreError> {
         let stopped = || StoreError::Local("the file is not written any more".to_owned());
-        self.to.send(chunks).await.map_err(|_| stopped())
+        self.to.send(chunk).await.map_err(|_| stopped())
     }
 
     /// Size and digest of all bytes. If `read` is an error, not all were received, and the file is removed.
@@ -148,24 +148,22 @@ impl FileWriter {
 /// Hashes and writes all chunks, each in a thread of its own: a restore waits for the slower of the two, not
 /// for the sum. A preallocated file is cut to its real size.
 fn write_chunks(
-    mut from: mpsc::Receiver<Vec<Bytes>>,
+    mut from: mpsc::Receiver<Bytes>,
     file: Option<(File, PathBuf)>,
 ) -> Result<SizeAndDigest, StoreError> {
-    let (to, chunks) = sync_channel::<Vec<Bytes>>(1);
+    let (to, chunks) = sync_channel::<Bytes>(1);
     let moved = thread::scope(|scope| {
         let hashing = scope.spawn(move || {
             let mut running_hash = RunningHash::default();
-            chunks.iter().flatten().for_each(|chunk| running_hash.take(&chunk));
+            chunks.iter().for_each(|chunk| running_hash.take(&chunk));
             running_hash.moved()
         });
         let written = (|| {
-            while let Some(chunks) = from.blocking_recv() {
+            while let Some(chunk) = from.blocking_recv() {
                 // the other thread receives until there is no more
-                let _ = to.send(chunks.clone());
+                let _ = to.send(chunk.clone());
                 if let Some((mut file, path)) = file.as_ref().map(|(file, path)| (file, path)) {
-                    for chunk in &chunks {
-                        file.write_all(chunk).map_err(|error| unwritable(path, &error))?;
-                    }
+                    file.write_all(&chunk).map_err(|error| unwritable(path, &error))?;
                 }
             }
             Ok(())

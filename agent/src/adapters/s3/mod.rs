@@ -9,6 +9,7 @@ pub(crate) mod writes;
 pub(crate) mod part_reuse;
 pub(crate) mod upload;
 pub(crate) mod preflight;
+mod buffers;
 pub(crate) mod ranges;
 pub(crate) mod unfinished;
 pub(crate) mod multipart;
@@ -277,7 +278,7 @@ pub(super) async fn read(
     while let Some(chunk) = body.next().await {
         let chunk = chunk.map_err(|error| broke_off(size, &error))?;
         size += chunk.len() as u64;
-        writer.take(vec![chunk]).await?;
+        writer.take(chunk).await?;
     }
     match announced.filter(|announced| *announced != size) {
         Some(announced) => Err(broke_off(size, &format!("of {announced}"))),

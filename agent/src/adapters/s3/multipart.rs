@@ -9,6 +9,7 @@ use crate::{
     adapters::{
         aws::errors::meaning,
         s3::{
+            buffers::PartBuffers,
             part_reuse::PartReuse,
             target::{
                 IN_FLIGHT, PART, TargetObject, UploadOutcome, WriteCondition, bulk, part_number,
@@ -20,12 +21,9 @@ use crate::{
 };
 
 use aws_sdk_s3::{primitives::ByteStream, types::CompletedPart};
+use bytes::Bytes;
 use std::{future::Future, sync::Arc};
 use tokio::task::JoinSet;
-
-/// How far the last chunk of a part may exceed it: files are read in chunks of 1 MiB, etcd sends chunks of 32
-/// KiB.
-const SLACK: usize = 1 << 20;
 
 impl TargetObject<'_> {
     /// Uploads `head` and all chunks in parts. The object is created only if the source ended without an
@@ -51,14 +49,17 @@ impl TargetObject<'_> {
     ) -> Result<Vec<CompletedPart>, StoreError> {
         let mut sending = JoinSet::new(); // an error drops it, which aborts its tasks
         let (mut parts, mut buffer, mut more) = (Vec::new(), head, true);
+        let buffers = PartBuffers::default();
         while more || !buffer.is_empty() {
-            let rest = buffer.split_off(buffer.len().min(PART));
+            let mut rest = buffers.take();
+            rest.extend(buffer.drain(buffer.len().min(PART)..));
+            let part = buffers.lend(buffer);
             let number = part_number(parts.len() + sending.len());
             match reuse {
-                None => sending.spawn(self.send_part(id, number, buffer)),
+                None => sending.spawn(self.send_part(id, number, part)),
                 Some(reuse) => {
                     let reuse = Arc::clone(reuse);
-                    sending.spawn(self.copy_or_send_part(id, number, buffer, reuse))
+                    sending.spawn(self.copy_or_send_part(id, number, part, reuse))
                 }
             };
             buffer = rest;
@@ -78,7 +79,7 @@ impl TargetObject<'_> {
         &self,
         id: &str,
         number: i32,
-        bytes: Vec<u8>,
+        bytes: Bytes,
     ) -> impl Future<Output = Result<CompletedPart, StoreError>> + Send + use<> {
         let call = self
             .client
@@ -111,8 +112,6 @@ pub(crate) async fn fill(
     part: &mut Vec<u8>,
     chunks: &mut dyn ChunkSource,
 ) -> Result<bool, StoreError> {
-    // A part that grew by doubling would be copied several times, and end up twice as large.
-    part.reserve_exact((PART + SLACK).saturating_sub(part.len()));
     while part.len() < PART {
         if !chunks.next(part).await.map_err(StoreError::Source)? {
             return Ok(false);

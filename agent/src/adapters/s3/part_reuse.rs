@@ -20,6 +20,7 @@ use crate::{
 };
 
 use aws_sdk_s3::types::CompletedPart;
+use bytes::Bytes;
 use std::{
     collections::BTreeMap,
     future::Future,
@@ -94,7 +95,7 @@ impl TargetObject<'_> {
         &self,
         id: &str,
         number: i32,
-        bytes: Vec<u8>,
+        bytes: Bytes,
         reuse: Arc<PartReuse>,
     ) -> impl Future<Output = Result<CompletedPart, StoreError>> + Send + use<> {
         let (client, id) = (self.client.clone(), id.to_owned());

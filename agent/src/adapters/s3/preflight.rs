@@ -8,6 +8,7 @@ use crate::{
         aws::errors::meaning,
         s3::{
             S3Store,
+            buffers::PartBuffers,
             copies::CopySource,
             target::{UploadOutcome, WriteCondition, part_number},
         },
@@ -40,7 +41,7 @@ impl BucketChecks for S3Store {
     async fn aborts_an_upload(&self, key: &str) -> Result<(), StoreError> {
         let target = self.target(key);
         let begun = target.begin(target.checksum()).await?;
-        let sent = target.send_part(begun.id(), part_number(0), vec![0]).await;
+        let sent = target.send_part(begun.id(), part_number(0), vec![0].into()).await;
         begun.abort().await.and_then(|()| sent.map(drop))
     }
 
@@ -79,7 +80,7 @@ impl S3Store {
     /// Reads and copies a range of that object.
     async fn use_ranges(&self, key: &str, etag: &str) -> Result<(), StoreError> {
         let target = self.target(key);
-        if target.read_range(2..5, etag).await?.concat() != [2, 3, 4] {
+        if target.read_range(2..5, etag, PartBuffers::default()).await? != [2, 3, 4][..] {
             let doing = target.doing("reading a range of");
             return Err(StoreError::Bad(format!("{doing}: the answer has other bytes")));
         }

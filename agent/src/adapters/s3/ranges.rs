@@ -5,6 +5,7 @@ use crate::{
     adapters::{
         aws::errors::{meaning, status_and_code},
         disk::local_file::FileWriter,
+        s3::buffers::PartBuffers,
         s3::etags::is_same_etag,
         s3::target::{IN_FLIGHT, PART, TargetObject, bulk},
     },
@@ -15,8 +16,11 @@ use bytes::Bytes;
 use std::{collections::VecDeque, future::Future, ops::Range};
 use tokio::task::JoinHandle;
 
+/// Bytes that the writer gets at once. It holds a few such pieces, and each keeps its whole range in memory.
+const PIECE: usize = 1 << 20;
+
 /// A task that is aborted when nobody waits for it any more.
-struct RangeTask(JoinHandle<Result<Vec<Bytes>, StoreError>>);
+struct RangeTask(JoinHandle<Result<Bytes, StoreError>>);
 
 impl Drop for RangeTask {
     fn drop(&mut self) {
@@ -32,20 +36,26 @@ impl TargetObject<'_> {
         etag: &str,
         writer: &mut FileWriter,
     ) -> Result<(), StoreError> {
-        let mut open = VecDeque::new();
+        let (mut open, buffers) = (VecDeque::new(), PartBuffers::default());
         let mut starts = (0..size).step_by(PART);
         loop {
             while open.len() < IN_FLIGHT
                 && let Some(start) = starts.next()
             {
                 let range = start..size.min(start + PART as u64);
-                open.push_back(RangeTask(tokio::spawn(self.read_range(range, etag))));
+                open.push_back(RangeTask(tokio::spawn(self.read_range(
+                    range,
+                    etag,
+                    buffers.clone(),
+                ))));
             }
             let Some(mut first) = open.pop_front() else { return Ok(()) };
-            let read = (&mut first.0).await.map_err(|error| {
+            let mut read = (&mut first.0).await.map_err(|error| {
                 StoreError::Unavailable(format!("{}: {error}", self.doing("reading")))
-            })?;
-            writer.take(read?).await?;
+            })??;
+            while !read.is_empty() {
+                writer.take(read.split_to(read.len().min(PIECE))).await?;
+            }
         }
     }
 
@@ -53,7 +63,8 @@ impl TargetObject<'_> {
         &self,
         range: Range<u64>,
         etag: &str,
-    ) -> impl Future<Output = Result<Vec<Bytes>, StoreError>> + Send + use<> {
+        buffers: PartBuffers,
+    ) -> impl Future<Output = Result<Bytes, StoreError>> + Send + use<> {
         let Range { start, end } = range;
         let doing = self.doing(&format!("reading bytes {start} to {end} of"));
         let call = self
@@ -79,17 +90,19 @@ impl TargetObject<'_> {
                 return Err(replaced());
             }
             let broke_off = |why: &str| StoreError::Unavailable(format!("{doing}: {why}"));
-            let (mut body, mut chunks, mut size) = (answer.body, Vec::new(), 0);
+            let (mut body, mut bytes) = (answer.body, buffers.take());
             while let Some(chunk) = body.next().await {
                 let chunk =
                     chunk.map_err(|error| broke_off(&format!("the answer broke off ({error})")))?;
-                size += chunk.len() as u64;
-                chunks.push(chunk);
+                if (bytes.len() + chunk.len()) as u64 > end - start {
+                    return Err(broke_off("the answer has more bytes than were asked for"));
+                }
+                bytes.extend_from_slice(&chunk);
             }
-            if size != end - start {
-                return Err(broke_off(&format!("the answer has {size} bytes")));
+            if bytes.len() as u64 != end - start {
+                return Err(broke_off(&format!("the answer has {} bytes", bytes.len())));
             }
-            Ok(chunks)
+            Ok(buffers.lend(bytes))
         }
     }
 }

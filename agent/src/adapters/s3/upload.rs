@@ -7,6 +7,7 @@ use crate::{
         disk::local_file::FileWriter,
         s3::{
             S3Store,
+            buffers::PartBuffers,
             multipart::fill,
             part_reuse::PartReuse,
             read,
@@ -30,7 +31,7 @@ impl S3Store {
         reuse: Option<&Arc<PartReuse>>,
         condition: WriteCondition<'_>,
     ) -> Result<(UploadOutcome, bool), StoreError> {
-        let mut head = Vec::new();
+        let mut head = PartBuffers::default().take();
         if fill(&mut head, chunks).await? {
             return Ok((self.target(key).upload(head, chunks, reuse, condition).await?, true));
         }
