@@ -6,7 +6,7 @@
 use super::bolt::Database;
 use crate::ports::snapshots::RestoredMember;
 use protocol::{cluster::Digest, registry::RestoreSource};
-use std::{io, path::Path};
+use std::{io, path::Path, thread};
 
 /// A summary of the entries up to a revision.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -43,8 +43,12 @@ pub(super) fn compare(
     source: &RestoreSource,
 ) -> io::Result<RestoredMember> {
     let snapshot = Database::open(snapshot)?;
-    let [saved, later] = read(&snapshot, source.revision)?;
-    let [kept, added] = read(&Database::open(restored)?, source.revision)?;
+    let (before, after) = thread::scope(|scope| {
+        let before = scope.spawn(|| read(&snapshot, source.revision));
+        let after = Database::open(restored).and_then(|it| read(&it, source.revision));
+        (before.join().unwrap_or_else(|_| Err(io::Error::other("the disk thread ended"))), after)
+    });
+    let ([saved, later], [kept, added]) = (before?, after?);
     let raised = source.revision + source.bump;
     let why = if saved.revision != source.revision || later.count > 0 {
         format!(
