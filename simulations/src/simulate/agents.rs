@@ -193,9 +193,9 @@ impl Sim {
         for (_, reply) in told {
             self.log_reply(&reply);
         }
-        for RequestedEffect { effect, .. } in effects {
+        for RequestedEffect { effect, reason } in effects {
             self.check_request(index, &effect);
-            self.check_pace(index, now, &effect);
+            self.check_pace(index, now, &effect, reason.map(|reason| reason.code));
             let lane = effect.lane();
             let after = self.one_way_delay(machine, &effect);
             let uid = Rc::clone(&uid);

@@ -4,13 +4,20 @@ use super::Sim;
 use protocol::{
     effect::{Effect, EtcdEffect, MachineEffect, TableEffect},
     pace::AgentPace,
+    reason::ReasonCode,
     registry::{Change, RecordChange},
     time::Moment,
 };
 
 impl Sim {
     /// Checks an effect that an agent asks for at `now` by its own clock.
-    pub(super) fn check_pace(&mut self, agent: usize, now: Moment, effect: &Effect) {
+    pub(super) fn check_pace(
+        &mut self,
+        agent: usize,
+        now: Moment,
+        effect: &Effect,
+        why: Option<ReasonCode>,
+    ) {
         let agent = &self.agents[agent];
         let (pace, age) = (agent.ctrl().map(|ctrl| ctrl.pace), now.since(agent.read_asked));
         if pace.is_none_or(|pace| pace == AgentPace::Fast) {
@@ -19,7 +26,7 @@ impl Sim {
         if matches!(effect, Effect::Table(TableEffect::Write(change)) if rests_on_silence(change)) {
             self.fail(format!("S26: `{}` is written although agents may be slow", effect.name()));
         }
-        if changes_something(effect) && age > self.policy.timers.gap {
+        if changes_something(effect, why) && age > self.policy.timers.gap {
             self.fail(format!("S27: `{}` begins on records of {} ms ago", effect.name(), age.0));
         }
         if matches!(effect, Effect::Data(_)) && pace.is_some_and(AgentPace::is_slow) {
@@ -42,12 +49,14 @@ fn rests_on_silence(change: &Change) -> bool {
     }
 }
 
-/// Starts and stops are left out, because the boot rule allows them without the stores.
-fn changes_something(effect: &Effect) -> bool {
+/// The boot rule starts and stops etcd by the machine's own record, if the stores do not answer.
+fn changes_something(effect: &Effect, why: Option<ReasonCode>) -> bool {
     match effect {
         Effect::Table(effect) => matches!(effect, TableEffect::Write(_)),
         Effect::ExchangeVotes(vote) => vote.is_some(),
-        Effect::Machine(effect) => !matches!(effect, MachineEffect::Start(_) | MachineEffect::Stop),
+        Effect::Machine(MachineEffect::Start(_)) => why != Some(ReasonCode::WithoutStores),
+        Effect::Machine(MachineEffect::Stop) => why != Some(ReasonCode::Fenced),
+        Effect::Machine(_) => true,
         Effect::Etcd(effect) => !matches!(effect, EtcdEffect::ListMembers | EtcdEffect::Ping(_)),
         Effect::Data(_) | Effect::Draft(_) => true,
         Effect::Observe { .. } | Effect::ReadInstanceStates(_) => false,
