@@ -216,6 +216,11 @@ impl Timers {
         self.slow_poll.min(Span(left)).max(self.poll)
     }
 
+    /// How often an agent at the slow pace reads objects that hardly ever change.
+    pub fn slow_reread(&self) -> Span {
+        self.slow_vote.times(4)
+    }
+
     /// After this time without a new vote, an agent at the slow pace is late.
     pub fn slow_vote_late(&self) -> Span {
         self.slow_vote + self.vote.times(3)

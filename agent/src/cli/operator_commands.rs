@@ -13,6 +13,11 @@ use crate::{
 };
 
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long a command waits for slow agents: twice what a wake-up and the silence after it take.
+const WAKING_TIMEOUT: Duration = Duration::from_secs(130);
+const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 pub(super) async fn status(
     context: &Context<'_>,
@@ -42,7 +47,7 @@ async fn show(
         }
         print(&status, context.output);
         let Some(seconds) = watch else { return Ok(status) };
-        tokio::time::sleep(Duration::from_secs(seconds)).await;
+        sleep(Duration::from_secs(seconds)).await;
     }
 }
 
@@ -143,7 +148,7 @@ pub(super) async fn command(
         WatchTime::FreshVotes
     };
     let client = ClusterClient::find(context, watch).await?;
-    let reply: ReplyDocument = client.ask(request).await?;
+    let reply = ask_when_awake(context, &client, request).await?;
     if reply.accepted {
         client.write_history(context).await;
         return Ok(reply);
@@ -156,6 +161,29 @@ pub(super) async fn command(
             .next("requorum status"));
     }
     Err(refusal(reply))
+}
+
+/// A command that rests on silence wakes slow agents, and is refused until they are fast. Nothing is recorded then, so
+/// it can be given again.
+async fn ask_when_awake(
+    context: &Context<'_>,
+    client: &ClusterClient,
+    request: &AgentRequest,
+) -> Result<ReplyDocument, Problem> {
+    let mut reply: ReplyDocument = client.ask(request).await?;
+    let is_early = |reply: &ReplyDocument| reply.code == "PACE";
+    if is_early(&reply) {
+        render::notice(
+            "waking the agents from their slow pace, which takes about a minute",
+            context.output,
+        );
+    }
+    let deadline = Instant::now() + WAKING_TIMEOUT;
+    while is_early(&reply) && Instant::now() < deadline {
+        sleep(ASK_AGAIN).await;
+        reply = client.ask(request).await?;
+    }
+    Ok(reply)
 }
 
 /// Prints the reply to a command. A refusal becomes the verb's failure.
@@ -171,7 +199,9 @@ pub(super) fn show_reply(context: &Context<'_>, reply: ReplyDocument) -> Result<
 fn refusal(reply: ReplyDocument) -> Problem {
     let code = match reply.code.as_str() {
         "LEASE_HELD" => Code::Held,
-        "BUSY" | "ENDING" | "BAD_REQUEST" | "RETRYING" | "UNABLE" | "BLIND" => Code::Failed,
+        "BUSY" | "ENDING" | "BAD_REQUEST" | "RETRYING" | "PACE" | "UNABLE" | "BLIND" => {
+            Code::Failed
+        }
         reason => exit_code_of(reason).unwrap_or(Code::Refused),
     };
     Problem::new(code, reply.sentence).because(reply.code).next("requorum explain")

@@ -366,7 +366,7 @@ impl ClusterView<'_> {
                 self.name(seat_id),
                 self.timers().lin.0.div_ceil(1000)
             );
-            return refuse(ReasonCode::Retrying, text);
+            return refuse(self.core.not_silent(self.now, ReasonCode::Retrying), text);
         }
         let attest = Attestation { inc: self.ctrl.inc, instance: machine.clone(), by, because };
         let text = alloc::format!(

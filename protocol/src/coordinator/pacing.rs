@@ -50,7 +50,7 @@ impl Coordinator {
                 observe,
                 read,
                 vote: self.slow_vote_period(),
-                discover: timers.slow_vote.times(4),
+                discover: timers.slow_reread(),
             },
             None => Periods { observe, read: poll(hurries), vote: timers.vote, discover },
         }
@@ -98,7 +98,14 @@ impl Coordinator {
                 "the agents were at the slow pace, so silence proves nothing yet: run this again in {seconds} s"
             )
         };
-        (ctrl.pace != AgentPace::Fast).then(|| Reason::new(ReasonCode::Retrying, text()))
+        (ctrl.pace != AgentPace::Fast).then(|| Reason::new(ReasonCode::Pace, text()))
+    }
+
+    /// The code for a seat that is not silent yet: `Pace` if a wake-up ended so lately that no seat could be.
+    pub(crate) fn not_silent(&self, now: Moment, otherwise: ReasonCode) -> ReasonCode {
+        let timers = &self.policy.timers;
+        let is_early = |at: Moment| now.since(at) < timers.lin + timers.vote.times(2);
+        if self.known.pace.woken.is_some_and(is_early) { ReasonCode::Pace } else { otherwise }
     }
 
     fn wake(&self, now: Moment, ctrl: &ClusterRecord) -> Option<Step> {

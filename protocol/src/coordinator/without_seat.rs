@@ -135,7 +135,7 @@ impl Coordinator {
             let text = format!(
                 "an agent may still vote as {old}: stop it, and run this again after {seconds} s"
             );
-            return refuse(ReasonCode::SeatTaken, text);
+            return refuse(self.not_silent(now, ReasonCode::SeatTaken), text);
         }
         let has_run = records.seat(seat.id).ran.as_ref().is_some_and(|ran| ran.inc >= ctrl.inc);
         if ctrl.is_member(seat.id) && !has_run {

@@ -13,11 +13,8 @@ pub(super) async fn run(task: BackgroundTask) {
     while let Some(view) = task.view_after(pause).await {
         let Ok(status) = view.status else { continue };
         let now = executor.ports.clock.now();
-        let period = if status.pace.is_slow() {
-            timers.slow_vote.times(4)
-        } else {
-            timers.lin.times(READ_AFTER)
-        };
+        let period =
+            if status.pace.is_slow() { timers.slow_reread() } else { timers.lin.times(READ_AFTER) };
         let is_due = read_at.is_none_or(|at| now.since(at) >= period);
         if !is_due && executor.reports.lock().events.is_empty() {
             continue;

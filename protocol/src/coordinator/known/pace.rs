@@ -13,6 +13,8 @@ use alloc::boxed::Box;
 pub(crate) struct PaceHistory {
     /// The pace on record, and when it was first read.
     pub(crate) recorded: (AgentPace, Moment),
+    /// When the end of a wake-up was read, if the pace has been fast since.
+    pub(crate) woken: Option<Moment>,
     /// Since when nothing has been amiss; `None`: something is.
     pub(crate) calm_since: Option<Moment>,
     /// What last ended the calm.

@@ -23,6 +23,7 @@ use crate::{
     observation::{
         AttemptId, LogState, LogSummary, MemberHost, NodeObservation, ProbeResult, Process,
     },
+    pace::AgentPace,
     plan::Plan,
     received_votes::ReceivedVotes,
     registry::{
@@ -318,6 +319,7 @@ impl VolatileState {
     fn track_pace_and_draft(&mut self, now: Moment, ctrl: &ClusterRecord) {
         if self.pace.recorded.0 != ctrl.pace {
             self.pace.recorded = (ctrl.pace, now);
+            self.pace.woken = (ctrl.pace == AgentPace::Fast).then_some(now);
             self.votes.change_pace(now, ctrl.pace);
         }
         let before = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());

@@ -472,7 +472,6 @@ impl ClusterView<'_> {
     /// member has newer data, and for `timers.permanent`, if a silent machine may make a restart enough.
     fn wait_to_gather(&self, standing: &FenceStatus) -> Option<Step> {
         let blocking = self.waited_since(self.core.known.blocking_since.map(|(_, since)| since));
-
         let may_recover = self.ctrl.is_guarded()
             && standing.may_recover
             && !standing.recoverable // they have moved
