@@ -75,7 +75,7 @@ pub(crate) async fn perform(
     done.unwrap_or_else(|failure| {
         // effects of the other lanes write at most to the root disk, and the advice is about the disk of
         // etcd's data
-        let is_data = effect.lane() == Lane::Data;
+        let is_data = matches!(effect.lane(), Lane::Data | Lane::Draft);
         let failure = if is_data { executor.with_advice(failure) } else { failure };
         tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
         Outcome::Failed(failure)

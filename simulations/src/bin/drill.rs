@@ -20,6 +20,7 @@ use simulations::{
         report::{self, Report},
         rig,
         scenarios::{self, OperatorDrill, Scenario},
+        small_disk::SmallDisk,
         stores::{Client, Stores},
         timeline::{Tell, TimelineEntry},
         trouble::Trouble,
@@ -233,7 +234,14 @@ fn chosen(cli: &Cli) -> Result<Vec<Drill>, Trouble> {
             Ok(on_hosts(hosts::ALL.into_iter().filter(|drill| all || !drill.is_extra()).collect()))
         }
         (Some(name), _, false) => {
-            let found = scenarios::named(name)?;
+            let mut found = scenarios::named(name)?;
+            if found.len() > 1
+                && found.iter().any(|drill| drill.mounts())
+                && !SmallDisk::is_possible()
+            {
+                eprintln!("drill: those that mount small disks are skipped, because only root can");
+                found.retain(|drill| !drill.mounts());
+            }
             if let Some(why) = found.iter().find_map(|drill| cli.settings.missing_for(*drill)) {
                 return Err(Trouble(why.into()));
             }
@@ -336,7 +344,7 @@ async fn stores(dir: Option<PathBuf>, s3: u16, dynamodb: u16) -> Result<ExitCode
 
 impl Settings {
     /// What to add to the command line so that this drill can run.
-    const fn missing_for(&self, drill: Scenario) -> Option<&'static str> {
+    fn missing_for(&self, drill: Scenario) -> Option<&'static str> {
         if drill.needs_newer_etcd() && self.upgrade_to.is_none() {
             Some("give the directory of the next version of etcd with --upgrade-to")
         } else if matches!(drill, Scenario::MixedAgents(_)) && self.released.is_none() {
@@ -347,6 +355,8 @@ impl Settings {
             && self.prometheus.is_none()
         {
             Some("give the directory of Prometheus with --prometheus")
+        } else if drill.mounts() && !SmallDisk::is_possible() {
+            Some("run it as root, because it mounts small disks")
         } else {
             None
         }

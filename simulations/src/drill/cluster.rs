@@ -62,6 +62,8 @@ pub struct DrillOptions {
     pub sealed: bool,
     /// Put etcd's write-ahead logs on disks of their own.
     pub log_apart: bool,
+    /// Make the data volumes small enough to be filled.
+    pub small_disks: bool,
     /// Start etcd before the agents, and add a member that never starts.
     pub stale_member: bool,
     /// Start etcd before the agents, with one member, and add the others one by one.
@@ -88,6 +90,7 @@ impl DrillOptions {
             settings: &[],
             sealed: false,
             log_apart: false,
+            small_disks: false,
             stale_member: false,
             grown: false,
         }
@@ -150,6 +153,9 @@ impl Cluster {
         }
         if options.log_apart {
             hosts.iter_mut().for_each(Host::log_apart);
+        }
+        if options.small_disks {
+            hosts.iter_mut().try_for_each(Host::mount_small_disk)?;
         }
         let voters = hosts.len();
         let mut cluster = Self { hosts, stores, pace: options.pace, voters, dir };

@@ -7,6 +7,7 @@
 use super::{
     client_url::ClientUrl,
     process::{self, etcd_on},
+    small_disk::SmallDisk,
     trouble::Trouble,
 };
 use rustix::process::{Pid, Signal};
@@ -55,6 +56,7 @@ pub struct Host {
     machine: u32,
     bootstrap: bool,
     agent: Option<Child>,
+    small_disk: Option<SmallDisk>,
 }
 
 impl Host {
@@ -93,6 +95,7 @@ impl Host {
             machine: 0,
             bootstrap: true,
             agent: None,
+            small_disk: None,
         };
         host.fresh_machine()?;
         Ok(host)
@@ -135,6 +138,16 @@ impl Host {
     pub fn log_apart(&mut self) {
         let dir = self.dir.join("log/wal").display().to_string();
         self.set("ETCD_WAL_DIR", &dir);
+    }
+
+    /// Makes the data volume a disk that can be filled. It must be empty still.
+    pub(super) fn mount_small_disk(&mut self) -> Result<(), Trouble> {
+        self.small_disk = Some(SmallDisk::mount(&self.data_dir())?);
+        Ok(())
+    }
+
+    pub(super) fn small_disk(&self) -> Result<&SmallDisk, Trouble> {
+        self.small_disk.as_ref().ok_or_else(|| Trouble(format!("{} has no small disk", self.name)))
     }
 
     /// The environment of this machine's agent, which its commands need too.
@@ -346,9 +359,9 @@ impl Host {
         command.spawn().map_err(|e| Trouble::of(self.binary.display(), e))
     }
 
-    /// The number of lines in the agent's log.
-    pub fn log_lines(&self) -> usize {
-        fs::read_to_string(self.dir.join("agent.log")).map_or(0, |log| log.lines().count())
+    /// The agent's log.
+    pub fn log(&self) -> String {
+        fs::read_to_string(self.dir.join("agent.log")).unwrap_or_default()
     }
 
     /// The end of the agent's log.

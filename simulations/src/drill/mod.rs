@@ -19,6 +19,7 @@ pub mod status;
 pub mod outside;
 pub mod stores;
 pub mod client_url;
+pub mod small_disk;
 pub mod host;
 pub mod writer;
 pub mod timeline;

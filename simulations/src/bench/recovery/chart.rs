@@ -15,12 +15,13 @@ const STYLE: &str = "<style>
   @media (prefers-color-scheme: dark) { text { fill: #e6edf3 } .page { fill: #0d1117 } }
 </style>";
 
-fn bars(measured: &Measured) -> [(&'static str, &'static str, f64); 4] {
+fn bars(measured: &Measured) -> [(&'static str, &'static str, f64); 5] {
     [
         ("agents, 3 of 3 lost", "agents", measured.all_lost.median),
         ("agents, 2 of 3 lost", "agents", measured.two_lost.median),
         ("script", "floor", measured.manual.median),
-        ("its start of etcd", "floor", measured.etcd_start.median),
+        ("script that saves a survivor first", "floor", measured.manual_with_save.median),
+        ("etcd's start alone", "floor", measured.etcd_start.median),
     ]
 }
 

@@ -1,60 +1,142 @@
 //! Measures etcd's write latency without agents, with them, and while one saves a snapshot.
+//!
+//! Members do not share a machine in production. So the member that saves, its agent and the S3 server get half of the
+//! cores, and all else the other half. Otherwise any reader of etcd's snapshot would slow the leader down.
 
-use super::super::{Fallible, growth::run_command};
+use super::{
+    super::{Fallible, figures::Spread, growth::run_command},
+    cores::Cores,
+    keep_newest_snapshot,
+};
 use crate::drill::{
+    client_url::ClientUrl,
     cluster::Cluster,
     host::Host,
     writer::{TIMEOUT, connect},
 };
 use std::{
-    cell::Cell,
+    ops::Range,
     time::{Duration, Instant},
 };
+use tokio::{
+    sync::{oneshot, watch},
+    task::JoinSet,
+    time::sleep,
+};
 
-/// How long each of the three lasts in a round, at least. Agents are paused for less than a gap in their reads.
-const PERIOD: Duration = Duration::from_secs(4);
-/// The pause between two writes.
-const PAUSE: Duration = Duration::from_millis(2);
+pub(super) const ROUNDS: usize = 7;
+/// How long each period of a round lasts, at least: one period of votes, and less than a gap in the reads.
+const PERIOD: Duration = Duration::from_secs(5);
+/// How long agents take to make up for a pause.
+const SETTLE: Duration = Duration::from_millis(500);
+/// The time between two writes of a client. It does not wait for answers, so a stall counts for each write it delays.
+pub(super) const EVERY: Duration = Duration::from_millis(5);
 
-/// The 99th percentile in milliseconds: with the agents paused, with them at the fast pace, and during saves.
-pub(super) async fn measure(cluster: &Cluster) -> Fallible<[f64; 3]> {
-    let idle = async || {
-        tokio::time::sleep(PERIOD).await;
-        Ok(())
-    };
-    cluster.hosts.iter().try_for_each(Host::pause_agent)?;
-    let without = p99_during(cluster, idle()).await?;
-    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
-    let beside = p99_during(cluster, idle()).await?;
-    let (order, began) = (cluster.leader_first().await, Instant::now());
-    let follower = &cluster.hosts[order[order.len() - 1]];
-    let saves = async {
-        while began.elapsed() < PERIOD {
-            run_command(follower, "save").await?;
-        }
-        Ok(())
-    };
-    Ok([without, beside, p99_during(cluster, saves).await?])
+/// When a write was sent, and how long it took.
+type Write = (Instant, Duration);
+/// The periods of a round: agents paused, running, paused again, and saving.
+type Round = [Range<Instant>; 4];
+
+/// The 99th percentile of writes through one member, over all rounds.
+pub(super) struct Latency {
+    pub(super) member: &'static str,
+    /// With the agents paused, in milliseconds.
+    pub(super) without: Spread,
+    /// Each as a ratio to that: paused once more, at the fast pace, and during saves.
+    pub(super) ratios: [Spread; 3],
 }
 
-async fn p99_during(cluster: &Cluster, work: impl Future<Output = Fallible<()>>) -> Fallible<f64> {
-    let mut etcd = connect(&cluster.hosts[cluster.leader_first().await[0]].client_url).await?;
-    let (is_done, mut took) = (Cell::new(false), Vec::new());
-    let writes = async {
-        while !is_done.get() {
-            let sent = Instant::now();
-            // A write that times out is a slow one, not the end of the benchmark.
-            if let Err(why) = etcd.put("latency", "value", None).await
-                && sent.elapsed() < TIMEOUT
-            {
-                return Err(why.into());
-            }
-            took.push(sent.elapsed());
-            tokio::time::sleep(PAUSE).await;
+/// Measures through the leader and through the member that saves; nothing on a machine with one core.
+pub(super) async fn measure(cluster: &Cluster) -> Fallible<Vec<Latency>> {
+    let all = Cores::allowed()?;
+    let Some([shared, apart]) = all.halves() else { return Ok(Vec::new()) };
+    let order = cluster.leader_first().await;
+    let saver = &cluster.hosts[*order[1..].iter().min().ok_or("there is no follower")?];
+    confine(cluster, |host| if host.name == saver.name { &apart } else { &shared })?;
+    apart.confine(std::process::id())?;
+    let urls = [&cluster.hosts[order[0]], saver].map(|host| host.client_url.clone());
+    let ((stop, stopped), (ended, written)) = (watch::channel(()), oneshot::channel());
+    std::thread::spawn(move || ended.send(run_clients(&shared, &urls, &stopped)));
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS {
+        rounds.push(round(cluster, saver).await?);
+    }
+    drop(stop);
+    let (by_leader, by_saver) = written.await??;
+    confine(cluster, |_| &all)?;
+    all.confine(std::process::id())?;
+    let members = [("the leader", by_leader), ("the member that saves", by_saver)];
+    members.iter().map(|(member, writes)| latency(member, writes, &rounds)).collect()
+}
+
+fn confine<'a>(cluster: &Cluster, cores: impl Fn(&Host) -> &'a Cores) -> Fallible<()> {
+    for host in &cluster.hosts {
+        for pid in [host.agent_pid(), host.etcd_pid()] {
+            cores(host).confine(pid.ok_or("a process has ended")?)?;
         }
-        Ok(())
+    }
+    Ok(())
+}
+
+async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
+    let idle = async || {
+        let began = Instant::now();
+        sleep(PERIOD).await;
+        began..Instant::now()
     };
-    tokio::try_join!(writes, async { work.await.map(|()| is_done.set(true)) })?;
-    took.sort_unstable();
-    Ok(took.get(took.len() * 99 / 100).ok_or("nothing was written")?.as_secs_f64() * 1000.0)
+    let paused = async || {
+        cluster.hosts.iter().try_for_each(Host::pause_agent)?;
+        let period = idle().await;
+        cluster.hosts.iter().try_for_each(Host::continue_agent)?;
+        sleep(SETTLE).await;
+        Fallible::Ok(period)
+    };
+    tokio::task::spawn_blocking(rustix::fs::sync).await?;
+    let (without, running, again) = (paused().await?, idle().await, paused().await?);
+    let began = Instant::now();
+    while began.elapsed() < PERIOD {
+        run_command(saver, "save").await?;
+    }
+    let saving = began..Instant::now();
+    keep_newest_snapshot(cluster).await?;
+    Ok([without, running, again, saving])
+}
+
+/// Writes through both URLs until the sender of `stopped` is dropped. The S3 server has this process's other threads.
+fn run_clients(
+    cores: &Cores,
+    urls: &[ClientUrl; 2],
+    stopped: &watch::Receiver<()>,
+) -> Fallible<(Vec<Write>, Vec<Write>)> {
+    cores.confine_this_thread()?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(async { tokio::try_join!(write(&urls[0], stopped), write(&urls[1], stopped)) })
+}
+
+async fn write(url: &ClientUrl, stopped: &watch::Receiver<()>) -> Fallible<Vec<Write>> {
+    let (etcd, mut writes) = (connect(url).await?, JoinSet::new());
+    let mut ticks = tokio::time::interval(EVERY);
+    while stopped.has_changed().is_ok() {
+        let sent = ticks.tick().await.into_std(); // when it was due, because this thread may be delayed too
+        let mut etcd = etcd.kv_client();
+        writes.spawn(async move {
+            let failed = etcd.put("latency", "value", None).await.is_err();
+            (sent, if failed { TIMEOUT } else { sent.elapsed() })
+        });
+    }
+    Ok(writes.join_all().await)
+}
+
+fn latency(member: &'static str, writes: &[Write], rounds: &[Round]) -> Fallible<Latency> {
+    let p99 = |period: &Range<Instant>| {
+        let within = writes.iter().filter(|(sent, _)| period.contains(sent));
+        let mut took: Vec<Duration> = within.map(|(_, took)| *took).collect();
+        took.sort_unstable();
+        took.get(took.len() * 99 / 100).unwrap_or(&TIMEOUT).as_secs_f64() * 1000.0
+    };
+    let rounds: Vec<[f64; 4]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
+    let spread = |of: fn(&[f64; 4]) -> f64| Spread::of(rounds.iter().map(of)).ok_or("no rounds");
+    let ratios =
+        [spread(|it| it[2] / it[0])?, spread(|it| it[1] / it[0])?, spread(|it| it[3] / it[0])?];
+    Ok(Latency { member, without: spread(|it| it[0])?, ratios })
 }

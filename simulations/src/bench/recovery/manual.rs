@@ -1,7 +1,7 @@
 //! A recovery by a script that knows at once what to do: each machine downloads the snapshot and restores it, and then
 //! etcd is started on all. Nothing is fenced or compared.
 
-use super::super::{Fallible, growth::run_command, snapshot_runner::BUMP, ways::done};
+use super::super::{Fallible, snapshot_runner::BUMP, ways::done};
 use crate::drill::{cluster::Cluster, host::Host, writer::Writer};
 use agent::{
     adapters::{disk::local_file::LocalFile, s3::S3Store},
@@ -14,18 +14,24 @@ use tokio::process::Command;
 /// The snapshot as a plain file in the bucket.
 const KEY: &str = "manual.db";
 
-/// Stores it anew for each round, so that it is as likely to be cached as the agents' snapshots.
-async fn store_snapshot(cluster: &Cluster) -> Fallible<()> {
+/// Saves a member's data as an operator would save a survivor's.
+async fn store_snapshot(cluster: &Cluster, etcd_dir: &Path) -> Fallible<()> {
     let file = cluster.dir().join(KEY);
-    run_command(&cluster.hosts[0], &format!("snapshot get latest {}", file.display())).await?;
+    let mut command = Command::new(etcd_dir.join("etcdctl"));
+    command.args(["--endpoints", &cluster.hosts[0].client_url.url, "snapshot", "save"]).arg(&file);
+    done(command).await?;
     cluster.stores.bucket().await?.upload(KEY, &mut LocalFile::open(&file).await?).await?;
     Ok(std::fs::remove_file(file)?)
 }
 
-/// Recovers beside the cluster. Returns the seconds until the first write: in all, and from etcd's start on.
-pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<(f64, f64)> {
-    store_snapshot(cluster).await?;
+/// Recovers beside the cluster. Returns the seconds for the save, and those until the first write: from the download
+/// on, and from etcd's start on.
+pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64; 3]> {
     cluster.hosts.iter().try_for_each(Host::pause_agent)?; // a save would slow this down
+    tokio::task::spawn_blocking(rustix::fs::sync).await?;
+    let saving = Instant::now();
+    store_snapshot(cluster, etcd_dir).await?;
+    let saved = saving.elapsed();
     tokio::task::spawn_blocking(rustix::fs::sync).await?;
     let (mut hosts, store) = (cluster.second()?, cluster.stores.bucket().await?);
     let began = Instant::now();
@@ -42,7 +48,7 @@ pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<(f64
     }
     store.delete(KEY).await?;
     cluster.hosts.iter().try_for_each(Host::continue_agent)?;
-    Ok(((written - began).as_secs_f64(), (written - started).as_secs_f64()))
+    Ok([saved, written - began, written - started].map(|took| took.as_secs_f64()))
 }
 
 async fn restore(host: &Host, store: &S3Store, etcd_dir: &Path) -> Fallible<()> {

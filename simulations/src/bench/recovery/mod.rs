@@ -5,6 +5,7 @@
 //! slower affects all of them.
 
 mod chart;
+mod cores;
 mod latency;
 mod manual;
 mod tables;
@@ -25,13 +26,16 @@ use std::{path::Path, str::FromStr, sync::Arc, time::Instant};
 
 /// Writes before a loss, so that a survivor has some that no snapshot has.
 const WRITES: usize = 200;
-const LATENCY_ROUNDS: usize = 3;
+
 /// With etcd's defaults the filling would end at 2 GB, and each member would keep all of it in memory.
 const SETTINGS: &[(&str, &str)] =
     &[("ETCD_QUOTA_BACKEND_BYTES", "8589934592"), ("ETCD_SNAPSHOT_COUNT", "1000")];
+/// With short timers a regular save would run at nearly every loss, and none runs beside the script.
+const QUICK_SETTINGS: &[(&str, &str)] =
+    &[SETTINGS[0], SETTINGS[1], ("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
 /// Three members, the script's three with their downloads, an old member and the bucket each have the database.
 const COPIES: u64 = 14;
-/// Above this size in MB there is one round, which takes a quarter of an hour.
+/// Above this size in MB there is one round, which takes a quarter of an hour, and latency is not measured.
 const LARGE: u64 = 2000;
 
 /// A size of the database, and the agents' timers: `1000` or `1000:quick`.
@@ -65,10 +69,11 @@ struct Measured {
     all_lost: Spread,
     two_lost: Spread,
     manual: Spread,
+    /// The script, after it has saved a survivor's data.
+    manual_with_save: Spread,
     etcd_start: Spread,
-    /// The 99th percentile of write latency in ms: without agents, with them, and during saves. Short timers allow no
-    /// pause of the agents.
-    latency: Option<[Spread; 3]>,
+    /// Empty with short timers, which allow no pause of the agents.
+    latencies: Vec<latency::Latency>,
     /// The highest resident memory of any agent.
     peak_mb: f64,
 }
@@ -94,7 +99,8 @@ pub async fn run(
     }
     let (mut all, mut part) = (Vec::new(), String::new());
     for case in cases {
-        let options = DrillOptions { pace: case.pace, settings: SETTINGS, ..options.clone() };
+        let settings = if case.pace == Pace::Quick { QUICK_SETTINGS } else { SETTINGS };
+        let options = DrillOptions { pace: case.pace, settings, ..options.clone() };
         all.push(measure(&options, *case, rounds).await?);
         // after each case, because a later one may fail
         part = tables::part(&all)?;
@@ -107,26 +113,16 @@ pub async fn run(
 async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<Measured> {
     let cluster = filled_cluster(options, case).await?;
     let timeline = Timeline::follow(cluster.sockets(), Arc::new(drop));
-    let mut latencies = Vec::new();
-    for _ in (0..LATENCY_ROUNDS).filter(|_| case.pace == Pace::Production) {
-        tokio::task::spawn_blocking(rustix::fs::sync).await?;
-        latencies.push(latency::measure(&cluster).await?);
-        keep_newest_snapshot(&cluster).await?;
-    }
-    let latency = [0, 1, 2].map(|at| Spread::of(latencies.iter().map(|p99| p99[at])));
-    let latency = if let [Some(without), Some(beside), Some(saving)] = latency {
-        Some([without, beside, saving])
-    } else {
-        None
-    };
+    let has_latency = case.pace == Pace::Production && case.megabytes <= LARGE;
+    let latencies = if has_latency { latency::measure(&cluster).await? } else { Vec::new() };
     let mut writer = Writer::start(&cluster.urls());
     let mut seconds = Vec::new();
     let rounds = if case.megabytes > LARGE { 1 } else { rounds };
     for round in 1..=rounds {
         let all_lost = recover(&cluster, &timeline, &mut writer, 3).await?;
         let two_lost = recover(&cluster, &timeline, &mut writer, 2).await?;
-        let (manual, etcd_start) = manual::recover(&cluster, &options.etcd_dir).await?;
-        let took = [all_lost, two_lost, manual, etcd_start];
+        let [save, manual, etcd_start] = manual::recover(&cluster, &options.etcd_dir).await?;
+        let took = [all_lost, two_lost, manual, save + manual, etcd_start];
         eprintln!("{case}, round {round} of {rounds}: {took:.1?} s");
         seconds.push(took);
     }
@@ -140,8 +136,9 @@ async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<
         all_lost: spread(0)?,
         two_lost: spread(1)?,
         manual: spread(2)?,
-        etcd_start: spread(3)?,
-        latency,
+        manual_with_save: spread(3)?,
+        etcd_start: spread(4)?,
+        latencies,
         peak_mb,
     })
 }

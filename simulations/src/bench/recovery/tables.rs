@@ -1,6 +1,6 @@
 //! Writes the part of `docs/benchmarks.md` about recoveries, and says for each case whether its goal is met.
 
-use super::{Measured, chart};
+use super::{Measured, chart, latency};
 use crate::{
     bench::{Fallible, figures::Spread, page},
     pace::Pace,
@@ -11,7 +11,7 @@ const SMALL: u64 = 100;
 
 pub(super) fn part(all: &[Measured]) -> Fallible<String> {
     let (seconds, goals): (String, String) = all.iter().map(|it| (seconds(it), goal(it))).unzip();
-    let latencies: String = all.iter().filter_map(latency).collect();
+    let latencies: String = all.iter().map(latencies).collect();
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          ![Seconds until the first write, for the agents and for a script]({})\n\n\
@@ -20,51 +20,55 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          the agents confirm a loss for {} s before that report, or for {} s with the short timers of drills. In that time \
          they [prepare the restore](protocol.md#preparing-a-restore).\n\n\
          The script downloads a snapshot on each machine, runs `etcdutl snapshot restore` and starts etcd. It fences and \
-         compares nothing, and gives up a survivor's later writes. All members and the S3 server share the machine, and \
-         the agents' cluster idles while the script runs. Each figure is the median of the rounds, with the least and \
-         the most. An agent's memory is without the tools that it runs.\n\n\
-         | database | rounds | 3 of 3 lost | 2 of 3 lost | script | its start of etcd | peak MB of an agent |\n\
-         |---|--:|--:|--:|--:|--:|--:|\n{seconds}\n\
-         The slower of the two losses, beside its goal:\n\n\
-         | database | ratio to the script | goal | at most, s | measured, s | |\n\
-         |---|--:|---|--:|--:|---|\n{goals}\n\
-         The 99th percentile of etcd's write latency in ms, for one client that writes again after 2 ms. It is measured in \
-         turn with the agents paused, with them at the fast pace, and while a follower's agent saves full snapshots. The \
-         goal is at most 1.1 times the first. The client gives a write up after 1 s, and counts that time.\n\n\
-         | database | without agents | with agents | ratio | during saves | ratio |\n\
-         |---|--:|--:|--:|--:|--:|\n{latencies}",
+         compares nothing, and gives up a survivor's later writes. To keep most of them, it must first run `etcdctl \
+         snapshot save` there and upload the file. All members and the S3 server share the machine, and the agents are \
+         paused while the script runs. With short timers they save no regular snapshots. Each figure is the median of \
+         the rounds, with the least and the most. An agent's memory is without the tools that it runs.\n\n\
+         | database | rounds | 3 of 3 lost | 2 of 3 lost | script | script that saves first | etcd's start | peak MB of an agent |\n\
+         |---|--:|--:|--:|--:|--:|--:|--:|\n{seconds}\n\
+         The medians beside their goals:\n\n\
+         | database | lost | ratio to the script | goal | at most, s | measured, s | |\n\
+         |---|---|--:|---|--:|--:|---|\n{goals}\n\
+         ### Write latency\n\n\
+         The 99th percentile of etcd's write latency, for two clients that each send a write every {} ms. A write that \
+         fails counts as 1 s. Each of {} rounds has periods with the agents paused, at the fast pace, and while a \
+         follower's agent saves full snapshots. That member, its agent and the S3 server have half of the cores, in place \
+         of a machine of their own. Ratios are to the paused period of the same round, and the goal is at most 1.1. A \
+         second paused period shows the noise. etcd runs with `--snapshot-count 1000`.\n\n\
+         | database | writes through | agents paused, ms | paused again | agents running | during saves |\n\
+         |---|---|--:|--:|--:|--:|\n{latencies}",
         page::RECOVERY,
         page::machine()?,
         chart::FILE,
         Pace::Production.timers().confirm.0 / 1000,
         Pace::Quick.timers().confirm.0 / 1000,
+        latency::EVERY.as_millis(),
+        latency::ROUNDS,
     ))
 }
 
 fn seconds(measured: &Measured) -> String {
-    let Measured { case, all_lost, two_lost, manual, etcd_start, peak_mb, .. } = measured;
-    let cells = [all_lost, two_lost, manual, etcd_start].map(cell);
+    let Measured {
+        case, all_lost, two_lost, manual, manual_with_save, etcd_start, peak_mb, ..
+    } = measured;
+    let cells = [all_lost, two_lost, manual, manual_with_save, etcd_start].map(|it| cell(it, 1));
     format!("| {case} | {} | {} | {peak_mb:.0} |\n", manual.count, cells.join(" | "))
 }
 
-fn cell(Spread { median, least, most, count, .. }: &Spread) -> String {
+fn cell(Spread { median, least, most, count, .. }: &Spread, digits: usize) -> String {
     if *count == 1 {
-        format!("{median:.1}")
+        format!("{median:.digits$}")
     } else {
-        format!("{median:.1} ({least:.1} to {most:.1})")
+        format!("{median:.digits$} ({least:.digits$} to {most:.digits$})")
     }
 }
 
-fn latency(measured: &Measured) -> Option<String> {
-    let [without, beside, saving] = measured.latency.as_ref()?;
-    let compared = |with: &Spread| format!("{} | {:.2}", cell(with), with.median / without.median);
-    Some(format!(
-        "| {} | {} | {} | {} |\n",
-        measured.case,
-        cell(without),
-        compared(beside),
-        compared(saving)
-    ))
+fn latencies(measured: &Measured) -> String {
+    let row = |latency::Latency { member, without, ratios }: &latency::Latency| {
+        let ratios = ratios.each_ref().map(|it| cell(it, 2)).join(" | ");
+        format!("| {} | {member} | {} | {ratios} |\n", measured.case, cell(without, 1))
+    };
+    measured.latencies.iter().map(row).collect()
 }
 
 fn goal(measured: &Measured) -> String {
@@ -73,11 +77,16 @@ fn goal(measured: &Measured) -> String {
         _ if case.megabytes < SMALL => ("3 s", 3.0),
         Pace::Quick => ("1.1 times the script's time", 1.1 * manual),
         Pace::Production => (
-            "3 s more than etcd's start, and at most half the script's time",
+            "etcd's start and 3 s, and half the script's time",
             (measured.etcd_start.median + 3.0).min(manual / 2.0),
         ),
     };
-    let took = measured.all_lost.median.max(measured.two_lost.median);
-    let verdict = if took <= most { "met" } else { "**not met**" };
-    format!("| {case} | {:.2} | {goal} | {most:.1} | {took:.1} | {verdict} |\n", took / manual)
+    let row = |(lost, took): (&str, f64)| {
+        let verdict = if took <= most { "met" } else { "**not met**" };
+        format!(
+            "| {case} | {lost} | {:.2} | {goal} | {most:.1} | {took:.1} | {verdict} |\n",
+            took / manual
+        )
+    };
+    [("3 of 3", measured.all_lost.median), ("2 of 3", measured.two_lost.median)].map(row).concat()
 }

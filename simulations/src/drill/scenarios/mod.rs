@@ -152,8 +152,11 @@ pub enum Scenario {
     ShortLease,
     /// A restore is prepared while the loss is confirmed.
     Prepared(Preparation),
-    /// The quorum is lost while the agents are at the slow pace.
-    SlowPace,
+    /// Something fails while the agents are at the slow pace.
+    SlowPace {
+        /// One agent dies, and its machine is attested. Otherwise the quorum is lost.
+        attests: bool,
+    },
     /// S3 can't be reached from before the failure on.
     S3Down,
     /// Disks are lost in the middle of a downgrade of etcd.
@@ -192,7 +195,7 @@ pub enum Scenario {
 }
 
 /// All drills, the short ones first.
-pub const ALL: [Scenario; 61] = [
+pub const ALL: [Scenario; 63] = [
     Scenario::QuorumLost { rested: false },
     Scenario::QuorumLost { rested: true },
     Scenario::OneMemberLost(Part::Everything),
@@ -215,7 +218,9 @@ pub const ALL: [Scenario; 61] = [
     Scenario::Prepared(Preparation::InTime),
     Scenario::Prepared(Preparation::FalseAlarm),
     Scenario::Prepared(Preparation::AgentsKilled),
-    Scenario::SlowPace,
+    Scenario::Prepared(Preparation::DiskFull),
+    Scenario::SlowPace { attests: false },
+    Scenario::SlowPace { attests: true },
     Scenario::Reboot,
     Scenario::Twice,
     Scenario::ShortLease,
@@ -276,7 +281,8 @@ impl Scenario {
             Self::NoEvidence(Outcome::Replacements) => "no-evidence:replacements".into(),
             Self::NoEvidence(Outcome::MinMembersOne) => "no-evidence:min-members-1".into(),
             Self::Prepared(what) => what.name().into(),
-            Self::SlowPace => "slow-pace".into(),
+            Self::SlowPace { attests: false } => "slow-pace:quorum-lost".into(),
+            Self::SlowPace { attests: true } => "slow-pace:attest".into(),
             Self::Reboot => "reboot".into(),
             Self::Twice => "twice".into(),
             Self::ShortLease => "short-lease".into(),
@@ -327,7 +333,7 @@ impl Scenario {
             Self::MixedAgents(leading) => leading.shows(),
             Self::Patroni(drill) => drill.shows(),
             Self::Prepared(what) => what.shows(),
-            Self::SlowPace => "the agents go to the slow pace and save on; then the quorum is lost",
+            Self::SlowPace { attests } => slow_pace::shows(attests),
             Self::Operator(drill) => drill.shows(),
             Self::AllKilled { stores_silent: false } => {
                 "all etcds are killed, and their data remains; they are started again without a restore"
@@ -382,6 +388,11 @@ impl Scenario {
         matches!(self, Self::Upgrade { .. } | Self::Downgrade(_) | Self::TooOld)
     }
 
+    /// Whether the drill mounts file systems.
+    pub const fn mounts(self) -> bool {
+        matches!(self, Self::Prepared(Preparation::DiskFull))
+    }
+
     /// Sets the options of the cluster that this drill needs.
     fn prepare(self, options: &mut DrillOptions) {
         options.hold = match self {
@@ -394,7 +405,7 @@ impl Scenario {
             | Self::AllKilled { .. }
             | Self::NoEvidence(_)
             | Self::Prepared(_)
-            | Self::SlowPace
+            | Self::SlowPace { .. }
             | Self::Reboot
             | Self::S3Down
             | Self::Downgrade(_)
@@ -420,6 +431,7 @@ impl Scenario {
         }
         if let Self::Prepared(what) = self {
             options.settings = what.settings();
+            options.small_disks = what == Preparation::DiskFull;
         }
         if matches!(options.hold, Some("starting" | "verifying")) {
             options.settings = &[("REQUORUM_PREPARE", "off")]; // a prepared restore skips these phases
@@ -454,7 +466,8 @@ impl Scenario {
             Self::LeaderKilled(point) => leader_killed::run(test, point).await,
             Self::NoEvidence(after) => evidence::run(test, after).await,
             Self::Prepared(what) => prepared::run(test, what).await,
-            Self::SlowPace => slow_pace::run(test).await,
+            Self::SlowPace { attests: false } => slow_pace::quorum_lost(test).await,
+            Self::SlowPace { attests: true } => slow_pace::attest(test).await,
             Self::Twice => twice::run(test).await,
             Self::ShortLease => lease::run(test).await,
             Self::S3Down => store_down::run(test).await,

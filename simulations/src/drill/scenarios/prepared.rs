@@ -1,13 +1,15 @@
-//! A restore is prepared while the loss of the quorum is confirmed: in time, in vain, or by agents that are killed.
+//! A restore is prepared while the loss of the quorum is confirmed: in time, in vain, or with trouble.
 
 use crate::drill::{
     cluster::Cluster,
     host::{Host, Wipe},
+    process,
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::place,
-    trouble::Trouble,
+    trouble::{Trouble, block_until},
 };
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, time::Duration};
+use tokio::time::{sleep, timeout};
 
 /// What happens to the preparation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +20,8 @@ pub enum Preparation {
     FalseAlarm,
     /// All agents are killed in the middle of it.
     AgentsKilled,
+    /// A disk fills up in the middle of it.
+    DiskFull,
 }
 
 impl Preparation {
@@ -26,6 +30,7 @@ impl Preparation {
             Self::InTime => "prepared:in-time",
             Self::FalseAlarm => "prepared:false-alarm",
             Self::AgentsKilled => "prepared:agents-killed",
+            Self::DiskFull => "prepared:disk-full",
         }
     }
 
@@ -40,6 +45,9 @@ impl Preparation {
             Self::AgentsKilled => {
                 "all agents are killed while they prepare a restore; it completes all the same"
             }
+            Self::DiskFull => {
+                "a disk fills up while a restore is prepared; it is done again once there is room"
+            }
         }
     }
 
@@ -47,7 +55,7 @@ impl Preparation {
     pub(super) const fn settings(self) -> &'static [(&'static str, &'static str)] {
         const LIMIT: &str = "ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT";
         match self {
-            Self::InTime => &[(LIMIT, "20")],
+            Self::InTime | Self::DiskFull => &[(LIMIT, "20")],
             Self::FalseAlarm => &[(LIMIT, "600")],
             Self::AgentsKilled => &[],
         }
@@ -61,9 +69,14 @@ pub(super) async fn run(test: &mut TestCluster, what: Preparation) -> Result<(),
         return false_alarm(test, &victims).await;
     }
     test.lose_disks(&victims, Wipe::Data)?;
+    if what == Preparation::DiskFull {
+        fill_while_preparing(&test.cluster.hosts[victims[0]], test.cluster.pace.patience()).await?;
+    }
     let known = test.known_revision(&survivors).await;
     if what == Preparation::InTime {
         in_time(test).await?;
+    } else if what == Preparation::DiskFull {
+        disk_full(test, victims[0]).await?;
     } else {
         let has_begun = async |cluster: &Cluster| {
             cluster.hosts.iter().any(|host| !drafts(host).is_empty()).then_some(())
@@ -89,6 +102,41 @@ async fn in_time(test: &mut TestCluster) -> Result<(), Trouble> {
         changes.iter().any(|it| it.progress.inc == test.inc && is_quarantine(it.progress.place));
     test.checks.equal("clients were let in without a quarantine", &!seen, &true);
     Ok(())
+}
+
+/// The restore of a small draft takes a tenth of a second, so this looks more often than `until` does.
+async fn fill_while_preparing(host: &Host, patience: Duration) -> Result<(), Trouble> {
+    let begun = async {
+        while drafts(host).is_empty() {
+            sleep(Duration::from_millis(1)).await;
+        }
+    };
+    timeout(patience, begun).await.map_err(|e| Trouble::of("no draft is restored", e))?;
+    host.pause_agent()?;
+    // A tool that still runs could free some space.
+    let has_no_tool = || Ok(process::tools_below(&host.data_dir()).is_empty());
+    block_until("etcdutl has ended", patience, has_no_tool)?;
+    if drafts(host).iter().any(|dir| dir.join("complete").exists()) {
+        return Err(Trouble("the drill came too late to fill the disk".into()));
+    }
+    host.small_disk()?.fill()?;
+    host.continue_agent()
+}
+
+async fn disk_full(test: &mut TestCluster, full: usize) -> Result<(), Trouble> {
+    test.print("a disk has filled up while its agent restored the draft");
+    let what = "the agent names the full disk, and deletes what it had begun";
+    let has_given_up = async |cluster: &Cluster| {
+        let host = &cluster.hosts[full];
+        let line = host.log().lines().find(|line| line.contains("kind=NoSpace"))?.to_owned();
+        drafts(host).is_empty().then_some(line)
+    };
+    let line = test.cluster.until(what, has_given_up).await?;
+    test.checks.note(what, line.contains("make the disk larger"), line);
+    test.print("the disk has room again");
+    test.cluster.hosts[full].small_disk()?.make_room()?;
+    test.restored().await?;
+    test.check_command(0, "history --all", 0, "members hold the same data").await
 }
 
 async fn false_alarm(test: &mut TestCluster, victims: &[usize]) -> Result<(), Trouble> {

@@ -1,4 +1,4 @@
-//! The agents go to the slow pace, and the quorum is lost there.
+//! The agents go to the slow pace, and something fails there.
 
 use crate::drill::{
     cluster::Cluster,
@@ -9,12 +9,32 @@ use crate::drill::{
     trouble::Trouble,
 };
 
-pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
+pub(super) const fn shows(attests: bool) -> &'static str {
+    if attests {
+        "an agent dies at the slow pace; one `attest` is enough"
+    } else {
+        "the agents go to the slow pace and save on; then the quorum is lost"
+    }
+}
+
+async fn go_slow(test: &TestCluster) -> Result<(), Trouble> {
     test.print("all is well until the agents go to the slow pace");
     let is_slow = async |cluster: &Cluster| {
         cluster.statuses().await?.iter().all(Status::is_slow).then_some(())
     };
-    test.cluster.until("the agents are at the slow pace", is_slow).await?;
+    test.cluster.until("the agents are at the slow pace", is_slow).await
+}
+
+pub(super) async fn attest(test: &mut TestCluster) -> Result<(), Trouble> {
+    go_slow(test).await?;
+    test.print("the agent of one machine dies, which the others can't see yet");
+    test.cluster.hosts[2].kill_agent();
+    let command = format!("attest {} --because drill", test.cluster.hosts[2].name);
+    test.check_command(0, &command, 0, "may never run this incarnation again").await
+}
+
+pub(super) async fn quorum_lost(test: &mut TestCluster) -> Result<(), Trouble> {
+    go_slow(test).await?;
     let listings =
         |test: &TestCluster| test.cluster.stores.calls(Client::Node).get("s3:ListBucket").copied();
     let (listed, saved) = (listings(test), newest_snapshot(&test.cluster).await);
