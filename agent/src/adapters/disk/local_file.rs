@@ -100,10 +100,10 @@ impl FileWriter {
     /// A file of `size` bytes that must not exist yet. Its space is reserved first: a full disk is noticed at
     /// once, and the file is contiguous on the disk.
     pub(crate) async fn at(path: &Path, size: Option<u64>) -> Result<Self, StoreError> {
-        let place = path.to_owned();
+        // not in the other thread, which could create it after a cancelled download has removed its file
+        let file = File::options().write(true).create_new(true).open(path);
+        let (file, place) = (file.map_err(|error| unwritable(path, &error))?, path.to_owned());
         let made = tokio::task::spawn_blocking(move || {
-            let file = File::options().write(true).create_new(true).open(&place);
-            let file = file.map_err(|error| unwritable(&place, &error))?;
             match size.map_or(Ok(()), |size| preallocate(&file, size)) {
                 Ok(()) => Ok((file, place)),
                 Err(error) => {

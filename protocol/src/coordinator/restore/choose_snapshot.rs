@@ -68,13 +68,20 @@ impl ClusterView<'_> {
         self.core.known.bad_in(self.ctrl.attempt)
     }
 
-    /// Succeeds if a snapshot was tested at `since` or later; otherwise gives the step that tests it.
+    /// Succeeds if a snapshot was tested at `since` or later, or restored for the draft; otherwise gives
+    /// the step that tests it.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn proven(&self, source: &RestoreSource, since: Moment) -> Result<(), Step> {
         let Some(pin) = &source.object else { return Ok(()) };
         let mut verified = self.core.known.verified.iter();
-        if verified.any(|(sha256, asked)| *sha256 == pin.sha256 && *asked >= since) {
+        if verified.any(|(sha256, asked)| *sha256 == pin.sha256 && *asked >= since)
+            || self.has_prepared(source)
+        {
             return Ok(());
+        }
+        if self.preparation_replaces_test(source) {
+            let text = "waits until it has restored the draft itself";
+            return Err(Step::Wait(Reason::new(ReasonCode::Preparing, text)));
         }
         let revision = source.revision;
         let text =

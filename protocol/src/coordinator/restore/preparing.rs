@@ -191,8 +191,8 @@ impl<'a> ClusterView<'a> {
         is_same.then(|| draft.token.clone())
     }
 
-    /// Succeeds if the leader has restored this snapshot for a draft, or tested it at `since` or later. Otherwise it
-    /// has all agents restore it at once, which takes no longer than its own test.
+    /// Succeeds if this snapshot is [proven](Self::proven). Otherwise the leader has all agents restore it at once, which
+    /// takes no longer than its own test.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn prepared_or_proven(
         &self,
@@ -200,9 +200,6 @@ impl<'a> ClusterView<'a> {
         since: Moment,
     ) -> Result<(), Step> {
         let draft = self.draft().filter(|draft| draft.source.object == source.object);
-        if draft.is_some_and(|draft| self.prepared_for(draft).is_some()) {
-            return Ok(());
-        }
         let Err(test) = self.proven(source, since) else { return Ok(()) };
         // Nodes may keep coming and going, so a draft is replaced for their sake only at first.
         let is_outdated = self.in_phase() < self.timers().gather
@@ -210,13 +207,7 @@ impl<'a> ClusterView<'a> {
         // An attempt that waits tests its snapshots again and again.
         let drafts =
             (draft.is_none() || is_outdated) && self.may_prepare() && self.ctrl.parked.is_none();
-        let instead = drafts
-            .then(|| self.record_draft(self.as_tested(source.clone())))
-            .flatten()
-            .or_else(|| {
-                draft.and_then(|_| self.wanted_draft())?;
-                Step::wait(ReasonCode::Preparing, "waits until it has restored the draft itself")
-            });
+        let instead = drafts.then(|| self.record_draft(self.as_tested(source.clone()))).flatten();
         Err(instead.unwrap_or(test))
     }
 
@@ -261,6 +252,21 @@ impl<'a> ClusterView<'a> {
                 && known.shortage().is_none()
                 && !self.is_volume_away()
         })
+    }
+
+    /// Whether this machine has restored this snapshot for the draft, which has tested it too.
+    pub(crate) fn has_prepared(&self, source: &RestoreSource) -> bool {
+        self.draft().is_some_and(|draft| {
+            draft.source.object == source.object && self.prepared_for(draft).is_some()
+        })
+    }
+
+    /// Whether this machine is to restore this snapshot for the draft, so that a test would only slow that down. If it
+    /// fails, the draft is no longer wanted. A snapshot that was found bad is tested again all the same.
+    pub(crate) fn preparation_replaces_test(&self, source: &RestoreSource) -> bool {
+        let is_bad =
+            source.object.as_ref().is_some_and(|it| self.bad_snapshots().contains(&it.sha256));
+        !is_bad && self.wanted_draft().is_some_and(|draft| draft.source.object == source.object)
     }
 
     /// Whether this machine has yet to start a member of a plan that has this draft, or may have it.
@@ -321,6 +327,10 @@ impl<'a> ClusterView<'a> {
             self.core.lanes.running(Lane::Data)
         {
             lanes.extend(self.quorum_is_proven().then_some(Lane::Data));
+        }
+        if let Some(Effect::Data(DataEffect::Verify(source))) = self.core.lanes.running(Lane::Data)
+        {
+            lanes.extend(self.preparation_replaces_test(source).then_some(Lane::Data));
         }
         lanes
     }
