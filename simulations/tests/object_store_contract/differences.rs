@@ -251,6 +251,26 @@ async fn cut_answer_without_a_length_is_no_damaged_object() {
     }
 }
 
+/// Otherwise each connection would hold the whole object in memory.
+#[tokio::test]
+async fn answer_beyond_the_range_is_not_read() {
+    let other = Other::start().await;
+    done(other.store.put_if_absent("large", vec![7; 9 << 20]).await);
+    other.front.answer(|request, pass| {
+        let mut answer = pass();
+        if request.header("range").is_some() {
+            answer = answer.without("content-length");
+            answer.body.push(7);
+        }
+        answer
+    });
+    let read = other.store.download("large", &other.scratch.path().join("file")).await;
+    assert!(
+        matches!(&read, Err(StoreError::Unavailable(why)) if why.contains("more bytes")),
+        "{read:?}"
+    );
+}
+
 #[tokio::test]
 async fn error_inside_a_200_is_no_success() {
     let other = Other::start().await;

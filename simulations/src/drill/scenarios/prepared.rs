@@ -46,7 +46,7 @@ impl Preparation {
                 "all agents are killed while they prepare a restore; it completes all the same"
             }
             Self::DiskFull => {
-                "a disk fills up while a restore is prepared; it is done again once there is room"
+                "a disk fills up while a restore is prepared; the restore ends once there is room"
             }
         }
     }
