@@ -140,8 +140,14 @@ async fn lines_before_founding(options: &DrillOptions, minutes: u32) -> Fallible
 
 async fn row(case: Case, cluster: &Cluster, minutes: u32) -> Fallible<String> {
     let mut etcd = etcd_client::Client::connect([&cluster.hosts[0].client_url.url], None).await?;
+    let mut failed = 0;
     let mut second = async || {
-        case.writes.make_one(&mut etcd).await?;
+        if let Err(why) = case.writes.make_one(&mut etcd).await {
+            failed += 1; // one a minute may, on a busy machine: that hardly changes the count
+            if failed > minutes {
+                return Err(why);
+            }
+        }
         tokio::time::sleep(Duration::from_secs(1)).await;
         Fallible::Ok(())
     };

@@ -14,8 +14,9 @@ use std::{path::PathBuf, process::ExitCode};
 /// Measures recoveries of three members.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Sizes of the database in MB. `:quick` behind one chooses the short timers of drills.
-    #[arg(long, value_delimiter = ',', default_value = "10,1000,4000,1000:quick")]
+    /// Sizes of the database in MB. `:quick` behind one chooses the short timers of drills, and a number the seconds
+    /// for which a loss is confirmed.
+    #[arg(long, value_delimiter = ',', default_value = "10,1000,4000,4000:180,1000:quick")]
     cases: Vec<recovery::Case>,
     /// Number of rounds.
     #[arg(long, default_value_t = 3)]

@@ -34,16 +34,16 @@ pub(super) const EVERY: Duration = Duration::from_millis(5);
 
 /// When a write was sent, and how long it took.
 type Write = (Instant, Duration);
-/// The periods of a round: agents paused, running, paused again, and saving.
-type Round = [Range<Instant>; 4];
+/// The periods of a round: agents paused, running, paused again, saving, and paused while snapshots are only read.
+type Round = [Range<Instant>; 5];
 
 /// The 99th percentile of writes through one member, over all rounds.
 pub(super) struct Latency {
     pub(super) member: &'static str,
     /// With the agents paused, in milliseconds.
     pub(super) without: Spread,
-    /// Each as a ratio to that: paused once more, at the fast pace, and during saves.
-    pub(super) ratios: [Spread; 3],
+    /// Each as a ratio to that: paused once more, at the fast pace, during saves, and while snapshots are only read.
+    pub(super) ratios: [Spread; 4],
 }
 
 /// Measures through the leader and through the member that saves; nothing on a machine with one core.
@@ -93,13 +93,29 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
     };
     tokio::task::spawn_blocking(rustix::fs::sync).await?;
     let (without, running, again) = (paused().await?, idle().await, paused().await?);
+    let reading = read_snapshots(cluster, saver).await?;
     let began = Instant::now();
     while began.elapsed() < PERIOD {
         run_command(saver, "save").await?;
     }
     let saving = began..Instant::now();
     keep_newest_snapshot(cluster).await?;
-    Ok([without, running, again, saving])
+    Ok([without, running, again, saving, reading])
+}
+
+/// Reads snapshots and discards them, while the agents are paused. No backup of etcd can do less.
+async fn read_snapshots(cluster: &Cluster, of: &Host) -> Fallible<Range<Instant>> {
+    let mut etcd = etcd_client::Client::connect([&of.client_url.url], None).await?;
+    cluster.hosts.iter().try_for_each(Host::pause_agent)?;
+    let began = Instant::now();
+    while began.elapsed() < PERIOD {
+        let mut snapshot = etcd.snapshot().await?;
+        while began.elapsed() < PERIOD && snapshot.message().await?.is_some() {}
+    }
+    let period = began..Instant::now();
+    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
+    sleep(SETTLE).await;
+    Ok(period)
 }
 
 /// Writes through both URLs until the sender of `stopped` is dropped. The S3 server has this process's other threads.
@@ -134,9 +150,8 @@ fn latency(member: &'static str, writes: &[Write], rounds: &[Round]) -> Fallible
         took.sort_unstable();
         took.get(took.len() * 99 / 100).unwrap_or(&TIMEOUT).as_secs_f64() * 1000.0
     };
-    let rounds: Vec<[f64; 4]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
-    let spread = |of: fn(&[f64; 4]) -> f64| Spread::of(rounds.iter().map(of)).ok_or("no rounds");
-    let ratios =
-        [spread(|it| it[2] / it[0])?, spread(|it| it[1] / it[0])?, spread(|it| it[3] / it[0])?];
-    Ok(Latency { member, without: spread(|it| it[0])?, ratios })
+    let rounds: Vec<[f64; 5]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
+    let without = Spread::of(rounds.iter().map(|it| it[0])).ok_or("no rounds")?;
+    let ratio = |at: usize| Spread::of(rounds.iter().map(|it| it[at] / it[0])).ok_or("no rounds");
+    Ok(Latency { member, without, ratios: [ratio(2)?, ratio(1)?, ratio(3)?, ratio(4)?] })
 }

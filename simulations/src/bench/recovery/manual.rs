@@ -27,8 +27,8 @@ async fn store_snapshot(cluster: &Cluster, etcd_dir: &Path) -> Fallible<()> {
 /// Recovers beside the cluster. Returns the seconds for the save, and those until the first write: from the download
 /// on, and from etcd's start on.
 pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64; 3]> {
+    super::await_rest(cluster).await?;
     cluster.hosts.iter().try_for_each(Host::pause_agent)?; // a save would slow this down
-    tokio::task::spawn_blocking(rustix::fs::sync).await?;
     let saving = Instant::now();
     store_snapshot(cluster, etcd_dir).await?;
     let saved = saving.elapsed();

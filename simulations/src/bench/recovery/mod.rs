@@ -22,7 +22,12 @@ use crate::{
     pace::Pace,
 };
 use agent::ports::object_store::ObjectStore as _;
-use std::{path::Path, str::FromStr, sync::Arc, time::Instant};
+use std::{
+    path::Path,
+    str::FromStr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 /// Writes before a loss, so that a survivor has some that no snapshot has.
 const WRITES: usize = 200;
@@ -38,28 +43,36 @@ const COPIES: u64 = 14;
 /// Above this size in MB there is one round, which takes a quarter of an hour, and latency is not measured.
 const LARGE: u64 = 2000;
 
-/// A size of the database, and the agents' timers: `1000` or `1000:quick`.
+/// A size of the database, and the agents' timers: `1000`, `1000:quick` or `1000:180`.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
     megabytes: u64,
     pace: Pace,
+    /// Seconds for which a loss is confirmed, if not those of the pace.
+    window: Option<u64>,
 }
 
 impl FromStr for Case {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (size, pace) =
-            text.strip_suffix(":quick").map_or((text, Pace::Production), |it| (it, Pace::Quick));
-        let megabytes = size.parse().map_err(|_| "write a size in MB, as in 1000 or 1000:quick")?;
-        Ok(Self { megabytes, pace })
+        let number = |text: &str| {
+            text.parse().map_err(|_| "write a size in MB, as in 1000, 1000:quick or 1000:180")
+        };
+        let (size, pace, window) = match text.split_once(':') {
+            None => (text, Pace::Production, None),
+            Some((size, "quick")) => (size, Pace::Quick, None),
+            Some((size, seconds)) => (size, Pace::Production, Some(number(seconds)?)),
+        };
+        Ok(Self { megabytes: number(size)?, pace, window })
     }
 }
 
 impl std::fmt::Display for Case {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let timers = if self.pace == Pace::Quick { ", short timers" } else { "" };
-        write!(f, "{} MB{timers}", self.megabytes)
+        write!(f, "{} MB{timers}", self.megabytes)?;
+        self.window.map_or(Ok(()), |seconds| write!(f, ", window of {seconds} s"))
     }
 }
 
@@ -152,6 +165,9 @@ async fn filled_cluster(options: &DrillOptions, case: Case) -> Fallible<Cluster>
     let endpoint = cluster.stores.objects.direct_url();
     for host in &mut cluster.hosts {
         host.set("AWS_ENDPOINT_URL_S3", &endpoint);
+        if let Some(seconds) = case.window {
+            host.set("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", &seconds.to_string());
+        }
         host.start_agent()?;
     }
     cluster.healed(inc).await?;
@@ -172,7 +188,8 @@ async fn recover(
     lost: usize,
 ) -> Fallible<f64> {
     let (inc, enough) = (cluster.ready().await?, writer.acknowledged() + WRITES);
-    tokio::task::spawn_blocking(rustix::fs::sync).await?; // what was written before must not slow this down
+    writer.rest().await?;
+    await_rest(cluster).await?;
     writer.go_on();
     cluster
         .until("writes go through", async |_| (writer.acknowledged() >= enough).then_some(()))
@@ -189,6 +206,20 @@ async fn recover(
     }
     make_room(cluster, inc).await?;
     Ok((written - confirmed).as_secs_f64())
+}
+
+/// Waits until nothing is left of earlier work. A restored etcd compacts its database in the background, for longer
+/// than it took to start, and a member can't be copied meanwhile.
+async fn await_rest(cluster: &Cluster) -> Fallible<()> {
+    let rests = |host: &Host| {
+        let written =
+            std::fs::metadata(host.data_dir().join("member/snap/db")).and_then(|it| it.modified());
+        written.is_ok_and(|at| at.elapsed().is_ok_and(|ago| ago > Duration::from_secs(1)))
+    };
+    cluster
+        .until("etcd writes nothing", async |cluster| cluster.hosts.iter().all(rests).then_some(()))
+        .await?;
+    Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
 }
 
 /// Deletes the full snapshots that the operator's saves have added, but the last.

@@ -18,7 +18,8 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          All three members lose their data, or etcd's leader and another one. Seconds count from an agent's first report \
          of a lost quorum to the first acknowledged write; both are seen up to 0.1 s late. The cluster is down for longer: \
          the agents confirm a loss for {} s before that report, or for {} s with the short timers of drills. In that time \
-         they [prepare the restore](protocol.md#preparing-a-restore).\n\n\
+         they [prepare the restore](protocol.md#preparing-a-restore). All three do that on the same cores and the same disk \
+         here, so a large database may need a longer window: a higher `ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT`.\n\n\
          The script downloads a snapshot on each machine, runs `etcdutl snapshot restore` and starts etcd. It fences and \
          compares nothing, and gives up a survivor's later writes. To keep most of them, it must first run `etcdctl \
          snapshot save` there and upload the file. All members and the S3 server share the machine, and the agents are \
@@ -34,9 +35,10 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          fails counts as 1 s. Each of {} rounds has periods with the agents paused, at the fast pace, and while a \
          follower's agent saves full snapshots. That member, its agent and the S3 server have half of the cores, in place \
          of a machine of their own. Ratios are to the paused period of the same round, and the goal is at most 1.1. A \
-         second paused period shows the noise. etcd runs with `--snapshot-count 1000`.\n\n\
-         | database | writes through | agents paused, ms | paused again | agents running | during saves |\n\
-         |---|---|--:|--:|--:|--:|\n{latencies}",
+         second paused period shows the noise. In the last column the agents are paused too, and etcd's snapshots are \
+         read and discarded: no backup can do less. etcd runs with `--snapshot-count 1000`.\n\n\
+         | database | writes through | agents paused, ms | paused again | agents running | during saves | snapshots only read |\n\
+         |---|---|--:|--:|--:|--:|--:|\n{latencies}",
         page::RECOVERY,
         page::machine()?,
         chart::FILE,
