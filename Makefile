@@ -6,7 +6,7 @@
 export PROTOC ?= $(shell command -v protoc || echo $(CURDIR)/target/tools/protoc/bin/protoc)
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
+.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
 
 # Loses a majority of a real cluster with its disks and watches it come back.
 drill: build
@@ -55,6 +55,12 @@ check: tools
 
 # All that continuous integration runs.
 test: tools
+	cargo fmt --all --check
+	@echo "Two halves run side by side, twice, because each alone leaves a core idle. Each command prints when it has ended."
+	$(MAKE) --jobs=2 --output-sync=line test-tools test-build
+	$(MAKE) --jobs=2 --output-sync=line test-processes test-hosts
+
+test-tools:
 	.ci/tools-moto
 	.ci/tools-deploy
 	.ci/tools-etcd 3.6 3.7
@@ -62,18 +68,18 @@ test: tools
 	.ci/tools-prometheus
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || target/tools/deploy/bin/python3 -B deploy/check
-	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo check --workspace --locked $(RELEASED)
-	cargo build --workspace --all-targets --locked
-	@echo "Two halves run side by side, because both wait most of the time. Each command prints when it has ended."
-	$(MAKE) --jobs=2 --output-sync=line test-processes test-hosts
 
 # Without MAKEFLAGS, which would make cargo look for the job server of a make that does not share it.
+test-build:
+	env -u MAKEFLAGS cargo clippy --workspace --all-targets --locked -- -D warnings
+	env -u MAKEFLAGS cargo check --workspace --locked $(RELEASED)
+	env -u MAKEFLAGS cargo build --workspace --all-targets --locked
+
 test-processes:
 	env -u MAKEFLAGS cargo test --workspace --locked
 	@for name in $(DRILLS); do target/debug/drill $$name || exit 1; done
 	target/debug/drill --prometheus target/tools/prometheus operator
+	target/debug/drill lock-moved
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 
@@ -87,7 +93,6 @@ test-hosts:
 	target/proof/simulate --seeds 50 --lock s3
 	target/proof/explore --members 3 --faults all
 	target/proof/explore --mutants
-	target/debug/drill lock-moved
 	target/debug/drill prepared
 	target/debug/drill slow-pace
 	target/debug/drill --lock s3 older-table:repaired

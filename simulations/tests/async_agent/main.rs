@@ -50,8 +50,8 @@ const BUCKET: &str = "requorum";
 /// The lock table's name.
 const TABLE: &str = "requorum";
 const PREFIX: &str = "p";
-/// How many seeds `seeds_recover` runs.
-const SEEDS: u64 = 200;
+/// How many seeds `seeds_recover` runs; `make prove` asks for more.
+const SEEDS: u64 = 100;
 /// How many seeds `snapshots_stay_restorable` runs.
 const SAVERS: u64 = 12;
 /// How many seeds run twice and are compared.
