@@ -12,6 +12,7 @@ use protocol::{
     event::{FailureKind, Outcome},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::ObjectRef,
+    time::Span,
     wire::{Keys, encode_manifest},
 };
 use std::sync::Arc;
@@ -98,6 +99,28 @@ async fn no_pack_builds_on_deleted_data() {
     let next = saved(&executor, &chained()).await;
     assert!(next.needs.is_empty(), "a new chain begins");
     assert_eq!(fetched(&fakes, &next).await, fakes.file());
+}
+
+#[tokio::test]
+async fn a_store_that_refuses_one_large_request_gets_parts_for_a_day() {
+    let fakes = FakePorts::new(2100);
+    let executor = fakes.executor();
+    let begins_chain = async |name: &str| {
+        fakes.write(3);
+        let base = saved(&executor, &SaveRequest { chain: Some(name.into()), ..chained() }).await;
+        assert_eq!(fetched(&fakes, &base).await, fakes.file(), "{name}");
+        fakes.one_requests()
+    };
+    assert_eq!(begins_chain("taken").await, 1);
+    fakes.fail_next(Fault::OneRequest);
+    assert_eq!(begins_chain("refused").await, 2);
+    fakes.pass(Span::seconds(23 * 3600));
+    assert_eq!(begins_chain("the same day").await, 2);
+    fakes.pass(Span::seconds(3600));
+    assert_eq!(begins_chain("the next day").await, 3);
+    fakes.write(3);
+    saved(&executor, &SaveRequest::whole(SnapshotTrigger::Suspicion, 1)).await;
+    assert_eq!(fakes.one_requests(), 3, "an urgent save is sent over several connections");
 }
 
 /// Writes the manifest of a snapshot without data.

@@ -163,6 +163,15 @@ pub trait ObjectStore: Send + Sync {
         key: &str,
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, StoreError>;
+    /// Like `upload`, but in one request if the source announces its size. That is cheaper, but it is not repeated
+    /// after a failure, and not every store can take it. A failed one may leave an object that must not be used.
+    async fn upload_in_one_request(
+        &self,
+        key: &str,
+        chunks: &mut dyn ChunkSource,
+    ) -> Result<SizeAndDigest, StoreError> {
+        self.upload(key, chunks).await
+    }
     /// Like `upload`, but parts that are equal in the object `like` are copied from there inside the bucket.
     /// Afterwards `like` describes the new object, if it has parts. After a failure it is `None`: the next
     /// upload sends all parts.

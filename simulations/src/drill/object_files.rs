@@ -223,3 +223,11 @@ fn hand_out(
     }
     Ok(())
 }
+
+/// A CRC32 in base64, as the protocol has it.
+pub(super) fn checksum(piece: &Piece) -> String {
+    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    let bits = u64::from(u32::from_be_bytes(piece.crc32)) << 4; // 36 bits: six digits
+    let digit = |at: u32| char::from(DIGITS[(bits >> (30 - 6 * at) & 63) as usize]);
+    (0..6).map(digit).chain("==".chars()).collect()
+}

@@ -9,12 +9,13 @@ pub use super::object_access::{Callers, Credentials};
 
 use super::{
     object_access::Access,
-    object_files::{Files, Piece, read},
+    object_files::{Files, Piece, checksum, read},
     object_store::{Encryption, Listing, Store, Stored, WriteConditions, strong},
     relay::Relay,
     trouble::Trouble,
 };
 use async_trait::async_trait;
+use hyper::HeaderMap;
 use hyper_util::{
     rt::{TokioExecutor, TokioIo},
     server::conn::auto::Builder,
@@ -189,6 +190,12 @@ impl S3Front {
     }
 }
 
+/// Whether a request has a CRC32. The SDK sends it before the body or after it.
+fn has_checksum(headers: &HeaderMap) -> bool {
+    const NAME: &str = "x-amz-checksum-crc32";
+    headers.contains_key(NAME) || headers.get("x-amz-trailer").is_some_and(|name| name == NAME)
+}
+
 type Answer<T> = S3Result<S3Response<T>>;
 
 #[async_trait]
@@ -211,11 +218,12 @@ impl S3 for S3Front {
         let input = req.input;
         let only = WriteConditions { if_match: input.if_match, if_none_match: input.if_none_match };
         let piece = self.receive(input.body, input.content_length).await?;
+        let checksum_crc32 = has_checksum(&req.headers).then(|| checksum(&piece));
         let under = Encryption::new(input.server_side_encryption, input.ssekms_key_id);
         let at = (input.bucket.as_str(), input.key.as_str());
         let stored = self.store.put(at, Arc::new([piece]), &only, under)?;
         let e_tag = Some(strong(&stored.etag));
-        Ok(S3Response::new(PutObjectOutput { e_tag, ..Default::default() }))
+        Ok(S3Response::new(PutObjectOutput { e_tag, checksum_crc32, ..Default::default() }))
     }
 
     async fn get_object(&self, req: S3Request<GetObjectInput>) -> Answer<GetObjectOutput> {
@@ -324,11 +332,7 @@ impl S3 for S3Front {
     }
 
     async fn upload_part(&self, req: S3Request<UploadPartInput>) -> Answer<UploadPartOutput> {
-        // the SDK sends the checksum before the body or after it
-        let named = ["x-amz-trailer", "x-amz-checksum-crc32"].map(|name| req.headers.get(name));
-        let is_trailed = named[0].is_some_and(|name| name == "x-amz-checksum-crc32");
-        let is_checked = is_trailed || named[1].is_some();
-        self.take_part(req.input, is_checked).await.map(S3Response::new)
+        self.take_part(req.input, has_checksum(&req.headers)).await.map(S3Response::new)
     }
 
     async fn upload_part_copy(

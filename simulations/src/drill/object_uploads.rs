@@ -5,7 +5,7 @@
 //! completion. If it names none, no part may have one.
 
 use super::{
-    object_files::{Piece, read},
+    object_files::{checksum, read},
     object_server::{S3Front, may_read},
     object_store::{Encryption, Named, WriteConditions, strong},
 };
@@ -103,14 +103,6 @@ impl S3Front {
             ..Default::default()
         }
     }
-}
-
-/// A part's CRC32 in base64, as the protocol has it.
-fn checksum(piece: &Piece) -> String {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let bits = u64::from(u32::from_be_bytes(piece.crc32)) << 4; // 36 bits: six digits
-    let digit = |at: u32| char::from(DIGITS[(bits >> (30 - 6 * at) & 63) as usize]);
-    (0..6).map(digit).chain("==".chars()).collect()
 }
 
 #[cfg(test)]

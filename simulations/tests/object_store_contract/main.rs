@@ -11,6 +11,7 @@ mod reads;
 mod listings;
 mod exports;
 mod part_reuse;
+mod one_request;
 #[path = "../common/moto.rs"]
 mod moto;
 mod certificates;
@@ -40,6 +41,7 @@ use exports::{
 };
 use interrupted::{downloads_never_mix_versions, failed_uploads_store_nothing};
 use listings::lists_begin_after_any_key;
+use one_request::one_request_stores_all_or_nothing;
 use part_reuse::similar_files_are_stored_whole;
 use protocol::cluster::Digest;
 use reads::{
@@ -145,6 +147,7 @@ embedded!(
     conditions_are_honoured,
     files_are_uploaded_and_downloaded,
     similar_files_are_stored_whole,
+    one_request_stores_all_or_nothing,
     failed_uploads_store_nothing,
     downloads_never_mix_versions,
     copies_create_objects_once,

@@ -13,6 +13,7 @@ mod buffers;
 pub(crate) mod ranges;
 pub(crate) mod unfinished;
 pub(crate) mod multipart;
+mod one_request;
 mod listing;
 mod lifecycle;
 pub mod target;
@@ -29,6 +30,7 @@ use crate::{
         s3::{
             encryption::Encryption,
             etags::{EtagQuotes, is_same_etag},
+            one_request::UploadWay,
             part_reuse::PartReuse,
             target::{OpenUploads, PART, TargetObject, UploadOutcome, WriteCondition},
         },
@@ -132,7 +134,15 @@ impl ObjectStore for S3Store {
         key: &str,
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, StoreError> {
-        self.store(key, chunks, None).await.map(|(moved, _)| moved)
+        self.store(key, chunks, UploadWay::InParts(None)).await.map(|(moved, _)| moved)
+    }
+
+    async fn upload_in_one_request(
+        &self,
+        key: &str,
+        chunks: &mut dyn ChunkSource,
+    ) -> Result<SizeAndDigest, StoreError> {
+        self.store(key, chunks, UploadWay::OneRequest).await.map(|(moved, _)| moved)
     }
 
     async fn upload_reusing_parts(
@@ -143,7 +153,7 @@ impl ObjectStore for S3Store {
     ) -> Result<SizeAndDigest, StoreError> {
         // Taken out: if a copy from it causes a failure, the next upload must not fail for the same reason.
         let reuse = PartReuse::of(like.take());
-        let (moved, at) = self.store(key, chunks, Some(&reuse)).await?;
+        let (moved, at) = self.store(key, chunks, UploadWay::InParts(Some(&reuse))).await?;
         *like = at.map(|at| reuse.uploaded_parts(at));
         Ok(moved)
     }
@@ -155,7 +165,7 @@ impl ObjectStore for S3Store {
         over: Option<&str>,
     ) -> Result<PutOutcome, StoreError> {
         let condition = over.map_or(WriteCondition::Absent, WriteCondition::Match);
-        Ok(match self.send(key, chunks, None, condition).await?.0 {
+        Ok(match self.send(key, chunks, UploadWay::InParts(None), condition).await?.0 {
             UploadOutcome::Done { etag } => PutOutcome::Done { etag },
             UploadOutcome::Conflict => PutOutcome::Conflict,
         })

@@ -1,6 +1,6 @@
-//! Uploads from a source of any size: in one call if it is small, else in parts. The object is stored whole
-//! or not at all. After a refusal, the object there may be this call's own, stored by a try whose answer was
-//! lost: then the upload succeeded.
+//! Uploads from a source of any size: in one call if it is small or that is asked for, else in parts. The
+//! object is stored whole or not at all. After a refusal, the object there may be this call's own, stored by a
+//! try whose answer was lost: then the upload succeeded.
 
 use crate::{
     adapters::{
@@ -9,7 +9,7 @@ use crate::{
             S3Store,
             buffers::PartBuffers,
             multipart::fill,
-            part_reuse::PartReuse,
+            one_request::UploadWay,
             read,
             target::{UploadOutcome, WriteCondition},
         },
@@ -20,20 +20,27 @@ use crate::{
     },
 };
 
-use std::sync::Arc;
-
 impl S3Store {
     /// Uploads all chunks. The second result is `true` if the object has parts.
     pub(crate) async fn send(
         &self,
         key: &str,
         chunks: &mut dyn ChunkSource,
-        reuse: Option<&Arc<PartReuse>>,
+        way: UploadWay<'_>,
         condition: WriteCondition<'_>,
     ) -> Result<(UploadOutcome, bool), StoreError> {
         let mut head = PartBuffers::default().take();
         if fill(&mut head, chunks).await? {
-            return Ok((self.target(key).upload(head, chunks, reuse, condition).await?, true));
+            let target = self.target(key);
+            let reuse = match (way, chunks.announced_size(), target.checksum()) {
+                (UploadWay::OneRequest, Some(size), Some(_)) => {
+                    let etag = target.put_streamed(head, chunks, size, condition).await?;
+                    return Ok((UploadOutcome::Done { etag }, false));
+                }
+                (UploadWay::OneRequest, ..) => None,
+                (UploadWay::InParts(reuse), ..) => reuse,
+            };
+            return Ok((target.upload(head, chunks, reuse, condition).await?, true));
         }
         Ok(match self.put(key, head, condition).await? {
             PutOutcome::Done { etag } => (UploadOutcome::Done { etag }, false),
@@ -47,9 +54,9 @@ impl S3Store {
         &self,
         key: &str,
         chunks: &mut dyn ChunkSource,
-        reuse: Option<&Arc<PartReuse>>,
+        way: UploadWay<'_>,
     ) -> Result<(SizeAndDigest, Option<ObjectVersion>), StoreError> {
-        let (completed, has_parts) = self.send(key, chunks, reuse, WriteCondition::Absent).await?;
+        let (completed, has_parts) = self.send(key, chunks, way, WriteCondition::Absent).await?;
         let moved = chunks.size_and_digest();
         match completed {
             UploadOutcome::Done { etag } => {

@@ -25,6 +25,7 @@ use protocol::{
     effect::ListedMember,
     observation::{Alarm, ContentCheck, EtcdStatus, ProbeResult},
     pack::BLOCK,
+    time::Span,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -37,6 +38,8 @@ use std::{
 pub(super) enum Fault {
     /// The bucket stops in the middle of an upload.
     Stall,
+    /// The bucket refuses an upload in one request.
+    OneRequest,
     /// Retention deletes all data right after an upload.
     DataDeleted,
     /// A small object can't be read.
@@ -60,6 +63,9 @@ struct State {
     fault: Option<Fault>,
     room: Option<u64>,
     reads: usize,
+    one_requests: usize,
+    /// Time since the start.
+    passed: Span,
     listings: Vec<usize>,
     /// When each object was last written, as a number that grows with each write.
     written: BTreeMap<String, u64>,
@@ -116,6 +122,16 @@ impl FakePorts {
         state.revision += 1;
         let content = state.revision.to_le_bytes();
         state.pages[page * BLOCK..][..8].copy_from_slice(&content);
+    }
+
+    /// Lets time pass.
+    pub(super) fn pass(&self, time: Span) {
+        self.state().passed.0 += time.0;
+    }
+
+    /// How many uploads in one request were tried.
+    pub(super) fn one_requests(&self) -> usize {
+        self.state().one_requests
     }
 
     /// Sets the number of keys.
@@ -286,6 +302,19 @@ impl ObjectStore for FakePorts {
         }
         self.put(key.to_owned(), bytes);
         Ok(chunks.size_and_digest())
+    }
+
+    async fn upload_in_one_request(
+        &self,
+        key: &str,
+        chunks: &mut dyn ChunkSource,
+    ) -> Result<SizeAndDigest, StoreError> {
+        self.state().one_requests += 1;
+        if self.takes_fault(Fault::OneRequest) {
+            chunks.next(&mut Vec::new()).await.map_err(StoreError::Source)?;
+            return Err(refused());
+        }
+        self.upload(key, chunks).await
     }
 
     async fn copy(

@@ -39,7 +39,7 @@ fn no_disk<T>() -> Result<T, MachineError> {
 
 impl Clock for FakePorts {
     fn now(&self) -> Moment {
-        Moment(1)
+        Moment(1) + self.state().passed
     }
 
     fn unix(&self) -> u64 {

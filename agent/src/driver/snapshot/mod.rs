@@ -1,7 +1,7 @@
 //! Performs the effects that move snapshots: save, salvage, verify and restore.
 //!
 //! A save reads etcd's stream once: it is hashed, inspected and uploaded under a fresh key at the same time.
-//! The object appears only if etcd's own digest matches. The manifest is written last, and only it makes the
+//! The object is used only if etcd's own digest matches. The manifest is written last, and only it makes the
 //! snapshot exist (docs/protocol.md#saving-snapshots). A save that fails may leave data without a manifest,
 //! and never a manifest without its data.
 
@@ -92,12 +92,29 @@ impl Executor {
         TemporaryFile(self.ports.snapshots.scratch().join(format!("{}.db", uuid::Uuid::new_v4())))
     }
 
+    /// Saves a snapshot of the running member. If its upload in one request fails, it is saved again in parts.
     pub(super) async fn save(
         &self,
         uid: &str,
         seat_id: SeatId,
         save: &SaveRequest,
     ) -> EffectResult {
+        let failed_before = *self.one_request_failed_at.lock().await;
+        let saved = self.save_once(uid, seat_id, save).await;
+        let needs_parts = *self.one_request_failed_at.lock().await != failed_before;
+        match saved {
+            Err(failure) if needs_parts => {
+                tracing::info!(
+                    "{}; the save is repeated, and full files are sent in parts for a day",
+                    failure.text
+                );
+                self.save_once(uid, seat_id, save).await
+            }
+            saved => saved,
+        }
+    }
+
+    async fn save_once(&self, uid: &str, seat_id: SeatId, save: &SaveRequest) -> EffectResult {
         self.cache.forget().await; // the live member may need the space
         let endpoint = self.endpoint().await;
         let status = self.status(&endpoint).await?;
@@ -228,7 +245,10 @@ impl Executor {
             }
         };
         let not_bad = |failure: Failure| Failure { kind: without_bad(failure.kind), ..failure };
-        let (data, inspected) = self.store_file(uid, inc, &file.0).await.map_err(not_bad)?;
+        // Side by side, because a restore waits for this. If the check fails, the data gets no manifest.
+        let stored =
+            tokio::try_join!(self.check_file(&file.0), self.upload_file(uid, inc, &file.0));
+        let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
             revision: inspected.revision,
@@ -267,11 +287,16 @@ impl Executor {
         inc: u64,
         file: &Path,
     ) -> Result<(StoredData, InspectedSnapshot), Failure> {
+        let inspected = self.check_file(file).await?;
+        Ok((self.upload_file(uid, inc, file).await?, inspected))
+    }
+
+    async fn check_file(&self, file: &Path) -> Result<InspectedSnapshot, Failure> {
         let inspected = self.ports.snapshots.inspect(file).await?;
         if !inspected.trailer_matches {
             return Err(bad("the snapshot does not match its own sha256, so it is not stored"));
         }
-        Ok((self.upload_file(uid, inc, file).await?, inspected))
+        Ok(inspected)
     }
 
     async fn upload_file(&self, uid: &str, inc: u64, file: &Path) -> Result<StoredData, Failure> {

@@ -68,7 +68,14 @@ impl Executor {
         *chain = None; // frees its table of blocks before another is made
         let mut blocks = Blocks::new();
         let mut hashed = HashedBlocks::new(snapshot, &mut blocks);
-        let data = self.store_whole(uid, save.inc, &mut hashed, save.export).await?;
+        let is_plain = save.export || !self.config.snapshot_keys.encrypts();
+        let data = if is_plain && self.may_use_one_request(database).await {
+            let key = Keys::data(save.inc, &new_id());
+            let file = self.upload_in_one_request(uid, &key, &mut hashed).await?;
+            StoredData { key, file, needs: Vec::new() }
+        } else {
+            self.store_whole(uid, save.inc, &mut hashed, is_plain).await?
+        };
         let base = OpenChain {
             name: name.to_owned(),
             inc: save.inc,

@@ -1,0 +1,94 @@
+//! Large uploads in one request: the object is whole, or the upload fails.
+
+use super::{
+    BUCKET, Embedded, client,
+    front::{Front, Message},
+};
+use agent::{
+    adapters::s3::S3Store,
+    ports::{
+        chunk_source::{ChunkSource, SizeAndDigest},
+        object_store::{ObjectStore as _, StoreError},
+    },
+};
+use async_trait::async_trait;
+use protocol::cluster::Digest;
+use std::path::Path;
+
+/// More than two parts.
+const SIZE: usize = 17 << 20;
+
+/// Noise in chunks as small as etcd's.
+pub(super) struct Source {
+    bytes: Vec<u8>,
+    read: usize,
+    announced: Option<usize>,
+    /// It fails after its last byte, as a snapshot with a wrong digest does.
+    is_damaged: bool,
+}
+
+impl Source {
+    pub(super) fn of(size: usize) -> Self {
+        let mut bytes = vec![0; size];
+        fastrand::Rng::with_seed(1).fill(&mut bytes);
+        Self { bytes, read: 0, announced: Some(size), is_damaged: false }
+    }
+}
+
+#[async_trait]
+impl ChunkSource for Source {
+    async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
+        let Some(chunk) = self.bytes[self.read..].chunks(32 << 10).next() else {
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await; // for the store to act too early
+            return if self.is_damaged { Err("it is damaged".into()) } else { Ok(false) };
+        };
+        into.extend_from_slice(chunk);
+        self.read += chunk.len();
+        Ok(true)
+    }
+
+    fn size_and_digest(&self) -> SizeAndDigest {
+        SizeAndDigest { size: self.read as u64, sha256: Digest::of(&self.bytes[..self.read]) }
+    }
+
+    fn announced_size(&self) -> Option<u64> {
+        self.announced.map(|size| size as u64)
+    }
+}
+
+pub(super) async fn one_request_stores_all_or_nothing(store: &S3Store, scratch: &Path) {
+    let unknown = Source { announced: None, ..Source::of(SIZE) };
+    let whole = [Source::of(5), Source::of(8 << 20), Source::of(SIZE + 32), unknown];
+    for (number, mut source) in whole.into_iter().enumerate() {
+        let (key, file) = (format!("one/{number}"), scratch.join(number.to_string()));
+        let moved = store.upload_in_one_request(&key, &mut source).await.expect(&key);
+        assert_eq!(store.download(&key, &file).await, Ok(Some(moved)), "{key}");
+        assert_eq!(moved.sha256, Digest::of(&source.bytes), "{key}");
+    }
+    for (announced, is_damaged) in [(SIZE, true), (SIZE - (1 << 20), false), (SIZE + 1, false)] {
+        let mut source = Source { announced: Some(announced), is_damaged, ..Source::of(SIZE) };
+        let failed = store.upload_in_one_request("one/broken", &mut source).await;
+        let is_source = matches!(failed.expect_err("it is not stored"), StoreError::Source(_));
+        assert_eq!(is_source, is_damaged, "{announced}");
+        assert_eq!(store.list("one/broken").await, Ok(Vec::new()), "{announced}");
+    }
+}
+
+#[tokio::test]
+async fn an_upload_in_one_request_counts_only_with_the_right_checksum() {
+    let embedded = Embedded::start().await;
+    let front = Front::start(embedded.server.direct_url()).await;
+    let store = S3Store::new(client(&front.url, "secret").await.s3, BUCKET);
+    let upload = async |key| store.upload_in_one_request(key, &mut Source::of(SIZE)).await;
+    upload("first").await.expect("it is stored");
+    assert_eq!(front.count(|_| true), 1);
+    upload("first").await.expect_err("keys are never reused");
+    front.answer(|_, pass| pass().without("x-amz-checksum-crc32"));
+    let unconfirmed = upload("second").await;
+    assert!(
+        matches!(&unconfirmed, Err(StoreError::Bad(why)) if why.contains("checksum")),
+        "{unconfirmed:?}"
+    );
+    front.answer_if(|it| it.is("PUT", ""), Message::error(501, "NotImplemented"));
+    upload("third").await.expect_err("the store knows no trailers");
+}
