@@ -23,7 +23,7 @@ async fn write_in_each_way(store: &S3Store, prefix: &str, scratch: &Path) -> Vec
         // the upload recognizes its own object, although the ETag of an encrypted object is no digest
         assert_eq!(upload(store, &key(name), &file).await, Ok(moved));
     }
-    let streamed = store.upload_in_one_request(&key("streamed"), &mut Source::of(9 << 20)).await;
+    let streamed = store.upload_in_one_request(&key("streamed"), &mut Source::of(17 << 20)).await;
     streamed.expect("it is stored");
     let from = |name: &str, etag: &str| ObjectVersion { key: key(name), etag: etag.to_owned() };
     let copied = done(store.copy(&from("absent", &first), &key("copy"), None).await);

@@ -58,7 +58,7 @@ impl ChunkSource for Source {
 
 pub(super) async fn one_request_stores_all_or_nothing(store: &S3Store, scratch: &Path) {
     let unknown = Source { announced: None, ..Source::of(SIZE) };
-    let whole = [Source::of(5), Source::of(8 << 20), Source::of(SIZE + 32), unknown];
+    let whole = [Source::of(5), Source::of(16 << 20), Source::of(SIZE + 32), unknown];
     for (number, mut source) in whole.into_iter().enumerate() {
         let (key, file) = (format!("one/{number}"), scratch.join(number.to_string()));
         let moved = store.upload_in_one_request(&key, &mut source).await.expect(&key);
@@ -81,7 +81,9 @@ async fn an_upload_in_one_request_counts_only_with_the_right_checksum() {
     let store = S3Store::new(client(&front.url, "secret").await.s3, BUCKET);
     let upload = async |key| store.upload_in_one_request(key, &mut Source::of(SIZE)).await;
     upload("first").await.expect("it is stored");
-    assert_eq!(front.count(|_| true), 1);
+    let mut pack = Source { announced: None, ..Source::of(15 << 20) };
+    store.upload_in_one_request("pack", &mut pack).await.expect("it is stored");
+    assert_eq!(front.count(|_| true), 2);
     upload("first").await.expect_err("keys are never reused");
     front.answer(|_, pass| pass().without("x-amz-checksum-crc32"));
     let unconfirmed = upload("second").await;

@@ -37,7 +37,8 @@ pub const OPERATION: Duration = Duration::from_secs(10);
 pub const ATTEMPT: Duration = Duration::from_secs(3);
 /// Longest time to open a connection.
 pub const CONNECT: Duration = Duration::from_secs(2);
-/// Longest time of one try to move a part of a snapshot (16 MiB at 256 KiB/s take 64 s).
+/// Longest time of one try to move a part of a snapshot (16 MiB at 256 KiB/s take 64 s). A whole file that
+/// takes longer is sent again in parts.
 pub const BULK_ATTEMPT: Duration = Duration::from_secs(120);
 /// Longest time to move a part of a snapshot, retries included.
 pub const BULK_OPERATION: Duration = Duration::from_secs(300);

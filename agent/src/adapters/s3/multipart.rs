@@ -66,7 +66,7 @@ impl TargetObject<'_> {
             if sending.len() == IN_FLIGHT {
                 parts.extend(part_result(sending.join_next().await).transpose()?);
             }
-            more = more && fill(&mut buffer, chunks).await?;
+            more = more && fill(&mut buffer, PART, chunks).await?;
         }
         while let Some(part) = part_result(sending.join_next().await) {
             parts.push(part?);
@@ -107,12 +107,13 @@ impl TargetObject<'_> {
     }
 }
 
-/// Reads chunks until there is a full part. `false`: the source has ended without an error.
+/// Reads chunks until there are `size` bytes. `false`: the source has ended without an error.
 pub(crate) async fn fill(
     part: &mut Vec<u8>,
+    size: usize,
     chunks: &mut dyn ChunkSource,
 ) -> Result<bool, StoreError> {
-    while part.len() < PART {
+    while part.len() < size {
         if !chunks.next(part).await.map_err(StoreError::Source)? {
             return Ok(false);
         }

@@ -7,7 +7,7 @@ use crate::{
     adapters::{
         aws::{BULK_OPERATION, errors::meaning},
         s3::part_reuse::PartReuse,
-        s3::target::{TargetObject, WriteCondition, bulk},
+        s3::target::{PART, TargetObject, WriteCondition, bulk},
     },
     ports::{chunk_source::ChunkSource, object_store::StoreError},
 };
@@ -32,8 +32,19 @@ const PIECE: usize = 1 << 20;
 pub(crate) enum UploadWay<'a> {
     /// With or without copies of equal parts.
     InParts(Option<&'a Arc<PartReuse>>),
-    /// In parts only if its size is unknown, or the SDK is set to send no checksums.
+    /// In parts only if it is too large to be held, and its size is unknown or the SDK is set to send no checksums.
     OneRequest,
+}
+
+impl UploadWay<'_> {
+    /// An object below this size is held in memory and sent as a small one. With its copy in the request, twice the size
+    /// of a part takes no more than the parts in flight.
+    pub(crate) const fn held_bytes(self) -> usize {
+        match self {
+            Self::InParts(_) => PART,
+            Self::OneRequest => 2 * PART,
+        }
+    }
 }
 
 /// The body of the request. It fails if its sender ends early.

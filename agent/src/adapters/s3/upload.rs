@@ -30,7 +30,7 @@ impl S3Store {
         condition: WriteCondition<'_>,
     ) -> Result<(UploadOutcome, bool), StoreError> {
         let mut head = PartBuffers::default().take();
-        if fill(&mut head, chunks).await? {
+        if fill(&mut head, way.held_bytes(), chunks).await? {
             let target = self.target(key);
             let reuse = match (way, chunks.announced_size(), target.checksum()) {
                 (UploadWay::OneRequest, Some(size), Some(_)) => {

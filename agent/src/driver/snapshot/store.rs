@@ -100,7 +100,7 @@ impl Executor {
         let (newest, blocks) = (chain.newest.clone(), &mut chain.blocks);
         let pack = PackUpload::differences(snapshot, newest, blocks, &self.config.snapshot_keys);
         let mut pack = pack.map_err(unavailable)?;
-        let stored = match self.upload(uid, &key, &mut pack).await {
+        let stored = match self.upload_pack(uid, &key, &mut pack).await {
             Err(failure) => {
                 chain.outgrown = pack.outgrew(); // so that the next save stores a full file
                 return Err(failure);
@@ -131,7 +131,7 @@ impl Executor {
         let key = Keys::pack(inc, &new_id());
         let mut pack =
             PackUpload::whole(chunks, &self.config.snapshot_keys).map_err(unavailable)?;
-        self.upload(uid, &key, &mut pack).await?;
+        self.upload_pack(uid, &key, &mut pack).await?;
         Ok(StoredData { key, file: chunks.size_and_digest(), needs: Vec::new() })
     }
 }

@@ -40,14 +40,15 @@ impl Executor {
         stored.map_err(store_failed)
     }
 
-    pub(crate) async fn upload(
+    /// A pack announces no size, so its request is one that every store takes.
+    pub(crate) async fn upload_pack(
         &self,
         uid: &str,
         key: &str,
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, Failure> {
         let full = self.keys(uid).under(key);
-        self.ports.store.upload(&full, chunks).await.map_err(store_failed)
+        self.ports.store.upload_in_one_request(&full, chunks).await.map_err(store_failed)
     }
 
     /// Uploads a full file. Parts that are equal in the last full file are copied inside the bucket and not

@@ -12,8 +12,9 @@ use crate::drill::{
 use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 
-/// Values beside the load. They make the full snapshot much larger than what the load adds to it.
-pub(super) const BALLAST: usize = 4000;
+/// Values beside the load. They make the full snapshot much larger than what the load adds to it, and larger
+/// than an object that is uploaded from memory.
+pub(super) const BALLAST: usize = 4500;
 const BALLAST_BYTES: usize = 2 << 10;
 /// Puts in one transaction. etcd allows 128.
 const AT_ONCE: usize = 100;
