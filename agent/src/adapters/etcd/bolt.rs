@@ -37,6 +37,8 @@ pub(crate) const PAGE_SIZES: RangeInclusive<usize> = 512..=65_536;
 const PAGES_MAX: usize = 1024;
 /// The longest page with its overflow pages. A leaf holds up to four values, and etcd advises at most 10 MiB for one.
 const PAGE_BYTES_MAX: usize = 48 << 20;
+/// Most pages that are read in one call.
+const RUN_MAX: usize = 64;
 
 /// Bucket and key of the version that a cluster's members have agreed on.
 const CLUSTER_VERSION: (&[u8], &[u8]) = (b"cluster", b"clusterVersion");
@@ -74,6 +76,13 @@ impl Versions {
 struct Page {
     /// Where it begins in the file.
     at: u64,
+    bytes: Vec<u8>,
+}
+
+/// Pages that were read in one call, because they follow each other in the tree and in the file.
+#[derive(Default)]
+struct PageRun {
+    ids: Range<u64>,
     bytes: Vec<u8>,
 }
 
@@ -297,6 +306,7 @@ impl Database {
         mut take: impl FnMut(&Page, usize, Range<usize>, Range<usize>),
     ) -> io::Result<()> {
         let (mut open, mut read, mut next) = (Vec::new(), 0, Some(root));
+        let mut run = PageRun::default();
         let damaged = || self.damaged("a page is damaged");
         while let Some(page) = next {
             read += page.bytes.len().div_ceil(self.meta.page);
@@ -318,16 +328,38 @@ impl Database {
                 }
                 Some(_) | None => return Err(self.damaged("a page has the wrong type")),
             }
-            next = open.pop().map(|child| self.page(child)).transpose()?;
+            next = self.next_page(&mut open, &mut run)?;
         }
         Ok(())
     }
 
+    /// Takes the last page of `open`. Pages that follow it in the file too are read with it, which saves calls.
+    fn next_page(&self, open: &mut Vec<u64>, run: &mut PageRun) -> io::Result<Option<Page>> {
+        let Some(id) = open.pop() else { return Ok(None) };
+        let size = self.meta.page;
+        if !run.ids.contains(&id) {
+            let later = open.iter().rev().zip(1..RUN_MAX as u64);
+            let count =
+                1 + later.take_while(|(next, step)| id.checked_add(*step) == Some(**next)).count();
+            run.bytes.resize(count * size, 0);
+            self.read(&mut run.bytes, id.saturating_mul(size as u64))?;
+            run.ids = id..id.saturating_add(count as u64);
+        }
+        let from = (id - run.ids.start) as usize * size;
+        self.with_overflow(id, run.bytes[from..from + size].to_vec()).map(Some)
+    }
+
     /// A page with its overflow pages.
     fn page(&self, id: u64) -> io::Result<Page> {
-        let (size, mut bytes) = (self.meta.page, vec![0; self.meta.page]);
+        let mut bytes = vec![0; self.meta.page];
+        self.read(&mut bytes, id.saturating_mul(self.meta.page as u64))?;
+        self.with_overflow(id, bytes)
+    }
+
+    /// Checks the page `id`, which was read as `bytes`, and adds its overflow pages.
+    fn with_overflow(&self, id: u64, mut bytes: Vec<u8>) -> io::Result<Page> {
+        let size = self.meta.page;
         let at = id.saturating_mul(size as u64);
-        self.read(&mut bytes, at)?;
         let length = (number(&bytes, 12) as usize).saturating_add(1).saturating_mul(size);
         if long(&bytes, 0) != id || id < 2 || length > PAGE_BYTES_MAX {
             return Err(self.damaged("a page has the wrong id"));

@@ -6,8 +6,10 @@
 use crate::{
     adapters::{
         aws::{BULK_OPERATION, errors::meaning},
-        s3::part_reuse::PartReuse,
-        s3::target::{PART, TargetObject, WriteCondition, bulk},
+        s3::{
+            part_reuse::PartReuse,
+            target::{PART, TargetObject, WriteCondition, bulk},
+        },
     },
     ports::{chunk_source::ChunkSource, object_store::StoreError},
 };

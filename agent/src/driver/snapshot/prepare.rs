@@ -26,6 +26,7 @@ impl Executor {
         let (snapshots, digest) = (&self.ports.snapshots, draft.draft_digest());
         snapshots.restore(&file.verified, &self.config.name, draft, digest).await?;
         let restored = snapshots.compare_restored(&file.verified, draft, digest).await?;
+        tokio::task::spawn_blocking(move || drop(file)); // deleting gigabytes takes time, and a commit may be waiting
         Ok(Outcome::Prepared { content: restored.content, min_etcd: restored.min_etcd })
     }
 
