@@ -38,6 +38,8 @@ const SHARES: [(Minutes, &str); 4] = [
 pub(super) const GROWTH: &str = "## Growth";
 /// The heading of the part that `bench-recovery` writes.
 pub(super) const RECOVERY: &str = "## Recovery";
+/// The heading of its other part.
+pub(super) const LATENCY: &str = "## Write latency";
 /// The heading of the part that `bench-cost` writes.
 pub(super) const COST: &str = "## Cost";
 
@@ -48,10 +50,12 @@ pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<
 
 fn with_part(page: &str, part: &str) -> String {
     let (page, cost) = page.split_at(page.find(COST).unwrap_or(page.len()));
+    let (page, latency) = page.split_at(page.find(LATENCY).unwrap_or(page.len()));
     let (before, recovery) = page.split_at(page.find(RECOVERY).unwrap_or(page.len()));
     let (snapshots, growth) = before.split_at(before.find(GROWTH).unwrap_or(before.len()));
-    let mut parts = [snapshots, growth, recovery, cost];
-    let later = [GROWTH, RECOVERY, COST].iter().position(|heading| part.starts_with(heading));
+    let mut parts = [snapshots, growth, recovery, latency, cost];
+    let later =
+        [GROWTH, RECOVERY, LATENCY, COST].iter().position(|heading| part.starts_with(heading));
     parts[later.map_or(0, |at| at + 1)] = part;
     let parts = parts.map(str::trim_end).into_iter().filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join("\n\n") + "\n"

@@ -16,8 +16,11 @@ use std::{path::PathBuf, process::ExitCode};
 struct Arguments {
     /// Sizes of the database in MB. `:quick` behind one chooses the short timers of drills, and a number the seconds
     /// for which a loss is confirmed.
-    #[arg(long, value_delimiter = ',', default_value = "10,1000,4000,4000:180,1000:quick")]
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000,4000,4000:180,1000:quick")]
     cases: Vec<recovery::Case>,
+    /// Sizes in MB for which etcd's write latency is measured. Either flag without a value leaves its part out.
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000")]
+    latency: Vec<u64>,
     /// Number of rounds.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
@@ -32,7 +35,11 @@ struct Arguments {
 async fn run(arguments: Arguments) -> Fallible<String> {
     let binary = std::env::current_exe()?.with_file_name("requorum");
     let options = DrillOptions::new(std::path::absolute(arguments.etcd)?, binary);
-    recovery::run(&options, &arguments.cases, arguments.rounds, &arguments.page).await
+    let recoveries =
+        recovery::run(&options, &arguments.cases, arguments.rounds, &arguments.page).await?;
+    Ok(recoveries
+        + "\n"
+        + &recovery::run_latency(&options, &arguments.latency, &arguments.page).await?)
 }
 
 #[tokio::main]

@@ -50,6 +50,8 @@ pub struct DrillOptions {
     pub lock: LockKind,
     /// A bucket to use instead of the embedded one.
     pub store: Option<OutsideBucket>,
+    /// The embedded bucket does not use the disk that etcd uses.
+    pub bucket_in_memory: bool,
     /// Keep logs and data.
     pub keep: bool,
     /// The phase at which the leading agent pauses for ever (`REQUORUM_HOLD`).
@@ -84,6 +86,7 @@ impl DrillOptions {
             prometheus_dir: None,
             lock: LockKind::DynamoDb,
             store: None,
+            bucket_in_memory: false,
             keep: false,
             hold: None,
             min_members: None,
@@ -128,7 +131,12 @@ impl Cluster {
         }
         let dir = dir.map_err(|e| Trouble::of("a temporary directory can't be created", e))?;
         let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let mut stores = Stores::start(any, any, dir.path(), false).await?.with_lock(options.lock);
+        let stores = if options.bucket_in_memory {
+            Stores::start_in_memory(any, any).await?
+        } else {
+            Stores::start(any, any, dir.path(), false).await?
+        };
+        let mut stores = stores.with_lock(options.lock);
         if let Some(bucket) = &options.store {
             stores = stores.with_outside(bucket, options.keep).await?;
         }

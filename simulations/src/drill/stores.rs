@@ -92,13 +92,29 @@ impl Stores {
     ) -> Result<Self, Trouble> {
         let bodies = dir.join("objects");
         fs::create_dir_all(&bodies).map_err(|e| Trouble::of(bodies.display(), e))?;
+        Self::start_with(s3, dynamodb, Files::new(bodies), durable.then_some(dir)).await
+    }
+
+    /// The same, without any file.
+    ///
+    /// # Errors
+    /// If a server can't be started.
+    pub async fn start_in_memory(s3: SocketAddr, dynamodb: SocketAddr) -> Result<Self, Trouble> {
+        Self::start_with(s3, dynamodb, Files::in_memory(), None).await
+    }
+
+    async fn start_with(
+        s3: SocketAddr,
+        dynamodb: SocketAddr,
+        bodies: Files,
+        tables_dir: Option<&Path>,
+    ) -> Result<Self, Trouble> {
         let roles = roles()?;
         let callers = Callers::new(&Client::ALL.map(Client::credentials), roles.clone());
-        let objects = ObjectServer::start(s3, callers, Files::new(bodies)).await;
+        let objects = ObjectServer::start(s3, callers, bodies).await;
         let objects = objects.map_err(|e| Trouble::of(format!("S3 on {s3}"), e))?;
         objects.create_bucket(BUCKET);
-        let tables =
-            TableServer::guarded(dynamodb, durable.then_some(dir), Some(roles.clone())).await;
+        let tables = TableServer::guarded(dynamodb, tables_dir, Some(roles.clone())).await;
         let tables = tables.map_err(|e| Trouble::of(format!("DynamoDB on {dynamodb}"), e))?;
         Ok(Self { objects, tables, roles, lock: LockKind::DynamoDb, outside: None })
     }

@@ -103,7 +103,7 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
     Ok([without, running, again, saving, reading])
 }
 
-/// Reads snapshots and discards them, while the agents are paused. No backup of etcd can do less.
+/// Reads snapshots and discards them, while the agents are paused: the share of etcd itself in a save.
 async fn read_snapshots(cluster: &Cluster, of: &Host) -> Fallible<Range<Instant>> {
     let mut etcd = etcd_client::Client::connect([&of.client_url.url], None).await?;
     cluster.hosts.iter().try_for_each(Host::pause_agent)?;

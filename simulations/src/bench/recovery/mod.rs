@@ -40,7 +40,7 @@ const QUICK_SETTINGS: &[(&str, &str)] =
     &[SETTINGS[0], SETTINGS[1], ("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
 /// Three members, the script's three with their downloads, an old member and the bucket each have the database.
 const COPIES: u64 = 14;
-/// Above this size in MB there is one round, which takes a quarter of an hour, and latency is not measured.
+/// Above this size in MB there is one round, which takes a quarter of an hour.
 const LARGE: u64 = 2000;
 
 /// A size of the database, and the agents' timers: `1000`, `1000:quick` or `1000:180`.
@@ -85,8 +85,7 @@ struct Measured {
     /// The script, after it has saved a survivor's data.
     manual_with_save: Spread,
     etcd_start: Spread,
-    /// Empty with short timers, which allow no pause of the agents.
-    latencies: Vec<latency::Latency>,
+
     /// The highest resident memory of any agent.
     peak_mb: f64,
 }
@@ -123,11 +122,28 @@ pub async fn run(
     Ok(part)
 }
 
+/// Measures etcd's write latency with databases of these sizes in MB, and writes its part of the page.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_latency(options: &DrillOptions, sizes: &[u64], file: &Path) -> Fallible<String> {
+    let options =
+        DrillOptions { pace: Pace::Production, bucket_in_memory: true, ..options.clone() };
+    let (mut all, mut part) = (Vec::new(), String::new());
+    for &megabytes in sizes {
+        let cluster =
+            filled_cluster(&options, Case { megabytes, pace: options.pace, window: None }).await?;
+        all.push((megabytes, latency::measure(&cluster).await?));
+        part = tables::latency_part(&all)?;
+        page::write_part(file, &part)?;
+    }
+    Ok(part)
+}
+
 async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<Measured> {
     let cluster = filled_cluster(options, case).await?;
     let timeline = Timeline::follow(cluster.sockets(), Arc::new(drop));
-    let has_latency = case.pace == Pace::Production && case.megabytes <= LARGE;
-    let latencies = if has_latency { latency::measure(&cluster).await? } else { Vec::new() };
+
     let mut writer = Writer::start(&cluster.urls());
     let mut seconds = Vec::new();
     let rounds = if case.megabytes > LARGE { 1 } else { rounds };
@@ -151,7 +167,6 @@ async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<
         manual: spread(2)?,
         manual_with_save: spread(3)?,
         etcd_start: spread(4)?,
-        latencies,
         peak_mb,
     })
 }

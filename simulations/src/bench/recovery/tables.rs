@@ -1,4 +1,4 @@
-//! Writes the part of `docs/benchmarks.md` about recoveries, and says for each case whether its goal is met.
+//! Writes the parts of `docs/benchmarks.md` about recoveries and latency, and says whether a recovery meets its goal.
 
 use super::{Measured, chart, latency};
 use crate::{
@@ -11,7 +11,6 @@ const SMALL: u64 = 100;
 
 pub(super) fn part(all: &[Measured]) -> Fallible<String> {
     let (seconds, goals): (String, String) = all.iter().map(|it| (seconds(it), goal(it))).unzip();
-    let latencies: String = all.iter().map(latencies).collect();
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          ![Seconds until the first write, for the agents and for a script]({})\n\n\
@@ -29,23 +28,12 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          |---|--:|--:|--:|--:|--:|--:|--:|\n{seconds}\n\
          The medians beside their goals:\n\n\
          | database | lost | ratio to the script | goal | at most, s | measured, s | |\n\
-         |---|---|--:|---|--:|--:|---|\n{goals}\n\
-         ### Write latency\n\n\
-         The 99th percentile of etcd's write latency, for two clients that each send a write every {} ms. A write that \
-         fails counts as 1 s. Each of {} rounds has periods with the agents paused, at the fast pace, and while a \
-         follower's agent saves full snapshots. That member, its agent and the S3 server have half of the cores, in place \
-         of a machine of their own. Ratios are to the paused period of the same round, and the goal is at most 1.1. A \
-         second paused period shows the noise. In the last column the agents are paused too, and etcd's snapshots are \
-         read and discarded: no backup can do less. etcd runs with `--snapshot-count 1000`.\n\n\
-         | database | writes through | agents paused, ms | paused again | agents running | during saves | snapshots only read |\n\
-         |---|---|--:|--:|--:|--:|--:|\n{latencies}",
+         |---|---|--:|---|--:|--:|---|\n{goals}",
         page::RECOVERY,
         page::machine()?,
         chart::FILE,
         Pace::Production.timers().confirm.0 / 1000,
         Pace::Quick.timers().confirm.0 / 1000,
-        latency::EVERY.as_millis(),
-        latency::ROUNDS,
     ))
 }
 
@@ -65,12 +53,30 @@ fn cell(Spread { median, least, most, count, .. }: &Spread, digits: usize) -> St
     }
 }
 
-fn latencies(measured: &Measured) -> String {
-    let row = |latency::Latency { member, without, ratios }: &latency::Latency| {
-        let ratios = ratios.each_ref().map(|it| cell(it, 2)).join(" | ");
-        format!("| {} | {member} | {} | {ratios} |\n", measured.case, cell(without, 1))
-    };
-    measured.latencies.iter().map(row).collect()
+/// `all`: for each size in MB, what was measured through each member.
+pub(super) fn latency_part(all: &[(u64, Vec<latency::Latency>)]) -> Fallible<String> {
+    let mut rows = String::new();
+    for (megabytes, members) in all {
+        for latency::Latency { member, without, ratios } in members {
+            let ratios = ratios.each_ref().map(|it| cell(it, 2)).join(" | ");
+            rows += &format!("| {megabytes} MB | {member} | {} | {ratios} |\n", cell(without, 1));
+        }
+    }
+    Ok(format!(
+        "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
+         The 99th percentile of etcd's write latency, for two clients that each send a write every {} ms. A write that \
+         fails counts as 1 s. Each of {} rounds has periods with the agents paused, at the fast pace, and while a \
+         follower's agent saves one full snapshot after the other. That member, its agent and the S3 server have half of \
+         the cores, in place of a machine of their own, and the bucket is in memory. Ratios are to the paused period of \
+         the same round, and the goal is at most 1.1. A second paused period shows the noise. In the last column the \
+         agents are paused too, and a client reads etcd's snapshots at full speed and discards them.\n\n\
+         | database | writes through | agents paused, ms | paused again | agents running | during saves | snapshots only read |\n\
+         |---|---|--:|--:|--:|--:|--:|\n{rows}",
+        page::LATENCY,
+        page::machine()?,
+        latency::EVERY.as_millis(),
+        latency::ROUNDS,
+    ))
 }
 
 fn goal(measured: &Measured) -> String {
