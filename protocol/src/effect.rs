@@ -6,6 +6,7 @@
 
 use crate::{
     cluster::{ClusterId, Digest, Instance, MemberId},
+    limits::HASHED_ALWAYS,
     manifest::{Doubt, SnapshotTrigger},
     observation::{Alarm, AttemptId, MemberHost},
     pack::{self, ExtendedChain},
@@ -270,6 +271,12 @@ impl SaveRequest {
     pub fn extends(&self, chain: &ExtendedChain<'_>, database: u64) -> bool {
         let same = self.chain.as_deref() == Some(chain.name) && self.inc == chain.inc;
         same && !self.export && pack::can_extend(chain, database)
+    }
+
+    /// Whether the member is asked for HashKV. Writes through it wait for that, so a regular save of a large database
+    /// asks only if there are other hashes to compare.
+    pub fn hashes(&self, database: u64) -> bool {
+        self.reason != SnapshotTrigger::Timer || !self.peers.is_empty() || database <= HASHED_ALWAYS
     }
 
     /// Whether the saved snapshot is copied to `snapshot.db` at the old URI. A doubtful one would replace a

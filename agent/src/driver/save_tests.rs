@@ -10,6 +10,7 @@ use protocol::{
     cluster::{Digest, SeatId},
     effect::SaveRequest,
     event::{FailureKind, Outcome},
+    limits::HASHED_ALWAYS,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::ObjectRef,
     time::Span,
@@ -121,6 +122,25 @@ async fn a_store_that_refuses_one_large_request_gets_parts_for_a_day() {
     fakes.write(3);
     saved(&executor, &SaveRequest::whole(SnapshotTrigger::Suspicion, 1)).await;
     assert_eq!(fakes.one_requests(), 3, "an urgent save is sent over several connections");
+}
+
+/// Writes through a member wait while it computes HashKV.
+#[tokio::test]
+async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
+    let fakes = FakePorts::new(4);
+    let has_hash = async |save: SaveRequest| {
+        fakes.write(3);
+        let manifest = saved(&fakes.executor(), &save).await;
+        assert_eq!(manifest.live_keys, Some(100), "deleted keys are always noticed");
+        assert_eq!(manifest.check.is_some(), manifest.compact.is_some());
+        manifest.check.is_some()
+    };
+    fakes.set_database_size(HASHED_ALWAYS);
+    assert!(has_hash(chained()).await);
+    fakes.set_database_size(HASHED_ALWAYS + 1);
+    assert!(!has_hash(chained()).await);
+    assert!(has_hash(SaveRequest { peers: vec!["http://b:2379".into()], ..chained() }).await);
+    assert!(has_hash(SaveRequest::whole(SnapshotTrigger::Hand, 1)).await);
 }
 
 /// Writes the manifest of a snapshot without data.

@@ -134,7 +134,7 @@ impl SnapshotRunner {
     pub(super) async fn save(&self, chain: Option<&str>) -> Fallible<Saved> {
         let save = SaveRequest {
             chain: chain.map(ToOwned::to_owned),
-            ..SaveRequest::whole(SnapshotTrigger::Timer, INC)
+            ..SaveRequest::whole(SnapshotTrigger::Hand, INC) // asks for HashKV at any size
         };
         let effect = Effect::Data(DataEffect::Save(Box::new(save)));
         self.etcd.check_time();

@@ -58,6 +58,8 @@ struct State {
     /// Keys of objects that can't be read, as if they were encrypted with a forbidden key.
     unreadable_keys: BTreeSet<String>,
     pages: Vec<u8>,
+    /// The size that etcd reports, if it is not that of the pages.
+    database: Option<u64>,
     live_keys: u64,
     revision: u64,
     fault: Option<Fault>,
@@ -134,6 +136,11 @@ impl FakePorts {
         self.state().one_requests
     }
 
+    /// Makes the database seem to have this size.
+    pub(super) fn set_database_size(&self, bytes: u64) {
+        self.state().database = Some(bytes);
+    }
+
     /// Sets the number of keys.
     pub(super) fn set_live_keys(&self, live_keys: u64) {
         self.state().live_keys = live_keys;
@@ -204,6 +211,7 @@ struct Stream {
     bytes: Vec<u8>,
     taken: usize,
     revision: u64,
+    database: u64,
 }
 
 #[async_trait]
@@ -233,7 +241,7 @@ impl SnapshotStream for Stream {
     }
 
     fn database_size(&self) -> u64 {
-        self.bytes.len() as u64
+        self.database
     }
 }
 
@@ -421,7 +429,13 @@ impl Etcd for FakePorts {
 
     async fn snapshot(&self, _: &MemberEndpoint) -> Result<Box<dyn SnapshotStream>, EtcdError> {
         let state = self.state();
-        Ok(Box::new(Stream { bytes: state.pages.clone(), taken: 0, revision: state.revision }))
+        let database = state.database.unwrap_or(state.pages.len() as u64);
+        Ok(Box::new(Stream {
+            bytes: state.pages.clone(),
+            taken: 0,
+            revision: state.revision,
+            database,
+        }))
     }
 
     async fn hash_kv(

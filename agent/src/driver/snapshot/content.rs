@@ -52,19 +52,23 @@ impl SnapshotFacts {
 }
 
 impl Executor {
-    /// Asks the member that gave the snapshot, right after the stream ended, and these peers.
+    /// Asks the member that gave the snapshot, right after the stream ended, and the peers of the request.
     pub(crate) async fn read_content(
         &self,
         endpoint: &MemberEndpoint,
         revision: u64,
-        peers: &[String],
+        save: &SaveRequest,
+        database: u64,
         corrupt: bool,
     ) -> SnapshotFacts {
         let mine = async {
             let live_keys = self.ports.etcd.live_keys(endpoint, revision).await.ok();
+            if !save.hashes(database) {
+                return (live_keys, None);
+            }
             (live_keys, self.content_of(endpoint, revision).await)
         };
-        let others = timeout(PEERS_TIMEOUT, self.contents_of(peers, revision));
+        let others = timeout(PEERS_TIMEOUT, self.contents_of(&save.peers, revision));
         let ((live_keys, mine), peers) = tokio::join!(mine, others);
         SnapshotFacts { live_keys, mine, corrupt, peers: peers.unwrap_or_default() }
     }

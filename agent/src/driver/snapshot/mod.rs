@@ -138,7 +138,9 @@ impl Executor {
             reason: save.reason,
         };
         let corrupt = status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
-        let facts = self.read_content(&endpoint, streamed.revision, &save.peers, corrupt).await;
+        let facts = self
+            .read_content(&endpoint, streamed.revision, save, snapshot.database_size(), corrupt)
+            .await;
         let compared_with = ComparedWith { save, facts: &facts, before: &before };
         if let Some(gone) = self.first_missing(uid, &data.needs, &data.key).await? {
             *chain = None;
