@@ -75,6 +75,8 @@ mod tests {
         effect::{ExpectedMember, MachineEffect, SaveRequest, StartEtcd},
         event::Outcome,
         manifest::SnapshotTrigger,
+        plan::Plan,
+        registry::RestoreSource,
     };
     use std::path::PathBuf;
 
@@ -139,6 +141,16 @@ mod tests {
         let refused = executor.cached_or_fetched(UID, &other, size).await;
         assert!(refused.is_err(), "the bucket's object has another digest");
         assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn a_preparation_uses_the_cached_file() {
+        let fakes = FakePorts::new(4);
+        let (executor, object_ref, size, path) = with_cached_file(&fakes).await;
+        let source = RestoreSource { object: Some(object_ref), size, ..RestoreSource::empty() };
+        let draft = Plan::draft(UID.into(), 2, "token".into(), Vec::new(), source);
+        executor.prepare(UID, &draft).await.expect_err("no etcdutl is here");
+        assert!(!path.exists(), "it takes no space beside a second download");
     }
 
     /// A starting member, a save and a salvage may need the space.

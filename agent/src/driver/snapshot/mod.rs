@@ -50,8 +50,9 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{AlarmKind, EntryId, EtcdStatus, LogState, ProbeResult},
     plan::Plan,
-    registry::RestoreSource,
+    registry::{ObjectRef, RestoreSource},
     snapshot_checks,
+    time::Span,
     version::EtcdVersion,
     wire::encode_manifest,
 };
@@ -416,6 +417,12 @@ impl Executor {
         Ok(inspected.min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd))
     }
 
+    /// The bytes that must be free to restore a snapshot. Its verified file may be on the disk already.
+    async fn space_to_restore(&self, object_ref: &ObjectRef, size: u64) -> u64 {
+        let written_before = if self.cache.is_of(object_ref).await { size } else { 0 };
+        space::needed_to_restore(size).saturating_sub(written_before)
+    }
+
     pub(super) async fn restore(&self, uid: &str, plan: &Plan, digest: Digest) -> EffectResult {
         let Some(object_ref) = &plan.source.object else {
             return Err(bad("the plan has no snapshot to restore"));
@@ -423,10 +430,7 @@ impl Executor {
         let _alone = self.restoring.lock().await;
         self.delete_abandoned(Some(digest)).await;
         let size = plan.source.size;
-        let is_here = self.cache.is_of(object_ref).await;
-        let written_before = if is_here { size } else { 0 };
-        let needed = space::needed_to_restore(size).saturating_sub(written_before);
-        self.has_space(needed, "to restore a snapshot")?;
+        self.has_space(self.space_to_restore(object_ref, size).await, "to restore a snapshot")?;
         let file = self.cached_or_fetched(uid, object_ref, size).await?;
         let _work = self.begin_work("restores the snapshot", 0);
         self.ports.snapshots.restore(&file.verified, &self.config.name, plan, digest).await?;

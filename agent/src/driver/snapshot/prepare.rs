@@ -20,8 +20,12 @@ impl Executor {
         };
         let _alone = self.restoring.lock().await;
         self.ports.machine.delete_abandoned(None).await?;
-        self.has_spare_space(space::needed_to_restore(draft.source.size), "to prepare a restore")?;
-        let file = self.fetch(uid, object_ref, draft.source.size).await?;
+        let size = draft.source.size;
+        self.has_spare_space(
+            self.space_to_restore(object_ref, size).await,
+            "to prepare a restore",
+        )?;
+        let file = self.cached_or_fetched(uid, object_ref, size).await?;
         let _work = self.begin_work("restores the snapshot", 0);
         let (snapshots, digest) = (&self.ports.snapshots, draft.draft_digest());
         snapshots.restore(&file.verified, &self.config.name, draft, digest).await?;
