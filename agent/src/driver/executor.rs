@@ -95,8 +95,8 @@ pub(crate) struct Executor {
     pub(crate) restoring: Arc<Mutex<()>>,
     /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.
     pub(crate) last_full: Arc<Mutex<Option<UploadedParts>>>,
-    /// When an upload in one request last failed.
-    pub(crate) one_request_failed_at: Arc<Mutex<Option<Moment>>>,
+    /// When the store last took a file in parts that it had not taken in one request.
+    pub(crate) one_request_refused_at: Arc<Mutex<Option<Moment>>>,
     /// Whether the store was tested for `If-Match` on completed uploads.
     pub(crate) copy_condition_tested: Arc<Mutex<bool>>,
     /// The latest check of the own member's content.
@@ -132,7 +132,7 @@ impl Executor {
             cache: SnapshotCache::default(),
             restoring: Arc::default(),
             last_full: Arc::default(),
-            one_request_failed_at: Arc::default(),
+            one_request_refused_at: Arc::default(),
             copy_condition_tested: Arc::default(),
             check: Arc::default(),
             reports: SharedReports::default(),

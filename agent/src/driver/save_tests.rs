@@ -7,7 +7,7 @@ use crate::driver::{
     fakes::{FakePorts, Fault},
 };
 use protocol::{
-    cluster::{Digest, SeatId},
+    cluster::{ClusterId, Digest, SeatId},
     effect::SaveRequest,
     event::{FailureKind, Outcome},
     limits::HASHED_ALWAYS,
@@ -124,6 +124,30 @@ async fn a_store_that_refuses_one_large_request_gets_parts_for_a_day() {
     assert_eq!(fakes.one_requests(), 3, "an urgent save is sent over several connections");
 }
 
+#[tokio::test]
+async fn an_outage_does_not_count_as_a_refusal_of_one_request() {
+    let fakes = FakePorts::new(2100);
+    let executor = fakes.executor();
+    fakes.fail_next(Fault::Outage);
+    let failure = save(&executor, &chained()).await.expect_err("parts fail too");
+    assert_eq!(failure.kind, FailureKind::Unavailable);
+    saved(&executor, &chained()).await;
+    assert_eq!(fakes.one_requests(), 2);
+}
+
+#[tokio::test]
+async fn a_salvage_that_fails_its_check_after_the_upload_gets_no_manifest() {
+    let fakes = FakePorts::new(4);
+    fakes.add_log();
+    let salvage = async || fakes.executor().salvage(UID, SeatId(0), 1, ClusterId(7)).await;
+    fakes.fail_next(Fault::Damaged);
+    let failure = salvage().await.expect_err("the file is damaged");
+    assert_eq!(failure.kind, FailureKind::Unavailable, "the member's data is not at fault");
+    assert_eq!((fakes.listed("/data/").len(), fakes.listed("/snap/").len()), (1, 0));
+    let Ok(Outcome::Saved(manifest)) = salvage().await else { panic!("the next try succeeds") };
+    assert_eq!(fetched(&fakes, &manifest).await, fakes.file());
+}
+
 /// Writes through a member wait while it computes HashKV.
 #[tokio::test]
 async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
@@ -161,7 +185,7 @@ pub(super) fn put(
         check: None,
         applied: revision,
         term: 1,
-        cluster_id: protocol::cluster::ClusterId(7),
+        cluster_id: ClusterId(7),
         taken_by: SeatId(1),
         member: None,
         etcd_version: "3.5.30".into(),

@@ -40,6 +40,10 @@ pub(super) enum Fault {
     Stall,
     /// The bucket refuses an upload in one request.
     OneRequest,
+    /// The bucket takes no file, in one request or in parts.
+    Outage,
+    /// A file does not match its own digest.
+    Damaged,
     /// Retention deletes all data right after an upload.
     DataDeleted,
     /// A small object can't be read.
@@ -64,6 +68,8 @@ struct State {
     revision: u64,
     fault: Option<Fault>,
     room: Option<u64>,
+    /// Whether the member can be salvaged.
+    has_log: bool,
     reads: usize,
     one_requests: usize,
     /// Time since the start.
@@ -144,6 +150,11 @@ impl FakePorts {
     /// Sets the number of keys.
     pub(super) fn set_live_keys(&self, live_keys: u64) {
         self.state().live_keys = live_keys;
+    }
+
+    /// Gives the member a log.
+    pub(super) fn add_log(&self) {
+        self.state().has_log = true;
     }
 
     /// Sets the free bytes on the disk.
@@ -318,6 +329,10 @@ impl ObjectStore for FakePorts {
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, StoreError> {
         self.state().one_requests += 1;
+        if self.takes_fault(Fault::Outage) {
+            self.fail_next(Fault::Stall);
+            return Err(refused());
+        }
         if self.takes_fault(Fault::OneRequest) {
             chunks.next(&mut Vec::new()).await.map_err(StoreError::Source)?;
             return Err(refused());

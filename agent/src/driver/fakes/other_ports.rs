@@ -1,6 +1,6 @@
-//! The ports that saving snapshots does not need. Nearly all of their calls fail.
+//! The ports that a regular save does not need. Nearly all of their calls fail.
 
-use super::{FakePorts, moved};
+use super::{FakePorts, Fault, moved};
 use crate::ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
     clock::Clock,
@@ -15,11 +15,11 @@ use crate::ports::{
 };
 use async_trait::async_trait;
 use protocol::{
-    cluster::{Digest, SeatId},
+    cluster::{ClusterId, Digest, MemberId, SeatId},
     effect::StartEtcd,
     observation::{
-        AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, Process,
-        TableState,
+        AttemptId, EntryId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost,
+        PersistentState, Process, TableState,
     },
     plan::Plan,
     registry::WriteOutcome,
@@ -80,7 +80,9 @@ impl Service for FakePorts {
 #[async_trait]
 impl Machine for FakePorts {
     async fn data(&self) -> MemberData {
-        MemberData { size: self.file().len() as u64, ..MemberData::empty(None) }
+        let present = LogState::Present { cluster_id: ClusterId(7), member_id: MemberId(1) };
+        let log = if self.state().has_log { present } else { LogState::Missing };
+        MemberData { size: self.file().len() as u64, log, ..MemberData::empty(None) }
     }
 
     async fn last_index(&self) -> Option<u64> {
@@ -169,7 +171,10 @@ impl Snapshots for FakePorts {
     }
 
     async fn inspect(&self, _: &Path) -> Result<InspectedSnapshot, SnapshotError> {
-        no_tool()
+        tokio::task::yield_now().await; // so that an upload beside it ends first
+        let trailer_matches = !self.takes_fault(Fault::Damaged);
+        let revision = self.state().revision;
+        Ok(InspectedSnapshot { revision, total_keys: revision, trailer_matches, min_etcd: None })
     }
 
     async fn restore(
@@ -191,8 +196,12 @@ impl Snapshots for FakePorts {
         no_tool()
     }
 
-    async fn salvage(&self, _: &Path) -> Result<SalvagedData, SnapshotError> {
-        no_tool()
+    async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {
+        std::fs::write(file, self.file()).map_err(|e| SnapshotError::Failed(e.to_string()))?;
+        Ok(SalvagedData {
+            last: EntryId { term: 1, index: self.state().revision },
+            committed: true,
+        })
     }
 
     async fn salvage_database(&self, _: &Path, _: u64) -> Result<(), SnapshotError> {

@@ -33,7 +33,7 @@ use crate::{
         failures::{EffectResult, bad, store_failed, unavailable},
         snapshot::{
             chain::is_pack, content::SnapshotFacts, counted::CountedChunks, store::StoredData,
-            temporary_file::TemporaryFile,
+            temporary_file::TemporaryFile, upload::SaveFailure,
         },
     },
     ports::{
@@ -57,6 +57,9 @@ use protocol::{
     wire::encode_manifest,
 };
 use std::path::Path;
+
+/// For how long full files are uploaded in parts after a store took them only so.
+const IN_PARTS_FOR: Span = Span::seconds(24 * 3600);
 
 /// The kind of a failure after the data was accepted. It is never `Bad`, because the data is not at fault.
 const fn without_bad(kind: FailureKind) -> FailureKind {
@@ -100,22 +103,29 @@ impl Executor {
         seat_id: SeatId,
         save: &SaveRequest,
     ) -> EffectResult {
-        let failed_before = *self.one_request_failed_at.lock().await;
-        let saved = self.save_once(uid, seat_id, save).await;
-        let needs_parts = *self.one_request_failed_at.lock().await != failed_before;
-        match saved {
-            Err(failure) if needs_parts => {
-                tracing::info!(
-                    "{}; the save is repeated, and full files are sent in parts for a day",
-                    failure.text
-                );
-                self.save_once(uid, seat_id, save).await
-            }
-            saved => saved,
-        }
+        let refused = *self.one_request_refused_at.lock().await;
+        let needs_parts = refused.is_some_and(|at| self.ports.clock.now().since(at) < IN_PARTS_FOR);
+        let failure = match self.save_once(uid, seat_id, save, needs_parts).await {
+            Err(SaveFailure::OneRequest(failure)) => failure,
+            saved => return Ok(saved?),
+        };
+        let saved = self.save_once(uid, seat_id, save, true).await?;
+        // Not earlier: a store that was only away has refused nothing.
+        *self.one_request_refused_at.lock().await = Some(self.ports.clock.now());
+        tracing::info!(
+            "{}; the save was repeated, and full files are sent in parts for a day",
+            failure.text
+        );
+        Ok(saved)
     }
 
-    async fn save_once(&self, uid: &str, seat_id: SeatId, save: &SaveRequest) -> EffectResult {
+    async fn save_once(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        save: &SaveRequest,
+        needs_parts: bool,
+    ) -> Result<Outcome, SaveFailure> {
         self.cache.forget().await; // the live member may need the space
         let endpoint = self.endpoint().await;
         let status = self.status(&endpoint).await?;
@@ -124,7 +134,8 @@ impl Executor {
         let work = self.begin_work("saves a snapshot", snapshot.database_size());
         let mut snapshot = CountedChunks::new(snapshot, work);
         let mut chain = self.chain.lock().await;
-        let (data, step) = self.store_snapshot(uid, save, &mut snapshot, &mut chain).await?;
+        let (data, step) =
+            self.store_snapshot(uid, save, &mut snapshot, &mut chain, needs_parts).await?;
         let streamed = snapshot.stream_facts();
         let streamed = streamed.ok_or_else(|| unavailable("etcd's snapshot did not end"))?;
         let origin = SnapshotOrigin {
@@ -145,9 +156,9 @@ impl Executor {
         let compared_with = ComparedWith { save, facts: &facts, before: &before };
         if let Some(gone) = self.first_missing(uid, &data.needs, &data.key).await? {
             *chain = None;
-            return Err(unavailable(format!(
-                "{gone} was deleted during the save; the next save stores a full file"
-            )));
+            let text =
+                format!("{gone} was deleted during the save; the next save stores a full file");
+            return Err(unavailable(text).into());
         }
         let manifest = self.publish_snapshot(uid, seat_id, &data, origin, &compared_with).await?;
         if manifest.data == data.key {

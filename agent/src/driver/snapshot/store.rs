@@ -12,6 +12,7 @@ use crate::{
             diff::HashedBlocks,
             open_chain::{ChainStep, OpenChain},
             pack::PackUpload,
+            upload::SaveFailure,
         },
     },
     ports::{
@@ -27,6 +28,11 @@ use protocol::{
     registry::ObjectRef,
     wire::Keys,
 };
+use std::ops::RangeInclusive;
+
+/// The databases that are uploaded in one request; one connection carries them in a few seconds. Smaller ones are a
+/// single part anyway. For larger ones, parts that are sent side by side, repeated and copied are worth their price.
+const ONE_REQUEST: RangeInclusive<u64> = 8 << 20..=256 << 20;
 
 /// Data of a snapshot that is in the bucket.
 pub(crate) struct StoredData {
@@ -51,13 +57,14 @@ impl Executor {
         save: &SaveRequest,
         snapshot: &mut dyn SnapshotStream,
         chain: &mut Option<OpenChain>,
-    ) -> Result<(StoredData, ChainStep), Failure> {
+        needs_parts: bool,
+    ) -> Result<(StoredData, ChainStep), SaveFailure> {
         let name = save.chain.as_deref().filter(|_| self.config.incremental);
         let database = snapshot.database_size();
         let fits =
             |chain: &&mut OpenChain| name.is_some() && save.extends(&chain.known(), database);
         if let Some(chain) = chain.as_mut().filter(fits) {
-            return self.store_changes(uid, save.inc, snapshot, chain).await;
+            return Ok(self.store_changes(uid, save.inc, snapshot, chain).await?);
         }
         let Some(name) = name else {
             return Ok((
@@ -69,7 +76,7 @@ impl Executor {
         let mut blocks = Blocks::new();
         let mut hashed = HashedBlocks::new(snapshot, &mut blocks);
         let is_plain = save.export || !self.config.snapshot_keys.encrypts();
-        let data = if is_plain && self.may_use_one_request(database).await {
+        let data = if is_plain && !needs_parts && ONE_REQUEST.contains(&database) {
             let key = Keys::data(save.inc, &new_id());
             let file = self.upload_in_one_request(uid, &key, &mut hashed).await?;
             StoredData { key, file, needs: Vec::new() }

@@ -8,36 +8,44 @@ use crate::{
     },
 };
 
-use protocol::{event::Failure, time::Span};
-use std::ops::RangeInclusive;
+use protocol::event::Failure;
 
-/// The databases that are uploaded in one request; one connection carries them in a few seconds. Smaller ones are a
-/// single part anyway. For larger ones, parts that are sent side by side, repeated and copied are worth their price.
-const ONE_REQUEST: RangeInclusive<u64> = 8 << 20..=256 << 20;
-/// For how long files are uploaded in parts after an upload in one request has failed.
-const IN_PARTS_FOR: Span = Span::seconds(24 * 3600);
+/// Why a snapshot was not saved.
+pub(crate) enum SaveFailure {
+    /// The store did not take a full file in one request. It may take parts.
+    OneRequest(Failure),
+    Other(Failure),
+}
+
+impl From<Failure> for SaveFailure {
+    fn from(failure: Failure) -> Self {
+        Self::Other(failure)
+    }
+}
+
+impl From<SaveFailure> for Failure {
+    fn from((SaveFailure::OneRequest(failure) | SaveFailure::Other(failure)): SaveFailure) -> Self {
+        failure
+    }
+}
 
 impl Executor {
-    /// Whether the full file that begins a chain is uploaded in one request.
-    pub(crate) async fn may_use_one_request(&self, database: u64) -> bool {
-        let failed = *self.one_request_failed_at.lock().await;
-        ONE_REQUEST.contains(&database)
-            && failed.is_none_or(|at| self.ports.clock.now().since(at) >= IN_PARTS_FOR)
-    }
-
+    /// Uploads a full file in one request.
     pub(crate) async fn upload_in_one_request(
         &self,
         uid: &str,
         key: &str,
         chunks: &mut dyn ChunkSource,
-    ) -> Result<SizeAndDigest, Failure> {
+    ) -> Result<SizeAndDigest, SaveFailure> {
         let full = self.keys(uid).under(key);
         let stored = self.ports.store.upload_in_one_request(&full, chunks).await;
         *self.last_full.lock().await = None; // its parts are out of date, and may be pruned
-        if stored.as_ref().is_err_and(|error| !matches!(error, StoreError::Source(_))) {
-            *self.one_request_failed_at.lock().await = Some(self.ports.clock.now());
-        }
-        stored.map_err(store_failed)
+        stored.map_err(|error| {
+            if matches!(error, StoreError::Source(_)) {
+                return SaveFailure::Other(store_failed(error));
+            }
+            SaveFailure::OneRequest(store_failed(error))
+        })
     }
 
     /// A pack announces no size, so its request is one that every store takes.
