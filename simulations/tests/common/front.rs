@@ -47,6 +47,12 @@ impl Message {
         self
     }
 
+    pub(crate) fn with(mut self, header: &str, value: &str) -> Self {
+        self = self.without(header);
+        self.head.push(format!("{header}: {value}"));
+        self
+    }
+
     /// The answer in one chunk, unless it has no body.
     pub(crate) fn chunked(mut self) -> Self {
         if !self.body.is_empty() && self.header("transfer-encoding").is_none() {

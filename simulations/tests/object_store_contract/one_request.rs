@@ -5,7 +5,7 @@ use super::{
     front::{Front, Message},
 };
 use agent::{
-    adapters::s3::S3Store,
+    adapters::{aws::BULK_OPERATION, s3::S3Store},
     ports::{
         chunk_source::{ChunkSource, SizeAndDigest},
         object_store::{ObjectStore as _, StoreError},
@@ -13,10 +13,15 @@ use agent::{
 };
 use async_trait::async_trait;
 use protocol::cluster::Digest;
-use std::path::Path;
+use std::{
+    path::Path,
+    sync::{Arc, Barrier},
+};
+use tokio::sync::Notify;
 
 /// More than two parts.
 const SIZE: usize = 17 << 20;
+const CRC32: &str = "x-amz-checksum-crc32";
 
 /// Noise in chunks as small as etcd's.
 pub(super) struct Source {
@@ -85,12 +90,56 @@ async fn an_upload_in_one_request_counts_only_with_the_right_checksum() {
     store.upload_in_one_request("pack", &mut pack).await.expect("it is stored");
     assert_eq!(front.count(|_| true), 2);
     upload("first").await.expect_err("keys are never reused");
-    front.answer(|_, pass| pass().without("x-amz-checksum-crc32"));
-    let unconfirmed = upload("second").await;
-    assert!(
-        matches!(&unconfirmed, Err(StoreError::Bad(why)) if why.contains("checksum")),
-        "{unconfirmed:?}"
-    );
+    let is_unconfirmed =
+        |stored| matches!(stored, Err(StoreError::Bad(why)) if why.contains("checksum"));
+    front.answer(|_, pass| pass().without(CRC32));
+    assert!(is_unconfirmed(upload("no checksum").await));
+    front.answer(|_, pass| pass().with(CRC32, "AAAAAA=="));
+    assert!(is_unconfirmed(upload("another checksum").await));
     front.answer_if(|it| it.is("PUT", ""), Message::error(501, "NotImplemented"));
     upload("third").await.expect_err("the store knows no trailers");
+}
+
+/// The bytes are gone, so a second request could only store a part of them.
+#[tokio::test]
+async fn an_upload_whose_answer_is_lost_fails_and_is_not_repeated() {
+    let embedded = Embedded::start().await;
+    let front = Front::start(embedded.server.direct_url()).await;
+    let store = S3Store::new(client(&front.url, "secret").await.s3, BUCKET);
+    front.answer(|request, pass| {
+        if request.header("amz-sdk-request").is_some_and(|it| !it.contains("attempt=1")) {
+            return Message::error(403, "Repeated");
+        }
+        pass();
+        Message::error(503, "SlowDown")
+    });
+    let lost = store.upload_in_one_request("lost", &mut Source::of(SIZE)).await;
+    assert!(matches!(lost, Err(StoreError::Unavailable(_))), "{lost:?}");
+    let stored = embedded.store.list_stored("lost").await.expect("the store answers");
+    assert_eq!(stored.iter().map(|it| it.size).collect::<Vec<_>>(), [SIZE as u64]);
+}
+
+#[tokio::test]
+async fn an_upload_without_an_answer_ends_in_time() {
+    let embedded = Embedded::start().await;
+    let front = Front::start(embedded.server.direct_url()).await;
+    let store = S3Store::new(client(&front.url, "secret").await.s3, BUCKET);
+    let (received, test_ended) = (Arc::new(Notify::new()), Arc::new(Barrier::new(2)));
+    let shared = (Arc::clone(&received), Arc::clone(&test_ended));
+    front.answer(move |_, pass| {
+        shared.0.notify_one();
+        shared.1.wait();
+        pass()
+    });
+    let mut source = Source::of(SIZE);
+    let skip_time = async {
+        received.notified().await;
+        tokio::time::pause();
+        tokio::time::Instant::now()
+    };
+    let (stalled, since) =
+        tokio::join!(store.upload_in_one_request("stalled", &mut source), skip_time);
+    test_ended.wait();
+    assert!(matches!(stalled, Err(StoreError::Unavailable(_))), "{stalled:?}");
+    assert!(since.elapsed() <= BULK_OPERATION);
 }
