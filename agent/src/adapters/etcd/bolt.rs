@@ -255,11 +255,11 @@ impl Database {
     /// Passes each key and value of a top-level bucket of any size to `take`, in the order of the keys.
     ///
     /// # Errors
-    /// As [`Self::open`].
+    /// As [`Self::open`], or the first error of `take`.
     pub(crate) fn for_each_in(
         &self,
         name: &[u8],
-        mut take: impl FnMut(&[u8], &[u8]),
+        mut take: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
         let Some(root) = self.root_of(name)? else { return Ok(()) };
         let pages = self.file.metadata()?.len() / self.meta.page as u64;
@@ -293,6 +293,7 @@ impl Database {
                 length_at: page.at + (HEADER + ELEMENT * index + 12) as u64,
             };
             found.insert(page.bytes[key].to_vec(), element);
+            Ok(())
         })?;
         Ok(found)
     }
@@ -303,7 +304,7 @@ impl Database {
         &self,
         root: Page,
         most: usize,
-        mut take: impl FnMut(&Page, usize, Range<usize>, Range<usize>),
+        mut take: impl FnMut(&Page, usize, Range<usize>, Range<usize>) -> io::Result<()>,
     ) -> io::Result<()> {
         let (mut open, mut read, mut next) = (Vec::new(), 0, Some(root));
         let mut run = PageRun::default();
@@ -323,7 +324,7 @@ impl Database {
                 Some(LEAF) => {
                     for (index, element) in places(&page.bytes).enumerate() {
                         let (_, key, value) = element.ok_or_else(damaged)?;
-                        take(&page, index, key, value);
+                        take(&page, index, key, value)?;
                     }
                 }
                 Some(_) | None => return Err(self.damaged("a page has the wrong type")),
@@ -463,7 +464,7 @@ pub(crate) fn long(bytes: &[u8], at: usize) -> u64 {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     const PAGE: usize = 512;
@@ -485,12 +486,16 @@ mod tests {
         [page, content].concat()
     }
 
-    /// A database with these versions: an inline bucket, and one with a page of its own.
-    fn database(dir: &Path, cluster: &[u8], storage: &[u8]) -> Database {
+    /// A database with revision 1 and these versions: an inline bucket, and one with a page of its own.
+    pub(crate) fn database(dir: &Path, cluster: &[u8], storage: &[u8]) -> Database {
         let inline = [vec![0; BUCKET], leaf(0, &[(0, b"clusterVersion", cluster)])].concat();
         let own_page = [3_u64.to_le_bytes(), [0; 8]].concat();
-        let buckets: [(u32, &[u8], &[u8]); 2] =
-            [(IS_BUCKET, b"cluster", &inline), (IS_BUCKET, b"meta", &own_page)];
+        let keys = [vec![0; BUCKET], leaf(0, &[(0, &1_u64.to_be_bytes(), b"value")])].concat();
+        let buckets: [(u32, &[u8], &[u8]); 3] = [
+            (IS_BUCKET, b"cluster", &inline),
+            (IS_BUCKET, b"key", &keys),
+            (IS_BUCKET, b"meta", &own_page),
+        ];
         let mut meta = vec![0; HEADER];
         for number in [MAGIC, 2, PAGE as u32, 0] {
             meta.extend(number.to_le_bytes());

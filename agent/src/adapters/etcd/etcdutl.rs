@@ -44,6 +44,7 @@ use std::{
     io::{self, BufReader, Read},
     path::{Path, PathBuf},
     process::Output,
+    sync::Arc,
 };
 use tokio::process::Command;
 
@@ -221,7 +222,9 @@ impl Snapshots for Etcdutl {
     ) -> Result<RestoredMember, SnapshotError> {
         let (snapshot, source) = (file.path().to_owned(), plan.source.clone());
         let restored = self.paths.new_of(&digest.short()).join("member/snap/db");
-        blocking(move || key_space::compare(&snapshot, &restored, &source)).await
+        let waiting = Arc::new(());
+        let caller = Arc::downgrade(&waiting);
+        blocking(move || key_space::compare(&snapshot, &restored, &source, &caller)).await
     }
 
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {

@@ -6,7 +6,7 @@
 use super::bolt::Database;
 use crate::ports::snapshots::RestoredMember;
 use protocol::{cluster::Digest, registry::RestoreSource};
-use std::{io, path::Path, thread};
+use std::{io, path::Path, sync::Weak, thread};
 
 /// A summary of the entries up to a revision.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -26,26 +26,30 @@ impl Entries {
 }
 
 /// The entries up to revision `last`, and those after it.
-fn read(database: &Database, last: u64) -> io::Result<[Entries; 2]> {
+fn read(database: &Database, last: u64, caller: &Weak<()>) -> io::Result<[Entries; 2]> {
     let mut parts: [Entries; 2] = Default::default();
     database.for_each_in(b"key", |key, value| {
         let revision = key.first_chunk().map_or(0, |main| u64::from_be_bytes(*main));
         parts[usize::from(revision > last)].add(revision, key, value);
+        if caller.strong_count() == 0 { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     })?;
     Ok(parts)
 }
 
+/// Ends early once `caller` is gone, because reading gigabytes would slow down an etcd that serves clients again.
+///
 /// # Errors
 /// Kind `InvalidData`: a file is damaged, the two differ, or a revision is not that of `source`.
 pub(super) fn compare(
     snapshot: &Path,
     restored: &Path,
     source: &RestoreSource,
+    caller: &Weak<()>,
 ) -> io::Result<RestoredMember> {
     let snapshot = Database::open(snapshot)?;
     let (before, after) = thread::scope(|scope| {
-        let before = scope.spawn(|| read(&snapshot, source.revision));
-        let after = Database::open(restored).and_then(|it| read(&it, source.revision));
+        let before = scope.spawn(|| read(&snapshot, source.revision, caller));
+        let after = Database::open(restored).and_then(|it| read(&it, source.revision, caller));
         (before.join().unwrap_or_else(|_| Err(io::Error::other("the disk thread ended"))), after)
     });
     let ([saved, later], [kept, added]) = (before?, after?);
@@ -68,4 +72,23 @@ pub(super) fn compare(
         return Ok(RestoredMember { content, min_etcd: snapshot.versions()?.min_etcd() });
     };
     Err(io::Error::new(io::ErrorKind::InvalidData, why))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::adapters::etcd::bolt::tests::database;
+    use std::sync::Arc;
+
+    #[test]
+    fn a_comparison_ends_when_its_caller_is_gone() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (database, waiting) = (database(dir.path(), b"3.5.0", b"3.5.0"), Arc::new(()));
+        let caller = Arc::downgrade(&waiting);
+        let count =
+            || read(&database, 1, &caller).map(|[up_to, _]| up_to.count).map_err(|it| it.kind());
+        assert_eq!(count(), Ok(1));
+        drop(waiting);
+        assert_eq!(count(), Err(io::ErrorKind::Interrupted));
+    }
 }
