@@ -126,7 +126,17 @@ impl ClusterView<'_> {
             return self.report_failure(digest);
         }
         if !empty && !ready {
-            let text = "restores the plan's snapshot beside the old data";
+            let known = &self.core.known;
+            // Once clients are served, the plan stays, and the other members have all that the snapshot had.
+            let is_unreadable = known.unable.contains(&digest) && known.shortage().is_none();
+            let text = if is_unreadable && self.ctrl.phase == Phase::Healing {
+                alloc::format!(
+                    "restores the plan's snapshot (if that is lost, run `requorum replace {}`)",
+                    self.core.me.name
+                )
+            } else {
+                "restores the plan's snapshot beside the old data".into()
+            };
             let restore = || {
                 Step::act(
                     DataEffect::Restore(plan.clone().into(), digest),
