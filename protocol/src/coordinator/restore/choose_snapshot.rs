@@ -68,15 +68,18 @@ impl ClusterView<'_> {
         self.core.known.bad_in(self.ctrl.attempt)
     }
 
-    /// Succeeds if a snapshot was tested at `since` or later, or restored for the draft; otherwise gives
-    /// the step that tests it.
+    /// Succeeds if a snapshot was restored for the draft, or [tested](Self::tested).
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn proven(&self, source: &RestoreSource, since: Moment) -> Result<(), Step> {
+        if self.has_prepared(source) { Ok(()) } else { self.tested(source, since) }
+    }
+
+    /// Succeeds if a snapshot was tested at `since` or later; otherwise gives the step that tests it.
+    #[expect(clippy::result_large_err, reason = "the step is taken at once")]
+    pub(crate) fn tested(&self, source: &RestoreSource, since: Moment) -> Result<(), Step> {
         let Some(pin) = &source.object else { return Ok(()) };
         let mut verified = self.core.known.verified.iter();
-        if verified.any(|(sha256, asked)| *sha256 == pin.sha256 && *asked >= since)
-            || self.has_prepared(source)
-        {
+        if verified.any(|(sha256, asked)| *sha256 == pin.sha256 && *asked >= since) {
             return Ok(());
         }
         if self.preparation_replaces_test(source) {

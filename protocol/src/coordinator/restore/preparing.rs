@@ -200,10 +200,13 @@ impl<'a> ClusterView<'a> {
         since: Moment,
     ) -> Result<(), Step> {
         let draft = self.draft().filter(|draft| draft.source.object == source.object);
-        let Err(test) = self.proven(source, since) else { return Ok(()) };
+        let is_drafted = self.drafted_token(&self.as_tested(source.clone())).is_some();
+        // For any other plan the agents download the snapshot again, and it may be gone since they prepared it.
+        let proof =
+            if is_drafted { self.proven(source, since) } else { self.tested(source, since) };
+        let Err(test) = proof else { return Ok(()) };
         // Nodes may keep coming and going, so a draft is replaced for their sake only at first.
-        let is_outdated = self.in_phase() < self.timers().gather
-            && self.drafted_token(&self.as_tested(source.clone())).is_none();
+        let is_outdated = !is_drafted && self.in_phase() < self.timers().gather;
         // An attempt that waits tests its snapshots again and again.
         let drafts =
             (draft.is_none() || is_outdated) && self.may_prepare() && self.ctrl.parked.is_none();
@@ -261,12 +264,14 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// Whether this machine is to restore this snapshot for the draft, so that a test would only slow that down. If it
-    /// fails, the draft is no longer wanted. A snapshot that was found bad is tested again all the same.
+    /// Whether this machine has yet to restore this snapshot for the draft, so that a test would only slow that down. If
+    /// it fails, the draft is no longer wanted. A snapshot that was found bad is tested again all the same.
     pub(crate) fn preparation_replaces_test(&self, source: &RestoreSource) -> bool {
         let is_bad =
             source.object.as_ref().is_some_and(|it| self.bad_snapshots().contains(&it.sha256));
-        !is_bad && self.wanted_draft().is_some_and(|draft| draft.source.object == source.object)
+        let is_wanted =
+            self.wanted_draft().is_some_and(|draft| draft.source.object == source.object);
+        is_wanted && !is_bad && !self.has_prepared(source)
     }
 
     /// Whether this machine has yet to start a member of a plan that has this draft, or may have it.
