@@ -25,7 +25,7 @@ pub struct Manifest {
     pub revision: u64,
     /// The number of keys at that revision, if they could be counted.
     pub live_keys: Option<u64>,
-    /// etcd's `HashKV` and the revision for which it was asked, if etcd answered.
+    /// etcd's `HashKV` and its revision, if etcd was [asked](crate::effect::SaveRequest::hashes) and answered.
     pub check: Option<ContentCheck>,
     /// etcd's `raftAppliedIndex` when the snapshot began. The file holds at least this entry. Zero if
     /// unknown.
