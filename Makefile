@@ -69,7 +69,7 @@ test-tools:
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || target/tools/deploy/bin/python3 -B deploy/check
 
-# Without MAKEFLAGS, which would make cargo look for the job server of a make that does not share it.
+# Here and below without MAKEFLAGS, which would make cargo look for the job server of a make that does not share it.
 test-build:
 	env -u MAKEFLAGS cargo clippy --workspace --all-targets --locked -- -D warnings
 	env -u MAKEFLAGS cargo check --workspace --locked $(RELEASED)
