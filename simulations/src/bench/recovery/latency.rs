@@ -6,13 +6,18 @@
 use super::{
     super::{Fallible, figures::Spread, growth::run_command},
     cores::Cores,
-    keep_newest_snapshot,
 };
 use crate::drill::{
     client_url::ClientUrl,
     cluster::Cluster,
     host::Host,
-    writer::{TIMEOUT, connect},
+    stores::PREFIX,
+    writer::{TIMEOUT, Writer, connect},
+};
+use agent::ports::object_store::ObjectStore as _;
+use protocol::{
+    manifest::{Manifest, SnapshotTrigger},
+    wire::parse_manifest,
 };
 use std::{
     ops::Range,
@@ -24,9 +29,15 @@ use tokio::{
     time::sleep,
 };
 
+/// One regular save for each round. Only the one before the first round compares members and renews `snapshot.db`.
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("REQUORUM_SNAPSHOT_INTERVAL", "50s"),
+    ("REQUORUM_SNAPSHOT_PEER_CHECK", "3600s"),
+    ("REQUORUM_SNAPSHOT_EXPORT_INTERVAL", "3600s"),
+];
 pub(super) const ROUNDS: usize = 7;
 /// How long each period of a round lasts, at least: one period of votes, and less than a gap in the reads.
-const PERIOD: Duration = Duration::from_secs(5);
+pub(super) const PERIOD: Duration = Duration::from_secs(5);
 /// How long agents take to make up for a pause.
 const SETTLE: Duration = Duration::from_millis(500);
 /// The time between two writes of a client. It does not wait for answers, so a stall counts for each write it delays.
@@ -34,16 +45,17 @@ pub(super) const EVERY: Duration = Duration::from_millis(5);
 
 /// When a write was sent, and how long it took.
 type Write = (Instant, Duration);
-/// The periods of a round: agents paused, running, paused again, saving, and paused while snapshots are only read.
-type Round = [Range<Instant>; 5];
+/// The periods of a round: agents paused, and then those of [`Latency::ratios`].
+type Round = [Range<Instant>; 6];
 
 /// The 99th percentile of writes through one member, over all rounds.
 pub(super) struct Latency {
     pub(super) member: &'static str,
     /// With the agents paused, in milliseconds.
     pub(super) without: Spread,
-    /// Each as a ratio to that: paused once more, at the fast pace, during saves, and while snapshots are only read.
-    pub(super) ratios: [Spread; 4],
+    /// Each as a ratio to that: paused once more, running, in a regular save, in saves by hand, and while snapshots are
+    /// only read.
+    pub(super) ratios: [Spread; 5],
 }
 
 /// Measures through the leader and through the member that saves; nothing on a machine with one core.
@@ -51,7 +63,10 @@ pub(super) async fn measure(cluster: &Cluster) -> Fallible<Vec<Latency>> {
     let all = Cores::allowed()?;
     let Some([shared, apart]) = all.halves() else { return Ok(Vec::new()) };
     let order = cluster.leader_first().await;
-    let saver = &cluster.hosts[*order[1..].iter().min().ok_or("there is no follower")?];
+    let writer = Writer::start(&cluster.urls()); // without writes nothing is saved
+    let seat = usize::from(next_regular_snapshot(cluster).await?.taken_by.0);
+    drop(writer);
+    let saver = cluster.hosts.get(seat).filter(|_| seat != order[0]).ok_or("no follower saves")?;
     confine(cluster, |host| if host.name == saver.name { &apart } else { &shared })?;
     apart.confine(std::process::id())?;
     let urls = [&cluster.hosts[order[0]], saver].map(|host| host.client_url.clone());
@@ -92,15 +107,33 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
         Fallible::Ok(period)
     };
     tokio::task::spawn_blocking(rustix::fs::sync).await?;
+    if cluster.hosts[usize::from(next_regular_snapshot(cluster).await?.taken_by.0)].name
+        != saver.name
+    {
+        return Err("another member has taken over the saves".into());
+    }
+    let regular = Instant::now() - PERIOD..Instant::now();
     let (without, running, again) = (paused().await?, idle().await, paused().await?);
     let reading = read_snapshots(cluster, saver).await?;
     let began = Instant::now();
     while began.elapsed() < PERIOD {
         run_command(saver, "save").await?;
     }
-    let saving = began..Instant::now();
-    keep_newest_snapshot(cluster).await?;
-    Ok([without, running, again, saving, reading])
+    Ok([without, again, running, regular, began..Instant::now(), reading])
+}
+
+/// Waits for a regular snapshot that appears at least one period from now.
+async fn next_regular_snapshot(cluster: &Cluster) -> Fallible<Manifest> {
+    sleep(PERIOD).await;
+    let store = cluster.stores.bucket().await?;
+    let known = store.list(PREFIX).await?;
+    let appeared = cluster.until("a regular snapshot is saved", async |_| {
+        let keys = store.list(PREFIX).await.ok()?;
+        let key = keys.iter().rfind(|key| key.contains("/snap/") && !known.contains(key))?;
+        let manifest = parse_manifest(&store.get(key, usize::MAX).await.ok()??.bytes).ok()?;
+        (manifest.reason == SnapshotTrigger::Timer).then_some(manifest)
+    });
+    Ok(appeared.await?)
 }
 
 /// Reads snapshots and discards them, while the agents are paused: the share of etcd itself in a save.
@@ -150,8 +183,8 @@ fn latency(member: &'static str, writes: &[Write], rounds: &[Round]) -> Fallible
         took.sort_unstable();
         took.get(took.len() * 99 / 100).unwrap_or(&TIMEOUT).as_secs_f64() * 1000.0
     };
-    let rounds: Vec<[f64; 5]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
+    let rounds: Vec<[f64; 6]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
     let without = Spread::of(rounds.iter().map(|it| it[0])).ok_or("no rounds")?;
     let ratio = |at: usize| Spread::of(rounds.iter().map(|it| it[at] / it[0])).ok_or("no rounds");
-    Ok(Latency { member, without, ratios: [ratio(2)?, ratio(1)?, ratio(3)?, ratio(4)?] })
+    Ok(Latency { member, without, ratios: [ratio(1)?, ratio(2)?, ratio(3)?, ratio(4)?, ratio(5)?] })
 }

@@ -38,7 +38,8 @@ const SETTINGS: &[(&str, &str)] =
 /// With short timers a regular save would run at nearly every loss, and none runs beside the script.
 const QUICK_SETTINGS: &[(&str, &str)] =
     &[SETTINGS[0], SETTINGS[1], ("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
-/// Three members, the script's three with their downloads, an old member and the bucket each have the database.
+/// Three members, the script's three with their downloads, an old member and the bucket each have the database. Agents
+/// prepare nothing that would take the last tenth of the volume, so that comes on top.
 const COPIES: u64 = 14;
 /// Above this size in MB there is one round, which takes a quarter of an hour.
 const LARGE: u64 = 2000;
@@ -100,8 +101,9 @@ pub async fn run(
     rounds: usize,
     file: &Path,
 ) -> Fallible<String> {
-    let needed = COPIES * cases.iter().map(|case| case.megabytes).max().unwrap_or(0);
     let disk = rustix::fs::statvfs(std::env::temp_dir())?;
+    let largest = cases.iter().map(|case| case.megabytes).max().unwrap_or(0);
+    let needed = COPIES * largest + disk.f_blocks * disk.f_frsize / 10 / 1_000_000;
     let free = disk.f_bavail * disk.f_frsize / 1_000_000;
     if free < needed {
         let next = "set TMPDIR, or choose smaller --cases";
@@ -127,8 +129,12 @@ pub async fn run(
 /// # Errors
 /// As [`run`].
 pub async fn run_latency(options: &DrillOptions, sizes: &[u64], file: &Path) -> Fallible<String> {
-    let options =
-        DrillOptions { pace: Pace::Production, bucket_in_memory: true, ..options.clone() };
+    let options = DrillOptions {
+        pace: Pace::Production,
+        bucket_in_memory: true,
+        settings: latency::SETTINGS,
+        ..options.clone()
+    };
     let (mut all, mut part) = (Vec::new(), String::new());
     for &megabytes in sizes {
         let cluster =
@@ -235,18 +241,6 @@ async fn await_rest(cluster: &Cluster) -> Fallible<()> {
         .until("etcd writes nothing", async |cluster| cluster.hosts.iter().all(rests).then_some(()))
         .await?;
     Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
-}
-
-/// Deletes the full snapshots that the operator's saves have added, but the last.
-async fn keep_newest_snapshot(cluster: &Cluster) -> Fallible<()> {
-    let store = cluster.stores.bucket().await?;
-    let mut full = store.list_stored(PREFIX).await?;
-    full.retain(|it| it.key.contains("/data/") && it.key.ends_with(".db") && it.size > 100_000_000);
-    full.sort_by_key(|it| it.age);
-    for old in full.iter().skip(1) {
-        store.delete(&old.key).await?;
-    }
-    Ok(())
 }
 
 /// Deletes the snapshots of an incarnation that has ended, because each recovery adds the database's size.

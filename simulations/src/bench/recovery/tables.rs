@@ -65,17 +65,21 @@ pub(super) fn latency_part(all: &[(u64, Vec<latency::Latency>)]) -> Fallible<Str
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          The 99th percentile of etcd's write latency, for two clients that each send a write every {} ms. A write that \
-         fails counts as 1 s. Each of {} rounds has periods with the agents paused, at the fast pace, and while a \
-         follower's agent saves one full snapshot after the other. That member, its agent and the S3 server have half of \
-         the cores, in place of a machine of their own, and the bucket is in memory. Ratios are to the paused period of \
-         the same round, and the goal is at most 1.1. A second paused period shows the noise. In the last column the \
-         agents are paused too, and a client reads etcd's snapshots at full speed and discards them.\n\n\
-         | database | writes through | agents paused, ms | paused again | agents running | during saves | snapshots only read |\n\
-         |---|---|--:|--:|--:|--:|--:|\n{rows}",
+         fails counts as 1 s. The member that saves, its agent and the S3 server have half of the cores, in place of a \
+         machine of their own, and the bucket is in memory. Each of {} rounds has these periods of {} s or more. Ratios \
+         are to the first, and the goal is at most 1.1.\n\n\
+         - **Agents paused**, and **paused again** to show the noise.\n\
+         - **Agents running**, between two saves.\n\
+         - **Regular save:** the period ends when its manifest appears. Members are not compared for it.\n\
+         - **Saves by hand:** one full snapshot after the other, each with HashKV.\n\
+         - **Only read:** the agents are paused, and a client reads etcd's snapshots and discards them.\n\n\
+         | database | writes through | agents paused, ms | paused again | agents running | regular save | saves by hand | only read |\n\
+         |---|---|--:|--:|--:|--:|--:|--:|\n{rows}",
         page::LATENCY,
         page::machine()?,
         latency::EVERY.as_millis(),
         latency::ROUNDS,
+        latency::PERIOD.as_secs(),
     ))
 }
 
