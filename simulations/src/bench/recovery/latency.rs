@@ -29,7 +29,7 @@ use tokio::{
     time::sleep,
 };
 
-/// One regular save for each round. Only the one before the first round compares members and renews `snapshot.db`.
+/// One regular save for each round. Only those before the first round compare members and renew `snapshot.db`.
 pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("REQUORUM_SNAPSHOT_INTERVAL", "50s"),
     ("REQUORUM_SNAPSHOT_PEER_CHECK", "3600s"),
@@ -62,14 +62,14 @@ pub(super) struct Latency {
 pub(super) async fn measure(cluster: &Cluster) -> Fallible<Vec<Latency>> {
     let all = Cores::allowed()?;
     let Some([shared, apart]) = all.halves() else { return Ok(Vec::new()) };
-    let order = cluster.leader_first().await;
     let writer = Writer::start(&cluster.urls()); // without writes nothing is saved
+    next_regular_snapshot(cluster).await?; // the agents were restarted, so another member may save the next
     let seat = usize::from(next_regular_snapshot(cluster).await?.taken_by.0);
     drop(writer);
-    let saver = cluster.hosts.get(seat).filter(|_| seat != order[0]).ok_or("no follower saves")?;
+    let (saver, leader) = (&cluster.hosts[seat], leader_other_than(cluster, seat).await?);
     confine(cluster, |host| if host.name == saver.name { &apart } else { &shared })?;
     apart.confine(std::process::id())?;
-    let urls = [&cluster.hosts[order[0]], saver].map(|host| host.client_url.clone());
+    let urls = [leader, saver].map(|host| host.client_url.clone());
     let ((stop, stopped), (ended, written)) = (watch::channel(()), oneshot::channel());
     std::thread::spawn(move || ended.send(run_clients(&shared, &urls, &stopped)));
     let mut rounds = Vec::new();
@@ -82,6 +82,19 @@ pub(super) async fn measure(cluster: &Cluster) -> Fallible<Vec<Latency>> {
     all.confine(std::process::id())?;
     let members = [("the leader", by_leader), ("the member that saves", by_saver)];
     members.iter().map(|(member, writes)| latency(member, writes, &rounds)).collect()
+}
+
+/// A member goes on saving if it becomes etcd's leader, so then another one is made the leader.
+async fn leader_other_than(cluster: &Cluster, saver: usize) -> Fallible<&Host> {
+    let order = cluster.leader_first().await;
+    let [leader, follower] = [0, 1].map(|at| &cluster.hosts[order[at]]);
+    if order[0] != saver {
+        return Ok(leader);
+    }
+    let status = connect(&follower.client_url).await?.status().await?;
+    let id = status.header().ok_or("a status has no header")?.member_id();
+    connect(&leader.client_url).await?.move_leader(id).await?;
+    Ok(follower)
 }
 
 fn confine<'a>(cluster: &Cluster, cores: impl Fn(&Host) -> &'a Cores) -> Fallible<()> {

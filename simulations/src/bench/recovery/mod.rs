@@ -38,9 +38,10 @@ const SETTINGS: &[(&str, &str)] =
 /// With short timers a regular save would run at nearly every loss, and none runs beside the script.
 const QUICK_SETTINGS: &[(&str, &str)] =
     &[SETTINGS[0], SETTINGS[1], ("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
-/// Three members, the script's three with their downloads, an old member and the bucket each have the database. Agents
-/// prepare nothing that would take the last tenth of the volume, so that comes on top.
+/// Three members, the script's three with their downloads, an old member and the bucket each have the database.
 const COPIES: u64 = 14;
+/// There are fewer while the agents prepare, but they must leave a tenth of the volume free.
+const PREPARED_COPIES: u64 = 12;
 /// Above this size in MB there is one round, which takes a quarter of an hour.
 const LARGE: u64 = 2000;
 
@@ -103,7 +104,8 @@ pub async fn run(
 ) -> Fallible<String> {
     let disk = rustix::fs::statvfs(std::env::temp_dir())?;
     let largest = cases.iter().map(|case| case.megabytes).max().unwrap_or(0);
-    let needed = COPIES * largest + disk.f_blocks * disk.f_frsize / 10 / 1_000_000;
+    let tenth = disk.f_blocks * disk.f_frsize / 10 / 1_000_000;
+    let needed = (COPIES * largest).max(PREPARED_COPIES * largest + tenth);
     let free = disk.f_bavail * disk.f_frsize / 1_000_000;
     if free < needed {
         let next = "set TMPDIR, or choose smaller --cases";
