@@ -37,7 +37,7 @@ pub const EARLY_SALVAGES: u32 = 3;
 /// A save may take at most one part in this many of the time. If streaming the file takes longer than a third
 /// of the period, saves become rarer, because a stream keeps one core of etcd's machine busy.
 pub const SAVE_SHARE: u64 = 3;
-/// Up to this size of the database, every snapshot records HashKV. That holds up writes for about 40 ms.
+/// Up to this size of the database, every snapshot records HashKV. etcd holds up writes for it: 0.6 s for each GB.
 pub const HASHED_ALWAYS: u64 = 64 << 20;
 /// The longest period between two saves at intervals, however long a save takes. One long save may be an
 /// exception.

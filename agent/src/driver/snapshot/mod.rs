@@ -58,7 +58,7 @@ use protocol::{
 };
 use std::path::Path;
 
-/// For how long full files are uploaded in parts after a store took them only so.
+/// For how long full files are uploaded in parts after one request failed and parts succeeded.
 const IN_PARTS_FOR: Span = Span::seconds(24 * 3600);
 
 /// The kind of a failure after the data was accepted. It is never `Bad`, because the data is not at fault.
