@@ -137,7 +137,7 @@ impl Writer {
         history.acks.iter().filter(|ack| ack.sent >= since).map(|ack| ack.acked).min()
     }
 
-    /// Pauses the load. Returns once no write is under way.
+    /// Pauses the load. Returns once no write waits for its answer. One that got none in time may still be applied.
     ///
     /// # Errors
     /// If the load has ended.

@@ -10,6 +10,7 @@ use super::{
 use crate::drill::{
     hosts::test_cluster::{DWELL, HostCluster},
     trouble::Trouble,
+    verdict,
 };
 
 /// The agent's stored state on the data volume. It exists once there is a fence marker.
@@ -20,9 +21,12 @@ const METRICS: &str = "http://127.0.0.1:2381";
 
 /// Sets the node's settings and the path of etcd's tools.
 const TOOLS: &str = "set -a; . /etc/etcd-environment; PATH=/opt/etcd/bin:$PATH";
-/// Replaces the member as etcd's documentation says. The token is etcd's default one, as at the first start.
+/// The file that an operator restores from.
+const SNAPSHOT: &str = "/root/by-hand.db";
+/// Replaces the member with `$SNAPSHOT`, as etcd's documentation says.
+/// The token is etcd's default one, as at the first start.
 const RESTORE_BY_HAND: &str = "rm -r /var/lib/etcd/member && env -u ETCD_DATA_DIR etcdutl snapshot restore \
-    /root/by-hand.db --name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER --initial-advertise-peer-urls \
+    $SNAPSHOT --name $ETCD_NAME --initial-cluster $ETCD_INITIAL_CLUSTER --initial-advertise-peer-urls \
     $ETCD_INITIAL_ADVERTISE_PEER_URLS --data-dir /var/lib/etcd/by-hand && mv /var/lib/etcd/by-hand/member \
     /var/lib/etcd/ && rmdir /var/lib/etcd/by-hand && chown -R etcd:etcd /var/lib/etcd/member";
 
@@ -197,14 +201,13 @@ impl HostCluster {
             })
             .await?;
         self.writer.rest().await?;
+        verdict::hashes(&self.hosts.members()).await?; // all members have all acknowledged writes
         self.print("no agent runs; all members are restored with etcdutl, and started");
-        for node in &self.hosts.nodes {
-            node.shell(&format!("{TOOLS}; etcdctl snapshot save /root/by-hand.db")).await?;
-        }
+        self.copy_one_snapshot_to_all().await?;
         self.hosts.one_by_one("stop", AGENT).await?;
         for node in &self.hosts.nodes {
             node.must(&["systemctl", "stop", ETCD]).await?;
-            node.shell(&format!("{TOOLS}; {RESTORE_BY_HAND}")).await?;
+            node.shell(&format!("{TOOLS}; SNAPSHOT={SNAPSHOT}; {RESTORE_BY_HAND}")).await?;
         }
         for node in &self.hosts.nodes {
             node.must(&["systemctl", "start", "--no-block", ETCD]).await?;
@@ -217,6 +220,16 @@ impl HostCluster {
         self.hosts.boot(&all)?;
         self.healed_without_restore().await?;
         self.check_nothing_lost().await
+    }
+
+    /// Snapshots of different members may differ by a write whose answer came too late. etcd does not notice if members
+    /// are restored from such files, and they differ for good.
+    async fn copy_one_snapshot_to_all(&self) -> Result<(), Trouble> {
+        let first = &self.hosts.nodes[0];
+        first.shell(&format!("{TOOLS}; etcdctl snapshot save {SNAPSHOT}")).await?;
+        let path = first.machine.path(SNAPSHOT)?;
+        let file = std::fs::read(&path).map_err(|error| Trouble::of(path.display(), error))?;
+        self.hosts.nodes[1..].iter().try_for_each(|node| node.machine.put(SNAPSHOT, &file, 0o600))
     }
 
     pub(super) async fn gate_alone(&mut self) -> Result<(), Trouble> {
