@@ -254,8 +254,9 @@ pub struct SaveRequest {
     /// moves it away. Set if the cluster began without data, because the file may be the data that belongs
     /// into it.
     pub keeps_foreign_file: bool,
-    /// The client URLs of the members that are asked for their hash at the same revision.
-    pub peers: Vec<String>,
+    /// The client URLs of the other members, if it is time to compare their hashes with this member's. The list is
+    /// empty in a cluster of one member.
+    pub peers: Option<Vec<String>>,
     /// The manifest keys in the votes of other agents. While they and the chain stay the same, nobody else has saved
     /// anything.
     pub pointers: Vec<String>,
@@ -274,9 +275,9 @@ impl SaveRequest {
     }
 
     /// Whether the member is asked for HashKV. Writes through it wait for that, so a regular save of a large database
-    /// asks only if there are other hashes to compare.
+    /// asks only when it is time to compare members.
     pub fn hashes(&self, database: u64) -> bool {
-        self.reason != SnapshotTrigger::Timer || !self.peers.is_empty() || database <= HASHED_ALWAYS
+        self.reason != SnapshotTrigger::Timer || self.peers.is_some() || database <= HASHED_ALWAYS
     }
 
     /// Whether the saved snapshot is copied to `snapshot.db` at the old URI. A doubtful one would replace a
@@ -293,7 +294,7 @@ impl SaveRequest {
             chain: None,
             export: false,
             keeps_foreign_file: false,
-            peers: Vec::new(),
+            peers: None,
             pointers: Vec::new(),
             source_keys: None,
             adopted: Vec::new(),

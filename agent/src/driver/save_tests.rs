@@ -163,7 +163,9 @@ async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
     assert!(has_hash(chained()).await);
     fakes.set_database_size(HASHED_ALWAYS + 1);
     assert!(!has_hash(chained()).await);
-    assert!(has_hash(SaveRequest { peers: vec!["http://b:2379".into()], ..chained() }).await);
+    for peers in [vec!["http://b:2379".into()], Vec::new()] {
+        assert!(has_hash(SaveRequest { peers: Some(peers), ..chained() }).await);
+    }
     assert!(has_hash(SaveRequest::whole(SnapshotTrigger::Hand, 1)).await);
 }
 

@@ -65,7 +65,7 @@ impl ClusterView<'_> {
             chain,
             export: self.core.policy.exports && (by_clock || reason == SnapshotTrigger::Hand),
             keeps_foreign_file: self.ctrl.began_empty(),
-            peers: if asks { self.peers() } else { Vec::new() },
+            peers: asks.then(|| self.peers()),
             pointers: self.others_manifests(),
             source_keys: self.ctrl.source.as_ref().and_then(|source| source.live_keys),
             adopted: self.ctrl.adopted.clone(),

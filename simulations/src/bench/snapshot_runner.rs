@@ -134,7 +134,8 @@ impl SnapshotRunner {
     pub(super) async fn save(&self, chain: Option<&str>) -> Fallible<Saved> {
         let save = SaveRequest {
             chain: chain.map(ToOwned::to_owned),
-            ..SaveRequest::whole(SnapshotTrigger::Hand, INC) // asks for HashKV at any size
+            peers: Some(Vec::new()), // asks for HashKV at any size
+            ..SaveRequest::whole(SnapshotTrigger::Timer, INC)
         };
         let effect = Effect::Data(DataEffect::Save(Box::new(save)));
         self.etcd.check_time();

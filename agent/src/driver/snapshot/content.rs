@@ -68,7 +68,8 @@ impl Executor {
             }
             (live_keys, self.content_of(endpoint, revision).await)
         };
-        let others = timeout(PEERS_TIMEOUT, self.contents_of(&save.peers, revision));
+        let peers = save.peers.as_deref().unwrap_or_default();
+        let others = timeout(PEERS_TIMEOUT, self.contents_of(peers, revision));
         let ((live_keys, mine), peers) = tokio::join!(mine, others);
         SnapshotFacts { live_keys, mine, corrupt, peers: peers.unwrap_or_default() }
     }

@@ -408,7 +408,7 @@ impl VolatileState {
             self.exported = Some(now);
         }
         // If members differ, the next save compares them again.
-        if !save.peers.is_empty() && manifest.doubt != Some(Doubt::Differs) {
+        if save.peers.is_some() && manifest.doubt != Some(Doubt::Differs) {
             self.peers_asked = Some(now);
         }
         self.saved = Some((now, manifest));

@@ -102,8 +102,8 @@ impl World {
             }
             Effect::Data(DataEffect::Restore(plan, digest)) => self.restore(machine, &plan, digest),
             Effect::Data(DataEffect::Save(save)) => {
-                let differs = self.differs.contains(&machine) && !save.peers.is_empty();
-                let doubt = differs.then_some(Doubt::Differs);
+                let compares = save.peers.as_ref().is_some_and(|peers| !peers.is_empty());
+                let doubt = (compares && self.differs.contains(&machine)).then_some(Doubt::Differs);
                 self.save(machine, &uid, (save.reason, save.inc), doubt)
             }
             Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. })

@@ -80,7 +80,10 @@ impl World {
                 format!("inc {} attempt {}", marker.inc, marker.attempt)
             }
             Effect::Data(DataEffect::Save(save)) => {
-                let peers = (!save.peers.is_empty()).then_some("peers");
+                let peers = save
+                    .peers
+                    .as_ref()
+                    .map(|peers| if peers.is_empty() { "hash" } else { "peers" });
                 let export = save.export.then_some("export");
                 let words = [Some(save.reason.name()), peers, export];
                 words.into_iter().flatten().collect::<Vec<_>>().join(" ")
