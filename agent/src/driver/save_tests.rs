@@ -131,6 +131,11 @@ async fn an_outage_does_not_count_as_a_refusal_of_one_request() {
     fakes.fail_next(Fault::Outage);
     let failure = save(&executor, &chained()).await.expect_err("parts fail too");
     assert_eq!(failure.kind, FailureKind::Unavailable);
+    assert!(
+        failure.text.contains("in one request: the bucket does not answer"),
+        "{}",
+        failure.text
+    );
     saved(&executor, &chained()).await;
     assert_eq!(fakes.one_requests(), 2);
 }

@@ -109,7 +109,10 @@ impl Executor {
             Err(SaveFailure::OneRequest(failure)) => failure,
             saved => return Ok(saved?),
         };
-        let saved = self.save_once(uid, seat_id, save, true).await?;
+        let saved = self.save_once(uid, seat_id, save, true).await.map_err(|again| {
+            let Failure { kind, text } = again.into();
+            Failure { kind, text: format!("{text} (first try, in one request: {})", failure.text) }
+        })?;
         // Not earlier: a store that was only away has refused nothing.
         *self.one_request_refused_at.lock().await = Some(self.ports.clock.now());
         tracing::info!(
