@@ -77,6 +77,7 @@ mod tests {
         manifest::SnapshotTrigger,
         plan::Plan,
         registry::RestoreSource,
+        wire::Keys,
     };
     use std::path::PathBuf;
 
@@ -147,9 +148,11 @@ mod tests {
     async fn a_preparation_uses_the_cached_file() {
         let fakes = FakePorts::new(4);
         let (executor, object_ref, size, path) = with_cached_file(&fakes).await;
+        fakes.put(Keys::new("p", UID).under(&object_ref.key), Vec::new()); // a download would fail
         let source = RestoreSource { object: Some(object_ref), size, ..RestoreSource::empty() };
         let draft = Plan::draft(UID.into(), 2, "token".into(), Vec::new(), source);
-        executor.prepare(UID, &draft).await.expect_err("no etcdutl is here");
+        let failure = executor.prepare(UID, &draft).await.expect_err("no etcdutl is here");
+        assert!(failure.text.contains("does not provide this call"), "{}", failure.text);
         assert!(!path.exists(), "it takes no space beside a second download");
     }
 
