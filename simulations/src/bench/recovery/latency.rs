@@ -123,7 +123,7 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
     if cluster.hosts[usize::from(next_regular_snapshot(cluster).await?.taken_by.0)].name
         != saver.name
     {
-        return Err("another member has taken over the saves".into());
+        return Err("another member has taken over the saves: run the benchmark again".into());
     }
     let regular = Instant::now() - PERIOD..Instant::now();
     let (without, running, again) = (paused().await?, idle().await, paused().await?);
