@@ -120,7 +120,7 @@ async fn lost_writes_are_found() {
     assert_eq!((checks.failed(), hashes.len()), (0, 3), "{checks:?}");
 
     let url = &machines.hosts[0].client_url;
-    let mut client = simulations::drill::writer::connect(url).await.expect("a client");
+    let mut client = verdict::connect_patiently(url).await.expect("a client");
     client.delete(key(oracle.acks[7].number), None).await.expect("deleted");
     let content = verdict::read_all(&machines.urls()).await.expect("readable");
     let lost: Vec<u64> = verdict::lost(&oracle, &content).iter().map(|ack| ack.number).collect();
@@ -149,9 +149,34 @@ async fn writer_uses_the_members_that_answer() {
     );
     assert!(oracle.acks.iter().all(|ack| !oracle.unknown.contains(&ack.number)));
     assert!(
-        verdict::read_all(&machines.urls()).await.is_err(),
+        verdict::read_all(&machines.urls()[2..]).await.is_err(),
         "without a quorum nothing can be read"
     );
+}
+
+/// The load gives up after a second. The checks must not, or a busy machine would fail a drill.
+#[tokio::test(flavor = "multi_thread")]
+async fn checks_outlast_a_stall_that_ends_a_write() {
+    let machines = machines(3, 1).await;
+    let (host, urls) = (&machines.hosts[0], machines.urls());
+    let members = [(host.name.clone(), host.client_url.clone())];
+    host.pause_etcd().expect("paused");
+    let stall = async {
+        let writer = Writer::start(&urls);
+        let timed_out = async || (writer.so_far().unknown.len() > 8).then_some(());
+        eventually("each of the four writers has given up twice", timed_out).await;
+        writer.stop().await;
+        host.resume_etcd().expect("resumed");
+    };
+    let checks = async {
+        tokio::try_join!(
+            verdict::read_all(&urls),
+            verdict::hashes(&members),
+            verdict::members(&host.client_url),
+            verdict::own_view(&host.client_url),
+        )
+    };
+    tokio::join!(checks, stall).0.expect("all are answered after the stall");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ use simulations::{
         cluster::Cluster,
         host::{Host, Wipe},
         stores::{BUCKET, Client, Stores, TABLE},
-        writer::connect,
+        verdict::connect_patiently,
     },
     pace::Pace,
 };
@@ -220,7 +220,7 @@ async fn json(host: &Host, words: &[&str]) -> Value {
 
 /// All keys with their values.
 async fn content(cluster: &Cluster) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    let mut client = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     let all = etcd_client::GetOptions::new().with_all_keys();
     let found = client.get("", Some(all)).await.expect("a linearizable read");
     found.kvs().iter().map(|pair| (pair.key().to_vec(), pair.value().to_vec())).collect()

@@ -270,6 +270,11 @@ impl Host {
         process::pause_and_await(self.etcd_pid().ok_or_else(none)?)
     }
 
+    /// Sends SIGCONT to etcd.
+    pub fn resume_etcd(&self) -> Result<(), Trouble> {
+        self.etcd_pid().map_or(Ok(()), |pid| process::signal(pid, Signal::CONT))
+    }
+
     /// Empties disks. The agent is paused meanwhile, and etcd is killed first.
     pub fn wipe(&self, what: Wipe) -> Result<(), Trouble> {
         self.pause_agent()?;

@@ -6,7 +6,7 @@
 use super::{
     client_url::ClientUrl,
     trouble::{Trouble, until},
-    writer::{Ack, PREFIX, WriteHistory, Writer, connect, key},
+    writer::{Ack, PREFIX, WriteHistory, Writer, connect, connect_with_limit, key},
 };
 use etcd_client::{Client, GetOptions};
 use serde::Serialize;
@@ -150,7 +150,7 @@ pub async fn read_all(urls: &[ClientUrl]) -> Result<LoadContent, Trouble> {
 }
 
 async fn read_from(url: &ClientUrl) -> Result<LoadContent, Trouble> {
-    let mut client = connect(url).await?;
+    let mut client = connect_patiently(url).await?;
     let mut content = LoadContent::default();
     let mut from = PREFIX.to_owned();
     loop {
@@ -200,9 +200,7 @@ pub async fn compare(
 /// If a member does not reach that revision or does not answer.
 pub async fn hashes(members: &[(String, ClientUrl)]) -> Result<Vec<Hash>, Trouble> {
     let Some((_, first)) = members.first() else { return Ok(Vec::new()) };
-    let mut client = connect(first).await?;
-    let head = in_time(first, client.get(PREFIX, None)).await?;
-    let revision = unsigned(head.header().map_or(0, etcd_client::ResponseHeader::revision));
+    let revision = present_revision(first).await?;
     let mut all = Vec::new();
     for (name, url) in members {
         let what = format!("{name} has applied revision {revision}");
@@ -213,8 +211,16 @@ pub async fn hashes(members: &[(String, ClientUrl)]) -> Result<Vec<Hash>, Troubl
     Ok(all)
 }
 
+/// The revision of a linearizable read. It is repeated, because an election ends it with an error.
+async fn present_revision(url: &ClientUrl) -> Result<u64, Trouble> {
+    let mut client = connect_patiently(url).await?;
+    let read = async || Ok(client.get(PREFIX, None).await.ok());
+    let head = until(&format!("{url} answers a linearizable read"), TIMEOUT, read).await?;
+    Ok(unsigned(head.header().map_or(0, etcd_client::ResponseHeader::revision)))
+}
+
 async fn hash(name: &str, url: &ClientUrl, revision: u64) -> Result<Hash, Trouble> {
-    let mut client = connect(url).await?.maintenance_client();
+    let mut client = connect_patiently(url).await?.maintenance_client();
     let answer = in_time(url, client.hash_kv(signed(revision)?)).await?;
     Ok(Hash {
         name: name.to_owned(),
@@ -241,7 +247,7 @@ pub fn same_content(checks: &mut Checks, hashes: &[Hash]) {
 /// # Errors
 /// If it does not answer.
 pub async fn own_view(url: &ClientUrl) -> Result<(u64, u64, u64), Trouble> {
-    let mut client = connect(url).await?;
+    let mut client = connect_patiently(url).await?;
     let answer = in_time(url, client.status()).await?;
     let header = answer.header().ok_or_else(|| Trouble::of(url, "no header"))?;
     Ok((unsigned(header.revision()), answer.leader(), header.member_id()))
@@ -252,17 +258,23 @@ pub async fn own_view(url: &ClientUrl) -> Result<(u64, u64, u64), Trouble> {
 /// # Errors
 /// If there is no quorum or no answer.
 pub async fn members(url: &ClientUrl) -> Result<(usize, usize), Trouble> {
-    let mut client: Client = connect(url).await?;
-    in_time(url, client.get(PREFIX, None)).await?;
+    present_revision(url).await?;
+    count_members(url, connect_patiently(url).await?).await
+}
+
+async fn count_members(url: &ClientUrl, mut client: Client) -> Result<(usize, usize), Trouble> {
     let list = in_time(url, client.member_list()).await?;
     let learners = list.members().iter().filter(|member| member.is_learner()).count();
     Ok((list.members().len() - learners, learners))
 }
 
-/// Whether every member answers a linearizable read and lists this number of voters and no learner.
+/// Whether every member answers a linearizable read and lists this number of voters and no learner. It gives up
+/// quickly, so that it can be polled.
 pub async fn all_serve(urls: &[ClientUrl], voters: usize) -> bool {
     for url in urls {
-        if members(url).await != Ok((voters, 0)) {
+        let Ok(mut client) = connect(url).await else { return false };
+        let reads = client.get(PREFIX, None).await.is_ok();
+        if !reads || count_members(url, client).await != Ok((voters, 0)) {
             return false;
         }
     }
@@ -271,12 +283,20 @@ pub async fn all_serve(urls: &[ClientUrl], voters: usize) -> bool {
 
 /// The id and peer URL of the member that has never started.
 pub async fn never_started(url: &ClientUrl) -> Result<(u64, String), Trouble> {
-    let mut client: Client = connect(url).await?;
+    let mut client = connect_patiently(url).await?;
     let list = in_time(url, client.member_list()).await?;
     let mut nameless = list.members().iter().filter(|member| member.name().is_empty());
     let member =
         nameless.next().ok_or_else(|| Trouble(format!("{url}: all members have started")))?;
     Ok((member.id(), member.peer_urls().first().cloned().unwrap_or_default()))
+}
+
+/// A client for requests that are made once, and must outlast a stall of a busy machine.
+///
+/// # Errors
+/// If the URL is invalid.
+pub async fn connect_patiently(url: &ClientUrl) -> Result<Client, Trouble> {
+    connect_with_limit(url, TIMEOUT).await
 }
 
 async fn in_time<T>(

@@ -232,7 +232,12 @@ pub fn key(number: u64) -> String {
 /// # Errors
 /// If the URL is invalid.
 pub async fn connect(at: &ClientUrl) -> Result<Client, Trouble> {
-    let mut options = ConnectOptions::new().with_connect_timeout(TIMEOUT).with_timeout(TIMEOUT);
+    connect_with_limit(at, TIMEOUT).await
+}
+
+/// A client whose requests may take this long.
+pub(super) async fn connect_with_limit(at: &ClientUrl, limit: Duration) -> Result<Client, Trouble> {
+    let mut options = ConnectOptions::new().with_connect_timeout(TIMEOUT).with_timeout(limit);
     if let Some(tls) = &at.tls {
         options = options.with_tls(tls.clone());
     }

@@ -71,7 +71,8 @@ impl HostCluster {
         self.load().await?;
         self.healed_without_restore().await?;
         let refused = |status: &Status| status.codes().iter().any(|c| c == "STORE_UNREACHABLE");
-        let accepted = self.hosts.statuses().await.is_some_and(|all| !all.iter().any(refused));
+        let accepted =
+            !self.hosts.until("all agents answer", Hosts::statuses).await?.iter().any(refused);
         self.checks.note(
             "with a difference of four minutes the stores accept all agents",
             accepted,

@@ -93,7 +93,7 @@ impl HostCluster {
         self.load().await?;
         self.stop_all().await?;
         let says = |status: &Status| status.codes().iter().any(|c| c == "STOPPED_BY_OPERATOR");
-        let told = self.hosts.statuses().await.is_some_and(|all| all.iter().all(says));
+        let told = self.hosts.until("all agents answer", Hosts::statuses).await?.iter().all(says);
         self.checks.note(
             "each agent reports why it does not start etcd",
             told,

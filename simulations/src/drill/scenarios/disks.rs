@@ -9,18 +9,11 @@ use crate::drill::{
     trouble::Trouble,
 };
 
-use std::time::Duration;
-
-/// Longer than etcd's heartbeat of 100 ms, with which each follower learns what was committed.
-const A_HEARTBEAT: Duration = Duration::from_millis(500);
-
 pub(super) async fn quorum_lost(test: &mut TestCluster, rested: bool) -> Result<(), Trouble> {
     test.load(LOAD).await?;
     let (victims, survivors) = test.majority_and_rest().await;
     if rested {
-        test.writer.rest().await?;
-        // only time can show this: one heartbeat
-        tokio::time::sleep(A_HEARTBEAT).await;
+        test.settle().await?;
     }
     test.lose_disks(&victims, Wipe::Data)?;
     let known = test.known_revision(&survivors).await;

@@ -19,7 +19,7 @@ pub(super) async fn run(test: &mut TestCluster, after: Outcome) -> Result<(), Tr
     test.load(LOAD).await?;
     let (gone, survivors) = test.majority_and_rest().await;
     // No write is under way at the failure, because this drill is about evidence and not about lost writes.
-    test.writer.rest().await?;
+    test.settle().await?;
     for index in &gone {
         test.cluster.hosts[*index].vanish()?;
     }

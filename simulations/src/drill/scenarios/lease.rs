@@ -26,7 +26,7 @@ const POINT: &str = "verifying";
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     test.load(LOAD).await?;
     let (victims, survivors) = test.majority_and_rest().await;
-    test.writer.rest().await?;
+    test.settle().await?;
     let url = test.cluster.hosts[survivors[0]].client_url.clone();
     let mut client = connect(&url).await?;
     let lease = client.lease_grant(TTL, None).await.map_err(|e| Trouble::of(&url, e))?;

@@ -9,7 +9,6 @@ use crate::drill::{
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::place,
     trouble::Trouble,
-    verdict,
 };
 
 use std::{collections::BTreeSet, path::Path};
@@ -50,8 +49,7 @@ pub(super) async fn run(test: &mut TestCluster, leading: LeadingAgent) -> Result
     mix(test, leading).await?;
     test.load(LOAD).await?;
     // With writes under way a released leader may ask an operator about a survivor's last entries.
-    test.writer.rest().await?;
-    verdict::hashes(&test.cluster.members()).await?; // waits until all have applied everything
+    test.settle().await?;
     let all: Vec<usize> = (0..test.cluster.hosts.len()).collect();
     test.lose_disks(&all[..test.majority()], Wipe::Data)?;
     test.restored().await?;

@@ -9,6 +9,7 @@ use crate::{
         host::Wipe,
         scenarios::test_cluster::{LOAD, Loss, TestCluster},
         trouble::Trouble,
+        verdict,
     },
     pace::lasting,
 };
@@ -57,7 +58,7 @@ pub(super) async fn run(test: &mut TestCluster, repaired_first: bool) -> Result<
     test.writer.go_on();
     test.restored().await?;
     test.load(LOAD).await?;
-    test.writer.rest().await?;
+    test.settle().await?;
     copy.put_back(test).await?;
     test.print("the lock table is replaced by the copy from before the restore");
     test.cluster
@@ -67,7 +68,10 @@ pub(super) async fn run(test: &mut TestCluster, repaired_first: bool) -> Result<
             statuses.iter().all(|status| says(status.codes())).then_some(())
         })
         .await?;
-    let serves = test.cluster.all_serve().await;
+    let mut serves = true;
+    for url in test.cluster.urls() {
+        serves &= verdict::members(&url).await == Ok((test.cluster.hosts.len(), 0));
+    }
     test.checks.note("etcd still serves", serves, String::new());
     if repaired_first {
         repair(test, 0).await?;

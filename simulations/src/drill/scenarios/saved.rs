@@ -6,7 +6,7 @@ use crate::drill::{
     host::{Host, Wipe},
     scenarios::test_cluster::{Loss, TestCluster},
     trouble::Trouble,
-    writer::connect,
+    verdict::connect_patiently,
 };
 
 use etcd_client::{Txn, TxnOp};
@@ -35,13 +35,15 @@ pub(super) struct Line {
 
 /// Writes values beside the load.
 pub(super) async fn load_ballast(test: &TestCluster) -> Result<(), Trouble> {
-    let mut client = connect(&test.cluster.hosts[0].client_url).await?;
+    let mut client = connect_patiently(&test.cluster.hosts[0].client_url).await?;
     for first in (0..BALLAST).step_by(AT_ONCE) {
         let puts = (first..first + AT_ONCE).map(|number| {
             TxnOp::put(format!("{BALLAST_PREFIX}{number}"), vec![number as u8; BALLAST_BYTES], None)
         });
-        let put = client.txn(Txn::new().and_then(puts.collect::<Vec<_>>())).await;
-        put.map_err(|error| Trouble::of("putting ballast", error))?;
+        let puts = Txn::new().and_then(puts.collect::<Vec<_>>());
+        test.cluster
+            .until("etcd takes ballast", async |_| client.txn(puts.clone()).await.ok())
+            .await?;
     }
     test.print(format!("{BALLAST} values of {BALLAST_BYTES} bytes are written beside the load"));
     Ok(())

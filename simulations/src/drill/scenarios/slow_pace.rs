@@ -41,7 +41,7 @@ pub(super) async fn quorum_lost(test: &mut TestCluster) -> Result<(), Trouble> {
     let is_saved = async |cluster: &Cluster| (newest_snapshot(cluster).await > saved).then_some(());
     test.cluster.until("another snapshot is saved", is_saved).await?;
     test.checks.equal("a save lists nothing", &listings(test), &listed);
-    check_all_fresh(test).await;
+    check_all_fresh(test).await?;
     test.check_command(0, "status", 0, "slow, because all is well").await?;
     check_without_an_agent(test).await?;
 
@@ -57,8 +57,8 @@ async fn newest_snapshot(cluster: &Cluster) -> Option<u64> {
     cluster.statuses().await?.iter().filter_map(Status::newest_snapshot).max()
 }
 
-async fn check_all_fresh(test: &mut TestCluster) {
-    let statuses = test.cluster.statuses().await.unwrap_or_default();
+async fn check_all_fresh(test: &mut TestCluster) -> Result<(), Trouble> {
+    let statuses = test.cluster.until("all agents answer", Cluster::statuses).await?;
     let hosts = &test.cluster.hosts;
     let votes = statuses
         .iter()
@@ -69,6 +69,7 @@ async fn check_all_fresh(test: &mut TestCluster) {
         &healthy,
         &hosts.len().pow(2),
     );
+    Ok(())
 }
 
 /// With another state directory the command finds no agent, and reads the stores itself.

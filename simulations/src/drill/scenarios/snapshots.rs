@@ -18,7 +18,7 @@ use crate::drill::{
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     stores::{BUCKET, Client},
     trouble::Trouble,
-    writer::connect,
+    verdict::connect_patiently,
 };
 
 use etcd_client::DeleteOptions;
@@ -163,7 +163,7 @@ async fn doubtful(test: &mut TestCluster) -> Result<(), Trouble> {
         line.live_keys >= BALLAST as u64 && line.doubt.is_none()
     });
     let before = before.await?;
-    let mut client = connect(&test.cluster.hosts[0].client_url).await?;
+    let mut client = connect_patiently(&test.cluster.hosts[0].client_url).await?;
     let options = DeleteOptions::new().with_prefix();
     let deleted = client.delete(BALLAST_PREFIX, Some(options)).await;
     let deleted = deleted.map_err(|error| Trouble::of("deleting the ballast", error))?;

@@ -130,6 +130,12 @@ impl TestCluster {
             .await
     }
 
+    /// Pauses the load, and waits until every member has applied every acknowledged write.
+    pub(super) async fn settle(&mut self) -> Result<(), Trouble> {
+        self.writer.rest().await?;
+        verdict::hashes(&self.cluster.members()).await.map(drop)
+    }
+
     /// Saves a snapshot as an operator. Returns the revision before the save, which the snapshot holds at
     /// least.
     pub(super) async fn save_on(&mut self, machine: usize) -> Result<u64, Trouble> {

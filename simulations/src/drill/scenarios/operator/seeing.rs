@@ -24,7 +24,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     test.load(LOAD).await?;
     cost(test).await?;
     without_agent(test).await?;
-    test.writer.rest().await?;
+    test.settle().await?;
     let (victims, _) = test.majority_and_rest().await;
     test.lose_disks(&victims, Wipe::Data)?;
     let quorum = format!("unless {} members answer", test.majority());

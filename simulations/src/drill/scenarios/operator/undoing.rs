@@ -145,8 +145,7 @@ pub(super) async fn from_old_member(test: &mut TestCluster) -> Result<(), Troubl
     test.load(LOAD).await?;
     test.save_on(0).await?;
     test.load(LOAD).await?;
-    test.writer.rest().await?;
-    verdict::hashes(&test.cluster.members()).await?; // all members have all writes
+    test.settle().await?;
     let (others, last) = ((1..test.cluster.hosts.len()).collect::<Vec<_>>(), 0);
     test.cluster.hosts[last].power_off()?;
     test.print("etcd1 loses power");
