@@ -251,6 +251,33 @@ async fn cut_answer_without_a_length_is_no_damaged_object() {
     }
 }
 
+#[tokio::test]
+async fn every_kind_of_read_is_retried_after_a_truncated_body() {
+    let other = Other::start().await;
+    let reads = AtomicUsize::new(0);
+    other.front.answer(move |request, pass| {
+        let mut answer = pass();
+        if request.is("GET", "") && reads.fetch_add(1, Ordering::SeqCst).is_multiple_of(2) {
+            answer.body.truncate(answer.body.len() / 2);
+        }
+        answer
+    });
+    let store = &other.store;
+    for read in [store.get("from", 99).await, store.poll("from", 99).await] {
+        assert_eq!(read.expect("read").expect("there").bytes, CONTENT);
+    }
+    assert_eq!(store.tail("from", 99).await.expect("read").expect("there").bytes, CONTENT);
+    assert_eq!(store.get("absent", 99).await, Ok(None));
+    assert_eq!(store.list("from").await, Ok(vec!["from".to_owned()]));
+    // a refused write reads the object to find out whether it is its own
+    done(store.put_if_absent("from", CONTENT.to_vec()).await);
+    for size in [70_001, 9 << 20] {
+        other.moves_a_file(size).await;
+        let file = other.scratch.path().join(format!("up{size}"));
+        upload(store, &size.to_string(), &file).await.expect("the same file is there");
+    }
+}
+
 /// Otherwise each connection would hold the whole object in memory.
 #[tokio::test]
 async fn answer_beyond_the_range_is_not_read() {

@@ -1,22 +1,59 @@
-//! Repeats a write for a moment if the store refused it only because another write was in progress. This
-//! refusal says nothing about the store, so the coordinator need not decide on it. Every other retry is the
-//! coordinator's decision.
+//! The two retries that the SDK does not make: of a write that met a concurrent write, and of a read whose response
+//! body was truncated. Neither says anything about the store, so the coordinator need not decide on them. Every other
+//! retry is the coordinator's decision.
 
 use crate::ports::object_store::StoreError;
 use backoff::{Error, ExponentialBackoff, ExponentialBackoffBuilder};
 use std::{future::Future, time::Duration};
+use tokio::time::{Instant, sleep};
 
 /// Pause before the second try. Each further one doubles, give or take a half.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 /// How long a write is repeated: much shorter than any caller waits.
 const RETRY_TIME: Duration = Duration::from_millis(1500);
 
+/// Tries of a read. If one body in three is truncated, 98 of 100 downloads of 1,000 ranges still succeed.
+const READ_TRIES: u32 = 10;
+/// The pause after a truncated body grows by this much with each try.
+const READ_PAUSE: Duration = Duration::from_millis(10);
+/// No further try of a read begins after this time.
+const READ_TIME: Duration = Duration::from_secs(60);
+
 /// The result of one try.
 pub(crate) enum TryResult<T> {
     /// The store has decided.
     Done(T),
-    /// Another write was in progress.
+    /// Another write was in progress, or the response body was truncated.
     Again(StoreError),
+}
+
+/// Classifies the result of receiving a response body, for [`retry_truncated`].
+pub(crate) fn received<T>(body: Result<T, StoreError>) -> Result<TryResult<T>, StoreError> {
+    match body {
+        Err(error @ StoreError::Unavailable(_)) => Ok(TryResult::Again(error)),
+        body => body.map(TryResult::Done),
+    }
+}
+
+/// Repeats a GetObject until its body is complete. The SDK's own retries end once it has the headers.
+///
+/// # Errors
+/// Any other error at once; the last truncation when no tries are left.
+pub(crate) async fn retry_truncated<T, F>(mut read: impl FnMut() -> F) -> Result<T, StoreError>
+where
+    F: Future<Output = Result<TryResult<T>, StoreError>>,
+{
+    let (began, mut tries) = (Instant::now(), 1);
+    loop {
+        match read().await? {
+            TryResult::Done(body) => return Ok(body),
+            TryResult::Again(error) if tries == READ_TRIES || began.elapsed() > READ_TIME => {
+                return Err(error);
+            }
+            TryResult::Again(_) => sleep(READ_PAUSE * tries).await,
+        }
+        tries += 1;
+    }
 }
 
 /// Repeats `attempt` until the store has decided, or the time is up.

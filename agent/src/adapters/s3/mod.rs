@@ -24,6 +24,7 @@ use crate::{
     adapters::{
         aws::{
             errors::{is_no_such_key, meaning},
+            retry::{TryResult, received, retry_truncated},
             time::StoreTime,
         },
         disk::local_file::FileWriter,
@@ -107,13 +108,17 @@ impl S3Store {
 #[async_trait]
 impl ObjectStore for S3Store {
     async fn get(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError> {
-        let Some(answer) = self.open(key).await? else { return Ok(None) };
-        read_small(answer, most, &self.doing("reading", key)).await.map(Some)
+        self.confirming_absence(key, || self.poll(key, most)).await
     }
 
     async fn poll(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError> {
-        let Some(answer) = self.try_to_open(key).await? else { return Ok(None) };
-        read_small(answer, most, &self.doing("reading", key)).await.map(Some)
+        retry_truncated(|| async {
+            let Some(answer) = self.try_to_open(key).await? else {
+                return Ok(TryResult::Done(None));
+            };
+            received(read_small(answer, most, &self.doing("reading", key)).await.map(Some))
+        })
+        .await
     }
 
     async fn put_if_absent(&self, key: &str, bytes: Vec<u8>) -> Result<PutOutcome, StoreError> {
@@ -198,10 +203,13 @@ impl ObjectStore for S3Store {
             let read = self.target(key).read(size, &etag, &mut writer).await;
             return writer.finish(read).await.map(Some);
         }
-        let Some(answer) = self.open(key).await? else { return Ok(None) };
-        let mut writer = FileWriter::at(file, None).await?;
-        let read = read(answer, &self.doing("downloading", key), &mut writer).await;
-        writer.finish(read).await.map(Some)
+        retry_truncated(|| async {
+            let Some(answer) = self.open(key).await? else { return Ok(TryResult::Done(None)) };
+            let mut writer = FileWriter::at(file, None).await?;
+            let read = read(answer, &self.doing("downloading", key), &mut writer).await;
+            received(writer.finish(read).await.map(Some))
+        })
+        .await
     }
 
     async fn tail(&self, key: &str, most: u64) -> Result<Option<ObjectTail>, StoreError> {

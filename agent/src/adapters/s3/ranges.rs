@@ -3,7 +3,10 @@
 
 use crate::{
     adapters::{
-        aws::errors::{meaning, status_and_code},
+        aws::{
+            errors::{meaning, status_and_code},
+            retry::{received, retry_truncated},
+        },
         disk::local_file::FileWriter,
         s3::buffers::PartBuffers,
         s3::etags::is_same_etag,
@@ -12,6 +15,7 @@ use crate::{
     ports::object_store::StoreError,
 };
 
+use aws_sdk_s3::primitives::ByteStream;
 use bytes::Bytes;
 use std::{collections::VecDeque, future::Future, ops::Range};
 use tokio::task::JoinHandle;
@@ -75,34 +79,46 @@ impl TargetObject<'_> {
             .range(format!("bytes={start}-{}", end - 1));
         let etag = etag.to_owned();
         async move {
-            let answer = call.customize().config_override(bulk()).send().await;
-            let replaced = || {
-                StoreError::Unavailable(format!(
-                    "{doing}: the object was replaced while it was read; read it again"
-                ))
-            };
-            let answer = answer.map_err(|error| match status_and_code(&error) {
-                (404 | 416, _) => replaced(),
-                _ => meaning(&error, &doing),
-            })?;
-            // not by If-Match: stores differ in the form that they accept, and some ignore it
-            if !answer.e_tag().is_some_and(|read| is_same_etag(read, &etag)) {
-                return Err(replaced());
-            }
-            let broke_off = |why: &str| StoreError::Unavailable(format!("{doing}: {why}"));
-            let (mut body, mut bytes) = (answer.body, buffers.take());
-            while let Some(chunk) = body.next().await {
-                let chunk =
-                    chunk.map_err(|error| broke_off(&format!("the answer broke off ({error})")))?;
-                if (bytes.len() + chunk.len()) as u64 > end - start {
-                    return Err(broke_off("the answer has more bytes than were asked for"));
+            retry_truncated(|| async {
+                let answer = call.clone().customize().config_override(bulk()).send().await;
+                let replaced = || {
+                    StoreError::Unavailable(format!(
+                        "{doing}: the object was replaced while it was read; read it again"
+                    ))
+                };
+                let answer = answer.map_err(|error| match status_and_code(&error) {
+                    (404 | 416, _) => replaced(),
+                    _ => meaning(&error, &doing),
+                })?;
+                // not by If-Match: stores differ in the form that they accept, and some ignore it
+                if !answer.e_tag().is_some_and(|read| is_same_etag(read, &etag)) {
+                    return Err(replaced());
                 }
-                bytes.extend_from_slice(&chunk);
-            }
-            if bytes.len() as u64 != end - start {
-                return Err(broke_off(&format!("the answer has {} bytes", bytes.len())));
-            }
-            Ok(buffers.lend(bytes))
+                received(receive(answer.body, end - start, &buffers, &doing).await)
+            })
+            .await
         }
     }
+}
+
+/// Receives a body of exactly `size` bytes.
+async fn receive(
+    mut body: ByteStream,
+    size: u64,
+    buffers: &PartBuffers,
+    doing: &str,
+) -> Result<Bytes, StoreError> {
+    let broke_off = |why: &str| StoreError::Unavailable(format!("{doing}: {why}"));
+    let mut bytes = buffers.take();
+    while let Some(chunk) = body.next().await {
+        let chunk = chunk.map_err(|error| broke_off(&format!("the answer broke off ({error})")))?;
+        if (bytes.len() + chunk.len()) as u64 > size {
+            return Err(broke_off("the answer has more bytes than were asked for"));
+        }
+        bytes.extend_from_slice(&chunk);
+    }
+    if bytes.len() as u64 != size {
+        return Err(broke_off(&format!("the answer has {} bytes", bytes.len())));
+    }
+    Ok(buffers.lend(bytes))
 }

@@ -6,7 +6,10 @@
 
 use crate::{
     adapters::{
-        aws::errors::{is_no_such_key, meaning, status_and_code},
+        aws::{
+            errors::{is_no_such_key, meaning, status_and_code},
+            retry::{TryResult, received, retry_truncated},
+        },
         s3::{S3Store, collect, etags::is_same_etag, stored, target::reading},
     },
     ports::object_store::{ObjectTail, StoreError},
@@ -104,19 +107,27 @@ impl S3Store {
         key: &str,
         most: u64,
     ) -> Result<Option<ObjectTail>, StoreError> {
+        retry_truncated(|| self.read_tail_once(key, most)).await
+    }
+
+    async fn read_tail_once(
+        &self,
+        key: &str,
+        most: u64,
+    ) -> Result<TryResult<Option<ObjectTail>>, StoreError> {
         let (doing, most) = (self.doing("reading the end of", key), most.max(1));
         let call =
             self.client.get_object().bucket(&self.bucket).key(key).range(format!("bytes=-{most}"));
         let answer = match call.customize().config_override(reading()).send().await {
             Ok(answer) => answer,
-            Err(error) if is_no_such_key(&error) => return Ok(None),
+            Err(error) if is_no_such_key(&error) => return Ok(TryResult::Done(None)),
             // an empty object has no range
             Err(error) if status_and_code(&error).0 == 416 => {
                 let (None | Some(0), etag) = self.target(key).head().await? else {
                     let text = format!("{doing}: it was empty a moment ago; read it again");
                     return Err(StoreError::Unavailable(text));
                 };
-                return Ok(Some(ObjectTail { size: 0, etag, bytes: Vec::new() }));
+                return Ok(TryResult::Done(Some(ObjectTail { size: 0, etag, bytes: Vec::new() })));
             }
             Err(error) => return Err(meaning(&error, &doing)),
         };
@@ -127,12 +138,13 @@ impl S3Store {
             None => answer.content_length().and_then(|size| u64::try_from(size).ok()),
         };
         let etag = answer.e_tag.ok_or_else(|| StoreError::Bad(format!("{doing}: no ETag")))?;
-        let bytes =
-            collect(answer.body, usize::try_from(most).unwrap_or(usize::MAX), &doing).await?;
-        let size = size.unwrap_or(bytes.len() as u64);
-        if bytes.len() as u64 != size.min(most) {
-            return Err(StoreError::Unavailable(format!("{doing}: the answer broke off")));
-        }
-        Ok(Some(ObjectTail { size, etag, bytes }))
+        let bytes = collect(answer.body, usize::try_from(most).unwrap_or(usize::MAX), &doing).await;
+        received(bytes.and_then(|bytes| {
+            let size = size.unwrap_or(bytes.len() as u64);
+            if bytes.len() as u64 != size.min(most) {
+                return Err(StoreError::Unavailable(format!("{doing}: the answer broke off")));
+            }
+            Ok(Some(ObjectTail { size, etag, bytes }))
+        }))
     }
 }

@@ -4,6 +4,7 @@
 
 use crate::{
     adapters::{
+        aws::retry::{TryResult, received, retry_truncated},
         disk::local_file::FileWriter,
         s3::{
             S3Store,
@@ -70,15 +71,13 @@ impl S3Store {
     /// After a refused upload: checks that the object there is the same. Reads all of it.
     async fn check_same(&self, key: &str, moved: SizeAndDigest) -> Result<(), StoreError> {
         let doing = self.doing("comparing with", key);
-        let stored = match self.open(key).await? {
-            Some(answer) => {
-                let mut writer = FileWriter::hash_only();
-                let read = read(answer, &doing, &mut writer).await;
-                Some(writer.finish(read).await?)
-            }
-            None => None,
-        };
-        match stored {
+        let stored = retry_truncated(|| async {
+            let Some(answer) = self.open(key).await? else { return Ok(TryResult::Done(None)) };
+            let mut writer = FileWriter::hash_only();
+            let read = read(answer, &doing, &mut writer).await;
+            received(writer.finish(read).await.map(Some))
+        });
+        match stored.await? {
             Some(stored) if stored == moved => Ok(()),
             Some(_) => Err(StoreError::Bad(format!(
                 "{}: another object is there already, and keys are never reused",

@@ -8,7 +8,7 @@ use crate::{
     adapters::{
         aws::{
             errors::{is_no_such_key, meaning, status_and_code},
-            retry::{TryResult, retry_concurrent},
+            retry::{TryResult, received, retry_concurrent, retry_truncated},
         },
         s3::{
             S3Store, read_small,
@@ -106,28 +106,34 @@ impl S3Store {
         }
     }
 
-    /// Reads the object once, because others may replace it at any moment.
+    /// Decides on a single version, because others may replace the object at any moment.
     async fn outcome_after_refusal(
         &self,
         key: &str,
         own_bytes: &[u8],
         condition: WriteCondition<'_>,
     ) -> Result<Attempt, StoreError> {
-        let Some(answer) = self.open(key).await? else {
-            return Ok(match condition {
-                WriteCondition::Match(_) => Attempt::Decided(PutOutcome::Conflict),
-                WriteCondition::Absent => Attempt::Concurrent, // deleted since the refusal
-            });
-        };
-        if answer.e_tag().is_some_and(|etag| condition.names(etag)) {
-            return Ok(Attempt::WronglyRefused);
-        }
-        let there = read_small(answer, own_bytes.len(), &self.doing("reading", key)).await;
-        Ok(Attempt::Decided(match there {
-            Ok(object) if object.bytes == own_bytes => PutOutcome::Done { etag: object.etag },
-            // `Bad`: it is larger, and was not read
-            Ok(_) | Err(StoreError::Bad(_)) => PutOutcome::Conflict,
-            Err(error) => return Err(error),
-        }))
+        retry_truncated(|| async {
+            let Some(answer) = self.open(key).await? else {
+                return Ok(TryResult::Done(match condition {
+                    WriteCondition::Match(_) => Attempt::Decided(PutOutcome::Conflict),
+                    WriteCondition::Absent => Attempt::Concurrent, // deleted since the refusal
+                }));
+            };
+            if answer.e_tag().is_some_and(|etag| condition.names(etag)) {
+                return Ok(TryResult::Done(Attempt::WronglyRefused));
+            }
+            let there = read_small(answer, own_bytes.len(), &self.doing("reading", key)).await;
+            let outcome = match there {
+                Ok(object) if object.bytes == own_bytes => {
+                    Ok(PutOutcome::Done { etag: object.etag })
+                }
+                // `Bad`: it is larger, and was not read
+                Ok(_) | Err(StoreError::Bad(_)) => Ok(PutOutcome::Conflict),
+                Err(error) => Err(error),
+            };
+            received(outcome.map(Attempt::Decided))
+        })
+        .await
     }
 }
