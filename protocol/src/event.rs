@@ -57,6 +57,8 @@ pub enum Outcome {
         read: Vec<Arc<Vote>>,
         /// The seats whose votes have an unknown format, each with a sentence that names the object.
         unreadable: Vec<(SeatId, String)>,
+        /// The seats whose votes the store did not deliver, each with the error. Their agents may well be voting.
+        failed: Vec<(SeatId, String)>,
         /// How long ago votes were written, by the dates in them. Only a command without an agent goes by that.
         ages: Vec<(SeatId, Span)>,
     },
@@ -100,7 +102,7 @@ pub enum Outcome {
 impl Outcome {
     /// Of `ExchangeVotes`, if all votes could be read.
     pub const fn votes(read: Vec<Arc<Vote>>) -> Self {
-        Self::Votes { read, unreadable: Vec::new(), ages: Vec::new() }
+        Self::Votes { read, unreadable: Vec::new(), failed: Vec::new(), ages: Vec::new() }
     }
 }
 

@@ -6,6 +6,7 @@
 //!
 //! Claims: T1 A vote counts only if this agent saw its number rise. T2 After a gap in reading, all
 //! failures start anew. T3 A fresh healthy vote proves a quorum. T4 Silence counts only at the fast pace.
+//! T5 A failed read of a vote is a gap for that seat alone, and never silence.
 
 use crate::{
     cluster::{Nonce, SeatId, blocking},
@@ -26,6 +27,8 @@ pub struct ReceivedVotes {
     read_at: Option<Moment>,
     /// Since when votes have been read without a gap.
     reading_since: Option<Moment>,
+    /// The same for each seat: the first and the last successful read of its vote without a gap.
+    seat_reads: [Option<(Moment, Moment)>; SLOTS_MAX],
     /// The highest revision in any vote that was read.
     highest: u64,
     /// The pace on record is not the fast one.
@@ -58,6 +61,13 @@ impl ReceivedVote {
     fn is_fresh(&self, now: Moment, timers: &Timers) -> bool {
         self.advanced && now.since(self.advanced_at) <= timers.lin
     }
+
+    /// T2: after a gap in reading, its number must rise again before it counts.
+    const fn forget_freshness(&mut self, asked: Moment) {
+        self.advanced = false;
+        self.failing_since = None;
+        self.unchanged_since = asked;
+    }
 }
 
 /// Whether there is a quorum, as far as votes show.
@@ -74,19 +84,41 @@ pub enum QuorumState {
 impl ReceivedVotes {
     /// Adds the votes of one successful read that began at `asked`.
     pub fn record(&mut self, asked: Moment, votes: &[Arc<Vote>], timers: &Timers) {
-        let had_gap = self.read_at.is_none_or(|before| asked.since(before) > timers.gap);
-        if had_gap {
-            self.forget_freshness(asked);
+        self.record_partial(asked, votes, &[], timers);
+    }
+
+    /// As [`Self::record`], if the store did not deliver the votes of the seats `failed` (T5).
+    pub fn record_partial(
+        &mut self,
+        asked: Moment,
+        votes: &[Arc<Vote>],
+        failed: &[SeatId],
+        timers: &Timers,
+    ) {
+        let is_gap = |last: Option<Moment>| last.is_none_or(|last| asked.since(last) > timers.gap);
+        if is_gap(self.read_at.replace(asked)) {
             self.reading_since = Some(asked);
         }
-        self.read_at = Some(asked);
+        let gaps = self.seat_reads.map(|reads| is_gap(reads.map(|(_, last)| last)));
+        for (at, reads) in self.seat_reads.iter_mut().enumerate() {
+            if gaps[at]
+                && let Some(received) = &mut self.received[at]
+            {
+                received.forget_freshness(asked);
+            }
+            if failed.iter().all(|seat_id| usize::from(seat_id.0) != at) {
+                let first = reads.filter(|_| !gaps[at]).map_or(asked, |(first, _)| first);
+                *reads = Some((first, asked));
+            }
+        }
         for vote in votes {
             if vote.revision <= REVISION_MAX {
                 self.highest = self.highest.max(vote.revision);
             }
             self.record_vote(asked, vote);
         }
-        for received in self.received.iter_mut().flatten() {
+        for (received, had_gap) in self.received.iter_mut().zip(gaps) {
+            let Some(received) = received else { continue };
             // It may be minutes old, and no newer one need follow.
             received.advanced &= !(had_gap && received.vote.calm.is_some());
             if !received.is_fresh(asked, timers) {
@@ -110,15 +142,6 @@ impl ReceivedVotes {
     pub fn calm(&self, seat_id: SeatId) -> Option<(&Vote, Moment)> {
         let received = self.received(seat_id).filter(|received| received.vote.calm.is_some())?;
         Some((&received.vote, received.advanced_at))
-    }
-
-    /// T2: after a gap in reading, each vote's number must rise again before it counts.
-    fn forget_freshness(&mut self, asked: Moment) {
-        for received in self.received.iter_mut().flatten() {
-            received.advanced = false;
-            received.failing_since = None;
-            received.unchanged_since = asked;
-        }
     }
 
     fn record_vote(&mut self, asked: Moment, vote: &Arc<Vote>) {
@@ -197,11 +220,31 @@ impl ReceivedVotes {
     /// How long the vote of `seat_id` has been unchanged. An agent that wants to claim the seat asks this
     /// (`docs/protocol.md#who-may-write-a-fence`). The time ends at the last read, because a newer vote may
     /// exist that was not read yet. If the seat never voted, the time begins with the first read.
+    /// It is zero if the last read of this vote failed (T5).
     pub fn unchanged_for(&self, seat_id: SeatId) -> Span {
-        let since =
-            self.received(seat_id).map(|received| received.unchanged_since).or(self.reading_since);
-        let seen = since.zip(self.read_at).filter(|_| !self.may_be_slow);
-        seen.map_or(Span(0), |(since, read_at)| read_at.since(since.max(self.woken)))
+        let is_current =
+            |(_, last): &(Moment, Moment)| Some(*last) == self.read_at && !self.may_be_slow;
+        let Some((first, last)) = self.reads_of(seat_id).filter(is_current) else { return Span(0) };
+        let since = self.received(seat_id).map_or(first, |received| received.unchanged_since);
+        last.since(since.max(self.woken))
+    }
+
+    fn reads_of(&self, seat_id: SeatId) -> Option<(Moment, Moment)> {
+        *self.seat_reads.get(usize::from(seat_id.0))?
+    }
+
+    /// When the store last delivered the vote of `seat_id`, or answered that there is none.
+    pub fn seat_read_at(&self, seat_id: SeatId) -> Option<Moment> {
+        self.reads_of(seat_id).map(|(_, last)| last)
+    }
+
+    /// Whether failed reads may hide a veto of `seat_id`. After the confirmation time its agent is treated like one that
+    /// can't reach the bucket, so that one broken object does not prevent every restore. Fences keep that safe (S21).
+    fn may_hide_veto(&self, seat_id: SeatId, timers: &Timers) -> bool {
+        let since = self.seat_read_at(seat_id).max(self.reading_since);
+        let unread =
+            self.read_at.zip(since).map_or(Span(0), |(read_at, since)| read_at.since(since));
+        unread > timers.gap && unread <= timers.gap + timers.confirm
     }
 
     /// How long ago the number of the vote of `seat_id` last rose.
@@ -326,7 +369,9 @@ impl ReceivedVotes {
             return QuorumState::QuorumAlive;
         }
         let failed = self.failed(ctrl, records, served, now, timers).len();
-        if !ctrl.members.is_empty() && failed >= blocking(ctrl.members.len()) {
+        let is_unknown =
+            ctrl.members.iter().any(|member| self.may_hide_veto(member.seat_id, timers));
+        if !is_unknown && !ctrl.members.is_empty() && failed >= blocking(ctrl.members.len()) {
             QuorumState::QuorumLost
         } else {
             QuorumState::Pending
@@ -499,6 +544,65 @@ mod tests {
         assert_eq!(received.unchanged_for(SeatId(0)), Span(5_000));
         received.record(Moment(3_600_000), &[vote(0, 1, Health::Healthy)], &TIMERS);
         assert_eq!(received.unchanged_for(SeatId(0)), Span(0), "there was a gap in reading");
+    }
+
+    #[test]
+    fn a_failed_read_is_never_silence_and_does_not_affect_other_seats() {
+        // Seat 1 has stopped voting, seat 2 never voted. Each bit says whether their reads fail in one round.
+        for pattern in 0..256 {
+            let mut received = ReceivedVotes::default();
+            let (mut first, mut last) = (0, None);
+            for round in 0..8 {
+                let (now, fails) = (Moment(round * 5_000), pattern >> round & 1 == 1);
+                let votes = [vote(0, round, Health::DataLost), vote(1, 1, Health::Healthy)];
+                if fails {
+                    received.record_partial(now, &votes[..1], &[SeatId(1), SeatId(2)], &TIMERS);
+                } else {
+                    received.record(now, &votes, &TIMERS);
+                    if last.replace(round).is_none_or(|last| round - last > 2) {
+                        first = round;
+                    }
+                }
+                let silence = Span(if fails { 0 } else { (round - first) * 5_000 });
+                assert_eq!(
+                    [1, 2].map(|at| received.unchanged_for(SeatId(at))),
+                    [silence; 2],
+                    "{pattern:08b}"
+                );
+                assert_eq!(
+                    received.failing_since(SeatId(0), now, &TIMERS),
+                    (round > 0).then_some(Moment(5_000))
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_veto_that_can_no_longer_be_read_delays_an_attempt_by_the_confirmation_time() {
+        let members =
+            (0..3).map(|at| Member { seat_id: SeatId(at), id: MemberId(at.into()) }).collect();
+        let ctrl = ClusterRecord {
+            inc: 1,
+            phase: Phase::Idle,
+            members,
+            ..ClusterRecord::new("uid".into(), Vec::new())
+        };
+        let mut received = ReceivedVotes::default();
+        let lost_at = (0..300).step_by(5).find(|&second| {
+            let now = Moment(second * 1000);
+            let votes = [
+                vote(0, second, Health::NoQuorum),
+                vote(1, second, Health::NoQuorum),
+                vote(2, second, Health::Healthy),
+            ];
+            match second {
+                0..=100 => received.record(now, &votes, &TIMERS),
+                _ => received.record_partial(now, &votes[..2], &[SeatId(2)], &TIMERS),
+            }
+            received.quorum_state(&ctrl, &Records::default(), Moment(0), now, &TIMERS)
+                == QuorumState::QuorumLost
+        });
+        assert_eq!(lost_at, Some(175));
     }
 
     #[test]

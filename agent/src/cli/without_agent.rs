@@ -180,12 +180,17 @@ pub(super) async fn read_records(
     Ok(records)
 }
 
-/// The votes of `uid` that can be read.
+/// The valid votes of `uid`. Fails unless the store delivers all of them, because callers rely on what is absent.
 pub(super) async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>, Problem> {
     let effect_context = perform::EffectContext { uid: Some(uid.to_owned()), seat_id: None };
     let read = perform::perform(executor, &effect_context, &Effect::ExchangeVotes(None)).await;
     let read = unless_failed(read, "reading the votes")?;
-    let Outcome::Votes { read: votes, .. } = read else { return Err(unexpected(&read)) };
+    let Outcome::Votes { read: votes, failed: errors, .. } = read else {
+        return Err(unexpected(&read));
+    };
+    if let Some((_, text)) = errors.into_iter().next() {
+        return Err(failed(Failure { kind: FailureKind::Unavailable, text }, "reading the votes"));
+    }
     Ok(votes)
 }
 

@@ -111,6 +111,37 @@ async fn an_unreadable_vote_is_reported_and_the_others_are_read() {
     assert!(exchanged.is_err(), "{exchanged:?}");
 }
 
+/// The seats whose votes an exchange reads, counts as missing, and knows nothing about.
+async fn seats_by_result(fakes: &Arc<FakePorts>) -> [Vec<u8>; 3] {
+    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(1))).await;
+    let Ok(Outcome::Votes { read, unreadable, failed, .. }) = exchanged else {
+        panic!("the votes are not read: {exchanged:?}")
+    };
+    let seats =
+        |errors: Vec<(SeatId, String)>| errors.iter().map(|(seat_id, _)| seat_id.0).collect();
+    [read.iter().map(|vote| vote.seat_id.0).collect(), seats(unreadable), seats(failed)]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_read_of_one_vote_does_not_fail_the_exchange() {
+    for fault in [Fault::GetUnavailable, Fault::GetHangs] {
+        let fakes = FakePorts::new(1);
+        fakes.fail_next(fault);
+        assert_eq!(seats_by_result(&fakes).await, [vec![1], vec![], vec![0]], "{fault:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_forbidden_vote_counts_as_missing_only_if_nobody_writes_it() {
+    let fakes = FakePorts::new(1);
+    fakes.put(vote_key(0), encode_vote(&vote(0)));
+    fakes.make_unreadable(vote_key(0));
+    assert_eq!(seats_by_result(&fakes).await, [vec![1], vec![], vec![0]]);
+    // in this bucket each write takes a second
+    (0..60).for_each(|_| fakes.put("other".into(), Vec::new()));
+    assert_eq!(seats_by_result(&fakes).await, [vec![1], vec![0], vec![]]);
+}
+
 #[tokio::test]
 async fn an_agent_keeps_its_cluster_if_cluster_json_is_damaged() {
     let key = Keys::cluster_json("p");

@@ -5,9 +5,10 @@ use crate::{
         executor::Executor,
         failures::{EffectResult, bad, store_failed},
     },
-    ports::object_store::{Object, PutOutcome, StoreError},
+    ports::object_store::{ListedObject, Object, PutOutcome, StoreError},
     report::node,
 };
+use futures_util::future::join_all;
 use protocol::{
     cluster::{Digest, SeatId},
     event::Outcome,
@@ -18,7 +19,24 @@ use protocol::{
     vote::Vote,
     wire::{Keys, encode_plan, encode_vote, parse_plan, parse_vote},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::time::timeout;
+
+/// How long the read of one vote may take: less than the gap in reading that would void the other votes.
+const VOTE_TIMEOUT: Duration = Duration::from_secs(8);
+/// For how many seconds after its last write a vote that this agent may not read is taken for a running agent's.
+const RECENT: u64 = 60;
+
+/// Why a read gave no vote.
+enum VoteError {
+    /// The object is not a vote of this seat. It counts as missing.
+    Invalid(String),
+    /// Access is denied, and nobody writes the object. It counts as missing, so that an agent can take the seat and
+    /// replace it.
+    Abandoned(String),
+    /// Nothing is known about the seat.
+    Failed(StoreError),
+}
 
 impl Executor {
     pub(crate) fn keys(&self, uid: &str) -> Keys {
@@ -34,45 +52,65 @@ impl Executor {
             let bytes = report.into_iter().fold(encode_vote(vote), node::attach);
             self.publish(&keys.vote(vote.seat_id), bytes).await.map_err(store_failed)?;
         }
-        let (mut votes, mut unreadable, mut forbidden) = (Vec::new(), BTreeMap::new(), None);
-        for seat_id in 0..SLOTS_MAX {
-            let seat_id = SeatId(u8::try_from(seat_id).unwrap_or(u8::MAX));
-            let (key, now) = (keys.vote(seat_id), self.ports.clock.now());
-            if self.unused_seats.lock().await.contains(seat_id, now) {
-                continue;
-            }
-            let object = match self.ports.store.poll(&key, VOTE_BYTES).await {
-                Err(StoreError::Bad(why)) => Err(why),
-                // perhaps only this object is refused, because somebody encrypted it with another key
-                Err(StoreError::Forbidden(why)) => {
-                    forbidden = Some(why.clone());
-                    Err(why)
+        let (now, unused) = (self.ports.clock.now(), self.unused_seats.lock().await);
+        let seats = (0..).take(SLOTS_MAX).map(SeatId);
+        let seats: Vec<_> = seats.filter(|seat_id| !unused.contains(*seat_id, now)).collect();
+        drop(unused);
+        let results = join_all(seats.iter().map(|seat_id| self.read_vote(&keys, *seat_id))).await;
+        let (mut read, mut unreadable, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut store_error = None;
+        for (seat_id, result) in seats.into_iter().zip(results) {
+            self.unused_seats.lock().await.take_read(seat_id, matches!(result, Ok(None)), now);
+            match result {
+                Ok(vote) => read.extend(vote.map(Arc::new)),
+                Err(VoteError::Invalid(why)) => unreadable.push((seat_id, why)),
+                Err(VoteError::Abandoned(why)) => {
+                    unreadable.push((seat_id, why.clone()));
+                    store_error.get_or_insert(StoreError::Forbidden(why));
                 }
-                read => Ok(read.map_err(store_failed)?),
-            };
-            self.unused_seats.lock().await.take_read(seat_id, matches!(object, Ok(None)), now);
-            let vote = object.and_then(|object| {
-                let read = &mut self.reports.lock().read;
-                match object.as_ref().and_then(|object| node::detach(&object.bytes)) {
-                    Some(report) => drop(read.insert(seat_id, report)),
-                    None => drop(read.remove(&seat_id)),
+                Err(VoteError::Failed(error)) => {
+                    failed.push((seat_id, error.to_string()));
+                    store_error.get_or_insert(error);
                 }
-                parse_vote_of(seat_id, object.as_ref()).map_err(|why| format!("{key}: {why}"))
-            });
-            match vote {
-                Ok(vote) => votes.extend(vote.map(Arc::new)),
-                Err(why) => drop(unreadable.insert(seat_id, why)),
             }
         }
-        if let Some(why) = forbidden.filter(|_| votes.is_empty()) {
-            return Err(store_failed(StoreError::Forbidden(why)));
+        if let Some(error) = store_error.filter(|_| read.is_empty()) {
+            return Err(store_failed(error));
         }
-        self.log_unreadable_votes(&unreadable).await;
-        Ok(Outcome::Votes {
-            read: votes,
-            unreadable: unreadable.into_iter().collect(),
-            ages: self.ages_of_votes(),
-        })
+        let errors = unreadable.iter().chain(&failed).cloned().collect();
+        self.log_unreadable_votes(&errors).await;
+        Ok(Outcome::Votes { read, unreadable, failed, ages: self.ages_of_votes() })
+    }
+
+    /// Reads one vote, and keeps the report in it. `None` if there is no object.
+    async fn read_vote(&self, keys: &Keys, seat_id: SeatId) -> Result<Option<Vote>, VoteError> {
+        let key = keys.vote(seat_id);
+        let late = |_| {
+            VoteError::Failed(StoreError::Unavailable(format!("reading {key}: no answer in time")))
+        };
+        let object = timeout(VOTE_TIMEOUT, self.poll_vote(&key)).await.map_err(late)??;
+        let reports = &mut self.reports.lock().read;
+        match object.as_ref().and_then(|object| node::detach(&object.bytes)) {
+            Some(report) => drop(reports.insert(seat_id, report)),
+            None => drop(reports.remove(&seat_id)),
+        }
+        parse_vote_of(seat_id, object.as_ref())
+            .map_err(|why| VoteError::Invalid(format!("{key}: {why}")))
+    }
+
+    async fn poll_vote(&self, key: &str) -> Result<Option<Object>, VoteError> {
+        match self.ports.store.poll(key, VOTE_BYTES).await {
+            Err(StoreError::Bad(why)) => Err(VoteError::Invalid(why)),
+            // perhaps only this object is refused, because somebody encrypted it with another key
+            Err(StoreError::Forbidden(why)) => {
+                let is_old = |object: ListedObject| object.age.is_some_and(|age| age > RECENT);
+                if self.listed(key).await.is_ok_and(|object| object.is_none_or(is_old)) {
+                    return Err(VoteError::Abandoned(why));
+                }
+                Err(VoteError::Failed(StoreError::Forbidden(why)))
+            }
+            read => read.map_err(VoteError::Failed),
+        }
     }
 
     fn ages_of_votes(&self) -> Vec<(SeatId, Span)> {
@@ -86,7 +124,7 @@ impl Executor {
         let mut logged = self.unreadable.lock().await;
         for (seat_id, why) in unreadable {
             if logged.get(seat_id) != Some(why) {
-                tracing::warn!(slot = %seat_id, why, "a vote can't be read, so it counts as missing");
+                tracing::warn!(slot = %seat_id, why, "a vote can't be read");
             }
         }
         logged.clone_from(unreadable);
@@ -111,15 +149,15 @@ impl Executor {
                 Err(StoreError::Forbidden(_)) if !last => {}
                 Err(error) => return Err(error),
             }
-            *etag = self.version(key).await?;
+            *etag = self.listed(key).await?.and_then(|object| object.etag);
         }
         Err(StoreError::Unavailable(format!("another process keeps writing {key}")))
     }
 
-    /// The ETag of an object, even if it is too large to read or this agent may not read it.
-    async fn version(&self, key: &str) -> Result<Option<String>, StoreError> {
+    /// ETag and age of an object, even if it is too large to read or this agent may not read it.
+    async fn listed(&self, key: &str) -> Result<Option<ListedObject>, StoreError> {
         let listed = self.ports.store.list_stored(key).await?;
-        Ok(listed.into_iter().find(|stored| stored.key == key).and_then(|stored| stored.etag))
+        Ok(listed.into_iter().find(|stored| stored.key == key))
     }
 
     pub(super) async fn put_plan(&self, uid: &str, plan: &Plan) -> EffectResult {

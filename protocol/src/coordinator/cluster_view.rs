@@ -254,8 +254,15 @@ impl<'a> ClusterView<'a> {
     }
 
     /// What an operator can do about a seat whose vote can't be read, because another
-    /// object lies under its key.
+    /// object lies under its key or the store does not deliver it.
     pub(crate) fn unreadable_vote(&self, seat_id: SeatId) -> Option<String> {
+        if let Some((_, why)) = self.core.known.failed_votes.iter().find(|(of, _)| *of == seat_id) {
+            return Some(alloc::format!(
+                "{}: could not read its vote, so its state is unknown ({why}); check the store and \
+                 this node's access to that object",
+                self.name(seat_id)
+            ));
+        }
         let mut unreadable = self.core.known.unreadable_votes.iter();
         let (_, why) = unreadable.find(|(of, _)| *of == seat_id)?;
         Some(alloc::format!(

@@ -9,7 +9,7 @@ use crate::{
     cli::{
         Context,
         snapshot::{PruneOptions, SnapshotCatalog},
-        without_agent::unless_failed,
+        without_agent::{read_votes, unless_failed},
     },
     driver::{perform, snapshot::catalogue::AT_ONCE},
     exit::{Code, Problem},
@@ -264,11 +264,8 @@ async fn protected(
     keys.extend(adopted.map(Manifest::key));
     let named = catalog.records.salvages().filter_map(|(_, salvage)| salvage.manifest.clone());
     keys.extend(named);
-    let votes =
-        perform::perform(&catalog.executor, &effect_context, &Effect::ExchangeVotes(None)).await;
-    if let Outcome::Votes { read, .. } = unless_failed(votes, "reading the votes")? {
-        keys.extend(read.iter().filter_map(|vote| vote.manifest.clone()));
-    }
+    let votes = read_votes(&catalog.executor, &catalog.uid).await?;
+    keys.extend(votes.iter().filter_map(|vote| vote.manifest.clone()));
     // votes and plans may be old and name snapshots that were deleted since
     let there = |key: &String| {
         manifests.iter().any(|m| m.key() == *key || m.data == *key || m.needs.contains(key))

@@ -48,6 +48,10 @@ pub(super) enum Fault {
     DataDeleted,
     /// A small object can't be read.
     Get,
+    /// The read of a small object fails for now.
+    GetUnavailable,
+    /// The read of a small object never ends.
+    GetHangs,
     /// The end of an object may not be read.
     Tail,
     /// A small object can't be written.
@@ -260,6 +264,12 @@ impl SnapshotStream for Stream {
 impl ObjectStore for FakePorts {
     async fn get(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError> {
         self.state().reads += 1;
+        if self.takes_fault(Fault::GetUnavailable) {
+            return Err(refused());
+        }
+        if self.takes_fault(Fault::GetHangs) {
+            return std::future::pending().await;
+        }
         if self.takes_fault(Fault::Get) {
             return Err(StoreError::Bad(format!("reading {key}: refused")));
         }

@@ -6,7 +6,6 @@ use crate::{
     time::Moment,
     vote::Vote,
 };
-use alloc::sync::Arc;
 
 /// Signs that the table is older than something that was read before.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -51,13 +50,13 @@ impl Contradictions {
     }
 
     /// Compares the votes with the cluster record. They stay in the bucket even if all machines are replaced.
-    pub(crate) fn compare_votes(
+    pub(crate) fn compare_votes<'a>(
         &mut self,
         now: Moment,
         ctrl: Option<&ClusterRecord>,
-        votes: &[Arc<Vote>],
+        votes: impl Iterator<Item = &'a Vote>,
     ) {
-        let inc = votes.iter().map(|vote| vote.inc).max().unwrap_or_default();
+        let inc = votes.map(|vote| vote.inc).max().unwrap_or_default();
         let later = ctrl.is_some_and(|ctrl| ctrl.inc < inc);
         let before = self.voted.take().filter(|_| later);
         self.voted = before

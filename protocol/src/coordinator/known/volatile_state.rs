@@ -32,6 +32,7 @@ use crate::{
     },
     time::{Moment, Span},
     version::EtcdVersion,
+    vote::Vote,
 };
 
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
@@ -127,6 +128,8 @@ pub(crate) struct VolatileState {
     pub(crate) votes: ReceivedVotes,
     /// The seats whose votes could not be read the last time, and why.
     pub(crate) unreadable_votes: Vec<(SeatId, String)>,
+    /// The seats whose votes the store did not deliver the last time, and why.
+    pub(crate) failed_votes: Vec<(SeatId, String)>,
     /// How old the votes were when they were read last, by their dates.
     pub(crate) vote_ages: Vec<(SeatId, Span)>,
     pub(crate) votes_asked: Option<Moment>,
@@ -241,10 +244,9 @@ impl VolatileState {
             (Effect::Table(TableEffect::Write(change)), Outcome::Written(written)) => {
                 self.wrote(asked, &change, written)
             }
-            (_, Outcome::Votes { read, unreadable, ages }) => {
-                self.votes.record(asked, &read, timers);
-                let ctrl = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());
-                self.contradictions.compare_votes(now, ctrl, &read);
+            (_, Outcome::Votes { read, unreadable, failed, ages }) => {
+                self.failed_votes = failed;
+                self.votes_read(now, asked, &read, timers);
                 (self.unreadable_votes, self.vote_ages) = (unreadable, ages);
             }
             (_, Outcome::Observed(observation)) => self.record_observation(now, asked, observation),
@@ -295,6 +297,18 @@ impl VolatileState {
             }
             (effect, outcome) => unreachable!("the driver answered {effect:?} with {outcome:?}"),
         }
+    }
+
+    fn votes_read(&mut self, now: Moment, asked: Moment, read: &[Arc<Vote>], timers: &Timers) {
+        let failed: Vec<SeatId> = self.failed_votes.iter().map(|(seat_id, _)| *seat_id).collect();
+        if !failed.is_empty() {
+            self.pace.disturb("a vote could not be read");
+        }
+        self.votes.record_partial(asked, read, &failed, timers);
+        // A failed read must not withdraw a vote that shows the table to be outdated.
+        let earlier = failed.iter().filter_map(|seat_id| self.votes.last(*seat_id));
+        let ctrl = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());
+        self.contradictions.compare_votes(now, ctrl, read.iter().map(Arc::as_ref).chain(earlier));
     }
 
     fn salvaged(&mut self, now: Moment, salvage: &DataEffect, manifest: Manifest) {

@@ -19,7 +19,8 @@ impl ClusterView<'_> {
     pub(crate) fn my_vote(&self) -> Option<Vote> {
         self.owner()?;
         let known = &self.core.known;
-        known.votes.read_at()?; // until then the seat's last vote is unknown, and would be overwritten
+        // until then the seat's last vote is unknown, and would be overwritten
+        known.votes.seat_read_at(self.seat_id)?;
         let voted = known.votes.last(self.seat_id).filter(|vote| vote.inc == self.ctrl.inc);
         let voted = voted.map_or(0, |vote| vote.revision).min(REVISION_MAX);
         let joins = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);

@@ -52,6 +52,13 @@ impl World {
         self.print("", &format!("!! damage {what}"));
     }
 
+    /// From now on every read of this seat's vote fails.
+    pub(super) fn truncate_vote(&mut self, name: &str) {
+        let seat = self.policy.seats.iter().find(|seat| seat.name == name).expect("a seat");
+        self.truncated_votes.insert(seat.id);
+        self.print(name, "!! truncate-vote");
+    }
+
     fn member_mut(&mut self, name: &str) -> &mut MemberState {
         let machine = self.machine(name);
         self.machines[machine].dir_mut().member.as_mut().expect("it has data")

@@ -77,6 +77,8 @@ pub(crate) struct World {
     bucket: Bucket,
     /// The seats whose votes were overwritten by other files.
     overwritten_votes: BTreeSet<SeatId>,
+    /// The seats whose votes the bucket does not deliver.
+    truncated_votes: BTreeSet<SeatId>,
     /// When each seat last voted.
     voted_at: BTreeMap<SeatId, u64>,
     policy: Policy,
@@ -130,6 +132,7 @@ impl World {
             table_backup: LockTable::default(),
             bucket: Bucket::default(),
             overwritten_votes: BTreeSet::new(),
+            truncated_votes: BTreeSet::new(),
             voted_at: BTreeMap::new(),
             policy,
             s3_cut: false,

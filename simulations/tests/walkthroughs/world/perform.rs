@@ -161,7 +161,10 @@ impl World {
             self.overwritten_votes.remove(&vote.seat_id);
             self.voted_at.insert(vote.seat_id, self.now);
         }
-        let is_vote = |vote: &&Arc<Vote>| !self.overwritten_votes.contains(&vote.seat_id);
+        let is_vote = |vote: &&Arc<Vote>| {
+            !self.overwritten_votes.contains(&vote.seat_id)
+                && !self.truncated_votes.contains(&vote.seat_id)
+        };
         let read = self.bucket.votes().filter(is_vote).cloned().collect();
         let unreadable = |seat_id: &SeatId| {
             let error = wire::parse_vote(&vec![0; OTHER_FILE]).expect_err("it is no vote");
@@ -169,7 +172,9 @@ impl World {
         };
         let unreadable = self.overwritten_votes.iter().map(unreadable).collect();
         let age = |(seat_id, at): (&SeatId, &u64)| (*seat_id, Span(self.now - at));
-        Outcome::Votes { read, unreadable, ages: self.voted_at.iter().map(age).collect() }
+        let failed =
+            self.truncated_votes.iter().map(|id| (*id, "the answer broke off".into())).collect();
+        Outcome::Votes { read, unreadable, failed, ages: self.voted_at.iter().map(age).collect() }
     }
 
     fn instance_states(&self, instances: Vec<Instance>) -> Outcome {

@@ -103,6 +103,7 @@ impl World {
             ("agrees", [name]) => drop(self.differs.remove(&self.machine(name))),
             ("cut-table", [how]) => self.table_cut = *how == "on",
             ("copy-table", []) => self.back_up_table(),
+            ("truncate-vote", [name]) => self.truncate_vote(name),
             ("forget-votes", []) => self.bucket.delete_votes(),
             ("put-table-back", []) => self.restore_table(),
             ("repair-table", [name]) => self.repair_table(name),
