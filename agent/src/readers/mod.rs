@@ -42,7 +42,7 @@ pub fn ec2_answer(data: &[u8]) -> bool {
     let _ = ec2_answers::ids_in(&ec2_answers::refusal(text).message);
     let asked = ["i-0123456789abcdef0", "i-1234567a"].map(str::to_owned).into();
     let Ok(states) = ec2_answers::states(text, &asked) else { return false };
-    assert_eq!(states.len(), asked.len());
+    assert!(states.keys().all(|id| asked.contains(id)));
     true
 }
 

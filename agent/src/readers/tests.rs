@@ -44,7 +44,7 @@ fn settings_of_damaged_environment_files_survive_a_round_trip() {
 }
 
 #[test]
-fn damaged_answers_of_ec2_are_complete_or_refused() {
+fn damaged_answers_of_ec2_name_no_other_instances() {
     let machine = |id: &str| {
         format!(
             "<item><instancesSet><item><instanceId>{id}</instanceId><instanceState><code>16</code>\
@@ -56,8 +56,8 @@ fn damaged_answers_of_ec2_are_complete_or_refused() {
         machine("i-0123456789abcdef0"),
         machine("i-1234567a")
     );
-    let half = answer.len() - 1;
-    assert!(ec2_answer(answer.as_bytes()) && !ec2_answer(&answer.as_bytes()[..half]));
+    assert!(ec2_answer(answer.as_bytes()));
+    assert!((0..answer.len()).all(|end| !ec2_answer(&answer.as_bytes()[..end])), "truncated");
     play(&[answer.as_bytes()], ec2_answer);
 }
 

@@ -109,6 +109,19 @@ async fn unknown_instances_are_left_out_of_the_next_request() {
 }
 
 #[tokio::test]
+async fn an_omitted_instance_is_unlisted_and_the_others_count() {
+    let whole = |states: &[(&str, &str)]| Response::whole(200, &instances_answer(states));
+    for (responses, third) in [
+        (vec![whole(&[(ME, "running"), (THIRD, "terminated")])], Terminated),
+        (vec![whole(&[(ME, "running")])], Unlisted),
+        (vec![not_found_answer(&[THIRD]), whole(&[(ME, "running")])], Unlisted),
+    ] {
+        let (result, _) = query_fake(responses, TIMEOUT).await;
+        assert_eq!(result, pairs(&[(GONE, Unlisted), (THIRD, third)]));
+    }
+}
+
+#[tokio::test]
 async fn only_instance_ids_are_requested() {
     let answer = instances_answer(&[(ME, "running"), (OLD, "terminated")]);
     let fake_ec2 = FakeEc2::with_responses(vec![Response::whole(200, &answer)]).await;
@@ -142,11 +155,10 @@ fn bad_answers() -> Vec<(&'static str, Vec<Response>, &'static str)> {
     let more = correct.replace("</reservationSet>", "</reservationSet><reservationSet/>");
     let long = correct.clone() + &" ".repeat(5 << 20);
     vec![
-        ("this machine is missing", whole(&[gone, third]), "does not tell of"),
+        ("this machine is missing", whole(&[gone, third]), "does not list this machine"),
         ("this machine is stopping", whole(&[(ME, "stopping"), gone, third]), "which asks"),
         ("this machine is terminated", whole(&[(ME, "terminated"), gone, third]), "which asks"),
-        ("another machine is missing", whole(&[me, gone]), "does not tell of"),
-        ("an empty list", whole(&[]), "does not tell of"),
+        ("an empty list", whole(&[]), "does not list this machine"),
         (
             "a machine that was not asked about",
             whole(&[me, gone, third, (OLD, "running")]),
@@ -190,7 +202,7 @@ fn bad_answers() -> Vec<(&'static str, Vec<Response>, &'static str)> {
         (
             "one machine is unknown, and then this one is missing",
             vec![not_found_answer(&[GONE]), Response::whole(200, &instances_answer(&[third]))],
-            "does not tell of",
+            "does not list this machine",
         ),
     ]
 }

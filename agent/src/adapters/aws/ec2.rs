@@ -111,7 +111,6 @@ impl Ec2 {
         }
         let known = machines.iter().chain([me]).filter(|machine| is_instance_id(&machine.0));
         let mut known: BTreeSet<String> = known.map(|machine| machine.0.clone()).collect();
-        let mut unlisted = BTreeSet::new();
         // If EC2 does not know one of the ids it refuses the whole call: then the others are asked about
         // alone.
         let states = loop {
@@ -122,15 +121,17 @@ impl Ec2 {
                         "EC2 does not know {ids:?}; is its region configured?"
                     )));
                 }
-                CallResult::Unlisted(ids) => {
-                    known.retain(|id| !ids.contains(id));
-                    unlisted.extend(ids);
-                }
+                CallResult::Unlisted(ids) => known.retain(|id| !ids.contains(id)),
             }
         };
         match states.get(&me.0).map(String::as_str) {
             Some("running") => {}
-            state => {
+            None => {
+                return Err(cloud_error(format_args!(
+                    "the answer does not list this machine, {me}"
+                )));
+            }
+            Some(state) => {
                 return Err(cloud_error(format_args!(
                     "{}, the machine which asks, is in state {state:?}",
                     me.0
@@ -139,7 +140,7 @@ impl Ec2 {
         }
         let instance_state = |machine: &Instance| match states.get(&machine.0) {
             Some(state) => ec2_answers::instance_state(state),
-            None if unlisted.contains(&machine.0) => InstanceState::Unlisted,
+            None if is_instance_id(&machine.0) => InstanceState::Unlisted,
             None => InstanceState::Present, // not an EC2 id: nothing shows that it is gone
         };
         Ok(machines.iter().map(|machine| (machine.clone(), instance_state(machine))).collect())
@@ -168,7 +169,7 @@ impl Ec2 {
 
 /// The result of one call.
 enum CallResult {
-    /// The state of each instance that was asked about.
+    /// The state of each instance that EC2 lists.
     States(InstanceStates),
     /// None, because EC2 does not know these.
     Unlisted(BTreeSet<String>),

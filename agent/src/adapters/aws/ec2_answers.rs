@@ -1,6 +1,6 @@
 //! Parses a DescribeInstances answer into the state of each instance that was asked about.
 //!
-//! The answer must list all of these instances once, and no other. Otherwise half an answer, or one to
+//! The answer must be complete, and list only these, each once. Otherwise half an answer, or one to
 //! another question, could be taken as proof that a machine is gone (docs/protocol.md#cloud-evidence).
 
 use protocol::observation::InstanceState;
@@ -72,10 +72,10 @@ pub(crate) fn is_instance_id(text: &str) -> bool {
         && digits.bytes().all(|at| matches!(at, b'0'..=b'9' | b'a'..=b'f'))
 }
 
-/// The states of exactly those instances that were asked about.
+/// The states of the instances that EC2 lists. It may omit one that was terminated more than an hour ago.
 ///
 /// # Errors
-/// What the answer lacks, or contains in excess.
+/// The answer is invalid or incomplete, or belongs to another request.
 pub(crate) fn states(body: &str, requested: &BTreeSet<String>) -> Result<InstanceStates, String> {
     let described: Described =
         quick_xml::de::from_str(body).map_err(|why| format!("the answer can't be read ({why})"))?;
@@ -92,10 +92,7 @@ pub(crate) fn states(body: &str, requested: &BTreeSet<String>) -> Result<Instanc
         }
         states.insert(machine.id, machine.state.name);
     }
-    match requested.iter().find(|id| !states.contains_key(*id)) {
-        Some(id) => Err(format!("the answer does not tell of {id}")),
-        None => Ok(states),
-    }
+    Ok(states)
 }
 
 /// The code and message of an answer that reports an error.

@@ -4,7 +4,8 @@
 //! over with its data. If it has no data, it attests that the old machine is gone, as an operator could.
 //!
 //! If no machine owns the seat any more, another agent attests it, once the seat has not voted for
-//! `timers.permanent` and no quorum is proven. A missing vote alone never proves that a machine is gone.
+//! `timers.permanent`. It does so even while there is quorum, because EC2 shows `terminated` for only about an hour.
+//! A missing vote alone never proves that a machine is gone.
 
 use crate::{
     change,
@@ -36,14 +37,13 @@ impl ClusterView<'_> {
         self.recorded_host(self.seat_id).filter(|ran| ran.instance != self.core.me.instance)
     }
 
-    /// Other voters whose seats have not voted for `timers.permanent`, while no quorum is proven.
+    /// Other voters whose seats have not voted for `timers.permanent`.
     fn silent_hosts(&self) -> impl Iterator<Item = (SeatId, &MemberHost)> {
         let known = &self.core.known;
         let reads = known.votes.read_at().is_some_and(|at| self.now.since(at) <= self.timers().gap);
-        let asks = reads && !self.quorum_is_proven();
         let silent = move |seat_id: &SeatId| {
             let unheard = known.votes.unchanged_for(*seat_id) >= self.timers().permanent;
-            asks && *seat_id != self.seat_id && self.vote(*seat_id).is_none() && unheard
+            reads && *seat_id != self.seat_id && self.vote(*seat_id).is_none() && unheard
         };
         let seats = self.ctrl.members.iter().map(|member| member.seat_id).filter(silent);
         seats.filter_map(|seat_id| Some((seat_id, self.recorded_host(seat_id)?)))
@@ -149,8 +149,14 @@ impl ClusterView<'_> {
     /// Attests that a silent seat's machine is gone, if the cloud says so.
     pub(crate) fn attest_silent(&self) -> Option<Step> {
         self.owner()?;
+        // "Unlisted" is weaker evidence and does not expire, so it is not recorded until it is needed.
+        let trust = match self.policy().cloud {
+            CloudTrust::Unlisted if self.quorum_is_proven() => CloudTrust::Terminated,
+            trust @ (CloudTrust::Unlisted | CloudTrust::Terminated | CloudTrust::Off) => trust,
+        };
+        let history = &self.core.known.instance_history;
         let (seat_id, ran) =
-            self.silent_hosts().find(|(_, ran)| self.is_terminated(&ran.instance))?;
+            self.silent_hosts().find(|(_, ran)| history.is_gone(&ran.instance, self.now, trust))?;
         self.attest_terminated(seat_id, ran)
     }
 

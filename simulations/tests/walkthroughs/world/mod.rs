@@ -79,6 +79,8 @@ pub(crate) struct World {
     overwritten_votes: BTreeSet<SeatId>,
     /// The seats whose votes the bucket does not deliver.
     truncated_votes: BTreeSet<SeatId>,
+    /// The machines that the cloud no longer lists.
+    unlisted: BTreeSet<String>,
     /// When each seat last voted.
     voted_at: BTreeMap<SeatId, u64>,
     policy: Policy,
@@ -133,6 +135,7 @@ impl World {
             bucket: Bucket::default(),
             overwritten_votes: BTreeSet::new(),
             truncated_votes: BTreeSet::new(),
+            unlisted: BTreeSet::new(),
             voted_at: BTreeMap::new(),
             policy,
             s3_cut: false,

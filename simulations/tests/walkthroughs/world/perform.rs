@@ -179,6 +179,9 @@ impl World {
 
     fn instance_states(&self, instances: Vec<Instance>) -> Outcome {
         let state_of = |instance: &Instance| {
+            if self.unlisted.contains(&instance.0) {
+                return InstanceState::Unlisted;
+            }
             let gone = self.machines.iter().any(|m| m.instance == *instance && m.terminated);
             if gone { InstanceState::Terminated } else { InstanceState::Present }
         };

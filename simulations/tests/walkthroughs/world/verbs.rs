@@ -104,6 +104,7 @@ impl World {
             ("cut-table", [how]) => self.table_cut = *how == "on",
             ("copy-table", []) => self.back_up_table(),
             ("truncate-vote", [name]) => self.truncate_vote(name),
+            ("unlist", [name]) => drop(self.unlisted.insert((*name).to_owned())),
             ("forget-votes", []) => self.bucket.delete_votes(),
             ("put-table-back", []) => self.restore_table(),
             ("repair-table", [name]) => self.repair_table(name),
