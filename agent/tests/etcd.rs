@@ -13,7 +13,9 @@ use agent::{
     },
 };
 use common::{Cluster, Member, number, run, serves, tool, wait_until};
-use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Client, Txn, TxnOp};
+use etcd_client::{
+    AlarmAction, AlarmOptions, AlarmType, Client, GetOptions, PutOptions, Txn, TxnOp,
+};
 use protocol::{
     cluster::{Digest, MemberId},
     event::FailureKind,
@@ -119,6 +121,37 @@ async fn a_member_answers_and_gives_a_snapshot_without_a_quorum() {
     let streamed = save_snapshot(&endpoint, &file).await.expect("a snapshot");
     assert!(streamed.applied > 0 && streamed.term > 0);
     assert_eq!((snapshot_revision(&file), streamed.revision), (head, head));
+}
+
+/// From an empty and an inline bucket to a tree with overflow pages, tombstones and reused free pages.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_counts_the_same_leased_keys_as_etcd() {
+    let cluster = Cluster::start(1, &[]);
+    let (endpoint, file) = (cluster.members[0].endpoint(), cluster.root.path().join("snapshot.db"));
+    let mut client = Client::connect([&cluster.members[0].client], None).await.expect("a client");
+    let (mut random, mut most) = (fastrand::Rng::with_seed(1), 0);
+    for (round, writes) in (1..).zip([0, 3, 150, 150, 150, 150, 150, 150]) {
+        let lease = client.lease_grant(3600, None).await.expect("a lease").id();
+        for _ in 0..writes {
+            let key = format!("key/{}", random.u32(..200));
+            let size = if round > 2 && random.u8(..8) == 0 { random.usize(..40_000) } else { 9 };
+            let options =
+                (round == 2 || random.bool()).then(|| PutOptions::new().with_lease(lease));
+            client.put(key, vec![7; size], options).await.expect("a put");
+        }
+        if round % 3 == 0 {
+            client.lease_revoke(lease).await.expect("it is revoked");
+        }
+        if round % 2 == 0 && round > 2 {
+            adapter().compact(&endpoint, 20).await.expect("a compaction");
+        }
+        let all = client.get("", Some(GetOptions::new().with_all_keys())).await.expect("all keys");
+        let leased = all.kvs().iter().filter(|key| key.lease() != 0).count() as u64;
+        let streamed = save_snapshot(&endpoint, &file).await.expect("a snapshot");
+        assert_eq!(streamed.leased_keys, Some(leased), "round {round}");
+        most = most.max(leased);
+    }
+    assert!(most > 50, "only {most} keys were leased");
 }
 
 /// If authentication is enabled, etcd refuses requests without a user. The answer also shows whether there is

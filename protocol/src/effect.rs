@@ -262,6 +262,8 @@ pub struct SaveRequest {
     pub pointers: Vec<String>,
     /// The number of keys in the snapshot that the incarnation was restored from.
     pub source_keys: Option<u64>,
+    /// The key of that snapshot's manifest.
+    pub source_manifest: Option<String>,
     /// The snapshots that operators adopted.
     pub adopted: Vec<Adoption>,
 }
@@ -297,6 +299,7 @@ impl SaveRequest {
             peers: None,
             pointers: Vec::new(),
             source_keys: None,
+            source_manifest: None,
             adopted: Vec::new(),
         }
     }

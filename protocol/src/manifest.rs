@@ -25,6 +25,8 @@ pub struct Manifest {
     pub revision: u64,
     /// The number of keys at that revision, if they could be counted.
     pub live_keys: Option<u64>,
+    /// How many of them have no lease, if they could be counted.
+    pub unleased_keys: Option<u64>,
     /// etcd's `HashKV` and its revision, if etcd was [asked](crate::effect::SaveRequest::hashes) and answered.
     pub check: Option<ContentCheck>,
     /// etcd's `raftAppliedIndex` when the snapshot began. The file holds at least this entry. Zero if
@@ -79,9 +81,9 @@ pub enum SnapshotTrigger {
 /// Why a complete snapshot is doubtful. It is kept, and no restore uses it until an operator adopts it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Doubt {
-    /// It holds no keys, and the one before did.
+    /// It holds no unleased keys, and the one before did.
     Empty,
-    /// More than half of the keys are gone since the one before.
+    /// More than half of the keys are gone since the one before. Leased keys are left out if possible.
     Shrunk,
     /// Its revision is lower than that of the one before.
     Rewound,
@@ -98,7 +100,7 @@ impl Doubt {
     /// The reason in a clause, for operators.
     pub const fn sentence(self) -> &'static str {
         match self {
-            Self::Empty => "it holds no keys, and the one before did",
+            Self::Empty => "it holds no unleased keys, and the one before did",
             Self::Shrunk => "more than half of the keys are gone since the one before",
             Self::Rewound => "its revision is lower than that of the one before",
             Self::Differs => "another member held other data at the same revision",
@@ -120,12 +122,11 @@ impl Manifest {
     /// The manifest's key below the cluster's prefix, such as
     /// `inc/1/snap/00000000000000004242-0e5751c026e5.json`. Keys sort by revision.
     pub fn key(&self) -> String {
-        alloc::format!(
-            "{}{:020}-{}.json",
-            Self::folder(self.inc),
-            self.revision,
-            self.sha256.short()
-        )
+        Self::key_of(self.inc, self.revision, &self.sha256)
+    }
+
+    pub(crate) fn key_of(inc: u64, revision: u64, sha256: &Digest) -> String {
+        alloc::format!("{}{revision:020}-{}.json", Self::folder(inc), sha256.short())
     }
 
     /// The incarnation in a key `inc/<incarnation>/...`.

@@ -8,9 +8,12 @@
 
 use crate::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    registry::adoption::{self, Adoption},
+    registry::{
+        RestoreSource,
+        adoption::{self, Adoption},
+    },
 };
-use alloc::vec::Vec;
+use alloc::{string::String, vec::Vec};
 
 /// What a member holds at the revision of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,6 +34,8 @@ pub struct SnapshotContext<'a> {
     /// The number of keys in the snapshot that the incarnation was restored from. The first snapshot is
     /// compared with it.
     pub source_keys: Option<u64>,
+    /// How many of them had no lease.
+    pub source_unleased_keys: Option<u64>,
     /// The snapshots that operators adopted.
     pub adopted: &'a [Adoption],
     /// Whether etcd reports a CORRUPT alarm.
@@ -48,13 +53,12 @@ pub fn doubt(new: &Manifest, around: &SnapshotContext<'_>) -> Option<Doubt> {
         manifest.reason != SnapshotTrigger::Adopted && is_trusted(manifest, around.adopted)
     };
     let trusted = || around.before.iter().filter(own);
-    let newest = |manifests: &mut dyn Iterator<Item = &Manifest>| {
-        manifests.map(|manifest| (manifest.revision, manifest.live_keys)).max()
-    };
-    let keys_before = newest(&mut trusted().filter(|manifest| manifest.live_keys.is_some()))
-        .and_then(|(_, keys)| keys)
-        .or(around.source_keys);
-    let highest = newest(&mut trusted()).map(|(revision, _)| revision);
+    let (live_before, unleased_before) = trusted()
+        .filter(|manifest| manifest.live_keys.is_some())
+        .map(|manifest| (manifest.revision, (manifest.live_keys, manifest.unleased_keys)))
+        .max()
+        .map_or((around.source_keys, around.source_unleased_keys), |(_, keys)| keys);
+    let highest = trusted().map(|manifest| manifest.revision).max();
     let differs = |mine: &MemberContent| around.peers.iter().any(|peer| contradicts(mine, peer));
     if around.corrupt {
         return Some(Doubt::Corrupt);
@@ -62,13 +66,20 @@ pub fn doubt(new: &Manifest, around: &SnapshotContext<'_>) -> Option<Doubt> {
     if around.mine.as_ref().is_some_and(differs) {
         return Some(Doubt::Differs);
     }
-    match (new.live_keys, keys_before) {
-        (Some(0), Some(before)) if before > 0 => return Some(Doubt::Empty),
-        (Some(now), Some(before)) if now < before.div_ceil(2) => return Some(Doubt::Shrunk),
-        (Some(_) | None, Some(_) | None) => {}
+    // Leased keys are meant to disappear. They count only if one of the two snapshots does not tell them apart.
+    match new.unleased_keys.zip(unleased_before).or_else(|| new.live_keys.zip(live_before)) {
+        Some((0, before)) if before > 0 => return Some(Doubt::Empty),
+        Some((now, before)) if now < before.div_ceil(2) => return Some(Doubt::Shrunk),
+        Some(_) | None => {}
     }
     let rewound = highest.is_some_and(|highest| new.revision < highest);
     (rewound && !may_be_behind(new.reason)).then_some(Doubt::Rewound)
+}
+
+/// The key of the manifest of `source`. Only that has its number of unleased keys.
+pub fn source_manifest(source: &RestoreSource) -> Option<String> {
+    let object = source.object.as_ref()?;
+    Some(Manifest::key_of(Manifest::inc_of(&object.key)?, source.revision, &object.sha256))
 }
 
 /// Whether a restore may choose this snapshot: it is not doubtful, or an operator adopted it.
@@ -160,6 +171,7 @@ mod tests {
             size: 1,
             revision,
             live_keys,
+            unleased_keys: None,
             check: None,
             applied: 0,
             term: 1,
@@ -185,6 +197,7 @@ mod tests {
         SnapshotContext {
             before,
             source_keys: None,
+            source_unleased_keys: None,
             adopted: &[],
             corrupt: false,
             mine: None,
@@ -205,6 +218,30 @@ mod tests {
         assert_eq!(doubt(&at(30, Some(2)), &around(&odd)), None);
         let small = Manifest { size: 0, ..at(30, Some(100)) };
         assert_eq!(doubt(&small, &around(&before)), None);
+    }
+
+    #[test]
+    fn leased_keys_count_only_if_a_snapshot_does_not_tell_them_apart() {
+        for (before, now, expected) in [
+            ((70, Some(10)), (10, Some(10)), None),
+            ((70, Some(0)), (0, Some(0)), None),
+            ((70, Some(10)), (64, Some(4)), Some(Doubt::Shrunk)),
+            ((70, Some(10)), (60, Some(0)), Some(Doubt::Empty)),
+            ((70, None), (70, Some(10)), None),
+            ((70, None), (10, Some(10)), Some(Doubt::Shrunk)),
+            ((70, Some(10)), (10, None), Some(Doubt::Shrunk)),
+        ] {
+            let new = Manifest { unleased_keys: now.1, ..at(20, Some(now.0)) };
+            let earlier = [Manifest { unleased_keys: before.1, ..at(10, Some(before.0)) }];
+            let first = SnapshotContext {
+                source_keys: Some(before.0),
+                source_unleased_keys: before.1,
+                ..around(&[])
+            };
+            for context in [around(&earlier), first] {
+                assert_eq!(doubt(&new, &context), expected, "{before:?}, then {now:?}");
+            }
+        }
     }
 
     #[test]

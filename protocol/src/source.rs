@@ -285,6 +285,7 @@ mod tests {
             size: 1,
             revision: index,
             live_keys: None,
+            unleased_keys: None,
             check: None,
             applied: index,
             term,

@@ -18,6 +18,7 @@ fn snapshot(revision: u64, doubt: Option<Doubt>) -> Manifest {
         size: 1,
         revision,
         live_keys: None,
+        unleased_keys: None,
         check: None,
         applied: revision,
         term: 1,

@@ -16,6 +16,7 @@ fn snapshot(term: u64, revision: u64) -> Manifest {
         size: 1,
         revision,
         live_keys: None,
+        unleased_keys: None,
         check: None,
         applied: revision,
         term,

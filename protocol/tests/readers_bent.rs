@@ -53,6 +53,7 @@ fn manifest(doubt: Option<Doubt>, needs: &[&str]) -> Manifest {
         size: 45_056,
         revision: 1_000_000_057,
         live_keys: Some(12),
+        unleased_keys: Some(9),
         check: Some(ContentCheck { revision: 1_000_000_057, hash_kv: 7, live_keys: 12 }),
         applied: 60,
         term: 3,

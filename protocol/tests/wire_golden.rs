@@ -302,3 +302,9 @@ fn a_closed_lock_table_in_the_bucket() {
     assert_eq!(wire::parse_ctrl(&closed.state.expect("recorded")["ctrl"]), Ok(moved));
     assert_eq!(closed.to, to);
 }
+
+#[test]
+fn a_manifest_may_count_unleased_keys() {
+    let manifest = Manifest { unleased_keys: Some(5), ..records::full_manifest() };
+    file("manifest_v1_unleased.json", &manifest, wire::encode_manifest, wire::parse_manifest);
+}

@@ -29,6 +29,7 @@ use protocol::{
     manifest::{Manifest, SnapshotTrigger},
     observation::PersistentState,
     registry::{ClusterRecord, Records},
+    snapshot_checks,
     vote::Vote,
     wire::Keys,
 };
@@ -117,11 +118,18 @@ async fn save_directly(
     let effect_context =
         perform::EffectContext { uid: Some(ctrl.uid.clone()), seat_id: Some(seat.id) };
     let source_keys = ctrl.source.as_ref().and_then(|source| source.live_keys);
+    let source_manifest = ctrl.source.as_ref().and_then(snapshot_checks::source_manifest);
     let adopted = ctrl.adopted.clone();
     let (export, spares_foreign) = (settings.export, ctrl.began_empty());
     let whole = SaveRequest::whole(SnapshotTrigger::Hand, ctrl.inc);
-    let save =
-        SaveRequest { export, keeps_foreign_file: spares_foreign, source_keys, adopted, ..whole };
+    let save = SaveRequest {
+        export,
+        keeps_foreign_file: spares_foreign,
+        source_keys,
+        source_manifest,
+        adopted,
+        ..whole
+    };
     let effect = Effect::Data(DataEffect::Save(Box::new(save)));
     let saved =
         unless_failed(perform::perform(executor, &effect_context, &effect).await, "the save")?;

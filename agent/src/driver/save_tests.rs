@@ -189,6 +189,7 @@ pub(super) fn put(
         size: 1,
         revision,
         live_keys: Some(live_keys),
+        unleased_keys: None,
         check: None,
         applied: revision,
         term: 1,
@@ -244,6 +245,27 @@ async fn a_regular_save_lists_nothing_until_a_vote_names_another_snapshot() {
         saved(&executor, &SaveRequest { pointers, ..chained() }).await.doubt,
         Some(Doubt::Shrunk)
     );
+}
+
+#[tokio::test]
+async fn expired_leases_make_no_snapshot_doubtful_before_or_after_a_restore() {
+    let fakes = FakePorts::new(4);
+    let save = async |live, leased, request: &SaveRequest| {
+        fakes.write(1);
+        fakes.set_live_keys(live);
+        fakes.set_leased_keys(leased);
+        saved(&fakes.executor(), request).await
+    };
+    let first = save(70, 60, &chained()).await;
+    assert_eq!((first.live_keys, first.unleased_keys), (Some(70), Some(10)));
+    let source = protocol::source::from_manifest(&first, 0);
+    let source_manifest = protocol::snapshot_checks::source_manifest(&source);
+    let restored =
+        SaveRequest { inc: 2, source_keys: source.live_keys, source_manifest, ..chained() };
+    for request in [chained(), restored] {
+        assert_eq!(save(64, 60, &request).await.doubt, Some(Doubt::Shrunk));
+        assert_eq!(save(10, 0, &request).await.doubt, None);
+    }
 }
 
 #[tokio::test]

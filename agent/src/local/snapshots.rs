@@ -34,6 +34,8 @@ pub struct ListedSnapshot {
     pub revision: u64,
     /// Number of keys at that revision, if they were counted.
     pub live_keys: Option<u64>,
+    /// How many of them have no lease, if they were counted.
+    pub unleased_keys: Option<u64>,
     /// Size of the file in bytes.
     pub size: u64,
     /// The file's digest.
@@ -94,6 +96,7 @@ impl ListedSnapshot {
             inc: manifest.inc,
             revision: manifest.revision,
             live_keys: manifest.live_keys,
+            unleased_keys: manifest.unleased_keys,
             size: manifest.size,
             sha256: manifest.sha256.to_string(),
             format: if manifest.needs.is_empty() { "full" } else { "incremental" },

@@ -29,6 +29,8 @@ pub enum MemberEndpoint {
 pub struct StreamFacts {
     /// Revision of the key space, read from the stream.
     pub revision: u64,
+    /// How many keys have a lease at that revision; `None` if they could not be counted.
+    pub leased_keys: Option<u64>,
     /// `raftAppliedIndex` before the stream began. The snapshot holds at least this entry.
     pub applied: u64,
     /// Raft term at that time.

@@ -19,6 +19,7 @@ use crate::{
     pace::AgentPace,
     reason::ReasonCode,
     registry::{Phase, Saver, adoption},
+    snapshot_checks,
     time::{Moment, Span},
     vote::Health,
 };
@@ -68,6 +69,7 @@ impl ClusterView<'_> {
             peers: asks.then(|| self.peers()),
             pointers: self.others_manifests(),
             source_keys: self.ctrl.source.as_ref().and_then(|source| source.live_keys),
+            source_manifest: self.ctrl.source.as_ref().and_then(snapshot_checks::source_manifest),
             adopted: self.ctrl.adopted.clone(),
         })))
     }

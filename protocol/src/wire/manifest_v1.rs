@@ -32,6 +32,8 @@ struct ManifestV1<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     live_keys: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    unleased_keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     check: Option<parts_v1::CheckV1>,
     applied_index: u64,
     raft_term: u64,
@@ -71,6 +73,7 @@ pub fn encode_manifest(manifest: &Manifest) -> Vec<u8> {
         size: manifest.size,
         revision: manifest.revision,
         live_keys: manifest.live_keys,
+        unleased_keys: manifest.unleased_keys,
         check: manifest.check.as_ref().map(parts_v1::check),
         applied_index: manifest.applied,
         raft_term: manifest.term,
@@ -102,6 +105,7 @@ pub fn parse_manifest(bytes: &[u8]) -> Result<Manifest, WireError> {
             size: at.get("size").number()?,
             revision: at.get("revision").number()?,
             live_keys: at.get("live_keys").optional(Node::number)?,
+            unleased_keys: at.get("unleased_keys").optional(Node::number)?,
             check: at.get("check").optional(parts_v1::read_check)?,
             applied: at.get("applied_index").number()?,
             term: at.get("raft_term").number()?,

@@ -131,6 +131,7 @@ pub(crate) fn full_manifest() -> Manifest {
         size: 20_480,
         revision: 4_242,
         live_keys: Some(17),
+        unleased_keys: None,
         check: Some(CHECK),
         applied: 5_000,
         term: 3,

@@ -279,6 +279,7 @@ impl TurnState<'_> {
             size: 1,
             revision,
             live_keys: Some(u64::from(content)),
+            unleased_keys: None,
             check: None,
             applied,
             term,

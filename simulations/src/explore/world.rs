@@ -259,6 +259,7 @@ impl World {
             size: 1,
             revision: 10,
             live_keys: Some(1),
+            unleased_keys: None,
             check: None,
             applied: 1,
             term: 1,

@@ -102,6 +102,7 @@ impl MemberState {
             size: 8 * keys,
             revision,
             live_keys: Some(keys),
+            unleased_keys: None,
             check: None,
             applied,
             term,

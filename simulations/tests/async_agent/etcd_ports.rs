@@ -104,8 +104,13 @@ impl Etcd for Host {
         };
         let (taken, revision) = self.take_snapshot().map_err(EtcdError)?;
         pause(100).await;
-        let streamed =
-            StreamFacts { revision, applied: status.applied, term: status.term, min_etcd: None };
+        let streamed = StreamFacts {
+            revision,
+            leased_keys: Some(0),
+            applied: status.applied,
+            term: status.term,
+            min_etcd: None,
+        };
         Ok(Box::new(taken.with_stream_facts(streamed)))
     }
 

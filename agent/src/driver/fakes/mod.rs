@@ -69,6 +69,7 @@ struct State {
     /// The size that etcd reports, if it is not that of the pages.
     database: Option<u64>,
     live_keys: u64,
+    leased_keys: Option<u64>,
     revision: u64,
     fault: Option<Fault>,
     room: Option<u64>,
@@ -156,6 +157,11 @@ impl FakePorts {
         self.state().live_keys = live_keys;
     }
 
+    /// Sets how many of the keys have a lease.
+    pub(super) fn set_leased_keys(&self, leased_keys: u64) {
+        self.state().leased_keys = Some(leased_keys);
+    }
+
     /// Gives the member a log.
     pub(super) fn add_log(&self) {
         self.state().has_log = true;
@@ -225,6 +231,7 @@ fn refused() -> StoreError {
 struct Stream {
     bytes: Vec<u8>,
     taken: usize,
+    leased_keys: Option<u64>,
     revision: u64,
     database: u64,
 }
@@ -248,6 +255,7 @@ impl SnapshotStream for Stream {
     fn stream_facts(&self) -> Option<StreamFacts> {
         let streamed = StreamFacts {
             revision: self.revision,
+            leased_keys: self.leased_keys,
             applied: self.revision,
             term: 1,
             min_etcd: None,
@@ -458,6 +466,7 @@ impl Etcd for FakePorts {
         Ok(Box::new(Stream {
             bytes: state.pages.clone(),
             taken: 0,
+            leased_keys: state.leased_keys,
             revision: state.revision,
             database,
         }))

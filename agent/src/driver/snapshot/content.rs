@@ -4,7 +4,10 @@
 //! If a member does not answer, or has no hash for that revision, its content counts as unknown and never as
 //! different.
 
-use crate::{driver::executor::Executor, ports::etcd::MemberEndpoint};
+use crate::{
+    driver::executor::Executor,
+    ports::etcd::{MemberEndpoint, StreamFacts},
+};
 
 use protocol::{
     effect::SaveRequest,
@@ -23,6 +26,9 @@ const PEERS_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotFacts {
     pub(crate) live_keys: Option<u64>,
+    pub(crate) unleased_keys: Option<u64>,
+    /// The same for the snapshot that the incarnation was restored from.
+    pub(crate) source_unleased_keys: Option<u64>,
     pub(crate) mine: Option<MemberContent>,
     peers: Vec<MemberContent>,
     corrupt: bool,
@@ -43,6 +49,7 @@ impl SnapshotFacts {
         SnapshotContext {
             before,
             source_keys: save.source_keys,
+            source_unleased_keys: self.source_unleased_keys,
             adopted: &save.adopted,
             corrupt: self.corrupt,
             mine: self.mine,
@@ -56,7 +63,7 @@ impl Executor {
     pub(crate) async fn read_content(
         &self,
         endpoint: &MemberEndpoint,
-        revision: u64,
+        StreamFacts { revision, leased_keys, .. }: StreamFacts,
         save: &SaveRequest,
         database: u64,
         corrupt: bool,
@@ -71,7 +78,24 @@ impl Executor {
         let peers = save.peers.as_deref().unwrap_or_default();
         let others = timeout(PEERS_TIMEOUT, self.contents_of(peers, revision));
         let ((live_keys, mine), peers) = tokio::join!(mine, others);
-        SnapshotFacts { live_keys, mine, corrupt, peers: peers.unwrap_or_default() }
+        let unleased_keys = live_keys.and_then(|live| live.checked_sub(leased_keys?));
+        let peers = peers.unwrap_or_default();
+        SnapshotFacts { live_keys, unleased_keys, source_unleased_keys: None, mine, corrupt, peers }
+    }
+
+    /// The unleased keys of the incarnation's source, while it has no snapshot of its own to compare with. If the
+    /// manifest can't be read, all keys are compared.
+    pub(crate) async fn source_unleased_keys(
+        &self,
+        uid: &str,
+        save: &SaveRequest,
+        before: &[Manifest],
+    ) -> Option<u64> {
+        if before.iter().any(|manifest| manifest.doubt.is_none() && manifest.live_keys.is_some()) {
+            return None;
+        }
+        let key = self.keys(uid).under(save.source_manifest.as_ref()?);
+        self.manifest_at(&key).await.ok()??.unleased_keys
     }
 
     /// The content of those peers that answer. All are asked at the same time.

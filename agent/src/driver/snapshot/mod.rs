@@ -153,9 +153,9 @@ impl Executor {
             reason: save.reason,
         };
         let corrupt = status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
-        let facts = self
-            .read_content(&endpoint, streamed.revision, save, snapshot.database_size(), corrupt)
-            .await;
+        let mut facts =
+            self.read_content(&endpoint, streamed, save, snapshot.database_size(), corrupt).await;
+        facts.source_unleased_keys = self.source_unleased_keys(uid, save, &before).await;
         let compared_with = ComparedWith { save, facts: &facts, before: &before };
         if let Some(gone) = self.first_missing(uid, &data.needs, &data.key).await? {
             *chain = None;
@@ -357,6 +357,7 @@ impl Executor {
             size: data.file.size,
             revision: origin.revision,
             live_keys: facts.live_keys,
+            unleased_keys: facts.unleased_keys,
             check: facts.check(origin.revision),
             applied: origin.last.index,
             term: origin.last.term,

@@ -15,6 +15,7 @@ pub(crate) mod user;
 pub(crate) mod errors;
 pub(crate) mod connection;
 pub(crate) mod pages;
+mod leased_keys;
 
 use crate::{
     adapters::etcd::client::{

@@ -9,6 +9,7 @@
 //! committed, and tombstones are longer than other keys. Layout: bbolt `internal/common`, page.go, meta.go,
 //! inode.go.
 
+use super::leased_keys::LeasedKeys;
 use crate::adapters::etcd::bolt::{
     BRANCH, BUCKET, ELEMENT, HEADER, IS_BUCKET, LEAF, MAGIC, META, PAGE_SIZES, children, elements,
     long, number, short,
@@ -69,6 +70,7 @@ pub(crate) struct Pages {
     /// The root page, once it was received.
     root: Vec<u8>,
     summaries: Vec<PageSummary>,
+    leased: LeasedKeys,
     /// By the offset of the next missing byte, and the page that needs it. Most entries wait for a distant
     /// byte, and must cost nothing until it is received.
     waiting: BTreeMap<(usize, u64), MissingBytes>,
@@ -121,6 +123,7 @@ impl Pages {
         if id < 2 {
             return self.read_meta(page);
         }
+        self.leased.take(id, page);
         self.summaries.resize(id as usize + 1, PageSummary::Nothing);
         if long(page, 0) != id {
             return; // an overflow page, or never used
@@ -188,13 +191,23 @@ impl Pages {
         }
     }
 
+    /// The leaf page of buckets that contains bucket `key`.
+    fn page_of_bucket(&self) -> Result<u64, &'static str> {
+        let (_, root) = self.meta.ok_or("it is not a bbolt database")?;
+        match short(self.root.get(..HEADER).ok_or("its root page is missing")?, 8) {
+            LEAF => Ok(root),
+            _ => child_for(&self.root, KEY).ok_or("its root page is damaged"),
+        }
+    }
+
+    /// How many keys have a lease, after the whole file was received; `None`: they can't be counted.
+    pub(crate) fn leased_keys(&self) -> Option<u64> {
+        self.leased.count(self.page_of_bucket().ok()?)
+    }
+
     /// The highest revision, after the whole file was received; 0: bucket `key` is empty.
     pub(crate) fn revision(&self) -> Result<u64, &'static str> {
-        let (_, root) = self.meta.ok_or("it is not a bbolt database")?;
-        let mut at = match short(self.root.get(..HEADER).ok_or("its root page is missing")?, 8) {
-            LEAF => self.summary(root),
-            _ => self.summary(child_for(&self.root, KEY).ok_or("its root page is damaged")?),
-        };
+        let mut at = self.summary(self.page_of_bucket()?);
         // Each step leads one level down. A tree of eight levels is larger than any disk.
         for _ in 0..8 {
             match at {
@@ -271,7 +284,7 @@ mod tests {
             let read = |cut: usize| {
                 let mut pages = Pages::default();
                 file.chunks(cut).for_each(|chunk| pages.take(chunk));
-                pages.revision()
+                (pages.revision(), pages.leased_keys())
             };
             let whole = read(file.len());
             for cut in [1, 79, 512, 700, 4_096] {
