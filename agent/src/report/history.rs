@@ -3,6 +3,8 @@
 //! Agents may not delete, so it is one object that they replace. All agents may see the same event and add it; it
 //! is kept once. An event also records whether the webhook was called for it, so that one agent does that.
 
+pub(crate) mod incidents;
+
 use super::node::DecisionDocument;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +60,8 @@ pub enum EventKind {
     Replacement,
     /// An old member was removed, or a pause ended by itself.
     Expiry,
+    /// An incident that the webhook announced is over.
+    Resolved,
     /// Any other step of an agent, and kinds that only later versions know.
     #[serde(other)]
     Step,
@@ -112,7 +116,8 @@ pub struct HistoryEvent {
 /// The call of the webhook for one event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookCall {
-    /// `quorum-lost`, `approval-needed`, `no-snapshot`, `restored` or `quorum-back`.
+    /// `quorum-lost`, `approval-needed`, `no-snapshot`, `restored`, `quorum-back`, `approval-over` or
+    /// `snapshot-saved`.
     pub event: String,
     /// Which process began the call last, and when.
     pub claim: Option<(String, u64)>,
@@ -177,6 +182,8 @@ impl HistoryDocument {
             is_ahead
                 && it.at.abs_diff(event.at) < LATE
                 && !(it.kind.is_state() && event.kind.is_state())
+// it would look resolved by the end of an earlier incident
+&& !(it.kind == EventKind::Resolved && event.webhook.is_some())
         };
         let later = self.events.iter().rev().take_while(is_later).count();
         self.events.insert(self.events.len() - later, event);

@@ -9,7 +9,7 @@ use crate::{
         messages::{AgentMessage, ask_loop},
     },
     report::{
-        history::{EventKind, HistoryEvent},
+        history::{EventKind, HistoryEvent, incidents::unsaved_id},
         overview::OverviewDocument,
         units::duration,
     },
@@ -190,7 +190,7 @@ impl ChangeWatcher {
             "no snapshot was saved for {}, although etcd was written to; `requorum explain` says why",
             duration(hold.0 / 1000)
         );
-        let key = format!("unsaved-{}-{saved}", status.inc);
+        let key = unsaved_id(status.inc, saved);
         Some(once(key, event(status, EventKind::NoSnapshot, &self.name, text, overview.now), hold))
     }
 }

@@ -66,6 +66,9 @@ async fn call_next(
     if event.webhook.as_ref().is_none_or(|call| call.claim.as_ref() != Some(&claim)) {
         return Ok(CallOutcome::Open);
     }
+    if !target.template.accepts(event) {
+        return record_answer(task, uid, event, "not sent: the template has no topic").await;
+    }
     let post = target.receiver.post(target.template.body(event, &target.cluster, uid));
     let late = |_| format!("no answer within {} s", patience.0 / 1000);
     let status = match tokio::time::timeout(lasting(patience), post).await.map_err(late).flatten() {
@@ -85,9 +88,18 @@ async fn call_next(
             "the webhook's receiver refuses the call: check REQUORUM_WEBHOOK_URL and its template"
         );
     }
+    record_answer(task, uid, event, &format!("HTTP {status}")).await
+}
+
+async fn record_answer(
+    task: &BackgroundTask,
+    uid: &str,
+    event: &HistoryEvent,
+    answer: &str,
+) -> Result<CallOutcome, StoreError> {
     let answered = |history: &mut HistoryDocument| {
         if let Some(call) = call_of(history, &event.id) {
-            call.answer = Some(format!("HTTP {status}"));
+            call.answer = Some(answer.into());
         }
     };
     task.executor.change_history(uid, answered).await.map(|_| CallOutcome::Answered)

@@ -58,7 +58,33 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
         .until("the webhook tells of the restore", async |_| called("restored").then_some(()))
         .await?;
     history(test, &receiver.bodies()).await?;
+    resolving(test, &receiver).await?;
     test.check_writes(Loss::Nothing).await
+}
+
+/// With a template that has the topic, restarted agents resolve the incident that is still open.
+async fn resolving(test: &mut TestCluster, receiver: &SlowReceiver) -> Result<(), Trouble> {
+    let failed = |error| Trouble::of("the webhook's template", error);
+    let file = tempfile::NamedTempFile::new().map_err(failed)?;
+    std::fs::write(&file, include_str!("../../../../../deploy/monitoring/pagerduty.json"))
+        .map_err(failed)?;
+    let (path, before) = (file.path().display().to_string(), receiver.bodies().len());
+    test.restart_agents(&[
+        ("REQUORUM_WEBHOOK_URL", &receiver.url),
+        ("REQUORUM_WEBHOOK_TEMPLATE", &path),
+    ])
+    .await?;
+    let check = "the webhook resolves the request for approval";
+    let resolves = |body: &Value| {
+        body["event_action"] == "resolve"
+            && body["dedup_key"].as_str().is_some_and(|key| key.ends_with("-approval"))
+    };
+    let body = test
+        .cluster
+        .until(check, async |_| receiver.bodies().into_iter().skip(before).find(resolves))
+        .await?;
+    test.checks.note(check, true, body.to_string());
+    Ok(())
 }
 
 /// One node knows the requests of all agents. None of them keeps asking for the votes of seats that do not exist.
