@@ -105,9 +105,9 @@ def wanted_facts(texts, settings):
     names = real_names(settings)
     hash_key, range_key = keys_of_code(texts)
     key = settings["KmsKeyArn"]
-    policies = {"requorum-agent": policy(texts, AGENT, names)}
+    policies = {"NodePolicyArn": policy(texts, AGENT, names)}
     if key:
-        policies["requorum-agent-kms"] = policy(texts, AGENT_KMS, names)
+        policies["NodeKeyPolicyArn"] = policy(texts, AGENT_KMS, names)
     return {
         "the bucket's versioning": "Enabled",
         "the bucket's block of public access": {
@@ -127,6 +127,8 @@ def wanted_facts(texts, settings):
         "the number of the table's replicas": 0,
         "who may take the role": policy(texts, TRUST, names),
         "the role's policies": policies,
+        "the role's inline policies": [],
+        "the number of managed policies": len(policies) + 1,
         "the roles of the instance profile": 1,
         "the operators' policy": policy(texts, OPERATOR, names),
         "the number of those who have the operators' policy": 0,
@@ -196,14 +198,21 @@ def role_facts(settings):
     role = only(iam.list_roles()["Roles"], "role")
     names = iam.list_role_policies(RoleName=role["RoleName"])["PolicyNames"]
     profile = only(iam.list_instance_profiles()["InstanceProfiles"], "instance profile")
-    operators = only(iam.list_policies(Scope="Local")["Policies"], "managed policy")
-    version = iam.get_policy_version(PolicyArn=operators["Arn"], VersionId=operators["DefaultVersionId"])
+    managed = {one["Arn"]: one for one in iam.list_policies(Scope="Local")["Policies"]}
+    attached = [one["PolicyArn"] for one in iam.list_attached_role_policies(RoleName=role["RoleName"])["AttachedPolicies"]]
+    stack = only(client("cloudformation").describe_stacks()["Stacks"], "stack")
+    outputs = {output["OutputValue"]: output["OutputKey"] for output in stack["Outputs"]}
+    operators = only([arn for arn in managed if outputs.get(arn) == "OperatorPolicyArn"], "managed policy for operators")
+
+    def document(arn):
+        return iam.get_policy_version(PolicyArn=arn, VersionId=managed[arn]["DefaultVersionId"])["PolicyVersion"]["Document"]
+
     return {
         "who may take the role": role["AssumeRolePolicyDocument"],
-        "the role's policies": {
-            name: iam.get_role_policy(RoleName=role["RoleName"], PolicyName=name)["PolicyDocument"] for name in names
-        },
+        "the role's policies": {outputs.get(arn): document(arn) for arn in attached},
+        "the role's inline policies": names,
+        "the number of managed policies": len(managed),
         "the roles of the instance profile": len(profile["Roles"]),
-        "the operators' policy": version["PolicyVersion"]["Document"],
-        "the number of those who have the operators' policy": operators["AttachmentCount"],
+        "the operators' policy": document(operators),
+        "the number of those who have the operators' policy": managed[operators]["AttachmentCount"],
     }

@@ -14,8 +14,8 @@ from documents import (
 ALL = (AGENT, AGENT_KMS, OPERATOR, BUCKET, TRUST)
 # Where the stack has each of them.
 IN_STACK = {
-    AGENT: ("NodePolicy", "PolicyDocument"),
-    AGENT_KMS: ("NodeKeyPolicy", "PolicyDocument"),
+    AGENT: ("AgentPolicy", "PolicyDocument"),
+    AGENT_KMS: ("AgentKeyPolicy", "PolicyDocument"),
     OPERATOR: ("OperatorPolicy", "PolicyDocument"),
     BUCKET: ("BucketPolicy", "PolicyDocument"),
     TRUST: ("NodeRole", "AssumeRolePolicyDocument"),

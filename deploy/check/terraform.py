@@ -67,12 +67,12 @@ COUNTERPARTS = {
     f"{TABLE}.lifecycle.0.prevent_destroy": "Table.DeletionPolicy",
     f"{IAM}_role.node.description": "NodeRole.Description",
     f"{IAM}_role.node.assume_role_policy": "NodeRole.AssumeRolePolicyDocument",
-    f"{IAM}_role_policy.node.name": "NodePolicy.PolicyName",
-    f"{IAM}_role_policy.node.role": "NodePolicy.Roles.0",
-    f"{IAM}_role_policy.node.policy": "NodePolicy.PolicyDocument",
-    f"{IAM}_role_policy.node_key.name": "NodeKeyPolicy.PolicyName",
-    f"{IAM}_role_policy.node_key.role": "NodeKeyPolicy.Roles.0",
-    f"{IAM}_role_policy.node_key.policy": "NodeKeyPolicy.PolicyDocument",
+    f"{IAM}_policy.node.description": "AgentPolicy.Description",
+    f"{IAM}_policy.node.policy": "AgentPolicy.PolicyDocument",
+    f"{IAM}_role_policy_attachment.node.role": "AgentPolicy.Roles.0",
+    f"{IAM}_policy.node_key.description": "AgentKeyPolicy.Description",
+    f"{IAM}_policy.node_key.policy": "AgentKeyPolicy.PolicyDocument",
+    f"{IAM}_role_policy_attachment.node_key.role": "AgentKeyPolicy.Roles.0",
     f"{IAM}_instance_profile.node.role": "NodeProfile.Roles.0",
     f"{IAM}_policy.operator.description": "OperatorPolicy.Description",
     f"{IAM}_policy.operator.policy": "OperatorPolicy.PolicyDocument",
@@ -83,6 +83,8 @@ COUNTERPARTS = {
 ONLY_TERRAFORM = {
     f"{IAM}_role.node.name_prefix": "requorum-node-",
     f"{IAM}_instance_profile.node.name_prefix": "requorum-node-",
+    f"{IAM}_policy.node.name_prefix": "requorum-agent-",
+    f"{IAM}_role_policy_attachment.node.policy_arn": "${aws_iam_policy.node.arn}",
     f"{IAM}_policy.operator.name_prefix": "requorum-operator-",
     f"{S3}_lifecycle_configuration.requorum.depends_on.0": "${aws_s3_bucket_versioning.requorum}",
 } | {
@@ -91,6 +93,10 @@ ONLY_TERRAFORM = {
         "versioning", "ownership_controls", "public_access_block", "server_side_encryption_configuration",
         "lifecycle_configuration",
     )
+}
+ONLY_TERRAFORM_WITH_KEY = ONLY_TERRAFORM | {
+    f"{IAM}_policy.node_key.name_prefix": "requorum-agent-kms-",
+    f"{IAM}_role_policy_attachment.node_key.policy_arn": "${aws_iam_policy.node_key[0].arn}",
 }
 ONLY_STACK = {
     "Table.KeySchema.0.KeyType": "HASH",
@@ -104,25 +110,25 @@ ONLY_STACK = {
 
 def as_in_terraform(texts):
     problems = said_at_its_head(texts) + parameters(texts) + outputs(texts)
-    for settings in (PLAIN, WITH_KEY):
-        problems += differences(of_terraform(texts, settings), of_stack(texts, settings))
+    for settings, own in ((PLAIN, ONLY_TERRAFORM), (WITH_KEY, ONLY_TERRAFORM_WITH_KEY)):
+        problems += differences(of_terraform(texts, settings), of_stack(texts, settings), own)
     return sorted(set(problems))
 
 
-def differences(terraform, stack):
+def differences(terraform, stack, own):
     """Both as flat attributes; what Terraform has and the lists do not know is named by itself."""
     problems, renamed = [], {}
     for path, value in terraform.items():
-        if path in ONLY_TERRAFORM:
-            if value != ONLY_TERRAFORM[path]:
-                problems.append(f"{MAIN}: {path} is {value} and must be {ONLY_TERRAFORM[path]}; mend it there")
+        if path in own:
+            if value != own[path]:
+                problems.append(f"{MAIN}: {path} is {value} and must be {own[path]}; mend it there")
             continue
         name = COUNTERPARTS.get(path)
         if name is None:
             problems.append(f"{MAIN}: {path} has no counterpart in {STACK}; add it there and to deploy/check/terraform.py")
             continue
         renamed[name] = "Retain" if path.endswith(".prevent_destroy") and value is True else value
-    problems += [f"{MAIN}: {path} is missing; add it" for path in ONLY_TERRAFORM.keys() - terraform.keys()]
+    problems += [f"{MAIN}: {path} is missing; add it" for path in own.keys() - terraform.keys()]
     renamed |= ONLY_STACK
     for name in sorted(renamed.keys() | stack.keys()):
         in_terraform, in_stack = renamed.get(name), stack.get(name)

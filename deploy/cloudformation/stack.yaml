@@ -125,10 +125,11 @@ Resources:
               Service: ec2.amazonaws.com
             Action: sts:AssumeRole
 
-  NodePolicy:
-    Type: AWS::IAM::Policy
+  # Not named NodePolicy: older stacks have that as an inline policy, and an update can't change a type.
+  AgentPolicy:
+    Type: AWS::IAM::ManagedPolicy
     Properties:
-      PolicyName: requorum-agent
+      Description: What a node of Requorum may do
       Roles: [!Ref NodeRole]
       PolicyDocument: # deploy/iam/agent.json
         Version: "2012-10-17"
@@ -162,11 +163,11 @@ Resources:
             Action: ec2:DescribeInstances
             Resource: "*" # EC2 knows no narrower one for this action
 
-  NodeKeyPolicy:
-    Type: AWS::IAM::Policy
+  AgentKeyPolicy:
+    Type: AWS::IAM::ManagedPolicy
     Condition: HasKey
     Properties:
-      PolicyName: requorum-agent-kms
+      Description: What a node of Requorum may do with the KMS key of its bucket
       Roles: [!Ref NodeRole]
       PolicyDocument: # deploy/iam/agent-kms.json
         Version: "2012-10-17"
@@ -213,6 +214,13 @@ Outputs:
   InstanceProfile:
     Description: Name of the instance profile to start the nodes with
     Value: !Ref NodeProfile
+  NodePolicyArn:
+    Description: To attach to a role that the nodes have already, and to the role of operators
+    Value: !Ref AgentPolicy
+  NodeKeyPolicyArn:
+    Condition: HasKey
+    Description: To attach beside the node policy, if there is a KMS key
+    Value: !Ref AgentKeyPolicy
   OperatorPolicyArn:
     Description: To attach to the role of whoever runs `requorum snapshot prune`
     Value: !Ref OperatorPolicy

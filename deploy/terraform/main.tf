@@ -152,17 +152,28 @@ resource "aws_iam_role" "node" {
   assume_role_policy = file("${path.module}/../iam/trust.json")
 }
 
-resource "aws_iam_role_policy" "node" {
-  name   = "requorum-agent"
-  role   = aws_iam_role.node.name
-  policy = replace(templatefile("${path.module}/../iam/agent.json", local.names), "arn:aws:", local.arn)
+resource "aws_iam_policy" "node" {
+  name_prefix = "requorum-agent-"
+  description = "What a node of Requorum may do"
+  policy      = replace(templatefile("${path.module}/../iam/agent.json", local.names), "arn:aws:", local.arn)
 }
 
-resource "aws_iam_role_policy" "node_key" {
-  count  = var.kms_key_arn == "" ? 0 : 1
-  name   = "requorum-agent-kms"
-  role   = aws_iam_role.node.name
-  policy = replace(templatefile("${path.module}/../iam/agent-kms.json", local.names), "arn:aws:", local.arn)
+resource "aws_iam_role_policy_attachment" "node" {
+  role       = aws_iam_role.node.name
+  policy_arn = aws_iam_policy.node.arn
+}
+
+resource "aws_iam_policy" "node_key" {
+  count       = var.kms_key_arn == "" ? 0 : 1
+  name_prefix = "requorum-agent-kms-"
+  description = "What a node of Requorum may do with the KMS key of its bucket"
+  policy      = replace(templatefile("${path.module}/../iam/agent-kms.json", local.names), "arn:aws:", local.arn)
+}
+
+resource "aws_iam_role_policy_attachment" "node_key" {
+  count      = var.kms_key_arn == "" ? 0 : 1
+  role       = aws_iam_role.node.name
+  policy_arn = aws_iam_policy.node_key[0].arn
 }
 
 resource "aws_iam_instance_profile" "node" {

@@ -15,6 +15,16 @@ output "instance_profile" {
   value       = aws_iam_instance_profile.node.name
 }
 
+output "node_policy_arn" {
+  description = "To attach to a role that the nodes have already, and to the role of operators"
+  value       = aws_iam_policy.node.arn
+}
+
+output "node_key_policy_arn" {
+  description = "To attach beside the node policy, if there is a KMS key"
+  value       = one(aws_iam_policy.node_key[*].arn)
+}
+
 output "operator_policy_arn" {
   description = "To attach to the role of whoever runs `requorum snapshot prune`"
   value       = aws_iam_policy.operator.arn
