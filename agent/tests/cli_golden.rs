@@ -285,6 +285,20 @@ fn a_policy_names_this_nodes_bucket_and_table() {
     }
     let none = policy("agent-kms", "us-east-1", &node("s3://bucket/a", &[]));
     assert!(none.contains("[exit 2]") && none.contains("names no key"), "{none}");
+    assert!(none.contains("default KMS key") && none.contains("--kms-key"), "{none}");
+    let words = [
+        "generate",
+        "iam",
+        "agent-kms",
+        "--account",
+        "123456789012",
+        "--region",
+        "us-east-1",
+        "--kms-key",
+        "k-2",
+    ];
+    let of_bucket = run(&words, &node("s3://bucket/a", &[]));
+    assert!(of_bucket.contains("\"arn:aws:kms:us-east-1:123456789012:key/k-2\""), "{of_bucket}");
 
     let file = tempfile::NamedTempFile::new().expect("a scratch file");
     let mut settings: Vec<(&str, &str)> = node("s3://bucket/a", &[]);

@@ -1,7 +1,7 @@
 //! Fills this node's bucket, table and key into the IAM policies of `deploy/iam`.
 
 use crate::{
-    config::{Settings, SourcedValues},
+    config::Settings,
     exit::{Code, Problem},
 };
 
@@ -10,7 +10,7 @@ use crate::{
 pub enum Policy {
     /// Agents
     Agent,
-    /// Agents, as a second policy if REQUORUM_S3_SSE_KMS_KEY_ID names a KMS key
+    /// Agents, as a second policy if objects are encrypted with a KMS key, also by the bucket's default
     AgentKms,
     /// Operators: what `snapshot prune` and `create-table` need in addition
     Operator,
@@ -35,7 +35,7 @@ const PARTITIONS: [(&str, &str); 7] = [
 pub(super) fn policy(
     which: Policy,
     settings: &Settings,
-    values: &SourcedValues,
+    key: Option<&str>,
     region: &str,
     account: &str,
 ) -> Result<String, Problem> {
@@ -45,12 +45,15 @@ pub(super) fn policy(
         Policy::Operator => include_str!("../../../../deploy/iam/operator.json"),
     };
     let s3_region = settings.s3.region.as_deref().unwrap_or(region);
-    let key = values.get("REQUORUM_S3_SSE_KMS_KEY_ID").map(|key| key.value.as_str());
     let key = match (which, key) {
         (Policy::AgentKms, None) => {
-            let sentence =
-                "REQUORUM_S3_SSE_KMS_KEY_ID names no key, so the agents need no policy for one";
-            return Err(Problem::new(Code::Usage, sentence).next("requorum generate iam"));
+            let sentence = "REQUORUM_S3_SSE_KMS_KEY_ID names no key, but the agents also need this policy \
+                 if the bucket has a default KMS key";
+            let next = format!(
+                "aws s3api get-bucket-encryption --bucket {}, and give its KMSMasterKeyID with --kms-key",
+                settings.bucket
+            );
+            return Err(Problem::new(Code::Usage, sentence).next(next));
         }
         (Policy::AgentKms, Some(key)) if key.contains("alias/") => {
             let sentence = format!("{key} is an alias, but a policy must name the key itself");

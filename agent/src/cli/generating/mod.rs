@@ -41,6 +41,9 @@ pub enum Generate {
         /// Region of the bucket and the table
         #[arg(long, env = "AWS_REGION", hide_env_values = true)]
         region: Option<String>,
+        /// For agent-kms: id or ARN of the bucket's default KMS key [default: REQUORUM_S3_SSE_KMS_KEY_ID]
+        #[arg(long, value_name = "KEY")]
+        kms_key: Option<String>,
     },
     /// Write the systemd units to stdout, as `systemctl cat` shows them
     Units {
@@ -73,13 +76,16 @@ pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem>
         Generate::Bash => Some(Shell::Bash),
         Generate::Zsh => Some(Shell::Zsh),
         Generate::Fish => Some(Shell::Fish),
-        Generate::Iam { policy, account, region } => {
+        Generate::Iam { policy, account, region, kms_key } => {
             let settings = context.settings()?;
             let region = region.as_ref().ok_or_else(|| {
                 Problem::new(Code::Usage, "the region of the bucket and the table is not known")
                     .next("give it with --region, or set AWS_REGION in /etc/requorum/environment")
             })?;
-            render::raw(&iam::policy(*policy, settings, &context.values, region, account)?);
+            let configured =
+                context.values.get("REQUORUM_S3_SSE_KMS_KEY_ID").map(|key| key.value.as_str());
+            let key = kms_key.as_deref().or(configured);
+            render::raw(&iam::policy(*policy, settings, key, region, account)?);
             return Ok(());
         }
         Generate::Units { into: Some(dir) } => return units::write(dir).map_err(failed),

@@ -2,7 +2,7 @@
 //!
 //! It deletes manifests first, and then the data that no remaining manifest needs. So if it is killed, it
 //! leaves unused data, but never a snapshot without its data. If anything can't be read, nothing more is
-//! deleted. Objects that the store refuses to delete, for example because of a legal hold, are reported and
+//! deleted. Objects that the store refuses to delete, for example because of a bucket policy, are reported and
 //! kept with all that they need.
 
 use crate::{
@@ -181,7 +181,7 @@ fn undeleted(refused: &[RefusedDeletion]) -> Option<Problem> {
     let first = refused.first()?;
     let number = refused.len();
     let text = format!("{number} of the objects that are no longer needed could not be deleted");
-    let next = "allow this role s3:DeleteObject below the prefix, or remove the legal hold or policy; \
+    let next = "allow this role s3:DeleteObject below the prefix, or remove the policy that denies it; \
                 then run requorum snapshot prune again";
     Some(Problem::new(Code::Undeleted, text).because(&first.because).next(next))
 }
