@@ -197,6 +197,29 @@ async fn a_salvage_has_every_acknowledged_key() {
     }
 }
 
+/// A database above 2 GiB is too slow for a test, so a script lowers etcd's default: a later flag overrides it.
+#[tokio::test]
+async fn a_salvage_above_the_default_quota_has_the_whole_log_and_no_alarm() {
+    let mut cluster = Cluster::start(1, &["--backend-batch-interval=1h"]); // so that the writes are only in the log
+    let keys: Vec<String> = (1..=20).map(|n| format!("k{n:02}")).collect();
+    keys.iter().for_each(|key| cluster.members[0].put(key, &"v".repeat(10_000)));
+    cluster.kill_all();
+    let dirs = Dirs::new();
+    for (name, flags) in [("etcd", "--quota-backend-bytes=1"), ("etcdctl", ""), ("etcdutl", "")] {
+        let script = format!("exec '{}' {flags} \"$@\"", etcd_dir().join(name).display());
+        write_script(&dirs.root.path().join(name), &script);
+    }
+    let tools = Etcdutl::new(dirs.root.path(), &cluster.members[0].dir);
+    let file = tools.scratch().join("salvaged.db");
+    tools.salvage(&file).await.expect("salvaged");
+
+    let member = restored(&dirs, &file, &[]).await;
+    let found = etcdctl_ok(&member.client, &["get", "k", "--prefix", "--keys-only"]);
+    assert_eq!(found.split_whitespace().collect::<Vec<_>>(), keys);
+    assert_eq!(etcdctl_ok(&member.client, &["alarm", "list"]), "");
+    etcdctl_ok(&member.client, &["put", "after", "1"]);
+}
+
 /// Restores `file` and starts etcd with it as a cluster of one. `user` is the login for etcd.
 async fn restored(dirs: &Dirs, file: &Path, user: &[&str]) -> Member {
     let (plan, digest) = (plan(1, 0), Digest::of(b"plan"));

@@ -124,6 +124,8 @@ impl ScratchMember {
             .args(["--name", NAME, "--data-dir"])
             .arg(data)
             .args(flags)
+            // no quota: above it, applying the log would store a NOSPACE alarm in the data
+            .arg("--quota-backend-bytes=-1")
             .args(["--listen-client-urls", ENDPOINT])
             .args(["--advertise-client-urls", "http://127.0.0.1:1"]) // etcd needs one; nobody uses it
             .args(["--listen-peer-urls", PEER_URL])
