@@ -46,7 +46,7 @@ use agent::{
     report::{cost::RequestCounter, progress::ProgressMeter},
 };
 use async_trait::async_trait;
-use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind};
+use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind, url::MemberUrl};
 use std::{
     os::unix::process::CommandExt as _,
     path::PathBuf,
@@ -148,8 +148,10 @@ async fn run(cli: Cli) -> Result<(), Problem> {
         values.insert(config::LISTEN.into(), SourcedValue::new(address.clone(), "flag"));
     }
     let env = values.iter().map(|(name, sourced)| (name.clone(), sourced.value.clone())).collect();
-    let settings =
-        if gate { config::parse_gate_settings(&env) } else { config::settings_of(&values) };
+    let settings = config::settings_for(&cli.flags, &values, gate);
+    if let (Verb::Agent { .. }, Some(warning)) = (&cli.verb, config::empty_yaml(&values)) {
+        tracing::warn!("{}", warning.sentence);
+    }
     // an observation of etcd must end well before the agent counts it as missing
     let gap = settings.as_ref().map_or(Timers::PRODUCTION.gap, |settings| settings.timers.gap);
     let timeout = Duration::from_millis(gap.0 / 5);
@@ -436,7 +438,7 @@ fn exec(settings: &Settings) -> ExecConfig {
         peer_url: seat.map(|seat| seat.peer_url.clone()).unwrap_or_default(),
         listen_peer_urls: urls(&settings.listen_peer_urls),
         client_urls: urls(&settings.listen_client_urls),
-        secure: seat.is_some_and(|seat| seat.client_url.starts_with("https://")),
+        secure: seat.is_some_and(|seat| MemberUrl::new(&seat.client_url).is_secure()),
         environment: settings.etcd_environment.clone(),
         advertise_client_urls: urls(&settings.advertise_client_urls),
         etcd_file: settings.etcd_file.clone(),

@@ -172,3 +172,62 @@ fn what_worked_in_the_release_or_is_not_needed_keeps_no_agent_down() {
     let shown = values(show(settings.as_bytes(), yaml.as_bytes()));
     assert!(shown.contains(&("REQUORUM_MODE".into(), "ask".into())), "{shown:?}");
 }
+
+#[test]
+fn advice_names_the_file_that_is_read() {
+    let without = |line| PLAIN.replace(line, "");
+    let missing = PLAIN.lines().filter(|line| line.starts_with("ETCD")).map(without);
+    let wrong = ["REQUORUM_MOD=ask", "REQUORUM_MAX_LOSS=x"].map(|line| format!("{PLAIN}{line}"));
+    for text in missing.chain(wrong) {
+        let (code, shown) = show(text.as_bytes(), b"");
+        assert!(code == 2 && shown["next"].to_string().contains("DIR/env"), "{shown}");
+    }
+}
+
+#[test]
+fn with_discovery_the_advice_is_to_replace_it() {
+    let members = PLAIN.lines().nth(1).expect("ETCD_INITIAL_CLUSTER");
+    for name in ["ETCD_DISCOVERY", "ETCD_DISCOVERY_SRV", "ETCD_DISCOVERY_ENDPOINTS"] {
+        let (_, shown) = show(PLAIN.replace(members, &format!("{name}=localhost")).as_bytes(), b"");
+        assert!(shown["next"].to_string().contains(&format!("replace {name} ")), "{shown}");
+    }
+}
+
+#[test]
+fn an_empty_cluster_yaml_gets_a_warning() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    for (text, warns) in [("", true), ("---\n# etcd:\n", true), ("clusterName: a\n", false)] {
+        fs::write(&file, text).expect("written");
+        let mut command = Command::new(env!("CARGO_BIN_EXE_requorum"));
+        command.args(["config", "show", "--env-file=/dev/null"]).env_clear();
+        command.envs(PLAIN.lines().filter_map(|line| line.split_once('=')));
+        command.env("AWS_EC2_METADATA_DISABLED", "true").env("REQUORUM_CLUSTER_YAML", file.path());
+        let out = command.output().expect("the binary runs");
+        let warning = format!("{} is empty", file.path().display());
+        assert!(out.status.success(), "{out:?}");
+        assert_eq!(String::from_utf8_lossy(&out.stderr).contains(&warning), warns, "{out:?}");
+    }
+}
+
+#[test]
+fn each_form_of_a_client_url_gives_its_listen_address_and_tls_name() {
+    for (url, listen, advertise, name) in [
+        ("localhost:2379", "127.0.0.1:2379", "localhost:2379", "localhost"),
+        ("a.LocalHost:1", "127.0.0.1:1", "a.LocalHost:1", "a.LocalHost"),
+        ("[fd00::1]", "[fd00::1]:443", "[fd00::1]:443", "fd00::1"),
+        ("[fd00::1]:2379", "[fd00::1]:2379", "[fd00::1]:2379", "fd00::1"),
+        ("10.0.0.1", "10.0.0.1:443", "10.0.0.1:443", "10.0.0.1"),
+        ("a.example", "0.0.0.0:443", "a.example:443", "a.example"),
+    ] {
+        let text = format!(
+            "{PLAIN}ETCDCTL_CACERT=/ca\nREQUORUM_CLIENT_URLS=etcd1=https://{url},etcd2=https://b,etcd3=https://c"
+        );
+        let pairs = text.lines().filter(|line| !line.contains("ADVERTISE"));
+        let pairs = pairs.filter_map(|line| line.split_once('='));
+        let env = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+        let settings = agent::config::parse_settings(&env).expect(url);
+        assert_eq!(settings.listen_client_urls, format!("https://{listen}"));
+        assert_eq!(settings.advertise_client_urls, format!("https://{advertise}"));
+        assert_eq!(settings.certificates.expect("TLS").host, name);
+    }
+}

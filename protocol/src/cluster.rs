@@ -3,6 +3,7 @@
 //! `quorum(5)` is 3: so many voters can commit. `blocking(5)` is 3 too: once so many are fenced, no quorum is
 //! possible without a fenced member.
 
+use crate::url::MemberUrl;
 use alloc::{string::String, vec::Vec};
 use core::fmt;
 use sha1::Digest as _;
@@ -52,21 +53,21 @@ impl Seat {
     /// one, it moves along if it had the same host.
     #[must_use]
     pub fn moved_to(&self, peer_url: &str, configured: &[Self]) -> Self {
-        let (old, new) = (host(&self.peer_url), host(peer_url));
+        let client = MemberUrl::new(&self.client_url);
         let client_url = match configured.iter().find(|seat| seat.peer_url == peer_url) {
             Some(seat) => seat.client_url.clone(),
-            None => {
-                self.client_url.replace(&alloc::format!("//{old}:"), &alloc::format!("//{new}:"))
+            None if client.host == host(&self.peer_url) => {
+                alloc::format!("{}", MemberUrl { host: host(peer_url), ..client })
             }
+            None => self.client_url.clone(),
         };
         Self { peer_url: peer_url.into(), client_url, ..self.clone() }
     }
 }
 
-/// The host of a URL with a port. An IPv6 address keeps its brackets.
+/// The host of a URL. An IPv6 address keeps its brackets.
 pub fn host(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.rsplit_once(':').map_or(rest, |(host, _)| host)
+    MemberUrl::new(url).host
 }
 
 /// A voter of one incarnation.

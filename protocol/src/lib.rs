@@ -14,6 +14,7 @@ extern crate alloc;
 pub mod mutant;
 pub mod limits;
 pub mod time;
+pub mod url;
 pub mod cluster;
 pub mod version;
 pub mod observation;

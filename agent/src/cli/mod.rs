@@ -353,6 +353,9 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
         Verb::Doctor => doctor::run(context).await,
         Verb::Config(Config::Show { origin }) => {
             let rows = shown(context.settings()?, &context.values);
+            if let Some(warning) = crate::config::empty_yaml(&context.values) {
+                render::notice(&warning.sentence, context.output);
+            }
             render::settings(&rows, origin, context.output);
             Ok(())
         }

@@ -65,6 +65,12 @@ pub(crate) fn settings(file: &Path, text: &str) -> Result<Vec<(String, String)>,
     entries(&documents).and_then(|entries| to_variables(&entries)).map_err(at)
 }
 
+/// Whether the file has nothing but comments and empty documents.
+pub(super) fn is_empty(text: &str) -> bool {
+    yaml_size::check(text).is_ok()
+        && Yaml::load_from_str(text).is_ok_and(|documents| documents.iter().all(is_nothing))
+}
+
 /// All settings below the two branches.
 fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
     let mut full = documents.iter().filter(|document| !is_nothing(document));

@@ -10,7 +10,7 @@ use crate::{
     config::variables::{Environment, wrong},
     exit::{Code, Problem},
 };
-use protocol::cluster::Seat;
+use protocol::{cluster::Seat, url::MemberUrl};
 use std::path::PathBuf;
 
 const CA: [&str; 2] = ["ETCDCTL_CACERT", "ETCDCTL_CA_FILE"];
@@ -28,7 +28,7 @@ pub(super) fn certificates(
     own_seat: &Seat,
 ) -> Result<Option<Certificates>, Problem> {
     same_scheme(env, own_seat)?;
-    let is_secure = |seat: &&Seat| seat.client_url.starts_with("https://");
+    let is_secure = |seat: &&Seat| MemberUrl::new(&seat.client_url).is_secure();
     let secure = seats.iter().filter(is_secure).count();
     if secure == 0 {
         return Ok(None);
@@ -67,7 +67,7 @@ pub(super) fn certificates(
             return Err(Problem::new(Code::Usage, sentence).next(format!("set {missing}=FILE")));
         }
     };
-    Ok(Some(Certificates { ca, own, host: host(&own_seat.client_url).to_owned() }))
+    Ok(Some(Certificates { ca, own, host: MemberUrl::new(&own_seat.client_url).name().to_owned() }))
 }
 
 /// The etcd user that the agent logs in as, read as etcdctl reads it: if `ETCDCTL_PASSWORD` is set, all of
@@ -91,8 +91,8 @@ pub(super) fn user(env: &Environment) -> Result<Option<User>, Problem> {
 fn same_scheme(env: &Environment, own_seat: &Seat) -> Result<(), Problem> {
     let key = "ETCD_LISTEN_CLIENT_URLS";
     let Some(listens) = env.get(key) else { return Ok(()) };
-    let (scheme, _) = own_seat.client_url.split_once("://").unwrap_or((&own_seat.client_url, ""));
-    let is_same = |url: &str| url.trim().split_once("://").is_some_and(|(own, _)| own == scheme);
+    let scheme = MemberUrl::new(&own_seat.client_url).scheme;
+    let is_same = |url: &str| MemberUrl::new(url.trim()).scheme == scheme;
     if listens.split(',').any(is_same) {
         return Ok(());
     }
@@ -110,12 +110,6 @@ fn path(env: &Environment, names: [&str; 2]) -> Result<Option<PathBuf>, Problem>
         return Ok(Some(path));
     }
     Err(wrong(name, text, "an absolute path"))
-}
-
-/// The host of a URL with a port, without the brackets of an IPv6 address.
-fn host(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
 }
 
 #[cfg(test)]
@@ -208,12 +202,5 @@ mod tests {
         assert!(read(&[(USER, "root")]).expect_err("none").sentence.contains(USER));
         let shown = format!("{:?}", User { name: "root".into(), password: "secret".into() });
         assert!(shown.contains("root") && !shown.contains("secret"), "{shown}");
-    }
-
-    #[test]
-    fn hosts_are_read() {
-        assert_eq!(host("https://10.0.0.1:2379"), "10.0.0.1");
-        assert_eq!(host("https://[::1]:2379"), "::1");
-        assert_eq!(host("https://etcd0.internal:2379"), "etcd0.internal");
     }
 }

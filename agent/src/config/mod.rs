@@ -33,19 +33,41 @@ pub use settings::Settings;
 pub use shown::{SettingDocument, shown};
 pub use snapshots::SnapshotKeySettings;
 pub use sources::{
-    ENV_FILE, LOG, SourcedValue, SourcedValues, add_unit_settings, environment, merge_settings,
-    missing_variables, unit_to_ask,
+    ENV_FILE, LOG, SourcedValue, SourcedValues, add_unit_settings, empty_yaml, environment,
+    merge_settings, missing_variables, unit_to_ask,
 };
-pub(crate) use sources::{OWN_FILE, stored_values, unit_of};
+pub(crate) use sources::{stored_values, unit_of};
 pub use variables::Environment;
+pub(crate) use variables::{DISCOVERY, OWN_FILE};
 
 use crate::exit::{Code, Problem};
 use choices::{limited, mode, number, restart_means, threshold, timers};
 pub(crate) use identity::boot_id;
-use protocol::limits::SLOTS_MAX;
+use protocol::{limits::SLOTS_MAX, url::MemberUrl};
 use sources::Flaw;
 use std::path::PathBuf;
-use variables::{required, wrong};
+use variables::{FILE_VARIABLE, required, wrong};
+
+/// Reads the settings for a command with these flags, or for the gate. Errors name the file of `--env-file`.
+///
+/// # Errors
+/// As [`settings_of`] or [`parse_gate_settings`].
+pub fn settings_for(
+    flags: &flags::Flags,
+    values: &SourcedValues,
+    gate: bool,
+) -> Result<Settings, Problem> {
+    let mut values = values.clone();
+    if let Some(file) = &flags.env_file {
+        values.insert(FILE_VARIABLE.into(), SourcedValue::new(file.display().to_string(), "flag"));
+    }
+    if gate {
+        return parse_gate_settings(
+            &values.into_iter().map(|(name, set)| (name, set.value)).collect(),
+        );
+    }
+    settings_of(&values)
+}
 
 /// Reads and checks the settings of all sources. An error says where the setting stands.
 ///
@@ -109,10 +131,7 @@ pub fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
 /// Reads the settings. Unless the reader calls etcd, it needs neither client URLs nor certificates.
 fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
     let name = required(env, "ETCD_NAME", "this node's name in ETCD_INITIAL_CLUSTER")?;
-    let peers = pairs(
-        "ETCD_INITIAL_CLUSTER",
-        &required(env, "ETCD_INITIAL_CLUSTER", "name=peer-url,...")?,
-    )?;
+    let peers = pairs("ETCD_INITIAL_CLUSTER", &initial_cluster(env)?)?;
     let seats = seats::seats(env, &name, &peers, calls_etcd)?;
     let Some(seat) = seats.iter().find(|seat| seat.name == name) else {
         return Err(wrong("ETCD_NAME", &name, "one of the names in ETCD_INITIAL_CLUSTER"));
@@ -173,6 +192,17 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
     })
 }
 
+/// The list of members. Adding it beside discovery would keep etcd from starting.
+fn initial_cluster(env: &Environment) -> Result<String, Problem> {
+    required(env, "ETCD_INITIAL_CLUSTER", "name=peer-url,...").map_err(|problem| {
+        let Some(name) = DISCOVERY.iter().find(|name| env.contains_key(**name)) else { return problem };
+        problem.because("the agent does not use discovery, and etcd refuses to start with both settings").next(format!(
+            "in etcd's configuration, replace {name} with ETCD_INITIAL_CLUSTER (or the equivalent flags or keys); \
+             `etcdctl member list` shows the names and peer URLs. A member that has data uses neither setting"
+        ))
+    })
+}
+
 /// Reads the settings for the gate of etcd's unit. If the settings are wrong, it reads only those that the
 /// gate needs, so that a misspelt name does not keep etcd down (`docs/protocol.md#boot-rule`).
 ///
@@ -215,26 +245,23 @@ fn directories(env: &Environment) -> Result<(PathBuf, PathBuf), Problem> {
     Ok((data, state))
 }
 
-/// The default URL at which etcd listens: the advertised one. If its host is a name, all addresses at its
-/// port, because etcd can't listen at a name.
+/// The default URL at which etcd listens: the advertised one. etcd can't listen at a name, so that becomes all
+/// addresses, unless it is a name of loopback.
 fn listen(advertised: &str) -> String {
-    let parts = advertised.split_once("://").and_then(|(scheme, rest)| {
-        let (host, port) = rest.rsplit_once(':')?;
-        Some((scheme, host.trim_matches(['[', ']']), port))
-    });
-    match parts {
-        Some((scheme, host, port)) if host.parse::<std::net::IpAddr>().is_err() => {
-            format!("{scheme}://0.0.0.0:{port}")
-        }
-        Some(_) | None => advertised.to_owned(),
-    }
+    let url = MemberUrl::new(advertised).with_port();
+    let host = match url.ip() {
+        Some(_) => url.host,
+        None if url.is_localhost() => "127.0.0.1",
+        None => "0.0.0.0",
+    };
+    MemberUrl { host, ..url }.to_string()
 }
 
 /// Parses `name=url,name=url`, and keeps the order.
 fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
     let pair = |part: &str| {
         let (name, url) = part.trim().split_once('=')?;
-        let valid = !name.is_empty() && (url.starts_with("http://") || url.starts_with("https://"));
+        let valid = !name.is_empty() && MemberUrl::new(url).is_http();
         valid.then(|| (name.to_owned(), url.trim_end_matches('/').to_owned()))
     };
     let parsed: Option<Vec<_>> = text.split(',').map(pair).collect();

@@ -70,17 +70,18 @@ pub(super) fn refuse_unknown(env: &Environment) -> Result<(), Problem> {
     let Some(unknown) = unknown else { return Ok(()) };
     let near = nearest(&known, unknown);
     Err(Problem::new(Code::Usage, format!("{unknown} is no setting; did you mean {near}?"))
-        .next("correct the name in /etc/requorum/environment, or where else it is set"))
+        .next("correct the name where it is set"))
 }
 
 /// Whether the gate of etcd's unit needs this setting.
 pub(super) fn is_needed_by_gate(name: &str) -> bool {
-    const NEEDED: [&str; 10] = [
+    const NEEDED: [&str; 11] = [
         "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI",
         "ETCDADM_MEMBER_ENV_FILE",
         "ETCDADM_MEMBER_SYSTEMD_SERVICE_NAME",
         "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME",
         "REQUORUM_CLIENT_URLS",
+        "REQUORUM_ENV_FILE",
         "REQUORUM_INSTANCE",
         "REQUORUM_RUNTIME_DIR",
         "REQUORUM_SERVICE",

@@ -12,11 +12,9 @@ use crate::{
 use protocol::{
     cluster::{Seat, SeatId, host},
     limits::SLOTS_MAX,
+    url::MemberUrl,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::Ipv6Addr,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Names and URLs, in the order of the setting.
 type Pairs = [(String, String)];
@@ -50,8 +48,9 @@ pub(super) fn seats(
 pub(super) fn advertised(env: &Environment, seat: &Seat) -> String {
     let all = env.get("ETCD_ADVERTISE_CLIENT_URLS").into_iter().flat_map(|text| text.split(','));
     let all = all.map(|url| url.trim().trim_end_matches('/'));
-    let others = all.filter(|url| *url != seat.client_url && is_plain(url, true));
-    others.fold(seat.client_url.clone(), |list, url| list + "," + url)
+    let own = MemberUrl::new(&seat.client_url).with_port().to_string();
+    let others = all.filter(|url| *url != own && is_plain(url, true));
+    others.fold(own.clone(), |list, url| list + "," + url)
 }
 
 /// The client URL of each member, by its name. `REQUORUM_CLIENT_URLS` may have more names.
@@ -109,25 +108,9 @@ pub(super) fn check(env: &Environment, seats: &[Seat]) -> Result<(), Problem> {
     Ok(())
 }
 
-/// `http(s)://host:port` and nothing else ([SRC] etcd client/pkg/types/urls.go NewURLs).
 fn is_plain(url: &str, needs_port: bool) -> bool {
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
-    let Some(rest) = rest else { return false };
-    let (host, port) = match rest.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
-        Some(both) => both,
-        None if needs_port => return false,
-        None => (rest, "80"),
-    };
-    let is_name = |host: &str| {
-        !host.is_empty() && host.chars().all(|sign| sign.is_alphanumeric() || "-._".contains(sign))
-    };
-    let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
-    let is_address = |text: &str| {
-        text.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
-    };
-    address.map_or_else(|| is_name(host), is_address)
-        && port.bytes().all(|digit| digit.is_ascii_digit())
-        && port.parse::<u16>().is_ok_and(|port| port > 0)
+    let url = MemberUrl::new(url);
+    url.is_valid() && (url.port.is_some() || !needs_port)
 }
 
 /// Checks kube-aws's number of members and its index of this member. If they do not match the list, the
@@ -159,7 +142,7 @@ fn endpoints(
 ) -> Result<Vec<(String, String)>, Problem> {
     let key = "ETCD_ENDPOINTS";
     let urls: Vec<&str> = text.split(',').map(|url| url.trim().trim_end_matches('/')).collect();
-    let is_url = |url: &&str| url.starts_with("http://") || url.starts_with("https://");
+    let is_url = |url: &&str| MemberUrl::new(url).is_http();
     if urls.len() != peers.len() || !urls.iter().all(is_url) {
         let wanted =
             "one http(s)://host:port for each member in ETCD_INITIAL_CLUSTER, in its order";
@@ -198,13 +181,16 @@ fn client_urls_like_mine(
     let key = "ETCD_ADVERTISE_CLIENT_URLS";
     let mine = required(env, key, "this node's client URL")?;
     let mine = mine.split(',').next().unwrap_or_default().trim().trim_end_matches('/').to_owned();
-    let (scheme, _) =
-        mine.split_once("://").ok_or_else(|| wrong(key, &mine, "http(s)://host:port"))?;
-    let (_, port) =
-        mine.rsplit_once(':').ok_or_else(|| wrong(key, &mine, "http(s)://host:port"))?;
+    let own = MemberUrl::new(&mine);
+    if own.scheme.is_empty() {
+        return Err(wrong(key, &mine, "http(s)://host:port"));
+    }
     let url = |(at, peer): &(String, String)| {
-        let url =
-            if at == name { mine.clone() } else { format!("{scheme}://{}:{port}", host(peer)) };
+        let url = if at == name {
+            mine.clone()
+        } else {
+            MemberUrl { host: host(peer), ..own }.to_string()
+        };
         (at.clone(), url)
     };
     Ok(peers.iter().map(url).collect())

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     adapters::{etcd::flags as etcd_flags, process::etcd_settings::variable},
-    config::variables::Environment,
+    config::variables::{Environment, FILE_VARIABLE, OWN_FILE},
     exit::{Code, Problem},
     limits,
 };
@@ -35,8 +35,6 @@ pub const ENV_FILE: &str = "/var/run/coreos/etcdadm-environment";
 const ETCD_FILE: &str = "/etc/etcd-environment";
 /// The gate writes this variable too, but its value is a valid list of all members until this one is renamed.
 const SEATS: &str = "ETCD_INITIAL_CLUSTER";
-/// For the user's own settings. kube-aws overwrites the other two files at each boot.
-pub(crate) const OWN_FILE: &str = "/etc/requorum/environment";
 
 /// The texts of environment files that are pipes.
 static PIPES: Mutex<BTreeMap<PathBuf, String>> = Mutex::new(BTreeMap::new());
@@ -193,6 +191,20 @@ pub fn merge_settings(
     Ok(all)
 }
 
+/// A warning if `cluster.yaml` exists and is empty. After a failed download, for example, restores would be automatic
+/// although the real file disables them.
+pub fn empty_yaml(all: &SourcedValues) -> Option<Problem> {
+    let file = all.get("REQUORUM_CLUSTER_YAML").map_or(cluster_yaml::FILE, |set| &set.value);
+    let path = Some(Path::new(file)).filter(|path| path.is_file())?; // a pipe was read already
+    cluster_yaml::is_empty(&limits::read_text(path).ok()?).then(|| {
+        Problem::new(
+            Code::Usage,
+            format!("{file} is empty, so other settings and the defaults apply"),
+        )
+        .next("restore its content, or remove the file and any REQUORUM_CLUSTER_YAML that names it")
+    })
+}
+
 /// etcd's unit, if the settings don't say which member this is: then the unit does.
 pub fn unit_to_ask(all: &SourcedValues) -> Option<EtcdUnit> {
     let needed = ["ETCD_NAME", "ETCD_DATA_DIR", "ETCD_INITIAL_CLUSTER"];
@@ -316,8 +328,7 @@ fn values_in_files(
     variables: &Environment,
     wanted: impl Fn(&str) -> bool,
 ) -> Result<SourcedValues, Problem> {
-    let asked =
-        flags.env_file.clone().or_else(|| variables.get("REQUORUM_ENV_FILE").map(PathBuf::from));
+    let asked = flags.env_file.clone().or_else(|| variables.get(FILE_VARIABLE).map(PathBuf::from));
     let must = asked.is_some();
     let usual = [OWN_FILE, ENV_FILE, ETCD_FILE].map(PathBuf::from);
     let mut files = SourcedValues::new();

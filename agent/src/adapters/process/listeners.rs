@@ -1,6 +1,7 @@
 //! Lists the sockets on which a process listens, from its files in /proc and the tables of its network
 //! namespace. Its command line is not enough: a configuration file or a script may have set other addresses.
 
+use protocol::url::MemberUrl;
 use std::{
     collections::BTreeSet,
     fs, io,
@@ -93,12 +94,11 @@ fn unix(line: &str) -> Option<u64> {
 
 /// Whether an address is the one in a URL.
 pub(crate) fn is_at(address: SocketAddr, url: &str) -> bool {
-    let place = url.split_once("://").map_or(url, |(_, place)| place).trim_end_matches('/');
-    let Some((host, port)) = place.rsplit_once(':') else { return false };
-    let same_host = host.trim_matches(['[', ']']).parse::<IpAddr>().map_or(true, |ip| {
+    let url = MemberUrl::new(url);
+    let same_host = url.ip().is_none_or(|ip| {
         ip == address.ip() || ip.is_unspecified() && address.ip().is_unspecified()
     });
-    same_host && port.parse() == Ok(address.port())
+    same_host && url.port_number() == Some(address.port())
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use crate::{
     ports::service::ServiceError,
 };
 
-use protocol::{effect::StartEtcd, observation::Process};
+use protocol::{effect::StartEtcd, observation::Process, url::MemberUrl};
 use rustix::fs::{FlockOperation, flock};
 use std::{
     fmt,
@@ -193,12 +193,16 @@ fn is_locked(path: &Path) -> io::Result<bool> {
 
 /// Why it is not certain that a peer URL is closed; `None`: its port refuses connections.
 fn sign_of_open_port(url: &str) -> Option<String> {
-    let (scheme, address) = url.split_once("://").unwrap_or(("http", url));
-    if scheme.starts_with("unix") {
+    let parts = MemberUrl::new(url);
+    if parts.scheme.starts_with("unix") {
         return None; // a socket file proves nothing; the locks do
     }
-    let address = address.trim_end_matches('/');
-    let address = address.replacen("0.0.0.0:", "127.0.0.1:", 1).replacen("[::]:", "[::1]:", 1);
+    let host = match parts.host {
+        "0.0.0.0" => "127.0.0.1",
+        "[::]" => "[::1]",
+        host => host,
+    };
+    let address = MemberUrl { scheme: "", host, ..parts }.to_string();
     let resolved = match address.to_socket_addrs() {
         Ok(resolved) => resolved,
         Err(why) => return Some(format!("{url}: {why}")),

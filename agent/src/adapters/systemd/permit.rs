@@ -111,7 +111,7 @@ impl PermitFiles {
         }
         let (unit, dir) = (&self.unit, dir.display());
         Err(ServiceError(format!(
-            "etcd's log is in {dir}, but {unit} does not set that: put ETCD_WAL_DIR={dir} into /etc/requorum/environment"
+            "etcd's log is in {dir}, but {unit} does not set that: put ETCD_WAL_DIR={dir} into an EnvironmentFile= of that unit"
         )))
     }
 

@@ -11,7 +11,7 @@ use crate::{
         },
         process::{etcd_settings::variable, exec_config::ExecConfig},
     },
-    config::env_file,
+    config::{DISCOVERY, env_file},
     limits,
 };
 
@@ -211,7 +211,10 @@ impl UnitCommand {
                 self.origin(&name)
             ));
         }
-        let remedy = "remove it there, set it as an ETCD_ variable in /etc/requorum/environment if it is needed, then run \
+        if let Some(conflict) = self.discovery_conflict(unit).filter(|_| !has_file) {
+            return Some(conflict);
+        }
+        let remedy = "remove it there, set it as an ETCD_ variable of the unit if it is needed, then run \
                        `systemctl daemon-reload`";
         let must = "the agent must set that itself in a restore";
         let counts = |flag: &Flag<'_>| !has_file || flag.name == CONFIG_FILE;
@@ -240,17 +243,32 @@ impl UnitCommand {
         let is_in_script = !self.is_direct() && !found.is_empty();
         is_in_script.then(|| {
             format!(
-                "what {unit} runs starts etcd with {}, and {must}: correct that script, set it as an ETCD_ variable in \
-                 /etc/requorum/environment if it is needed, then restart etcd and the agent",
+                "what {unit} runs starts etcd with {}, and {must}: correct that script, set it as an ETCD_ variable of \
+                 the unit if it is needed, then restart etcd and the agent",
                 flags::listed(&found)
             )
         })
     }
 
+    /// etcd refuses to start with both discovery and a list of members, which it may get from the agent's settings.
+    fn discovery_conflict(&self, unit: &str) -> Option<String> {
+        let settings = self.settings();
+        let place = |name: &str| {
+            let is_set = settings.iter().any(|(set, value)| set == name && !value.is_empty());
+            is_set.then(|| self.place_of_setting(name, unit))
+        };
+        Some(format!(
+            "{} enables discovery, {} lists the members, and etcd refuses to start with both: remove discovery, which \
+             a member with data does not use, then run `systemctl daemon-reload`",
+            DISCOVERY.into_iter().find_map(place)?,
+            place("ETCD_INITIAL_CLUSTER")?
+        ))
+    }
+
     /// Why the unit reads another configuration file than the agent, or none. The agent can give etcd a changed
     /// copy of it only by the variable, which a flag overrides.
     fn other_file(&self, unit: &str, config: &ExecConfig) -> Option<String> {
-        const OWN: &str = "/etc/requorum/environment";
+        const OWN: &str = "the agent's settings file";
         let known = config.etcd_file.as_deref();
         if let Some(flag) = flags(&self.words).into_iter().find(|flag| flag.name == CONFIG_FILE) {
             let (file, place) = (flag.value.unwrap_or("FILE"), self.place_of(&flag, unit));
@@ -270,8 +288,8 @@ impl UnitCommand {
                 self.origin(&variable(CONFIG_FILE))
             )),
             (None, Some(known)) if !self.is_script() => Some(format!(
-                "the agent reads etcd's settings from {}, but {unit} does not: add `EnvironmentFile={OWN}` to the unit, \
-                 then run `systemctl daemon-reload`",
+                "the agent reads etcd's settings from {0}, but {unit} does not: add \
+                 `Environment=ETCD_CONFIG_FILE={0}` to the unit, then run `systemctl daemon-reload`",
                 known.display()
             )),
             (None, _) => None,
@@ -554,7 +572,7 @@ mod tests {
                 "put ETCD_CONFIG_FILE=/etc/etcd.yml",
             ),
             ("/usr/bin/etcd", &named[..], Some("/etc/other.yml"), "and the agent does not"),
-            ("/usr/bin/etcd", &[][..], file, "add `EnvironmentFile="),
+            ("/usr/bin/etcd", &[][..], file, "add `Environment=ETCD_CONFIG_FILE=/etc/etcd.yml`"),
         ] {
             let refused = conflict(line, environment, known).unwrap_or_default();
             assert!(refused.contains(found), "{line}: {refused}");
@@ -582,6 +600,21 @@ mod tests {
         assert!(conflict(&["urls"], &[]).contains("has no line"));
         let unset = conflict(&["gate"], &["ETCD_LISTEN_CLIENT_URLS"]);
         assert!(unset.contains("UnsetEnvironment=ETCD_LISTEN_CLIENT_URLS"), "{unset}");
+    }
+
+    #[test]
+    fn discovery_beside_a_list_of_members_is_refused() {
+        let members = "ETCD_INITIAL_CLUSTER=a=http://a:1";
+        for (line, variable) in [
+            ("/usr/bin/etcd", "ETCD_DISCOVERY_SRV=a"),
+            ("/usr/bin/etcd", "ETCD_DISCOVERY=a"),
+            ("/usr/bin/etcd|--discovery-srv=a", "LANG=C"),
+        ] {
+            assert_eq!(conflict(line, &[variable], &[]), None);
+            let found = conflict(line, &[variable, members], &[]).unwrap_or_default();
+            assert!(found.contains("remove discovery"), "{line} {variable}: {found}");
+        }
+        assert_eq!(conflict("/usr/bin/etcd", &["ETCD_DISCOVERY_SRV=", members], &[]), None);
     }
 
     #[test]

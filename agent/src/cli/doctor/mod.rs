@@ -61,6 +61,9 @@ fn settings_finding(context: &Context<'_>, settings: &Settings) -> Finding {
             .next("correct it; docs/monitoring.md#webhook has examples");
         return Finding::of("settings", CheckOutcome::Warning, problem);
     }
+    if let Some(warning) = crate::config::empty_yaml(&context.values) {
+        return Finding::of("settings", CheckOutcome::Warning, warning);
+    }
     let rows = shown(settings, &context.values);
     let origins: BTreeSet<String> = rows.into_iter().filter_map(|row| row.origin).collect();
     let origins = origins.into_iter().collect::<Vec<_>>().join(", ");
