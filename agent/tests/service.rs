@@ -1,6 +1,8 @@
 //! Tests the adapter that starts and stops the etcd process, with real etcd.
 
 mod common;
+#[path = "service/flags_as_file.rs"]
+mod flags_as_file;
 
 use agent::{
     adapters::process::exec::Exec,

@@ -79,6 +79,16 @@ pub fn etcd_dir() -> PathBuf {
     dir.canonicalize().expect("a directory that exists has a canonical path")
 }
 
+/// The directory of this version's etcd, if it was built.
+pub fn built(version: &str) -> Option<PathBuf> {
+    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools");
+    let found = tools.join(format!("etcd-{version}/bin")).canonicalize().ok();
+    if found.is_none() {
+        eprintln!("skipped: etcd {version} is not here; `.ci/tools-etcd {version}` builds it");
+    }
+    found
+}
+
 /// One of etcd's programs.
 pub fn tool(name: &str) -> Command {
     Command::new(etcd_dir().join(name))

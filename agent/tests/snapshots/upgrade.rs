@@ -3,7 +3,7 @@
 //! them the tests are skipped.
 
 use super::common::{
-    Cluster, Member,
+    Cluster, Member, built,
     dirs::{Dirs, plan, verified_file},
     etcd_dir, etcdctl_ok, http_get, retry_etcdctl, wait_for,
 };
@@ -16,16 +16,6 @@ use std::path::{Path, PathBuf};
 
 /// The login after [`Member::enable_authentication`].
 const ROOT: &str = "--user=root:secret";
-
-/// The directory of this version's etcd, if it was built.
-fn built(version: &str) -> Option<PathBuf> {
-    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/tools");
-    let found = tools.join(format!("etcd-{version}/bin")).canonicalize().ok();
-    if found.is_none() {
-        eprintln!("skipped: etcd {version} is not here; `.ci/tools-etcd {version}` builds it");
-    }
-    found
-}
 
 /// The cluster's version, once this member knows one that all members support.
 fn cluster_version(member: &Member) -> String {

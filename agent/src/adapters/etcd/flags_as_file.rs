@@ -88,6 +88,7 @@ const TEXTS: &[&str] = &[
     "distributed-tracing-address",
     "distributed-tracing-instance-id",
     "distributed-tracing-service-name",
+    "enable-v2v3",
     "feature-gates",
     "host-whitelist",
     "initial-advertise-peer-urls",
@@ -127,13 +128,25 @@ const NOT_IN_FILE: &[&str] = &[
 const TLS_TEXTS: &[&str] =
     &["cert-file", "client-cert-file", "client-key-file", "key-file", "trusted-ca-file"];
 const TLS_SWITCHES: &[&str] = &["auto-tls", "client-cert-auth"];
+/// Defaults that the flags of 3.5 have and its file lacks. From 3.6 on both have them
+/// ([SRC] server/etcdmain/config.go `newConfig`, server/embed/config.go `NewConfig`).
+const FLAG_DEFAULTS: &[(&str, &str)] = &[
+    ("auto-compaction-mode", "periodic"),
+    ("auto-compaction-retention", "0"),
+    ("tls-min-version", "TLS1.2"),
+];
+/// The same, if tracing is configured. Not otherwise: 3.6 warns about these names.
+const TRACING_DEFAULTS: &[(&str, &str)] = &[
+    ("experimental-distributed-tracing-address", "localhost:4317"),
+    ("experimental-distributed-tracing-service-name", "etcd"),
+];
 
 /// The configuration file that says the same as these flags, or variables by the names of their flags.
 /// `None` as a value: the flag has none, so it is a switch that is on.
 ///
 /// # Errors
 /// The name of a flag that can't be in the file.
-pub(crate) fn as_file<'a>(
+pub fn as_file<'a>(
     settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<String, String> {
     let mut root = Map::new();
@@ -148,6 +161,13 @@ pub(crate) fn as_file<'a>(
                     block.insert(key.to_owned(), value);
                 }
             }
+        }
+    }
+    let traces = root.contains_key("experimental-enable-distributed-tracing");
+    for (key, value) in FLAG_DEFAULTS.iter().chain(TRACING_DEFAULTS.iter().filter(|_| traces)) {
+        // 3.6 refuses a setting under both of its names
+        if !root.contains_key(without_prefix(key)) {
+            root.entry(*key).or_insert_with(|| json!(value));
         }
     }
     Ok(Value::Object(root).to_string()) // JSON is YAML
@@ -257,13 +277,25 @@ mod tests {
             "experimental-corrupt-check-time": 3_601_500_000_000_u64,
             "grpc-keepalive-timeout": 20_000_000_000_u64,
             "auto-compaction-retention": "5",
+            "auto-compaction-mode": "periodic",
+            "tls-min-version": "TLS1.2",
             "log-outputs": ["stderr", "/var/log/etcd.log"],
             "pre-vote": false,
             "client-transport-security": { "client-cert-auth": true },
             "peer-transport-security": { "client-cert-auth": true },
         });
         assert_eq!(found, Ok(wanted));
-        assert_eq!(as_file([("pre-vote", None)]).as_deref(), Ok(r#"{"pre-vote":true}"#));
+        assert!(as_file([("pre-vote", None)]).expect("a switch").contains(r#""pre-vote":true"#));
+    }
+
+    #[test]
+    fn tracing_gets_the_defaults_of_its_flags_under_one_name() {
+        let on = ("experimental-enable-distributed-tracing", "true");
+        let (key, default) = TRACING_DEFAULTS[0];
+        let address = |settings: &[(&str, &str)]| written(settings).expect("known")[key].clone();
+        assert_eq!(address(&[on]), default);
+        assert_eq!(address(&[on, (key, "a:1")]), "a:1");
+        assert_eq!(address(&[on, (without_prefix(key), "a:1")]), Value::Null);
     }
 
     #[test]

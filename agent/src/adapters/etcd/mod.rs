@@ -4,7 +4,7 @@ pub(crate) mod opening;
 mod key_space;
 pub(crate) mod child;
 pub(crate) mod flags;
-pub(crate) mod flags_as_file;
+pub mod flags_as_file;
 pub(crate) mod installed;
 pub(crate) mod last_error;
 pub(crate) mod rehearsal;
