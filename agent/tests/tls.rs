@@ -2,6 +2,8 @@
 //! certificates are renewed and if etcd takes its users from certificates.
 
 mod common;
+#[path = "tls/recipes.rs"]
+mod recipes;
 
 use agent::{
     adapters::{

@@ -41,10 +41,12 @@ pub(super) fn expect_status(answer: ProbeResult, url: &str) -> Result<EtcdStatus
 }
 
 pub(super) fn not_allowed(url: &str, why: &str) -> Problem {
-    Problem::new(Code::Failed, format!("etcd at {url} refuses this node's requests")).because(why).next(
-        "renew expired certificates, also those of etcd; or log in as etcd's user root: by a certificate in \
+    Problem::new(Code::Failed, format!("etcd at {url} refuses this node's requests"))
+        .because(why)
+        .next(
+            "correct that; if etcd requires a user, log in as root: by a certificate in \
          ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY, or by its password in ETCDCTL_USER",
-    )
+        )
 }
 
 /// If no linearizable read succeeded, but a member refuses our requests, there may be a quorum all the same.

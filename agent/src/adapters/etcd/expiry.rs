@@ -1,13 +1,9 @@
 //! Finds out when the certificates of etcd and of its agent expire. Implements the port [`CertificateFiles`].
 
+use super::x509::X509;
 use crate::{limits, ports::certificates::CertificateFiles};
-use rustls::{
-    CertificateError, Error, RootCertStore,
-    client::verify_server_cert_signed_by_trust_anchor,
-    pki_types::{CertificateDer, UnixTime, pem::PemObject as _},
-    server::ParsedCertificate,
-};
-use std::{path::PathBuf, time::Duration};
+use rustls::pki_types::{CertificateDer, pem::PemObject as _};
+use std::path::PathBuf;
 
 /// Files in PEM.
 #[derive(Clone, Debug, Default)]
@@ -23,7 +19,9 @@ impl CertificateFiles for PemFiles {
         let ends = |file: &PathBuf| {
             let text = limits::read_pem(file).unwrap_or_default();
             let all = CertificateDer::pem_slice_iter(text.as_bytes()).flatten();
-            all.filter_map(|certificate| not_after(&certificate)).collect::<Vec<u64>>().into_iter()
+            all.filter_map(|der| Some(X509::parse(&der).ok()?.not_after()))
+                .collect::<Vec<u64>>()
+                .into_iter()
         };
         let chains = self.chains.iter().filter_map(|file| Some((file.clone(), ends(file).next()?)));
         let authorities =
@@ -33,21 +31,6 @@ impl CertificateFiles for PemFiles {
         all.dedup();
         all
     }
-}
-
-/// rustls tells the date only in the error for an expired certificate. It checks that first, so the certificate is
-/// checked at a time at which all have expired.
-fn not_after(certificate: &CertificateDer<'_>) -> Option<u64> {
-    let parsed = ParsedCertificate::try_from(certificate).ok()?;
-    let end = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
-    let checked =
-        verify_server_cert_signed_by_trust_anchor(&parsed, &RootCertStore::empty(), &[], end, &[]);
-    let Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) =
-        checked
-    else {
-        return None;
-    };
-    Some(not_after.as_secs())
 }
 
 #[cfg(test)]

@@ -14,5 +14,6 @@ pub(crate) mod tools;
 pub(crate) mod scratch_member;
 pub(crate) mod salvage;
 pub(crate) mod bolt;
+mod x509;
 pub mod expiry;
 pub mod old_members;

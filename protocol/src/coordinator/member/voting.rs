@@ -87,8 +87,8 @@ impl ClusterView<'_> {
         Step::wait(
             ReasonCode::EtcdRefuses,
             format!(
-                "this node's etcd runs but refuses the agent's requests: {why}; renew certificates \
-                 that have expired, or give the agent a certificate of etcd's user root \
+                "this node's etcd runs but refuses the agent's requests: {why}; if etcd requires a \
+                 user, give the agent a certificate of root \
                  (ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY) or its password (ETCDCTL_USER)"
             ),
         )

@@ -2,15 +2,24 @@
 
 use super::{
     certificates::Certificates,
-    errors::{CallError, at, chain, late},
+    errors::{CallError, at, late},
     user::{Session, User},
 };
-use crate::ports::etcd::MemberEndpoint;
+use crate::ports::etcd::{EtcdError, MemberEndpoint};
 use etcd_client::{Channel, Client};
-use hyper_util::rt::TokioIo;
-use std::{future::Future, io, path::PathBuf, sync::Arc, time::Duration};
-use tokio::{net::UnixStream, time::timeout};
-use tonic::transport::{ClientTlsConfig, Endpoint};
+use http::Uri;
+use hyper_util::{client::legacy::connect::HttpConnector, rt::TokioIo};
+use protocol::url::MemberUrl;
+use rustls::pki_types::ServerName;
+use std::{future::Future, io, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::UnixStream,
+    time::timeout,
+};
+use tokio_rustls::TlsConnector;
+use tonic::transport::Endpoint;
+use tower::ServiceExt as _;
 
 /// The client for any member.
 #[derive(Clone, Debug)]
@@ -42,14 +51,23 @@ impl EtcdClient {
 
     pub(crate) async fn open(&self, address: &MemberEndpoint) -> Result<Client, CallError> {
         let connecting = async {
-            let (endpoint, path) = self.endpoint(address).await?;
-            let connected = match path {
-                None => endpoint.connect().await,
-                Some(path) => {
-                    let connector = tower::service_fn(move |_| dial(path.clone()));
-                    endpoint.connect_with_connector(connector).await
-                }
+            let tls = self.tls(address).await;
+            let tls =
+                tls.map_err(|why| CallError::Refused(at(address, "TLS can't be used", &why)))?;
+            // etcd ignores the authority of a unix socket, but HTTP needs one.
+            let url = match address {
+                MemberEndpoint::Client(url) => url,
+                MemberEndpoint::Socket(_) if tls.is_some() => "https://localhost",
+                MemberEndpoint::Socket(_) => "http://localhost",
             };
+            let uri: Uri =
+                url.parse().map_err(|error| CallError::of(address, "reading its URL", &error))?;
+            // This URL is never dialed. With `https`, tonic would add its own TLS.
+            let endpoint = Endpoint::from_static("http://localhost").origin(uri.clone());
+            let target = address.clone();
+            let connector =
+                tower::service_fn(move |_| dial(target.clone(), uri.clone(), tls.clone()));
+            let connected = endpoint.connect_with_connector(connector).await;
             connected.map_err(|error| CallError::of(address, "connect", &error))
         };
         let channel = in_time(address, "connect", self.connect, connecting).await?;
@@ -61,63 +79,44 @@ impl EtcdClient {
         client.map_err(|error| CallError::of(address, "connect", &error))
     }
 
-    /// The address as tonic needs it, and the path if it is a socket.
-    async fn endpoint(
-        &self,
-        address: &MemberEndpoint,
-    ) -> Result<(Endpoint, Option<PathBuf>), CallError> {
-        let refused = |why: String| CallError::Refused(at(address, "TLS can't be used", &why));
-        let (endpoint, tls, path) = match (address, &self.certificates) {
-            (MemberEndpoint::Client(url), certificates) => {
-                let endpoint = Endpoint::from_shared(url.clone());
-                let endpoint =
-                    endpoint.map_err(|error| CallError::of(address, "reading its URL", &error))?;
-                let tls = match certificates {
-                    _ if !url.starts_with("https://") => None,
-                    None => {
-                        return Err(refused("ETCDCTL_CACERT is not set".to_owned()));
-                    }
-                    Some(certificates) => Some(certificates.tls(None).await.map_err(refused)?),
-                };
-                (endpoint, tls, None)
+    /// `None`: the member is reached without TLS.
+    async fn tls(&self, address: &MemberEndpoint) -> Result<Option<Tls>, String> {
+        let (certificates, name) = match (address, &self.certificates) {
+            (MemberEndpoint::Client(url), _) if !MemberUrl::new(url).is_secure() => {
+                return Ok(None);
             }
-            // etcd ignores the authority of a unix socket, but tonic needs one.
-            (MemberEndpoint::Socket(path), None) => {
-                (Endpoint::from_static("http://localhost"), None, Some(path.clone()))
-            }
-            (MemberEndpoint::Socket(path), Some(certificates)) => {
-                let tls = certificates.tls(Some(&certificates.host)).await.map_err(refused)?;
-                (Endpoint::from_static("https://localhost"), Some(tls), Some(path.clone()))
-            }
+            (MemberEndpoint::Client(_), None) => return Err("ETCDCTL_CACERT is not set".into()),
+            (MemberEndpoint::Client(url), Some(files)) => (files, MemberUrl::new(url).name()),
+            (MemberEndpoint::Socket(_), Some(files)) => (files, files.host.as_str()),
+            (MemberEndpoint::Socket(_), None) => return Ok(None),
         };
-        Ok((secured(endpoint, tls).map_err(refused)?, path))
+        Ok(Some(Tls {
+            name: name.to_owned().try_into().map_err(|why| format!("{name}: {why}"))?,
+            connector: certificates.connector().await?,
+            certificates: certificates.clone(),
+        }))
     }
 
     /// The first call after connecting. Only now does a member refuse the agent's certificate, after the
     /// agent has accepted the member's own. Often it just closes the connection.
-    pub(crate) async fn first_call<T>(
+    pub(crate) async fn first_call<T: Send>(
         &self,
         address: &MemberEndpoint,
         what: &str,
         request: impl Future<Output = Result<T, etcd_client::Error>>,
     ) -> Result<T, CallError> {
         let request = async {
-            request.await.map_err(|error| match CallError::of(address, what, &error) {
-                CallError::NoAnswer(error) if self.certificates.is_some() => {
-                    CallError::Refused(error)
+            let answer = request.await.map_err(|error| CallError::of(address, what, &error));
+            match (answer, &self.certificates) {
+                (Err(CallError::NoAnswer(error) | CallError::Refused(error)), Some(files)) => {
+                    let hint = files.client_hint().await;
+                    Err(CallError::Refused(EtcdError(format!("{}; {hint}", error.0))))
                 }
-                call_error @ (CallError::Refused(_)
-                | CallError::Denied(_)
-                | CallError::NoAnswer(_)) => call_error,
-            })
+                (answer, _) => answer,
+            }
         };
         in_time(address, what, self.call, request).await
     }
-}
-
-fn secured(endpoint: Endpoint, tls: Option<ClientTlsConfig>) -> Result<Endpoint, String> {
-    let Some(tls) = tls else { return Ok(endpoint) };
-    endpoint.tls_config(tls).map_err(|error| chain(&error))
 }
 
 async fn in_time<T>(
@@ -130,6 +129,35 @@ async fn in_time<T>(
     timeout(limit, work).await.map_err(late)?
 }
 
-async fn dial(path: PathBuf) -> io::Result<TokioIo<UnixStream>> {
-    Ok(TokioIo::new(UnixStream::connect(path).await?))
+/// What one handshake needs.
+#[derive(Clone)]
+struct Tls {
+    /// The name that the member's certificate must have.
+    name: ServerName<'static>,
+    connector: TlsConnector,
+    certificates: Certificates,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+async fn dial(
+    address: MemberEndpoint,
+    uri: Uri,
+    tls: Option<Tls>,
+) -> io::Result<TokioIo<Box<dyn Stream>>> {
+    let stream: Box<dyn Stream> = match address {
+        MemberEndpoint::Socket(path) => Box::new(UnixStream::connect(path).await?),
+        MemberEndpoint::Client(_) => {
+            let mut tcp = HttpConnector::new();
+            tcp.enforce_http(false);
+            tcp.set_nodelay(true);
+            Box::new(tcp.oneshot(uri).await.map_err(io::Error::other)?.into_inner())
+        }
+    };
+    let Some(tls) = tls else { return Ok(TokioIo::new(stream)) };
+    match tls.connector.connect(tls.name, stream).await {
+        Ok(secured) => Ok(TokioIo::new(Box::new(secured))),
+        Err(error) => Err(tls.certificates.explain(error).await),
+    }
 }

@@ -9,6 +9,7 @@
 //! password.
 
 pub(crate) mod trailer;
+mod verifier;
 pub(crate) mod certificates;
 pub(crate) mod snapshot;
 pub(crate) mod user;

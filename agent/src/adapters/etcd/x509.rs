@@ -1,0 +1,116 @@
+//! Reads one certificate of any X.509 version, and checks it by the rules of Go, in which etcd and etcdctl are
+//! written ([SRC] Go crypto/x509 `isValid`, `CheckSignatureFrom`, `checkChainForKeyUsage`).
+
+use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
+use webpki::RawPublicKeyEntity;
+use x509_cert::{
+    Version,
+    certificate::{CertificateInner, Raw},
+    der::{
+        Decode, Encode as _,
+        oid::{AssociatedOid, ObjectIdentifier, db::rfc5280 as oid},
+    },
+    ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage},
+};
+
+/// An extended key usage, and openssl's name for it.
+type Purpose = (ObjectIdentifier, &'static str);
+pub(super) const SERVER: Purpose = (oid::ID_KP_SERVER_AUTH, "serverAuth");
+pub(super) const CLIENT: Purpose = (oid::ID_KP_CLIENT_AUTH, "clientAuth");
+
+/// Extensions that may be critical.
+const KNOWN: [ObjectIdentifier; 7] = [
+    oid::ID_CE_BASIC_CONSTRAINTS,
+    oid::ID_CE_CERTIFICATE_POLICIES,
+    oid::ID_CE_CRL_DISTRIBUTION_POINTS,
+    oid::ID_CE_EXT_KEY_USAGE,
+    oid::ID_CE_KEY_USAGE,
+    oid::ID_CE_NAME_CONSTRAINTS,
+    oid::ID_CE_SUBJECT_ALT_NAME,
+];
+
+/// A parsed certificate. Errors name its subject.
+pub(super) struct X509(CertificateInner<Raw>);
+
+impl X509 {
+    pub(super) fn parse(der: &[u8]) -> Result<Self, String> {
+        CertificateInner::from_der(der)
+            .map(Self)
+            .map_err(|why| format!("invalid certificate: {why}"))
+    }
+
+    /// When it expires, in seconds since 1970.
+    pub(super) fn not_after(&self) -> u64 {
+        self.0.tbs_certificate.validity.not_after.to_unix_duration().as_secs()
+    }
+
+    pub(super) fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'static>> {
+        self.0.tbs_certificate.subject_public_key_info.to_der().ok().map(Into::into)
+    }
+
+    /// Checks what every certificate of a chain needs.
+    pub(super) fn check(&self, (purpose, name): Purpose, now: UnixTime) -> Result<(), String> {
+        let fields = &self.0.tbs_certificate;
+        let (from, until) = (fields.validity.not_before, fields.validity.not_after);
+        if now.as_secs() < from.to_unix_duration().as_secs() {
+            return Err(self.flaw(&format!("is not valid before {from}; check the clock")));
+        }
+        if now.as_secs() >= self.not_after() {
+            return Err(self.flaw(&format!("expired at {until}; renew it")));
+        }
+        let mut extensions = fields.extensions.iter().flatten();
+        if let Some(found) = extensions.find(|it| it.critical && !KNOWN.contains(&it.extn_id)) {
+            return Err(
+                self.flaw(&format!("has the unsupported critical extension {}", found.extn_id))
+            );
+        }
+        let allows = |usage| [purpose, oid::ANY_EXTENDED_KEY_USAGE].contains(&usage);
+        if self.extension::<ExtendedKeyUsage>()?.is_some_and(|all| !all.0.into_iter().any(allows)) {
+            return Err(self.flaw(&format!("lacks {name} in its extendedKeyUsage")));
+        }
+        Ok(())
+    }
+
+    /// Checks a CA in a server's chain. `below`: the number of intermediate CAs below it.
+    pub(super) fn check_issuer(&self, below: usize, now: UnixTime) -> Result<(), String> {
+        self.check(SERVER, now)?;
+        let constraints = self.extension::<BasicConstraints>()?;
+        let is_old = self.0.tbs_certificate.version != Version::V3;
+        if !constraints.as_ref().map_or(is_old, |it| it.ca) {
+            return Err(self.flaw("is used as a CA, but lacks CA:TRUE"));
+        }
+        if constraints.and_then(|it| it.path_len_constraint).is_some_and(|most| below > most.into())
+        {
+            return Err(self.flaw("has more intermediate CAs than its pathlen allows"));
+        }
+        if self.extension::<KeyUsage>()?.is_some_and(|usage| !usage.key_cert_sign()) {
+            return Err(self.flaw("is used as a CA, but lacks keyCertSign in its keyUsage"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_signed_by(
+        &self,
+        issuer: &Self,
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+    ) -> bool {
+        let verified = || {
+            let (message, key) = (self.0.tbs_certificate.to_der().ok()?, issuer.public_key()?);
+            let (key, signature) =
+                (RawPublicKeyEntity::try_from(&key).ok()?, self.0.signature.as_bytes()?);
+            algorithms.iter().find_map(|it| key.verify_signature(*it, &message, signature).ok())
+        };
+        self.0.tbs_certificate.issuer == issuer.0.tbs_certificate.subject && verified().is_some()
+    }
+
+    fn extension<'a, T: Decode<'a> + AssociatedOid>(&'a self) -> Result<Option<T>, String> {
+        let found = self.0.tbs_certificate.get::<T>();
+        let found = found
+            .map_err(|why| self.flaw(&format!("has an invalid extension {}: {why}", T::OID)))?;
+        Ok(found.map(|(_critical, extension)| extension))
+    }
+
+    fn flaw(&self, what: &str) -> String {
+        format!("certificate \"{}\" {what}", self.0.tbs_certificate.subject)
+    }
+}
