@@ -1,5 +1,5 @@
 //! `repair-table`: brings the lock table up to date after it was restored from an older copy
-//! (`docs/protocol.md#lost-lock-table`).
+//! (`docs/protocol.md#lost-lock-table`), and rewrites an undecodable row `save`.
 //!
 //! It collects the table's records, this machine's stored state, the votes, the plans in the bucket, and
 //! etcd's answer. [`protocol::repair`] decides from them what to write, or refuses. Agents may run meanwhile:
@@ -23,9 +23,9 @@ use protocol::{
     observation::{ProbeResult, TableState},
     plan::Plan,
     reason,
-    registry::{ClusterRecord, ObjectRef, WriteOutcome},
+    registry::{ClusterRecord, ObjectRef, Row, WriteOutcome},
     repair::{RepairFacts, repair_change},
-    wire::{Keys, parse_plan},
+    wire::{Keys, WireError, parse_plan, parse_records, repair_save, row_name},
 };
 use std::time::Duration;
 use tokio::time::sleep;
@@ -54,6 +54,7 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
         .read_cluster_json()
         .await
         .map_err(|error| unread(error, "reading cluster.json"))?;
+    let is_rewritten = rewrite_save_row(&executor, &uid).await?;
     for _ in 0..TRIES {
         let records = read_records(&executor, uid.clone()).await?;
         let serving = serving(context, settings).await?;
@@ -78,7 +79,8 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
                  REGISTRY_OUTDATED, run this on its node",
                 facts.reached()
             );
-            render::message(&text, context.output);
+            let rewritten = "the row `save` was rewritten; snapshots resume within a few intervals";
+            render::message(if is_rewritten { rewritten } else { &text }, context.output);
             return Ok(());
         };
         let unproven = facts.serving.is_none();
@@ -103,6 +105,35 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
     }
     Err(Problem::new(Code::Failed, "the lock table keeps changing, or does not answer")
         .next("requorum status"))
+}
+
+/// Rewrites the row `save` if it cannot be decoded, and returns whether it did.
+///
+/// # Errors
+/// Another row cannot be decoded. It may hold a fence or a commit, which must not be guessed.
+async fn rewrite_save_row(executor: &Executor, uid: &str) -> Result<bool, Problem> {
+    let table = &executor.ports.registry;
+    let rows = table.read(uid).await.map_err(|error| unread(error, "reading the lock table"))?;
+    let undecodable = |error: WireError| {
+        let failure = Failure { kind: FailureKind::Bad, text: error.to_string() };
+        failed(failure, "reading the lock table").next(
+            "upgrade requorum if a later release wrote the row; otherwise restore the table from a backup and run \
+             this again: docs/operations.md#restore-the-lock-table",
+        )
+    };
+    parse_records(rows.iter().map(|(name, row)| (name.as_str(), row))).map_err(undecodable)?;
+    let Some(row) = rows.get(&row_name(Row::Save)) else { return Ok(false) };
+    let Some(write) = repair_save(row, &uuid::Uuid::new_v4().to_string()).map_err(undecodable)?
+    else {
+        return Ok(false);
+    };
+    match table.write(uid, write).await.map_err(|error| unread(error, "writing the row `save`"))? {
+        WriteOutcome::Applied => Ok(true),
+        WriteOutcome::Refused | WriteOutcome::Unknown => {
+            Err(Problem::new(Code::Failed, "the row `save` was not rewritten")
+                .next("run this again"))
+        }
+    }
 }
 
 fn refused(refusal: reason::Reason) -> Problem {

@@ -45,7 +45,7 @@ pub use pack_v2::{
     PACK_TRAILER, PackTrailer, encode_pack_tail, parse_pack_index, parse_pack_trailer,
 };
 pub use plan_v1::{encode_plan, parse_plan, plan_digest};
-pub use registry_v1::{WireChange, changed, parse_records};
+pub use registry_v1::{WireChange, changed, parse_records, repair_save};
 pub use save_v1::{encode_save, parse_save};
 pub use slot_v1::{encode_slot, parse_slot};
 pub use table::{InMemoryTable, guard_holds};

@@ -4,7 +4,11 @@ use super::{
     WireError, encode_ctrl, encode_save, encode_slot, parse_ctrl, parse_row, parse_save, row_name,
     slot_v1::parse_slot_row,
 };
-use crate::registry::{Change, Guard, RecordChange, Records, Row, SeatRecord};
+use crate::{
+    cluster::SeatId,
+    registry::{Change, Guard, RecordChange, Records, Row, Saver, SeatRecord},
+    time::Span,
+};
 use alloc::{borrow::ToOwned, string::String, vec::Vec};
 use serde_json::{Map, Value};
 
@@ -51,6 +55,28 @@ pub fn changed(change: &Change, op_id: &str) -> WireChange {
         remove,
         checks: change.checks.iter().map(|(row, guard)| (row_name(*row), guard.clone())).collect(),
     }
+}
+
+/// The write that replaces an undecodable row `save`; `None` if the row is valid. The new row is a claim that no process
+/// holds, so an agent takes it over. The row is no lock: a write that comes late only begins another chain of
+/// snapshots.
+///
+/// # Errors
+/// A later release wrote the row.
+pub fn repair_save(
+    attributes: &Map<String, Value>,
+    op_id: &str,
+) -> Result<Option<WireChange>, WireError> {
+    let Err(error) = parse_save(attributes) else { return Ok(None) };
+    if attributes.get("layout").and_then(Value::as_u64) > Some(super::save_v1::LAYOUT) {
+        return Err(error);
+    }
+    let (rvn, chain) = (op_id.to_owned(), op_id.to_owned());
+    let mut set =
+        encode_save(&Saver { member: SeatId(0), rvn, chain, period: Span(0), passed: Vec::new() });
+    set.insert("op_id".to_owned(), op_id.into());
+    let (guard, remove) = (Guard::All(Vec::new()), ["passed".to_owned()].into());
+    Ok(Some(WireChange { row: row_name(Row::Save), guard, set, remove, checks: Vec::new() }))
 }
 
 /// Reads all rows of a cluster. Rows with unknown names belong to later versions and are ignored.

@@ -10,7 +10,7 @@ use alloc::{string::String, vec::Vec};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-const LAYOUT: u64 = 1;
+pub(super) const LAYOUT: u64 = 1;
 
 #[derive(Serialize)]
 struct SaveV1<'a> {
