@@ -168,6 +168,11 @@ async fn run(cli: Cli) -> Result<(), Problem> {
         // held until the process ends, so that no second agent starts while this one aborts its uploads or
         // writes to its disks
         std::mem::forget(cli::agent::lock_state_dir(settings)?);
+        if let Err(error) =
+            config::SettingsAtStart::record(&settings.state_dir, &cli.flags, &values)
+        {
+            tracing::warn!(%error, "cannot record the settings; `requorum doctor` will not notice changes");
+        }
     }
     let done = act(cli, values, config::state_dir(&env), settings, &factory).await;
     factory.unfinished.wait_until_done().await;

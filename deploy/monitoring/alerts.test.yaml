@@ -336,3 +336,27 @@ tests:
       - { series: 'requorum_reason{code="ETCD_ALARM",job="requorum",instance="a"}', values: 1 stale }
     promql_expr_test:
       - { expr: 'count_over_time(ALERTS{alertstate="firing"}[90m])', eval_time: 90m }
+  - name: NotProtected
+    interval: 1m
+    input_series:
+      - { series: 'requorum_protected{job="requorum",instance="a"}', values: 0x16 }
+      - { series: 'requorum_protected{job="requorum",instance="b"}', values: 0x16 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 14m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 16m, exp_samples: [{ labels: '{alertname="RequorumNotProtected"}', value: 1 }] }
+  - name: SaveFailed
+    interval: 1m
+    input_series:
+      - { series: 'requorum_reason{code="SAVE_FAILED",job="requorum",instance="a"}', values: 1x6 }
+      - { series: 'requorum_reason{code="SAVE_FAILED",job="requorum",instance="b"}', values: 1x6 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 4m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 6m, exp_samples: [{ labels: '{alertname="RequorumSaveFailed"}', value: 1 }] }
+  - name: ReplaceNeeded
+    interval: 1m
+    input_series:
+      - { series: 'requorum_reason{code="REPLACE_NEEDED",job="requorum",instance="a"}', values: 1x6 }
+      - { series: 'requorum_reason{code="REPLACE_NEEDED",job="requorum",instance="b"}', values: 1x6 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 4m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 6m, exp_samples: [{ labels: '{alertname="RequorumReplaceNeeded"}', value: 1 }] }

@@ -201,3 +201,18 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations: { summary: "etcd has a member without an agent", runbook: "docs/troubleshooting.md#unattended_member" }
+      - alert: RequorumNotProtected
+        expr: max without (instance) (requorum_protected) == 0
+        for: 15m
+        labels: { severity: critical }
+        annotations: { summary: "A lost quorum would not be restored from a recent snapshot", runbook: "docs/operations.md#is-the-cluster-protected" }
+      - alert: RequorumSaveFailed
+        expr: max without (instance) (max_over_time(requorum_reason{code="SAVE_FAILED"}[1m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "Snapshots cannot be saved", runbook: "docs/troubleshooting.md#save_failed" }
+      - alert: RequorumReplaceNeeded
+        expr: max without (instance) (max_over_time(requorum_reason{code="REPLACE_NEEDED"}[1m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "A member must be replaced by an operator", runbook: "docs/troubleshooting.md#replace_needed" }

@@ -148,106 +148,113 @@ pub enum ReasonCode {
     ClockWrong,
     /// An operator's command was recorded.
     Requested,
+    /// Snapshots fail or are overdue.
+    SaveFailed,
+    /// A member must be replaced, and the agents do not do that by themselves.
+    ReplaceNeeded,
+    /// The latest rehearsal of a snapshot failed.
+    RehearsalFailed,
+}
+
+/// Who ends the state that a reason describes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EndedBy {
+    /// It is information; nothing waits for it.
+    Nobody,
+    /// The agents.
+    Agents,
+    /// The agents, unless the records and votes show that they cannot. Then `coordinator/advice` derives an action.
+    AgentsOrOperator,
+    /// An operator.
+    Operator(Remedy),
+}
+
+/// The command that `status` suggests for a reason.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Remedy {
+    /// `coordinator/advice` derives it from the records and votes.
+    FromRecords,
+    /// This one, on the node that reports the reason.
+    Run(&'static [&'static str]),
+    /// The same, after the operator has removed the cause that the reason names.
+    FixThenRun(&'static [&'static str]),
 }
 
 impl ReasonCode {
-    /// Whether it continues only if an operator helps. Such reasons are shown first.
-    pub const fn needs_operator(self) -> bool {
-        matches!(
-            self,
+    /// Who ends it. There is no default, so a new code does not compile until it is listed here.
+    pub const fn ended_by(self) -> EndedBy {
+        match self {
             Self::ApprovalNeeded
-                | Self::BucketLost
-                | Self::CertificateExpired
-                | Self::EtcdAlarm
-                | Self::EtcdRefuses
-                | Self::EtcdTooOld
-                | Self::Foreign
-                | Self::DoubtfulSnapshot
-                | Self::MembershipDrift
-                | Self::MinMembers
-                | Self::NoSeat
-                | Self::NoSnapshot
-                | Self::NoSpace
-                | Self::MachineChanged
-                | Self::Paused
-                | Self::RecordUnreadable
-                | Self::RegistryLost
-                | Self::RegistryOutdated
-                | Self::SeatTaken
-                | Self::SeatsDiffer
-                | Self::SettingsConflict
-                | Self::StoreUnreachable
-                | Self::StoppedByOperator
-                | Self::StoresUnproven
-                | Self::UnattendedMember
-        )
+            | Self::DoubtfulSnapshot
+            | Self::MachineChanged
+            | Self::MembershipDrift
+            | Self::MinMembers
+            | Self::NoSpace
+            | Self::Paused
+            | Self::RecordUnreadable
+            | Self::RegistryLost
+            | Self::RehearsalFailed
+            | Self::ReplaceNeeded
+            | Self::SettingsConflict
+            | Self::StoppedByOperator
+            | Self::UnattendedMember => EndedBy::Operator(Remedy::FromRecords),
+            Self::BucketLost
+            | Self::CertificateExpired
+            | Self::EtcdRefuses
+            | Self::EtcdTooOld
+            | Self::StoreUnreachable
+            | Self::StoresUnproven => EndedBy::Operator(Remedy::Run(&["requorum", "doctor"])),
+            Self::Foreign | Self::NoSeat | Self::SeatTaken | Self::SeatsDiffer => {
+                EndedBy::Operator(Remedy::FixThenRun(&["systemctl", "restart", "requorum"]))
+            }
+            Self::SaveFailed => EndedBy::Operator(Remedy::FixThenRun(&["requorum", "save"])),
+            Self::EtcdAlarm => EndedBy::Operator(Remedy::Run(&["requorum", "check"])),
+            Self::NoSnapshot => {
+                EndedBy::Operator(Remedy::Run(&["requorum", "snapshot", "ls", "--all"]))
+            }
+            Self::RegistryOutdated => EndedBy::Operator(Remedy::Run(&["requorum", "repair-table"])),
+            Self::AboveThreshold
+            | Self::CoolingDown
+            | Self::DataLost
+            | Self::Degraded
+            | Self::EtcdFailed
+            | Self::EvidenceMissing
+            | Self::Fenced
+            | Self::Gathering
+            | Self::Healing
+            | Self::NotFounded
+            | Self::QuorumLost
+            | Self::ReplaceWaits
+            | Self::Restoring
+            | Self::Retrying
+            | Self::Starting
+            | Self::Unable
+            | Self::Verifying
+            | Self::WaitingForMachine => EndedBy::AgentsOrOperator,
+            Self::AddressChanged
+            | Self::AllWell
+            | Self::ClockWrong
+            | Self::Observing
+            | Self::QuorumAlive => EndedBy::Nobody,
+            Self::Blind
+            | Self::Fencing
+            | Self::Leading
+            | Self::LeaseHeld
+            | Self::Opening
+            | Self::Pace
+            | Self::Preparing
+            | Self::Recoverable
+            | Self::Replacing
+            | Self::Requested
+            | Self::Restarting
+            | Self::Salvaging
+            | Self::Saving
+            | Self::WithoutStores => EndedBy::Agents,
+        }
     }
 
-    /// Its fixed name, which users see.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AllWell => "ALL_WELL",
-            Self::Degraded => "DEGRADED",
-            Self::DataLost => "DATA_LOST",
-            Self::Blind => "BLIND",
-            Self::Foreign => "FOREIGN",
-            Self::RegistryLost => "REGISTRY_LOST",
-            Self::RegistryOutdated => "REGISTRY_OUTDATED",
-            Self::StoreUnreachable => "STORE_UNREACHABLE",
-            Self::RecordUnreadable => "RECORD_UNREADABLE",
-            Self::BucketLost => "BUCKET_LOST",
-            Self::AboveThreshold => "ABOVE_THRESHOLD",
-            Self::StoresUnproven => "STORES_UNPROVEN",
-            Self::Observing => "OBSERVING",
-            Self::WithoutStores => "WITHOUT_STORES",
-            Self::MembershipDrift => "MEMBERSHIP_DRIFT",
-            Self::UnattendedMember => "UNATTENDED_MEMBER",
-            Self::SeatsDiffer => "SEATS_DIFFER",
-            Self::AddressChanged => "ADDRESS_CHANGED",
-            Self::SettingsConflict => "SETTINGS_CONFLICT",
-            Self::NotFounded => "NOT_FOUNDED",
-            Self::NoSeat => "NO_SEAT",
-            Self::NoSpace => "NO_SPACE",
-            Self::MachineChanged => "MACHINE_CHANGED",
-            Self::SeatTaken => "SEAT_TAKEN",
-            Self::Paused => "PAUSED",
-            Self::QuorumAlive => "QUORUM_ALIVE",
-            Self::QuorumLost => "QUORUM_LOST",
-            Self::LeaseHeld => "LEASE_HELD",
-            Self::Leading => "LEADING",
-            Self::Fenced => "FENCED",
-            Self::Fencing => "FENCING",
-            Self::EvidenceMissing => "EVIDENCE_MISSING",
-            Self::Gathering => "GATHERING",
-            Self::WaitingForMachine => "WAITING_FOR_MACHINE",
-            Self::Recoverable => "RECOVERABLE",
-            Self::CoolingDown => "COOLING_DOWN",
-            Self::ApprovalNeeded => "APPROVAL_NEEDED",
-            Self::MinMembers => "MIN_MEMBERS",
-            Self::NoSnapshot => "NO_SNAPSHOT",
-            Self::DoubtfulSnapshot => "DOUBTFUL_SNAPSHOT",
-            Self::CertificateExpired => "CERTIFICATE_EXPIRED",
-            Self::EtcdAlarm => "ETCD_ALARM",
-            Self::EtcdRefuses => "ETCD_REFUSES",
-            Self::EtcdTooOld => "ETCD_TOO_OLD",
-            Self::EtcdFailed => "ETCD_FAILED",
-            Self::Salvaging => "SALVAGING",
-            Self::Saving => "SAVING",
-            Self::Preparing => "PREPARING",
-            Self::Pace => "PACE",
-            Self::Restoring => "RESTORING",
-            Self::Starting => "STARTING",
-            Self::Verifying => "VERIFYING",
-            Self::Opening => "OPENING",
-            Self::Replacing => "REPLACING",
-            Self::ReplaceWaits => "REPLACE_WAITS",
-            Self::Healing => "HEALING",
-            Self::Restarting => "RESTARTING",
-            Self::StoppedByOperator => "STOPPED_BY_OPERATOR",
-            Self::Retrying => "RETRYING",
-            Self::Unable => "UNABLE",
-            Self::ClockWrong => "CLOCK_WRONG",
-            Self::Requested => "REQUESTED",
-        }
+    /// Whether it continues only if an operator helps. Such reasons are shown first.
+    pub const fn needs_operator(self) -> bool {
+        matches!(self.ended_by(), EndedBy::Operator(_))
     }
 }

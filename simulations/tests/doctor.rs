@@ -8,6 +8,8 @@ mod moto;
 #[expect(dead_code, reason = "the contract tests use the rest")]
 #[path = "common/front.rs"]
 mod front;
+#[path = "doctor/protection.rs"]
+mod protection;
 
 use agent::adapters::aws::{AwsOverrides, clients};
 use aws_sdk_s3::types::{
@@ -50,6 +52,9 @@ fn not_ok(findings: &Findings) -> Vec<(&str, &str)> {
 /// The hosts of a drill have only one disk, and its bucket has no versions.
 const EXPECTED_WARNINGS: [(&str, &str); 2] = [("memory", "warning"), ("versions", "warning")];
 
+const WITHOUT_AGENT: [(&str, &str); 3] =
+    [("agent", "warning"), EXPECTED_WARNINGS[0], EXPECTED_WARNINGS[1]];
+
 /// The checks that the first release's policy does not allow, and what they need.
 const OPTIONAL: [(&str, &str); 2] =
     [("lifecycle", "s3:GetLifecycleConfiguration"), ("table", "dynamodb:DescribeTable")];
@@ -63,7 +68,9 @@ fn files(dir: &Path) -> Vec<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_reports_each_fault() {
+    let _alone = protection::ADDRESSES.lock().await;
     let mut cluster = cluster::cluster().await;
+    protection::all_report(&cluster, None).await;
     let (code, findings) = run_doctor(&cluster.hosts[0]).await;
     assert_eq!(
         (code, not_ok(&findings)),
@@ -80,7 +87,7 @@ async fn doctor_reports_each_fault() {
     let (code, findings) = run_doctor(&cluster.hosts[0]).await;
     assert_eq!(
         (code, not_ok(&findings)),
-        (22, EXPECTED_WARNINGS.to_vec()),
+        (22, WITHOUT_AGENT.to_vec()),
         "without an agent: {findings:#?}"
     );
     let after = (files(&cluster.hosts[0].data_dir()), files(&cluster.hosts[0].state_dir()));
@@ -155,7 +162,7 @@ async fn s3_has_keys_of_its_own(host: &mut Host) {
     }
     host.set("AWS_ACCESS_KEY_ID", "operator");
     let (code, findings) = run_doctor(host).await;
-    assert_eq!((code, not_ok(&findings)), (22, EXPECTED_WARNINGS.to_vec()), "{findings:#?}");
+    assert_eq!((code, not_ok(&findings)), (22, WITHOUT_AGENT.to_vec()), "{findings:#?}");
     assert!(!findings["table"].1.contains("not checked"), "{findings:#?}");
     let shown = host.run(&["config", "show"]).await.expect("the program runs").stdout;
     let shown = String::from_utf8_lossy(&shown);
@@ -251,7 +258,8 @@ async fn lifecycle_rules_are_named_and_a_global_table_is_refused() {
     host.set("AWS_ENDPOINT_URL_DYNAMODB", &tables.url);
     assert_eq!(code(&host, "create-table").await, Some(0));
     let (_, findings) = run_doctor(&host).await;
-    for what in ["transfers", "lifecycle", "table"] {
+    assert!(findings["agent"].1.contains("no agent runs"), "{findings:#?}");
+    for what in ["agent", "transfers", "lifecycle", "table"] {
         let (outcome, text) = &findings[what];
         assert!(outcome == "ok" && !text.contains("not checked"), "{findings:#?}");
     }

@@ -79,12 +79,16 @@ pub fn no_tools(error: &SnapshotError) -> Problem {
         .next("install etcd, etcdctl and etcdutl 3.5.10 or newer, or set REQUORUM_ETCD_DIR")
 }
 
+pub(super) fn etcd_unit(settings: &Settings) -> Option<String> {
+    match &settings.owner {
+        EtcdOwner::Systemd(unit) => Some(unit.name.clone()),
+        EtcdOwner::Exec => None,
+    }
+}
+
 /// An agent can't control etcd's unit.
 pub fn not_owned(settings: &Settings, error: &NotOwned) -> Problem {
-    let unit = match &settings.owner {
-        EtcdOwner::Systemd(unit) => &unit.name,
-        EtcdOwner::Exec => "", // there is no unit
-    };
+    let unit = etcd_unit(settings).unwrap_or_default();
     Problem::new(Code::Usage, "an agent can't control etcd's unit")
         .because(error)
         .next(format!("systemctl cat {unit}"))
@@ -163,6 +167,7 @@ pub async fn run(
     let policy = policy(settings, bootstrap, proven);
     let agent = Agent::new(policy, identity(settings), ports, node_config)
         .with_watchdog(watchdog)
+        .with_unit(etcd_unit(settings))
         .with_request_counter(requests);
     let mut tasks = background::start(agent.executor(), messages, background);
     agent.run(inbox, stopped).await;

@@ -7,7 +7,7 @@
 use super::waking::wake_agents;
 use super::{
     Context,
-    agent::{identity, node_config, policy},
+    agent::{etcd_unit, identity, node_config, policy},
 };
 use crate::{
     driver::{
@@ -84,7 +84,8 @@ impl ClusterClient {
         let (messages, inbox) = mpsc::channel(4);
         let (stop, stopped) = oneshot::channel();
         let policy = policy(settings, false, true);
-        let observer = Agent::observer(policy, identity(settings), ports, node_config(settings));
+        let observer = Agent::observer(policy, identity(settings), ports, node_config(settings))
+            .with_unit(etcd_unit(settings));
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;

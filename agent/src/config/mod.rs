@@ -13,6 +13,7 @@ pub mod env_file;
 pub mod flags;
 mod identity;
 mod owner;
+mod at_start;
 mod choices;
 pub(crate) mod cluster_yaml;
 mod yaml_size;
@@ -27,6 +28,7 @@ mod spelling;
 mod operating;
 pub(crate) mod snapshots;
 
+pub use at_start::SettingsAtStart;
 pub use operating::{LISTEN, WebhookSettings};
 pub use owner::{EtcdOwner, EtcdUnit};
 pub use settings::Settings;

@@ -20,6 +20,7 @@ pub mod snapshot;
 mod history;
 pub mod messages;
 pub mod run;
+mod crashes;
 mod events;
 mod reporting;
 pub mod background;

@@ -2,6 +2,7 @@
 //! for.
 
 use super::{
+    crashes::CrashCounter,
     events,
     messages::{AgentMessage, AgentView},
     perform::{EffectContext, perform},
@@ -15,15 +16,16 @@ use crate::{
         cost::{RequestCounter, RequestWindow},
         history::{EventKind, HistoryEvent},
         node::NodeReport,
-        overview::{OverviewDocument, OverviewSources},
+        overview::{OverviewDocument, OverviewSources, agent_reports},
     },
 };
 use protocol::{
     cluster::SeatId,
     coordinator::{
-        ClusterStatus, CommandReply, Coordinator, Outlook, Policy, RequestedEffect, Turn,
+        BackupState, ClusterStatus, CommandReply, Coordinator, Outlook, Policy, RequestedEffect,
+        Turn,
     },
-    effect::{Effect, Lane},
+    effect::{Effect, Lane, MachineEffect},
     event::{Event, Outcome, Ticket},
     observation::Identity,
     reason::{Reason, ReasonCode},
@@ -41,6 +43,7 @@ struct EffectAnswer {
     lane: Lane,
     asked: Moment,
     outcome: Outcome,
+    is_start: bool,
 }
 
 /// One agent: its coordinator, and the effects that run for it.
@@ -67,6 +70,11 @@ pub struct Agent {
     watchdog: Option<Arc<dyn Watchdog>>,
     /// Its requests to the stores, if they are counted.
     requests: Option<RequestWindow>,
+    /// The systemd unit of its etcd.
+    unit: Option<String>,
+    backup: BackupState,
+    started: Moment,
+    crashes: CrashCounter,
 }
 
 impl Agent {
@@ -95,6 +103,7 @@ impl Agent {
     ) -> Self {
         let executor = Executor::new(ports, config);
         Self {
+            started: executor.ports.clock.now(),
             core,
             executor,
             identity,
@@ -110,6 +119,9 @@ impl Agent {
             cancellers: BTreeMap::new(),
             watchdog: None,
             requests: None,
+            unit: None,
+            crashes: CrashCounter::default(),
+            backup: BackupState::default(),
         }
     }
 
@@ -121,6 +133,11 @@ impl Agent {
     /// Reports the requests that this counter counts.
     pub fn with_request_counter(self, counter: RequestCounter) -> Self {
         Self { requests: Some(RequestWindow::new(counter)), ..self }
+    }
+
+    /// Names etcd's unit in the commands that it suggests.
+    pub(crate) fn with_unit(self, unit: Option<String>) -> Self {
+        Self { unit, ..self }
     }
 
     /// An executor that shares this agent's reports and events.
@@ -146,6 +163,7 @@ impl Agent {
                 biased;
                 _ = &mut stop => return,
                 Some(answer) = self.answers.1.recv() => {
+                    self.count_crashes(&answer);
                     Event::Done { lane: answer.lane, asked: answer.asked, outcome: answer.outcome }
                 }
                 Some(message) = messages.recv() => {
@@ -194,6 +212,20 @@ impl Agent {
         }
     }
 
+    fn count_crashes(&mut self, answer: &EffectAnswer) {
+        if answer.is_start && answer.outcome == Outcome::Ok {
+            self.crashes.started(self.now());
+        }
+        if let Outcome::Observed(seen) = &answer.outcome
+            && let Some(text) =
+                self.crashes.observed(answer.asked, seen.process, seen.etcd_error.as_deref())
+            && let Ok(status) = self.core.status(self.now())
+        {
+            let event = self.event(&status, &self.identity.name, (EventKind::Crashes, text));
+            self.executor.reports.lock().record(event);
+        }
+    }
+
     fn seat_in(&self, status: &ClusterStatus) -> Option<SeatId> {
         let mut members = status.members.iter();
         members.find(|member| member.name == self.identity.name).map(|member| member.seat_id)
@@ -220,6 +252,10 @@ impl Agent {
         while self.effects.try_join_next().is_some() {} // their outcomes came through the channel
         let (canceller, cancelled) = oneshot::channel();
         self.cancellers.insert(effect.lane(), canceller);
+        if effect == Effect::Machine(MachineEffect::Stop) {
+            self.crashes.stopping();
+        }
+        let is_start = matches!(effect, Effect::Machine(MachineEffect::Start(_)));
         self.effects.spawn(async move {
             tracing::debug!(effect = effect.name(), "begins");
             let outcome = tokio::select! {
@@ -234,7 +270,9 @@ impl Agent {
                 executor.reports.lock().record(event);
             }
             // this fails only if the agent is ending
-            drop(answers.send(EffectAnswer { lane: effect.lane(), asked, outcome }).await);
+            drop(
+                answers.send(EffectAnswer { lane: effect.lane(), asked, outcome, is_start }).await,
+            );
         });
     }
 
@@ -247,7 +285,15 @@ impl Agent {
         let progress = self.executor.progress.read(now);
         let requests = self.requests.as_mut().and_then(|window| window.report(now));
         let shared = self.executor.reports.lock();
+        let earlier = shared.read.values().map(|report| &report.backup).chain([&self.backup]);
+        if let Some(backup) =
+            self.core.backup_state(now, report.written, earlier.cloned().collect())
+        {
+            self.backup = backup;
+        }
         NodeReport {
+            unit: self.unit.clone(),
+            backup: self.backup.clone(),
             decided: shared.decided.clone(),
             disk: shared.disk.clone(),
             progress,
@@ -268,6 +314,14 @@ impl Agent {
             (Ok(_), None) => None,
             (Err(why), _) => Some(OverviewDocument::unknown(why, &own)),
         };
+        let members = status.as_ref().map_or(&[][..], |status| &status.members);
+        let reports =
+            agent_reports(members, &shared.read, (&self.identity.name, &own), self.observes);
+        let now = self.now();
+        let mut overview = overview.map(|it| it.with_advice(&self.core.advice(now, &reports)));
+        if self.core.is_starting(now, now.since(self.started)) {
+            overview.iter_mut().for_each(OverviewDocument::mark_starting);
+        }
         let (unpruned_since, unsaved_since) = (shared.unpruned_since, shared.unsaved_since);
         AgentView {
             status,
@@ -292,6 +346,7 @@ impl Agent {
         }
         if !shown.is_empty() {
             shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
+            shown.extend(self.core.findings(self.now()));
             shown.sort_by_key(|reason| !reason.code.needs_operator());
         }
         for reason in self.reason_log.add(&shown, self.now()) {

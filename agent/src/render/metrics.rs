@@ -105,6 +105,16 @@ fn cluster(page: &mut Page, status: &StatusDocument, overview: &OverviewDocument
         _ => None,
     };
     page.one("quorum", "Whether a member reports a quorum that serves clients.", quorum);
+    if let Some(protection) = &overview.protection {
+        let help = "Whether the agents would restore a lost quorum from a recent snapshot.";
+        page.one("protected", help, Some(protection.protected.into()));
+        let help = "The age of the oldest write that is in no snapshot; 0: there is none.";
+        page.one("unsaved_seconds", help, protection.unsaved_seconds);
+        page.gauge("unprotected_reason", "Why the cluster is not protected.");
+        for reason in &protection.reasons {
+            page.sample("unprotected_reason", &[("code", &reason.code)], 1);
+        }
+    }
     page.one(
         "operator_needed",
         "Whether `requorum status` asks anything of an operator.",

@@ -29,13 +29,24 @@ const NOTED: [ReasonCode; 7] = [
     ReasonCode::WithoutStores,
 ];
 
+/// Reasons that say what a restore waits for before clients are let in.
+const OF_RESTORE: [ReasonCode; 5] = [
+    ReasonCode::Restoring,
+    ReasonCode::Starting,
+    ReasonCode::Restarting,
+    ReasonCode::Verifying,
+    ReasonCode::MinMembers,
+];
+
 type Lines = Vec<(&'static str, String)>;
 
 /// `status` as text.
 pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
+    let is_restoring = overview.state == "restoring";
     let is_noted = |code: &str| {
         NOTED.iter().any(|noted| noted.name() == code)
+            || (is_restoring && OF_RESTORE.iter().any(|noted| noted.name() == code))
             || (status.request.is_some() && code == ReasonCode::Gathering.name())
     };
     let noted = overview.reasons.iter().filter(|it| is_noted(&it.reason.code));
@@ -103,8 +114,17 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
 }
 
 fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) -> String {
-    let state = overview.state.replace('-', " ").to_uppercase();
-    let mut lines: Lines = vec![("next", next(&overview.next, overview.now))];
+    // in all other states the first line already says that the cluster is not protected
+    let serves =
+        matches!(&*overview.state, "healthy" | "degraded" | "founding") && !overview.is_starting;
+    let protection = overview.protection.as_ref().filter(|_| serves);
+    let state = match protection {
+        _ if overview.is_starting => "starting".into(),
+        Some(protection) if !protection.protected => format!("{}, not protected", overview.state),
+        Some(_) | None => overview.state.clone(),
+    };
+    let mut lines: Lines = Vec::from_iter(protection.map(|it| ("protected", it.sentence())));
+    lines.push(("next", next(&overview.next, overview.now)));
     lines.extend(status.paused.as_ref().map(|because| {
         let end = status.paused_until.map_or_else(
             || "until `requorum resume`".into(),
@@ -114,9 +134,9 @@ fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) 
     }));
     lines.extend(overview.asked.iter().map(|text| ("you", text.clone())));
     if overview.asked.is_empty() {
-        lines.push(("you", format!("nothing is asked of you{}", hint(overview))));
+        lines.push(("you", format!("no action required{}", hint(overview))));
     }
-    let state = colours.paint(&overview.state, &one_line(&state));
+    let state = colours.paint(&state, &one_line(&state.replace('-', " ").to_uppercase()));
     format!("{state}: {}\n\n{}", one_line(&overview.summary), labelled(&lines))
 }
 

@@ -62,6 +62,8 @@ pub enum EventKind {
     Expiry,
     /// An incident that the webhook announced is over.
     Resolved,
+    /// A node's etcd crashed repeatedly.
+    Crashes,
     /// Any other step of an agent, and kinds that only later versions know.
     #[serde(other)]
     Step,
@@ -77,7 +79,7 @@ impl EventKind {
 
     /// Whether events of this kind may repeat for days, while a cluster is not repaired.
     const fn may_flood(self) -> bool {
-        matches!(self, Self::Step | Self::Attempt | Self::Healthy | Self::Degraded)
+        matches!(self, Self::Step | Self::Crashes | Self::Attempt | Self::Healthy | Self::Degraded)
     }
 }
 

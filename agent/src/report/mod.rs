@@ -4,6 +4,7 @@
 //! `sentences` puts it into words. `history` is the record of what happened. No decision depends on any of them.
 
 pub mod node;
+pub mod advice;
 pub mod overview;
 mod sentences;
 pub mod history;

@@ -5,9 +5,10 @@
 
 use super::{cost::RequestReport, progress::ProgressDocument};
 use protocol::{
+    coordinator::BackupState,
     limits::{BECAUSE_MAX, VOTE_BYTES},
     manifest::Manifest,
-    reason::Reason,
+    reason::{Reason, ReasonCode},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -40,6 +41,19 @@ pub struct NodeReport {
     pub disk: DiskReport,
     /// Its requests to the stores.
     pub requests: Option<RequestReport>,
+    /// The systemd unit of its etcd.
+    pub unit: Option<String>,
+    /// Which writes are in a snapshot.
+    #[serde(with = "StoredBackupState")]
+    pub backup: BackupState,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "BackupState")]
+struct StoredBackupState {
+    inc: u64,
+    saved: Option<u64>,
+    unsaved: Vec<(u64, u64)>,
 }
 
 /// What an agent expects to happen. It holds only while the cluster is as the agent saw it.
@@ -49,7 +63,7 @@ pub struct Forecast {
     pub basis: String,
     /// What the agents do.
     pub next: NextDocument,
-    /// What an operator has to do for that.
+    /// What an operator has to do for that. Only agents of earlier releases show it.
     pub asks: Option<String>,
     /// The quorum has been lost for the whole confirmation time.
     pub is_lost_long: bool,
@@ -84,6 +98,13 @@ impl From<&Reason> for ReasonDocument {
     fn from(reason: &Reason) -> Self {
         let needs_operator = reason.code.needs_operator();
         Self { code: reason.code.name().into(), text: reason.text.to_string(), needs_operator }
+    }
+}
+
+impl ReasonDocument {
+    /// `None` for a code of a later release.
+    pub(crate) fn parse(&self) -> Option<Reason> {
+        Some(Reason::new(ReasonCode::parse(&self.code)?, self.text.clone()))
     }
 }
 

@@ -5,6 +5,7 @@
 //! only while its vote is fresh, and a forecast only while the cluster is as its agent saw it.
 
 use super::{
+    advice::{ActionDocument, ProtectionDocument},
     cost::RequestReport,
     node::{
         DecisionDocument, DiskReport, Forecast, NextDocument, NodeReport, ReasonDocument,
@@ -15,7 +16,10 @@ use super::{
 };
 use protocol::{
     cluster::SeatId,
-    coordinator::{ClusterState, ClusterStatus, MemberState, MemberStatus, NextStep, Outlook},
+    coordinator::{
+        Advice, AgentReports, ClusterState, ClusterStatus, MemberState, MemberStatus, NextStep,
+        Outlook,
+    },
     manifest::Manifest,
     reason::{Reason, ReasonCode},
 };
@@ -54,6 +58,15 @@ pub struct OverviewDocument {
     pub snapshot: Option<SnapshotDocument>,
     /// The quorum has been lost for the whole confirmation time.
     pub is_lost_long: bool,
+    /// Whether a lost quorum would be restored; null from an agent of an earlier release.
+    #[serde(default)]
+    pub protection: Option<ProtectionDocument>,
+    /// The commands behind `asked`.
+    #[serde(default)]
+    pub actions: Vec<ActionDocument>,
+    /// This node's agent has just started, and does not know the state of the cluster yet.
+    #[serde(default)]
+    pub is_starting: bool,
 }
 
 /// A reason, and who gives it.
@@ -128,14 +141,79 @@ impl OverviewDocument {
             state: ClusterState::Unknown.name().into(),
             summary: "this node does not know the state of the cluster; etcd may be fine, and `requorum check` asks it directly".into(),
             next: NextDocument { step: "unknown".into(), action, due: None, condition: None },
-            asked: reasons.iter().filter(|it| it.needs_operator).map(|it| it.text.clone()).collect(),
+            asked: Vec::new(),
             decided: None,
             reasons: reasons.into_iter().map(|reason| SharedReason { reason, members: Vec::new() }).collect(),
             members: Vec::new(),
             snapshot: None,
             is_lost_long: false,
+            protection: None,
+            actions: Vec::new(),
+            is_starting: false,
         }
     }
+
+    pub(crate) fn with_advice(self, advice: &Advice) -> Self {
+        let actions: Vec<ActionDocument> = advice.actions.iter().map(Into::into).collect();
+        // there is no command for a reason of a later release
+        let later = self
+            .reasons
+            .iter()
+            .filter(|it| it.reason.needs_operator && it.reason.parse().is_none());
+        let asked =
+            actions.iter().map(ActionDocument::sentence).chain(later.map(SharedReason::sentence));
+        Self {
+            asked: asked.collect(),
+            actions,
+            protection: Some((&advice.protection).into()),
+            ..self
+        }
+    }
+
+    /// Says that the agent has just started, unless it knows of a problem already.
+    pub(crate) fn mark_starting(&mut self) {
+        let is_unsettled = matches!(
+            ClusterState::parse(&self.state),
+            Some(ClusterState::Unknown | ClusterState::Degraded)
+        );
+        if is_unsettled && self.asked.is_empty() {
+            self.is_starting = true;
+            self.summary = "this node's agent has just started; try again in a few seconds".into();
+            self.next = NextDocument {
+                step: "unknown".into(),
+                action: "the agent reads the lock table and the votes".into(),
+                ..NextDocument::default()
+            };
+        }
+    }
+}
+
+/// What the coordinator needs for its advice. `own`: this node's name, and the present report of this process.
+pub(crate) fn agent_reports(
+    members: &[MemberStatus],
+    read: &BTreeMap<SeatId, NodeReport>,
+    (name, own): (&str, &NodeReport),
+    observes: bool,
+) -> AgentReports {
+    let others = members.iter().filter(|member| observes || member.name != name);
+    let others = others.filter_map(|it| Some((&*it.name, read.get(&it.seat_id)?, it.fresh)));
+    let mut all: Vec<_> = others.chain([(name, own, true)]).collect();
+    all.sort_by_key(|(name, ..)| *name); // the same order on every node
+    let rehearsed = all.iter().max_by_key(|(_, report, _)| report.disk.rehearsed);
+    let mut reports = AgentReports {
+        failed_rehearsal: rehearsed.and_then(|(name, report, _)| {
+            Some(((*name).into(), report.disk.rehearsal_failure.clone()?))
+        }),
+        backup: own.backup.clone(),
+        unix_time: own.written,
+        ..AgentReports::default()
+    };
+    for (name, report, _) in all.into_iter().filter(|(.., is_fresh)| *is_fresh) {
+        let reasons = report.reasons.iter().filter_map(ReasonDocument::parse);
+        reports.reasons.extend(reasons.map(|reason| (name.into(), reason)));
+        reports.units.extend(report.unit.clone().map(|unit| (name.into(), unit)));
+    }
+    reports
 }
 
 fn is_repeating(reason: &ReasonDocument) -> bool {
@@ -167,13 +245,16 @@ impl<'a> OverviewSources<'a> {
             now: self.own.1.written,
             state: state.name().into(),
             summary,
-            asked: self.asked(&forecast, &reasons),
+            asked: Vec::new(),
             next: forecast.next,
             decided: decisions.max_by_key(|it| (it.at, it.version, &it.text)).cloned(),
             reasons,
             members: members.map(|(member, state)| self.member(member, *state)).collect(),
             snapshot: snapshots.max_by_key(|it| (it.revision, it.taken)).cloned(),
             is_lost_long: forecast.is_lost_long,
+            protection: None,
+            actions: Vec::new(),
+            is_starting: false,
         }
     }
 
@@ -241,44 +322,6 @@ impl<'a> OverviewSources<'a> {
         let is_answered = parks && self.status.parked.is_none();
         let is_resumed = is(ReasonCode::Paused) && self.status.paused.is_none();
         !is_answered && !is_resumed
-    }
-
-    fn asked(&self, forecast: &Forecast, reasons: &[SharedReason]) -> Vec<String> {
-        // the forecast and the members' states say these in fewer words
-        let is_said = |it: &&SharedReason| {
-            [ReasonCode::Paused, ReasonCode::StoppedByOperator]
-                .iter()
-                .any(|code| code.name() == it.reason.code)
-        };
-        // the agent keeps trying to start such an etcd, but that hardly ever helps
-        let is_needed = |it: &&SharedReason| {
-            it.reason.needs_operator || it.reason.code == ReasonCode::EtcdFailed.name()
-        };
-        let needed = reasons.iter().filter(is_needed).filter(|it| !is_said(it));
-        let is_of_attempt = |it: &SharedReason| {
-            let leader = self.status.leader.as_ref().filter(|_| self.status.parked.is_some());
-            leader.is_some_and(|(leader, _)| it.members == [leader.clone()])
-        };
-        let sentence = |it: &SharedReason| {
-            if is_of_attempt(it) { it.reason.text.clone() } else { it.sentence() }
-        };
-        let mut asked: Vec<String> = needed.map(sentence).chain(forecast.asks.clone()).collect();
-        if asked.is_empty() && self.outlook.next == NextStep::AwaitOperator {
-            asked.push(sentences::answer(self.status));
-        }
-        let members = self.status.members.iter().zip(&self.outlook.members);
-        asked.extend(members.filter_map(|(member, state)| sentences::cure(member, *state)));
-        let waits =
-            matches!(self.outlook.next, NextStep::AwaitRequest(_) | NextStep::AwaitOperator);
-        if waits && self.status.paused.is_some() {
-            asked.push("end the pause too: `requorum resume`".into());
-        }
-        let disks = self.reports.values().chain([self.own.1]).map(|report| &report.disk);
-        let failure = disks
-            .max_by_key(|disk| disk.rehearsed)
-            .and_then(|disk| disk.rehearsal_failure.as_ref());
-        asked.extend(failure.map(|_| "the last rehearsal failed, so a restore may fail too: run `requorum snapshot rehearse`".into()));
-        asked
     }
 
     fn member(&self, member: &MemberStatus, state: MemberState) -> MemberOverview {

@@ -3,7 +3,7 @@
 use super::node::{Forecast, NextDocument};
 use protocol::{
     coordinator::{ClusterState, ClusterStatus, MemberState, MemberStatus, NextStep, Outlook},
-    registry::{ApprovalReason, Evidence, WaitingFor},
+    registry::Evidence,
     vote::Health,
 };
 
@@ -34,6 +34,9 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
     let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
     match outlook.state {
         ClusterState::Founding => "the agents are setting the cluster up".into(),
+        ClusterState::Healthy if status.drift.is_some() => {
+            "etcd serves clients, but its voters differ from the members below".into()
+        }
         ClusterState::Healthy if all == 1 => "etcd serves clients".into(),
         ClusterState::Healthy => format!("etcd serves clients with all {all} members"),
         ClusterState::Degraded if healthy + unseen.len() == all => format!(
@@ -153,7 +156,9 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         NextStep::FinishRestore => {
             let revision = status.source.as_ref().map_or(0, |source| source.revision);
             let action = format!("restore revision {revision}, compare, and let clients in");
-            plain("finish-restore", &action)
+            let retry =
+                if outlook.due.is_some() { "; without progress they start over" } else { "" };
+            plain("finish-restore", &(action + retry))
         }
         NextStep::AwaitResume if status.paused_until.is_some() => {
             timed("await-resume", repair, "when the pause ends")
@@ -169,7 +174,7 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
 
 const fn why_nothing(state: ClusterState) -> &'static str {
     match state {
-        ClusterState::Healthy => "there is nothing to repair",
+        ClusterState::Healthy => "no member needs repair",
         ClusterState::Degraded => {
             "the agents replace a member only if its data is known to be lost"
         }
@@ -192,31 +197,4 @@ fn asks(next: &NextStep) -> Option<String> {
     }
     (*next == NextStep::AwaitResume)
         .then(|| "to let the repair begin sooner, run `requorum resume`; first ask whoever paused, as `requorum history` shows".into())
-}
-
-/// What an operator has to do for an attempt whose leader does not say it: an agent of the first release reports nothing.
-pub(super) fn answer(status: &ClusterStatus) -> String {
-    let leader = status.leader.as_ref().map_or("the node that leads", |(name, _)| name);
-    let asks =
-        matches!(status.parked, Some(WaitingFor::Approval(why)) if why != ApprovalReason::NoSource);
-    let answer = format!(", and `requorum approve {}` lets the restore go on", status.attempt);
-    format!("`requorum explain` on {leader} says what is needed{}", if asks { &answer } else { "" })
-}
-
-/// What an operator has to do for a member.
-pub(super) fn cure(member: &MemberStatus, state: MemberState) -> Option<String> {
-    let name = &member.name;
-    match (state, member.vote.filter(|_| member.fresh)) {
-        (MemberState::Unreachable, _) => Some(format!(
-            "start the agent on {name} (`systemctl start requorum`), or its machine; only if that is gone for good, run `requorum attest {name} --because TEXT`"
-        )),
-        (MemberState::Dead, None) => Some(format!("start a new machine as {name}, with its agent")),
-        (MemberState::Dead, Some(Health::Unmounted)) => Some(format!(
-            "mount the data volume on {name}; if it is gone, run `requorum replace {name}`"
-        )),
-        (MemberState::Stopped, _) => {
-            Some(format!("start etcd's unit on {name} when the work there is done"))
-        }
-        (_, _) => None,
-    }
 }

@@ -26,12 +26,16 @@ mod saving;
 mod operator;
 mod status;
 mod outlook;
+mod advice;
 #[cfg(debug_assertions)]
 pub mod model;
 pub(crate) mod member;
 pub(crate) mod restore;
 pub(crate) mod replace;
 
+pub use advice::{
+    Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Protection,
+};
 pub use alarms::RaisedAlarm;
 pub use known::commands::CommandReply;
 pub use member::takeover::THE_CLOUD;

@@ -145,7 +145,7 @@ impl Coordinator {
 
 impl ClusterView<'_> {
     /// Why the records or the votes may be out of date.
-    fn why_unknown(&self) -> Option<Reason> {
+    pub(crate) fn why_unknown(&self) -> Option<Reason> {
         let known = &self.core.known;
         let records = self.core.view(self.now).err().filter(|why| why.code != ReasonCode::Blind);
         let is_read = known.votes.read_at().is_some_and(|at| {
@@ -184,7 +184,7 @@ impl ClusterView<'_> {
         self.voters_that_are(&intact).len() >= quorum(self.ctrl.members.len())
     }
 
-    fn member_state(&self, seat_id: SeatId) -> MemberState {
+    pub(crate) fn member_state(&self, seat_id: SeatId) -> MemberState {
         let ctrl = self.ctrl;
         let fence = self.records.seat(seat_id).fence.as_ref();
         let is_fenced = fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt));
@@ -221,7 +221,7 @@ impl ClusterView<'_> {
         }
     }
 
-    fn cluster_state(&self) -> ClusterState {
+    pub(crate) fn cluster_state(&self) -> ClusterState {
         let ctrl = self.ctrl;
         if ctrl.inc == 0 || (ctrl.attempt == 0 && !ctrl.opened) {
             return ClusterState::Founding;
@@ -248,7 +248,7 @@ impl ClusterView<'_> {
         }
     }
 
-    fn next(&self) -> Next {
+    pub(crate) fn next(&self) -> Next {
         if self.cluster_state() == ClusterState::Founding {
             return (NextStep::Found, None);
         }
@@ -257,7 +257,7 @@ impl ClusterView<'_> {
             Phase::Aborted => return (NextStep::Restart, None),
             _ if self.ctrl.parked.is_some() => return (NextStep::AwaitOperator, None),
             _ if self.cluster_state() == ClusterState::Restoring => {
-                return (NextStep::FinishRestore, None);
+                return (NextStep::FinishRestore, self.start_over_due());
             }
             Phase::Genesis
             | Phase::Idle
@@ -277,6 +277,12 @@ impl ClusterView<'_> {
                 | NextStep::AwaitOperator
         );
         if self.pause().is_some() && !stays { (NextStep::AwaitResume, None) } else { next }
+    }
+
+    /// In how long the leader gives up on a restore that makes no progress, and starts over.
+    fn start_over_due(&self) -> Option<Span> {
+        let is_timed = !self.ctrl.opened && self.pause().is_none();
+        is_timed.then(|| Span(self.timers().restore.times(2).0.saturating_sub(self.in_phase().0)))
     }
 
     fn next_at_rest(&self) -> Next {

@@ -102,7 +102,7 @@ impl ClusterView<'_> {
         saved.filter(|(_, manifest)| manifest.doubt != Some(Doubt::Uncommitted))
     }
 
-    fn holds_nothing_new(&self) -> bool {
+    pub(crate) fn holds_nothing_new(&self) -> bool {
         let applied = self.answer().map_or(0, |status| status.applied);
         let saved = self.last_saved();
         saved.is_some_and(|(_, saved)| saved.inc == self.ctrl.inc && saved.applied >= applied)
@@ -192,7 +192,7 @@ impl ClusterView<'_> {
 
     /// The manifest key and the doubt of the latest snapshot, if it is doubtful. Both are from the vote of the member
     /// that saves, or else from this agent's own snapshot.
-    fn latest_doubt(&self) -> Option<(String, Doubt)> {
+    pub(crate) fn latest_doubt(&self) -> Option<(String, Doubt)> {
         let saver = self.records.save.as_ref().map(|saver| saver.member);
         let vote = saver.filter(|saver| *saver != self.seat_id);
         let vote = vote.and_then(|saver| self.core.known.votes.last(saver));

@@ -406,9 +406,9 @@ fn the_commands_in_pages_are_run_by_tests() {
 #[test]
 fn each_state_that_needs_a_human_has_an_alert() {
     let read = |file: &str| fs::read_to_string(root().join(file)).expect(file);
-    let (alerts, reasons) = (read("deploy/monitoring/alerts.yaml"), read("protocol/src/reason.rs"));
-    let listed = reasons.split("fn needs_operator").nth(1).and_then(|rest| rest.split(')').nth(1));
-    let variants: Vec<&str> = listed.expect("a list").split("Self::").skip(1).collect();
+    let alerts = read("deploy/monitoring/alerts.yaml");
+    let codes = protocol::reason::ReasonCode::ALL.iter().filter(|code| code.needs_operator());
+    let variants: Vec<String> = codes.map(|code| format!("{code:?}")).collect();
     assert!(variants.len() > 20, "{variants:?}");
     let plain = alerts.replace(['_', '-'], "").to_lowercase();
     let is_watched = |name: &str| {
@@ -417,8 +417,7 @@ fn each_state_that_needs_a_human_has_an_alert() {
             .iter()
             .any(|rule| plain.contains(rule))
     };
-    let names = variants.iter().map(|variant| variant.trim_end_matches([' ', '\n', '|']));
-    let unwatched: Vec<String> = names.filter(|name| !is_watched(name)).map(Into::into).collect();
+    let unwatched: Vec<String> = variants.into_iter().filter(|name| !is_watched(name)).collect();
     all_hold("add a rule to deploy/monitoring/alerts.yaml", &unwatched);
     let runbooks =
         references(&alerts, "docs/").filter(|page| leads_nowhere(&root().join("docs"), page));

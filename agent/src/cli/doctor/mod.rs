@@ -6,6 +6,7 @@
 
 mod members;
 mod node;
+mod running_agent;
 mod stores;
 
 use super::Context;
@@ -36,7 +37,7 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
 
 /// Makes all checks at the same time.
 async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
-    let (tools, unit, start, stores, etcd, recorded, listed) = tokio::join!(
+    let (tools, unit, start, stores, etcd, recorded, listed, agent) = tokio::join!(
         node::tools(context, settings),
         node::unit(context, settings),
         node::start(context, settings),
@@ -44,6 +45,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
         node::etcd(context, settings),
         members::recorded(context, settings),
         members::listed(context, settings),
+        running_agent::check(context, settings),
     );
     let mut findings = vec![settings_finding(context, settings), tools, unit, start];
     findings.extend(node::disks(context, settings));
@@ -51,6 +53,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     findings.push(etcd);
     findings.extend(recorded);
     findings.extend(listed);
+    findings.extend(agent);
     findings
 }
 

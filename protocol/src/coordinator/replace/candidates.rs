@@ -52,7 +52,7 @@ impl ClusterView<'_> {
 
     /// A seat that needs a new member: its agent has reported lost data for `timers.replace`, its machine was
     /// attested to be gone and another one votes, or it has no voter.
-    fn candidate(&self, seat: &Seat) -> Option<Candidate> {
+    pub(crate) fn candidate(&self, seat: &Seat) -> Option<Candidate> {
         let seat_id = seat.id;
         let vote = self.vote(seat_id).filter(|vote| vote.health.is_failure())?;
         if self.is_attested_away(seat_id) || self.conflict_of(seat_id).is_some() {

@@ -183,11 +183,31 @@ impl ClusterView<'_> {
         let listed_as = |id| voters().any(|member| member.id == id);
         let stays = members.iter().filter(|member| !moves(member.id));
         let gone = stays.filter(|member| !listed_as(member.id));
-        let gone = gone.map(|member| {
-            alloc::format!("etcd no longer lists {} as {}", self.name(member.seat_id), member.id)
-        });
+        let gone = gone.map(|member| self.unlisted(member));
         let all: Vec<String> = unknown.chain(gone).collect();
         (!all.is_empty()).then(|| all.join("; "))
+    }
+
+    fn unlisted(&self, member: &Member) -> String {
+        alloc::format!("etcd no longer lists {} as {}", self.name(member.seat_id), member.id)
+    }
+
+    /// The entries of `ctrl.drift`. All releases store the differences only in these words.
+    fn differences(&self) -> impl Iterator<Item = &str> {
+        self.ctrl.drift.iter().flat_map(|drift| drift.split("; "))
+    }
+
+    /// Whether a seat's voter was removed from etcd by hand.
+    pub(crate) fn is_unlisted(&self, seat_id: SeatId) -> bool {
+        let member = self.ctrl.members.iter().find(|member| member.seat_id == seat_id);
+        member.is_some_and(|member| self.differences().any(|it| it == self.unlisted(member)))
+    }
+
+    /// The id and the peer URL of each voter that [`unrecorded`] describes.
+    pub(crate) fn unrecorded_voters(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.differences().filter_map(|it| {
+            it.strip_prefix("etcd lists voter ")?.rsplit_once(", ")?.0.split_once(" at ")
+        })
     }
 
     /// Waits instead of a restore that no operator asked for while etcd's members differ from the records.

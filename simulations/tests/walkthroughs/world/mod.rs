@@ -5,6 +5,7 @@
 //! Each effect takes a fixed time. It is performed after half of it, and its result arrives at the end. So an
 //! agent that is killed in between has performed the effect without getting the result. Nothing is random.
 
+mod advice;
 mod alarms;
 mod backups;
 mod machines;

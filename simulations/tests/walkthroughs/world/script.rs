@@ -36,6 +36,7 @@ pub(crate) fn replay(text: &str) -> String {
         out.push_str("----\n");
         out.push_str(&reply);
     }
+    world.follow_advice();
     out
 }
 

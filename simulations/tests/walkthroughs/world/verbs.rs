@@ -90,6 +90,7 @@ impl World {
             ("write", [count]) => self.write_keys(number(count)),
             ("run", ["until", what, "within", span]) => self.run_until(what, span),
             ("run", [span]) => drop(self.run(seconds(span), |_| false)),
+            ("advice", []) => self.show_advice(),
             ("outlook", []) => self.show_outlook(),
             ("preview", [kind]) => self.show_preview(kind),
             ("records", []) => self.show_records(),

@@ -118,7 +118,7 @@ async fn without_agent(test: &mut TestCluster) -> Result<(), Trouble> {
     test.check_command(0, "history", 0, "resumes automation").await?;
     test.check_command(0, "replace etcd9", 2, "no member has that name").await?;
     test.cluster.hosts[2].start_agent()?;
-    test.all_show("status", &["HEALTHY", "nothing is asked of you"]).await
+    test.all_show("status", &["HEALTHY", "no action required"]).await
 }
 
 /// The nodes agree on the second at which the restore begins.

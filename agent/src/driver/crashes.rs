@@ -1,0 +1,97 @@
+//! Notices that etcd keeps crashing. It is restarted so quickly that the state of the cluster does not show it.
+
+use crate::report::units::duration;
+use protocol::{
+    observation::Process,
+    time::{Moment, Span},
+};
+
+/// So many crashes within [`WINDOW`] are an event, and there is at most one such event in that time.
+const CRASHES: usize = 3;
+const WINDOW: Span = Span::seconds(3600);
+
+/// Counts the exits of etcd that neither the agent nor an operator asked for.
+#[derive(Debug, Default)]
+pub(super) struct CrashCounter {
+    /// The agent has started etcd, or has seen it running.
+    is_up: bool,
+    /// The agent's last order was to stop it, and it was not seen stopped yet.
+    is_stopping: bool,
+    /// Observations that began before this may show the state before the last start.
+    started: Moment,
+    crashes: Vec<Moment>,
+    reported: Option<Moment>,
+}
+
+impl CrashCounter {
+    pub(super) const fn stopping(&mut self) {
+        self.is_stopping = true;
+    }
+
+    pub(super) const fn started(&mut self, now: Moment) {
+        (self.is_up, self.is_stopping, self.started) = (true, false, now);
+    }
+
+    /// Takes an observation that began at `asked`. Returns the text of an event if one is due.
+    pub(super) fn observed(
+        &mut self,
+        asked: Moment,
+        process: Process,
+        error: Option<&str>,
+    ) -> Option<String> {
+        // systemd reports a unit that it is about to restart as neither running nor stopped
+        if asked < self.started || (process == Process::Unknown && error.is_none()) {
+            return None;
+        }
+        let was_up = std::mem::replace(&mut self.is_up, matches!(process, Process::Running { .. }));
+        if self.is_up
+            || std::mem::take(&mut self.is_stopping)
+            || !was_up
+            || process == Process::StoppedByOperator
+        {
+            return None;
+        }
+        self.crashes.retain(|at| asked.since(*at) < WINDOW);
+        self.crashes.push(asked);
+        if self.crashes.len() < CRASHES || self.reported.is_some_and(|at| asked.since(at) < WINDOW)
+        {
+            return None;
+        }
+        self.reported = Some(asked);
+        let within = duration(asked.since(self.crashes[0]).0.div_ceil(1000));
+        let error = error.map(|error| format!("; last error: {error}")).unwrap_or_default();
+        Some(format!("etcd crashed {} times in {within}{error}", self.crashes.len()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The events for ten runs of etcd that are `apart` seconds apart.
+    fn events(apart: u64, end: Process, is_ordered: bool) -> Vec<String> {
+        let (mut counter, mut events) = (CrashCounter::default(), Vec::new());
+        for at in (1..=10).map(|run| run * apart * 1000) {
+            counter.started(Moment(at));
+            events.extend(counter.observed(Moment(at - 1), Process::Stopped, None));
+            if is_ordered {
+                counter.stopping();
+            }
+            for process in [Process::Running { quarantined: false }, end, end] {
+                events.extend(counter.observed(Moment(at + 1), process, Some("panic")));
+            }
+        }
+        events
+    }
+
+    #[test]
+    fn only_repeated_unexpected_exits_are_an_event() {
+        for end in [Process::Stopped, Process::Unknown] {
+            assert_eq!(events(5, end, false), ["etcd crashed 3 times in 10s; last error: panic"]);
+        }
+        assert_eq!(events(600, Process::Stopped, false).len(), 2);
+        assert!(events(3000, Process::Stopped, false).is_empty());
+        assert!(events(5, Process::Stopped, true).is_empty());
+        assert!(events(5, Process::StoppedByOperator, false).is_empty());
+    }
+}

@@ -1,0 +1,59 @@
+//! Finds the problems of this node that neither the records nor its vote show. They reach the other nodes in its
+//! report.
+
+use crate::{
+    coordinator::{cluster_view::ClusterView, state::Coordinator},
+    effect::{DataEffect, Effect},
+    member_data::DataState,
+    reason::{Reason, ReasonCode},
+    registry::Phase,
+    time::Moment,
+};
+use alloc::{format, vec::Vec};
+
+impl Coordinator {
+    /// The reasons to report in addition to those of the last turn.
+    pub fn findings(&self, now: Moment) -> Vec<Reason> {
+        let Some(view) = self.last_view(now).ok().filter(|_| !self.observes) else {
+            return Vec::new();
+        };
+        view.failed_save().into_iter().chain(view.needed_replacement()).collect()
+    }
+}
+
+impl ClusterView<'_> {
+    /// A failure counts until this agent, or one that took over the saves, has succeeded.
+    fn failed_save(&self) -> Option<Reason> {
+        let mut unfinished = self.core.known.unfinished.iter();
+        let (_, failure) = unfinished.find(|(effect, _)| {
+            matches!(effect, Effect::Data(DataEffect::Save(save)) if save.inc == self.ctrl.inc)
+        })?;
+        let had_turn = self.records.save.as_ref().is_some_and(|saver| {
+            saver.member == self.seat_id || saver.passed.contains(&self.seat_id)
+        });
+        let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
+        let text = format!("the last snapshot could not be saved: {}", failure.text);
+        (counts && !self.holds_nothing_new()).then(|| Reason::new(ReasonCode::SaveFailed, text))
+    }
+
+    /// The agents replace a member only if its vote says that its data is lost.
+    fn needed_replacement(&self) -> Option<Reason> {
+        let is_replaced = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
+        self.my_member().filter(|_| self.is_at_rest() && !is_replaced)?;
+        let known = &self.core.known;
+        let is_unable =
+            self.ctrl.plan.as_ref().is_some_and(|pin| known.unable.contains(&pin.sha256));
+        let text = if self.runs_without_a_log() {
+            "its write-ahead log was deleted while etcd was running"
+        } else if is_unable && self.nobody_ran() && known.shortage().is_none() {
+            "it missed the restore and cannot read the plan or its snapshot"
+        } else if self.ran_here() && self.is_stopped() && self.data_state() == DataState::Unreadable
+        {
+            "its data directory cannot be read"
+        } else {
+            return None;
+        };
+        let text = format!("{} must be replaced: {text}", self.core.me.name);
+        Some(Reason::new(ReasonCode::ReplaceNeeded, text))
+    }
+}

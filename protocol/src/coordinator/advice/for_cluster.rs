@@ -1,0 +1,238 @@
+//! The actions for the cluster as a whole: restores that wait, the pause, snapshots, membership and alarms.
+
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    reported::AgentReports,
+};
+use crate::{
+    coordinator::{
+        alarms::RaisedAlarm,
+        cluster_view::ClusterView,
+        outlook::{ClusterState, NextStep},
+        policy::Mode,
+    },
+    observation::AlarmKind,
+    reason::ReasonCode,
+    registry::{ApprovalReason, Phase, WaitingFor, adoption},
+    source,
+    vote::Health,
+};
+use alloc::{
+    format,
+    string::{String, ToString},
+    vec,
+    vec::Vec,
+};
+
+const UNSAVED: &str = "the writes after the restored snapshot";
+
+impl ClusterView<'_> {
+    pub(super) fn cluster_actions(&self, reports: &AgentReports) -> Vec<OperatorAction> {
+        let single = [
+            self.for_pause(),
+            self.for_doubt(),
+            self.for_question(),
+            self.for_blocked_attempt(reports),
+            self.for_lost_quorum(),
+            self.for_stuck_restore(),
+        ];
+        let mut actions: Vec<_> = single.into_iter().flatten().collect();
+        if self.ctrl.opened && self.quorum_is_proven() {
+            actions.extend(self.for_snapshots(reports));
+            actions.extend(self.for_unknown_members());
+            for action in self.raised_alarms().iter().flat_map(|raised| self.for_alarm(raised)) {
+                let is_new =
+                    actions.iter().all(|it| (&it.argv, &it.node) != (&action.argv, &action.node));
+                actions.extend(is_new.then_some(action));
+            }
+        }
+        actions
+    }
+
+    /// A pause with an end needs nobody, unless it delays a repair.
+    fn for_pause(&self) -> Option<OperatorAction> {
+        let is_needed = self.ctrl.paused_until.is_none() || self.next().0 != NextStep::Nothing;
+        self.pause().filter(|_| is_needed)?;
+        let action =
+            OperatorAction::new(ReasonCode::Paused, "end the pause", &["requorum", "resume"]);
+        Some(action.only_if(PreconditionKind::MaintenanceOver, None, "the maintenance is over"))
+    }
+
+    /// The text comes from the record, like the command, because the leader's report may show an earlier question.
+    fn for_question(&self) -> Option<OperatorAction> {
+        let parked @ WaitingFor::Approval(why) = self.ctrl.parked? else { return None };
+        let about = (why == ApprovalReason::Salvage).then(|| self.asked_about()).flatten();
+        let question: String = match why {
+            _ if self.is_approved(parked, about) => return None,
+            ApprovalReason::NoSource => return None,
+            ApprovalReason::Ask => "REQUORUM_MODE requires it".into(),
+            ApprovalReason::Loss => "it would lose more than REQUORUM_MAX_LOSS allows".into(),
+            ApprovalReason::Salvage => {
+                let name = about.map_or_else(|| "a member".into(), |seat_id| self.name(seat_id));
+                format!("{name} has newer data that cannot be saved (see `requorum explain`)")
+            }
+            ApprovalReason::Doubt => "it would skip a newer, doubtful snapshot or use an imported \
+                                      one (see `requorum explain`)"
+                .into(),
+        };
+        let text = format!("the restore needs approval because {question}");
+        let argv = ["requorum", "approve", &self.ctrl.attempt.to_string()];
+        Some(OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv).losing(UNSAVED, None))
+    }
+
+    fn for_doubt(&self) -> Option<OperatorAction> {
+        let waits = matches!(
+            self.ctrl.parked,
+            Some(WaitingFor::Approval(ApprovalReason::Doubt | ApprovalReason::NoSource))
+        );
+        let (key, doubt) = self.latest_doubt().filter(|(key, _)| {
+            let is_open = waits && !adoption::includes_key(&self.ctrl.adopted, key);
+            is_open || self.report_doubtful_snapshot().is_some()
+        })?;
+        let (doubt, because) = (doubt.name(), "the data was checked");
+        let text = format!("the latest snapshot is doubtful ({doubt}); allow restores to use it");
+        let argv = ["requorum", "snapshot", "adopt", &key, "--force", doubt, "--because", because];
+        let action = OperatorAction::new(ReasonCode::DoubtfulSnapshot, text, &argv);
+        Some(action.only_if(PreconditionKind::DataCorrect, None, "its data is correct"))
+    }
+
+    /// `abort` for a request that cannot be carried out, or for an attempt that cannot use data that came back.
+    fn for_blocked_attempt(&self, reports: &AgentReports) -> Option<OperatorAction> {
+        let reason = if let Some(request) = &self.ctrl.request {
+            let named = request.source.as_deref();
+            let doubt = reports.any(ReasonCode::DoubtfulSnapshot);
+            reports
+                .any(ReasonCode::EtcdTooOld)
+                .or_else(|| named.and_then(|_| reports.any(ReasonCode::EtcdRefuses)))
+                .or_else(|| named.and_then(|_| reports.any(ReasonCode::NoSnapshot)))
+                .or_else(|| doubt.filter(|it| named.is_some_and(|key| it.text.contains(key))))
+                .filter(|_| self.ctrl.opened || request.attempt.is_none())?
+        } else {
+            let is_back = self.ctrl.seats.iter().any(|seat| {
+                let fence = self.records.seat(seat.id).fence.as_ref();
+                let has_data = self.vote(seat.id).is_some_and(|it| it.health == Health::Stopped);
+                has_data && fence.is_some_and(|fence| fence.log.is_none())
+            });
+            reports
+                .any(ReasonCode::NoSnapshot)
+                .filter(|_| is_back && self.ctrl.phase == Phase::Fencing)?
+        };
+        Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
+    }
+
+    /// A lost quorum that the agents may not repair, or keep failing to.
+    fn for_lost_quorum(&self) -> Option<OperatorAction> {
+        let ctrl = self.ctrl;
+        if self.cluster_state() != ClusterState::QuorumLost || ctrl.request.is_some() {
+            return None;
+        }
+        let waits = matches!(self.next().0, NextStep::AwaitRequest(_) | NextStep::AwaitOperator)
+            && ctrl.phase != Phase::Fencing;
+        let (code, why) = if waits && self.policy().mode == Mode::Off {
+            (ReasonCode::QuorumLost, "REQUORUM_MODE is off")
+        } else if waits && ctrl.drift.is_some() {
+            (ReasonCode::MembershipDrift, "etcd's voters may differ from the records")
+        } else {
+            let text = format!(
+                "{} attempts in a row did not bring quorum back; find out why",
+                ctrl.aborts
+            );
+            let argv = ["requorum", "history", "--last"];
+            return (ctrl.aborts > 1)
+                .then(|| OperatorAction::new(ReasonCode::CoolingDown, text, &argv));
+        };
+        let text = format!("no restore begins automatically because {why}");
+        let argv = ["requorum", "restore", "--because", "quorum is lost"];
+        Some(OperatorAction::new(code, text, &argv).losing(UNSAVED, None))
+    }
+
+    /// A restore that the agents have started over, because its members did not come up.
+    fn for_stuck_restore(&self) -> Option<OperatorAction> {
+        let ctrl = self.ctrl;
+        let origin = if ctrl.began_empty() { 0 } else { source::lineage(ctrl) };
+        let opened = self.observation.persistent_state.opened;
+        let is_repeated = !ctrl.opened && ctrl.inc > opened.max(origin) + 1;
+        let text =
+            "the restored members did not come up, and the agents started over; find out why";
+        is_repeated.then(|| {
+            OperatorAction::new(ReasonCode::Restoring, text, &["requorum", "history", "--last"])
+        })
+    }
+
+    fn for_snapshots(&self, reports: &AgentReports) -> impl Iterator<Item = OperatorAction> {
+        let healthy = self.ctrl.seats.iter().find(|seat| self.votes_healthy(seat.id));
+        let save = |code, text| {
+            Some(OperatorAction::new(code, text, &["requorum", "save"]).on(&healthy?.name))
+        };
+        let never_saves = self.timers().snapshot.0 == 0 && reports.backup.saved.is_none();
+        let actions = [
+            self.unreadable_save_row().map(|why| {
+                OperatorAction::new(
+                    why.code,
+                    "rewrite the row `save`",
+                    &["requorum", "repair-table"],
+                )
+            }),
+            self.overdue_save(reports).and_then(|why| save(why.code, "snapshots are overdue")),
+            save(
+                ReasonCode::NoSnapshot,
+                "REQUORUM_SNAPSHOT_INTERVAL is 0, so save a snapshot yourself",
+            )
+            .filter(|_| never_saves),
+            reports.failed_rehearsal.as_ref().map(|(node, _)| {
+                let text = "the last rehearsal failed, so a restore may fail too";
+                let argv = ["requorum", "snapshot", "rehearse"];
+                OperatorAction::new(ReasonCode::RehearsalFailed, text, &argv).on(node)
+            }),
+        ];
+        actions.into_iter().flatten()
+    }
+
+    /// etcd's members that have no seat or no agent.
+    fn for_unknown_members(&self) -> impl Iterator<Item = OperatorAction> {
+        let unattended = self.ctrl.unattended.iter().filter(|_| self.is_at_rest());
+        let unattended =
+            unattended.map(|it| (ReasonCode::UnattendedMember, it.id.to_string(), &*it.peer_url));
+        let added = self.unrecorded_voters();
+        let added = added.map(|(id, url)| (ReasonCode::MembershipDrift, id.into(), url));
+        unattended.chain(added).filter_map(|(code, id, url)| {
+            let text = format!(
+                "etcd member {id} at {url} has no agent; start one there, or remove the member"
+            );
+            let action = self.etcdctl(code, text, &["member", "remove", &id])?;
+            Some(action.only_if(PreconditionKind::MemberUnwanted, None, "it is no longer needed"))
+        })
+    }
+
+    fn for_alarm(&self, raised: &RaisedAlarm) -> Vec<OperatorAction> {
+        let (code, text) = (ReasonCode::EtcdAlarm, format!("etcd accepts no writes: {raised}"));
+        let mut actions = match raised.alarm.kind {
+            AlarmKind::NoSpace => {
+                let compact = OperatorAction::new(code, &text, &["requorum", "compact"]);
+                let then = "then release the space, or raise --quota-backend-bytes";
+                let defrag = OperatorAction::new(code, then, &["requorum", "defrag"]);
+                let mut actions = vec![compact.losing("etcd's history of earlier revisions", None)];
+                actions.extend(self.ctrl.seats.iter().map(|seat| defrag.clone().on(&seat.name)));
+                actions
+            }
+            AlarmKind::Corrupt => Vec::from_iter(raised.name.as_deref().and_then(|name| {
+                let replace = self.replace_action(self.ctrl.seat_named(name)?, text.clone())?;
+                let condition = "its hash is the odd one in `etcdctl endpoint hashkv --cluster`";
+                let kind = PreconditionKind::MemberBroken;
+                Some(OperatorAction { code, ..replace }.only_if(kind, Some(name), condition))
+            })),
+        };
+        let disarm = self.etcdctl(code, format!("{text}; {}", raised.cure), &["alarm", "disarm"]);
+        actions.extend(disarm.filter(|_| raised.by_hand).map(|action| {
+            action.only_if(PreconditionKind::DataCorrect, None, "the data is correct")
+        }));
+        actions
+    }
+
+    /// A call of etcdctl on the node of a healthy member.
+    fn etcdctl(&self, code: ReasonCode, text: String, words: &[&str]) -> Option<OperatorAction> {
+        let seat = self.ctrl.seats.iter().find(|seat| self.votes_healthy(seat.id))?;
+        let argv = [&["etcdctl"], words, &["--endpoints", &seat.client_url]].concat();
+        Some(OperatorAction::new(code, text, &argv).on(&seat.name))
+    }
+}

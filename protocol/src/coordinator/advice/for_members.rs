@@ -1,0 +1,198 @@
+//! The actions for one member, from its record and its vote.
+
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    reported::AgentReports,
+};
+use crate::{
+    cluster::{Seat, SeatId},
+    coordinator::{cluster_view::ClusterView, outlook::MemberState, policy::Mode},
+    reason::ReasonCode,
+    vote::{Health, Vote},
+};
+use alloc::{format, string::String, vec, vec::Vec};
+
+impl ClusterView<'_> {
+    pub(super) fn member_actions(
+        &self,
+        seat: &Seat,
+        reports: &AgentReports,
+    ) -> Vec<OperatorAction> {
+        let Some(vote) = self.vote(seat.id) else { return self.for_silent_agent(seat) };
+        let name = &seat.name;
+        if self.is_attested_away(seat.id) {
+            return vec![new_machine(name, "restart")];
+        }
+        let mut actions = self.for_node(name, vote, reports);
+        let ran = self.records.seat(seat.id).ran.as_ref().filter(|ran| ran.inc == self.ctrl.inc);
+        if let Some(ran) = ran.filter(|ran| ran.instance != vote.instance)
+            && !self.records.is_attested(seat.id, self.ctrl.inc)
+        {
+            let (old, new) = (&ran.instance, &vote.instance);
+            let text = format!(
+                "the machine id of {name} changed from {old} to {new}; if it still has its disk, set \
+                 REQUORUM_INSTANCE={old} there and restart the agent"
+            );
+            actions.extend(self.attest_action(seat, ReasonCode::MachineChanged, text));
+        }
+        actions.extend(self.for_failed_member(seat, vote, reports));
+        actions
+    }
+
+    fn for_silent_agent(&self, seat: &Seat) -> Vec<OperatorAction> {
+        let (name, inc) = (&seat.name, self.ctrl.inc);
+        let state = self.member_state(seat.id);
+        if state == MemberState::Dead {
+            return vec![new_machine(name, "start")];
+        }
+        if let Some(why) = self.unreadable_vote(seat.id).filter(|_| state == MemberState::Unknown) {
+            let argv = ["requorum", "doctor"];
+            return vec![
+                OperatorAction::new(ReasonCode::RecordUnreadable, why, &argv)
+                    .on(&self.core.me.name),
+            ];
+        }
+        if state != MemberState::Unreachable || (seat.id == self.seat_id && !self.core.observes) {
+            return Vec::new();
+        }
+        let code = if inc == 0 { ReasonCode::NotFounded } else { ReasonCode::WaitingForMachine };
+        let text =
+            format!("start the agent on {name}, after starting or replacing its machine if needed");
+        let mut actions =
+            vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
+        // `attest` is refused after a shorter silence; without an agent the command itself waits
+        let is_silent =
+            self.core.observes || self.core.known.votes.unchanged_for(seat.id) >= self.timers().lin;
+        if is_silent && (self.ctrl.is_member(seat.id) || self.is_joining(seat.id)) {
+            actions.extend(self.attest_action(seat, code, format!("or continue without {name}")));
+        }
+        actions
+    }
+
+    fn attest_action(&self, seat: &Seat, code: ReasonCode, text: String) -> Option<OperatorAction> {
+        let (name, machine) = (&seat.name, self.records.seat(seat.id).starter(self.ctrl.inc)?);
+        let argv = ["requorum", "attest", name, "--because", "the machine is gone"];
+        let condition = format!("machine {machine} is permanently gone, with its disk");
+        let action = OperatorAction::new(code, text, &argv);
+        Some(action.only_if(PreconditionKind::MachineGone, Some(name), condition))
+    }
+
+    /// What must be done on the member's own node.
+    fn for_node(&self, name: &str, vote: &Vote, reports: &AgentReports) -> Vec<OperatorAction> {
+        let action =
+            |code, text: String, argv: &[&str]| OperatorAction::new(code, text, argv).on(name);
+        let doctor = |code, text| action(code, text, &["requorum", "doctor"]);
+        let stopped = (vote.health == Health::StoppedByOperator).then(|| {
+            // agents of earlier releases do not report their unit
+            let unit = reports.units.get(name).or_else(|| reports.units.values().next());
+            let argv = ["systemctl", "start", unit.map_or("etcd-member.service", String::as_str)];
+            action(ReasonCode::StoppedByOperator, format!("an operator stopped {name}"), &argv)
+                .only_if(PreconditionKind::MaintenanceOver, Some(name), "the maintenance is over")
+        });
+        let unmounted = (vote.health == Health::Unmounted).then(|| {
+            let text = format!("the data volume of {name} is not mounted, or is read-only");
+            let condition = "the volume is attached and listed in /etc/fstab";
+            action(ReasonCode::DataLost, text, &["mount", "--all"]).only_if(
+                PreconditionKind::CauseFixed,
+                Some(name),
+                condition,
+            )
+        });
+        let conflict = vote.conflict.as_ref().map(|why| {
+            let text = format!("a restore cannot use {name}: {why}");
+            action(ReasonCode::SettingsConflict, text, &["systemctl", "restart", "requorum"])
+                .once_fixed_on(name)
+        });
+        let full = vote.full.as_ref().map(|why| {
+            // an agent that no longer saves would not notice the free space
+            let verb = if vote.health == Health::Healthy { "save" } else { "doctor" };
+            action(
+                ReasonCode::NoSpace,
+                format!("free disk space on {name}: {why}"),
+                &["requorum", verb],
+            )
+            .once_fixed_on(name)
+        });
+        let error = vote.etcd_error.as_ref().filter(|_| vote.health != Health::DataLost);
+        let failed = error.map(|why| {
+            doctor(ReasonCode::EtcdFailed, format!("{name}: its etcd ended with: {why}"))
+        });
+        let is_unexplained = failed.is_none()
+            && (vote.health == Health::NoQuorum || self.is_joining(vote.seat_id))
+            && self.fails_beside_a_quorum(vote);
+        let cut_off = is_unexplained.then(|| {
+            let text = format!("{name} does not join the quorum; check its etcd and the network");
+            doctor(ReasonCode::Degraded, text)
+        });
+        [stopped, unmounted, conflict, full, failed, cut_off].into_iter().flatten().collect()
+    }
+
+    fn is_joining(&self, seat_id: SeatId) -> bool {
+        self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id)
+    }
+
+    /// Whether a member has failed for longer than a restart takes, or a replacement if one is in progress.
+    fn fails_beside_a_quorum(&self, vote: &Vote) -> bool {
+        let timers = self.timers();
+        let joins = self.is_joining(vote.seat_id);
+        let limit = if joins { timers.replace + timers.restore } else { timers.confirm.times(2) };
+        let is_long = |since| self.now.since(since) >= limit;
+        self.is_at_rest()
+            && self.quorum_is_proven()
+            && self.failing_since(vote.seat_id).is_some_and(is_long)
+    }
+
+    /// `replace` for a member that the agents do not replace by themselves.
+    fn for_failed_member(
+        &self,
+        seat: &Seat,
+        vote: &Vote,
+        reports: &AgentReports,
+    ) -> Option<OperatorAction> {
+        let name = &seat.name;
+        if vote.health == Health::DataLost || self.candidate(seat).is_some() {
+            let text = format!("{name} needs a new member, and REQUORUM_MODE is off");
+            return self.replace_action(seat, text).filter(|_| self.policy().mode == Mode::Off);
+        }
+        if let Some(reason) = reports.of(name, ReasonCode::ReplaceNeeded) {
+            return self.replace_action(seat, reason.text.as_ref().into());
+        }
+        // a learner may still run after its replacement was cancelled
+        let is_left_over = !self.ctrl.is_member(seat.id)
+            && self.ctrl.drift.is_none()
+            && self.ctrl.unattended.is_empty()
+            && self.fails_beside_a_quorum(vote);
+        if self.is_unlisted(seat.id) || is_left_over {
+            return self
+                .replace_action(seat, format!("{name} was removed from etcd; add it again"));
+        }
+        let is_foreign = reports.of(name, ReasonCode::Foreign).is_some();
+        let has_data = matches!(vote.health, Health::NoQuorum | Health::Stopped);
+        let (kind, condition) = if vote.health == Health::Unmounted || is_foreign {
+            (PreconditionKind::VolumeGone, "its data volume is permanently gone")
+        } else if has_data && self.fails_beside_a_quorum(vote) {
+            (PreconditionKind::MemberBroken, "it cannot be repaired in place")
+        } else {
+            return None;
+        };
+        let action =
+            self.replace_action(seat, format!("{name} can be rebuilt from the other members"));
+        Some(action?.only_if(kind, Some(name), condition))
+    }
+
+    /// `None` while the command would be refused.
+    pub(super) fn replace_action(&self, seat: &Seat, text: String) -> Option<OperatorAction> {
+        let argv = ["requorum", "replace", &seat.name];
+        let is_accepted = self.is_at_rest() && self.decide_replace(seat.id, String::new()).is_ok();
+        is_accepted.then(|| OperatorAction::new(ReasonCode::ReplaceNeeded, text, &argv))
+    }
+}
+
+fn new_machine(name: &str, verb: &str) -> OperatorAction {
+    let text = format!("the machine of {name} was attested to be gone and must be replaced");
+    let condition = "it is a new machine, or has a new REQUORUM_INSTANCE and empty state and data \
+                     directories";
+    OperatorAction::new(ReasonCode::Fenced, text, &["systemctl", verb, "requorum"])
+        .on(name)
+        .only_if(PreconditionKind::MachineReplaced, Some(name), condition)
+}

@@ -1,0 +1,75 @@
+//! Tells operators whether the cluster is protected, and which commands to run.
+//!
+//! In: the latest view and the reports of all agents. Out: [`Advice`]. No decision of the agents depends on it.
+//!
+//! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
+//! from `for_members` and `for_cluster`, which read records and votes, and from `reported`, for what only one agent
+//! knows. `findings` adds such reasons to this agent's report.
+
+mod action;
+mod backup;
+mod findings;
+mod for_cluster;
+mod for_members;
+mod protection;
+mod reported;
+
+pub use action::{OperatorAction, Precondition, PreconditionKind};
+pub use backup::BackupState;
+pub use protection::Protection;
+pub use reported::AgentReports;
+
+use crate::{
+    coordinator::state::Coordinator,
+    reason::{Reason, ReasonCode},
+    time::{Moment, Span},
+};
+use alloc::{vec, vec::Vec};
+
+/// Whether the cluster is protected, and what an operator has to do.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Advice {
+    /// Whether a lost quorum would be restored.
+    pub protection: Protection,
+    /// The commands to run. Several for one problem are alternatives if their preconditions differ.
+    pub actions: Vec<OperatorAction>,
+}
+
+impl Coordinator {
+    /// The advice at this moment.
+    pub fn advice(&self, now: Moment, reports: &AgentReports) -> Advice {
+        let view = self.last_view(now).and_then(|view| view.why_unknown().map_or(Ok(view), Err));
+        let view = match view {
+            Ok(view) => view,
+            Err(why) => return self.advice_without_view(why, reports),
+        };
+        let mut actions = view.cluster_actions(reports);
+        actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
+        reported::add_remedies(&mut actions, &reports.reasons);
+        actions.sort_by_key(OperatorAction::only_diagnoses);
+        Advice { protection: view.protection(reports), actions }
+    }
+
+    /// Whether this agent, which has run for `uptime`, has not had the time yet to claim its seat and read the votes.
+    pub fn is_starting(&self, now: Moment, uptime: Span) -> bool {
+        let has_voted = self.last_view(now).is_ok_and(|view| {
+            view.vote(view.seat_id).is_some_and(|vote| vote.nonce == self.me.nonce)
+        });
+        !self.observes && !has_voted && uptime < self.policy.timers.lin.times(2)
+    }
+
+    fn advice_without_view(&self, why: Reason, reports: &AgentReports) -> Advice {
+        let name = &self.me.name;
+        let mut own = reports.reasons.clone();
+        own.retain(|(node, reason)| node == name && reason.code != why.code);
+        own.insert(0, (name.clone(), why.clone()));
+        // the test of the stores fails for the same cause
+        if own.iter().any(|(_, reason)| reason.code == ReasonCode::StoreUnreachable) {
+            own.retain(|(_, reason)| reason.code != ReasonCode::StoresUnproven);
+        }
+        let mut actions = Vec::from_iter(self.action_without_records(&why, reports));
+        reported::add_remedies(&mut actions, &own);
+        let protection = Protection { gaps: vec![why], needs_approval: false, unsaved: None };
+        Advice { protection, actions }
+    }
+}

@@ -1,0 +1,127 @@
+//! Answers one question: if quorum were lost now, would the agents restore the cluster, and from how recent a snapshot?
+
+use super::reported::AgentReports;
+use crate::{
+    cluster::blocking,
+    coordinator::{cluster_view::ClusterView, outlook::ClusterState, policy::Mode},
+    limits::TURNS_MISSED,
+    reason::{Reason, ReasonCode},
+    time::Span,
+};
+use alloc::{format, string::String, vec, vec::Vec};
+
+/// An agent that reports one of these cannot be relied on to save or to restore.
+const DISABLING: [ReasonCode; 7] = [
+    ReasonCode::BucketLost,
+    ReasonCode::CertificateExpired,
+    ReasonCode::EtcdRefuses,
+    ReasonCode::NoSpace,
+    ReasonCode::RegistryOutdated,
+    ReasonCode::SaveFailed,
+    ReasonCode::StoreUnreachable,
+];
+
+/// Whether the agents would restore the cluster if it lost quorum now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Protection {
+    /// Why they would not, or only from an outdated snapshot. Empty: the cluster is protected.
+    pub gaps: Vec<Reason>,
+    /// The settings require an approval for every restore.
+    pub needs_approval: bool,
+    /// The age of the oldest write that is in no snapshot: zero if there is none, `None` if it is unknown.
+    pub unsaved: Option<Span>,
+}
+
+impl ClusterView<'_> {
+    pub(super) fn protection(&self, reports: &AgentReports) -> Protection {
+        let gap = |code, text: &'static str| vec![Reason::new(code, text)];
+        let gaps = match self.cluster_state() {
+            ClusterState::Healthy | ClusterState::Degraded => {
+                let mut gaps = self.restore_gaps();
+                gaps.extend(self.snapshot_gaps(reports));
+                gaps.extend(DISABLING.iter().filter_map(|code| reports.any(*code)).cloned());
+                gaps
+            }
+            ClusterState::Founding => gap(
+                ReasonCode::NotFounded,
+                "the agents have not adopted or created the cluster yet",
+            ),
+            ClusterState::Stopped => gap(ReasonCode::StoppedByOperator, "operators stopped etcd"),
+            ClusterState::QuorumLost => gap(ReasonCode::QuorumLost, "the cluster has lost quorum"),
+            ClusterState::Restoring => gap(ReasonCode::Restoring, "a restore is in progress"),
+            ClusterState::Unknown => gap(ReasonCode::Blind, "no agent reports a quorum"),
+        };
+        let unsaved = self.unsaved_for(&reports.backup, reports.unix_time);
+        Protection { gaps, needs_approval: self.policy().mode == Mode::Ask, unsaved }
+    }
+
+    /// What would keep a restore from beginning or from being committed.
+    fn restore_gaps(&self) -> Vec<Reason> {
+        let ctrl = self.ctrl;
+        let gap = |code, text: String| Reason::new(code, text);
+        let off = "REQUORUM_MODE is off, which disables automatic recovery; set it to `automatic` \
+                   or `ask` and restart the agents";
+        let fenceable = ctrl.members.iter().filter(|member| {
+            self.vote(member.seat_id).is_some()
+                || self.records.is_attested(member.seat_id, ctrl.inc)
+        });
+        let (fenceable, needed) = (fenceable.count(), blocking(ctrl.members.len()));
+        let unfenced =
+            format!("a restore must stop {needed} voters, but agents can stop {fenceable}");
+        let unattended = ctrl.unattended.iter().filter(|member| !member.learner).count();
+        let gaps = [
+            self.pause().map(|why| gap(ReasonCode::Paused, format!("automation is paused: {why}"))),
+            (self.policy().mode == Mode::Off).then(|| gap(ReasonCode::ApprovalNeeded, off.into())),
+            ctrl.drift.as_ref().map(|_| {
+                let text =
+                    "etcd's voters differ from the records, which disables automatic restores";
+                gap(ReasonCode::MembershipDrift, text.into())
+            }),
+            (unattended > 0).then(|| {
+                let text = format!("no agent can stop {unattended} of etcd's voters for a restore");
+                gap(ReasonCode::UnattendedMember, text)
+            }),
+            self.too_few_nodes(None).or_else(|| {
+                (fenceable < needed).then(|| gap(ReasonCode::EvidenceMissing, unfenced))
+            }),
+        ];
+        gaps.into_iter().flatten().collect()
+    }
+
+    /// Why there may be no recent snapshot to restore.
+    fn snapshot_gaps(&self, reports: &AgentReports) -> impl Iterator<Item = Reason> {
+        let none = || Reason::new(ReasonCode::NoSnapshot, "no usable snapshot is known yet");
+        let gaps = [
+            self.unreadable_save_row(),
+            self.report_doubtful_snapshot().map(|_| {
+                let text = "the latest snapshot is doubtful, so a restore would wait for approval";
+                Reason::new(ReasonCode::DoubtfulSnapshot, text)
+            }),
+            self.overdue_save(reports).or_else(|| reports.backup.saved.is_none().then(none)),
+            reports.failed_rehearsal.as_ref().map(|(node, why)| {
+                let text = format!("the last rehearsal failed on {node}: {why}");
+                Reason::new(ReasonCode::RehearsalFailed, text)
+            }),
+        ];
+        gaps.into_iter().flatten()
+    }
+
+    pub(super) fn unreadable_save_row(&self) -> Option<Reason> {
+        let text = "the row `save` of the lock table cannot be decoded, so no snapshots are saved";
+        self.records.save_unreadable.then(|| Reason::new(ReasonCode::RecordUnreadable, text))
+    }
+
+    /// Saves that hang, or stop for an unknown cause. The limit leaves another agent time to take them over.
+    pub(super) fn overdue_save(&self, reports: &AgentReports) -> Option<Reason> {
+        let is_explained = self.records.save_unreadable
+            || self.report_doubtful_snapshot().is_some()
+            || reports.any(ReasonCode::SaveFailed).is_some();
+        let interval = Some(self.timers().snapshot).filter(|it| it.0 > 0 && !is_explained)?;
+        let period =
+            self.records.save.as_ref().map_or(interval, |saver| saver.period.max(interval));
+        let limit = period.times(TURNS_MISSED + 2);
+        let text = format!("writes older than {} s are in no snapshot", limit.0 / 1000);
+        (self.unsaved_for(&reports.backup, reports.unix_time)? > limit)
+            .then(|| Reason::new(ReasonCode::SaveFailed, text))
+    }
+}

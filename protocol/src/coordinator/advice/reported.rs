@@ -1,0 +1,88 @@
+//! What the agents report besides their votes, and the actions that follow from a reason's code alone.
+
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    backup::BackupState,
+};
+use crate::{
+    coordinator::state::Coordinator,
+    observation::LogState,
+    reason::{EndedBy, Reason, ReasonCode, Remedy},
+};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+
+/// The reports of the running agents, including this one. Members are named.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AgentReports {
+    /// The reasons of each member's agent.
+    pub reasons: Vec<(String, Reason)>,
+    /// The systemd unit of each member's etcd.
+    pub units: BTreeMap<String, String>,
+    /// On which member's node the latest rehearsal failed, and why.
+    pub failed_rehearsal: Option<(String, String)>,
+    /// The result of [`Coordinator::backup_state`].
+    pub backup: BackupState,
+    /// The present time, in seconds since 1970.
+    pub unix_time: u64,
+}
+
+impl AgentReports {
+    /// A reason with this code from any agent.
+    pub(super) fn any(&self, code: ReasonCode) -> Option<&Reason> {
+        self.reasons.iter().map(|(_, reason)| reason).find(|reason| reason.code == code)
+    }
+
+    pub(super) fn of(&self, member: &str, code: ReasonCode) -> Option<&Reason> {
+        let found = self.reasons.iter().find(|(node, it)| node == member && it.code == code);
+        found.map(|(_, reason)| reason)
+    }
+}
+
+/// Adds the command that each reason's code declares, unless there is a more specific action for that code.
+pub(super) fn add_remedies(actions: &mut Vec<OperatorAction>, reasons: &[(String, Reason)]) {
+    let covered: Vec<ReasonCode> = actions.iter().map(|action| action.code).collect();
+    for (node, Reason { code, text }) in reasons.iter().filter(|it| !covered.contains(&it.1.code)) {
+        let EndedBy::Operator(remedy) = code.ended_by() else { continue };
+        let is_repeated = actions.iter().any(|action| action.text == *text);
+        let action = |argv| OperatorAction::new(*code, text.clone(), argv);
+        actions.extend(match remedy {
+            Remedy::FromRecords => None,
+            Remedy::Run(argv) => (!is_repeated).then(|| action(argv).on(node)),
+            Remedy::FixThenRun(argv) => Some(action(argv).once_fixed_on(node)),
+        });
+    }
+}
+
+impl Coordinator {
+    /// What to do if the cluster's records do not exist or cannot be decoded.
+    pub(super) fn action_without_records(
+        &self,
+        why: &Reason,
+        reports: &AgentReports,
+    ) -> Option<OperatorAction> {
+        let name = &self.me.name;
+        let text = &reports.of(name, why.code).unwrap_or(why).text;
+        let action = |argv| OperatorAction::new(why.code, text.clone(), argv).on(name);
+        if matches!(why.code, ReasonCode::RecordUnreadable | ReasonCode::RegistryLost) {
+            return Some(action(&["requorum", "repair-table"]).only_if(
+                PreconditionKind::TableRestored,
+                None,
+                "you have restored the lock table from a backup \
+                 (docs/operations.md#restore-the-lock-table)",
+            ));
+        }
+        let (_, observation) =
+            self.known.observation.as_ref().filter(|_| why.code == ReasonCode::NotFounded)?;
+        if observation.data.log == LogState::Missing {
+            let condition = "you want a new, empty cluster and no agent is running there";
+            let found = action(&["requorum", "agent", "--bootstrap"]);
+            return (!self.policy.bootstrap)
+                .then(|| found.only_if(PreconditionKind::NewCluster, None, condition));
+        }
+        Some(action(if self.observes {
+            &["systemctl", "start", "requorum"]
+        } else {
+            &["requorum", "doctor"]
+        }))
+    }
+}

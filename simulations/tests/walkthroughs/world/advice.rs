@@ -1,0 +1,111 @@
+//! Prints the advice of `status`, and follows it at the end of every walkthrough.
+
+use super::World;
+use protocol::{
+    coordinator::{Advice, AgentReports, ClusterState, Mode, OperatorAction},
+    reason::ReasonCode,
+};
+
+impl World {
+    /// The state and the advice of each agent that runs.
+    fn advice(&self) -> Vec<(Option<ClusterState>, Advice)> {
+        let agents = self.agents.iter().filter(|agent| !agent.paused);
+        let agents: Vec<_> =
+            agents.map(|it| (it, self.machines[it.machine].moment(self.now))).collect();
+        let mut reports = AgentReports { unix_time: self.now / 1000, ..AgentReports::default() };
+        for (agent, now) in &agents {
+            let reasons = agent.notes.iter().cloned().chain(agent.core.findings(*now));
+            reports
+                .reasons
+                .extend(reasons.map(|it| (self.machines[agent.machine].name.clone(), it)));
+            let backup =
+                agent.core.backup_state(*now, reports.unix_time, vec![reports.backup.clone()]);
+            reports.backup = backup.unwrap_or(reports.backup);
+        }
+        let advice = agents.iter().map(|(agent, now)| {
+            (agent.core.outlook(*now).ok().map(|it| it.state), agent.core.advice(*now, &reports))
+        });
+        advice.collect()
+    }
+
+    /// Handles `advice`.
+    pub(super) fn show_advice(&mut self) {
+        let (_, Advice { protection, actions }) = self.advice().swap_remove(0);
+        let gaps: Vec<&str> = protection.gaps.iter().map(|gap| gap.code.name()).collect();
+        let unprotected = format!("not protected: {}", gaps.join(", "));
+        self.lines.push(if gaps.is_empty() { "protected".into() } else { unprotected });
+        for OperatorAction { node, argv, precondition, .. } in actions {
+            let condition = precondition.map(|it| format!(" if {}", it.kind.name()));
+            let node = node.as_deref().unwrap_or("any node");
+            self.lines.push(format!(
+                "on {node}{}: {}",
+                condition.unwrap_or_default(),
+                argv.join(" ")
+            ));
+        }
+    }
+
+    /// Whatever state a walkthrough ends in, the suggested commands must lead to a healthy and protected cluster, or
+    /// to lasting advice that cannot be followed here, such as a change of settings.
+    pub(super) fn follow_advice(&mut self) {
+        let timers = self.policy.timers;
+        let deadline = self.now + timers.restore.times(8).0;
+        let (mut before, mut given) = (Vec::new(), Vec::new());
+        while self.now < deadline {
+            let advice = self.advice();
+            let is_off = self.policy.mode == Mode::Off;
+            let is_well = |(state, advice): &(_, Advice)| {
+                let mut gaps = advice.protection.gaps.iter();
+                *state == Some(ClusterState::Healthy)
+                    && advice.actions.is_empty()
+                    && gaps.all(|gap| is_off && gap.code == ReasonCode::ApprovalNeeded)
+            };
+            if advice.iter().all(is_well) {
+                return;
+            }
+            let actions: Vec<_> = advice.into_iter().flat_map(|(_, it)| it.actions).collect();
+            actions.iter().for_each(check_command);
+            if let Some(action) = actions.iter().find(|action| before.contains(*action)) {
+                let Some(order) = self.order_for(action) else { return };
+                self.run_command(&order);
+                given.push(order);
+            }
+            before = actions;
+            self.run(timers.lin, |_| false);
+        }
+        panic!("the advice leads nowhere: after {given:?} it is {:?}", self.advice());
+    }
+
+    /// The walkthrough's command for an action.
+    fn order_for(&self, action: &OperatorAction) -> Option<String> {
+        let words: Vec<&str> = action.argv.iter().map(String::as_str).collect();
+        let node = action.node.as_deref().unwrap_or_default();
+        let machine = || self.machines.iter().rposition(|it| it.name == node && !it.terminated);
+        Some(match words[..] {
+            ["requorum", verb @ ("approve" | "abort" | "resume"), ..] => verb.into(),
+            ["requorum", "restore", "--because", _] => "restore".into(),
+            ["requorum", "replace", name] => format!("replace {name}"),
+            ["systemctl", "start", "requorum"] if action.precondition.is_none() => {
+                machine().filter(|at| self.agents.iter().all(|agent| agent.machine != *at))?;
+                format!("start-agent {node}")
+            }
+            ["systemctl", "start", "etcd-member.service"] => format!("operator-starts {node}"),
+            _ => return None,
+        })
+    }
+}
+
+fn check_command(action: &OperatorAction) {
+    let asserts = action
+        .argv
+        .iter()
+        .any(|it| matches!(&**it, "attest" | "approve" | "restore" | "adopt" | "remove"));
+    assert!(!asserts || action.precondition.is_some(), "no precondition: {action:?}");
+    let is_placeholder = |word: &String| word.chars().all(|c| c.is_ascii_uppercase() || c == '.');
+    assert!(!action.argv.iter().any(|word| word == "--yes" || is_placeholder(word)), "{action:?}");
+    #[cfg(feature = "drill")]
+    if action.argv[0] == "requorum" {
+        let words = action.argv.iter().map(std::ffi::OsString::from);
+        assert!(agent::cli::etcdadm::parse(words).is_ok(), "invalid command: {action:?}");
+    }
+}
