@@ -111,6 +111,6 @@ impl X509 {
     }
 
     fn flaw(&self, what: &str) -> String {
-        format!("certificate \"{}\" {what}", self.0.tbs_certificate.subject)
+        format!("{}: certificate {what}", self.0.tbs_certificate.subject)
     }
 }
