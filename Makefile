@@ -31,7 +31,9 @@ drill-versions: build
 	done
 	target/debug/drill members
 	.ci/tools-released
-	test ! -e target/tools/released || target/debug/drill --released target/tools/released/requorum mixed-agents
+	for agent in target/tools/released*/requorum; do \
+		test ! -e $$agent || target/debug/drill --released $$agent mixed-agents || exit 1; \
+	done
 
 # All drills on a real Ceph and on versitygw, with the lock table in their bucket; then a save and a restore with it in
 # DynamoDB.

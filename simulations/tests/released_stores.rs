@@ -1,8 +1,9 @@
 //! Checks that this build can use what released versions stored: a bucket, a lock table and the disks of
 //! three stopped nodes, in `tests/released/VERSION`.
 //!
-//! `documents.txt` there lists the fields of the JSON documents that the version printed. `RECORD_RELEASED=1`
-//! writes it; no line is ever removed from it. Needs the built program, and etcd in `REQUORUM_ETCD_DIR`
+//! `documents.txt` there lists the fields of the JSON documents that the version printed. `RECORD_RELEASED=VERSION`
+//! writes it; no line is ever removed from it. `expected.json`, if present, has the keys and the revision.
+//! Needs the built program, and etcd in `REQUORUM_ETCD_DIR`
 //! (default `target/tools/etcd/bin`).
 
 #![allow(clippy::disallowed_methods, reason = "tests start processes")]
@@ -15,13 +16,14 @@ use agent::{
     ports::machine::Machine as _,
 };
 use aws_sdk_dynamodb::types::AttributeValue;
+use protocol::lock::LockKind;
 use serde_json::Value;
 use simulations::{
     drill::{
         cluster::Cluster,
         host::{Host, Wipe},
         stores::{BUCKET, Client, Stores, TABLE},
-        verdict::connect_patiently,
+        verdict::{connect_patiently, own_view},
     },
     pace::Pace,
 };
@@ -33,13 +35,23 @@ use std::{
     process::Command,
 };
 
-const VERSION: &str = "tests/released/fddc82c";
 const NAMES: [&str; 3] = ["a", "b", "c"];
-/// The file system in the archive's records (`ran.fs`), of the machine where it was made.
-const THEIR_VOLUME: &str = "fsid:150748fae453b49c";
+/// All archives have the same addresses, so only one can run at a time.
+static ADDRESSES: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-fn archive(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(VERSION).join(name)
+/// What one released version stored.
+struct Archive {
+    folder: &'static str,
+    lock: LockKind,
+    /// The file system in its records (`ran.fs`), of the machine where it was made.
+    volume: &'static str,
+    snapshots: usize,
+}
+
+impl Archive {
+    fn file(&self, name: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(self.folder).join(name)
+    }
 }
 
 fn files_below(dir: &Path) -> Vec<PathBuf> {
@@ -68,25 +80,33 @@ fn attributes(value: &Value) -> HashMap<String, AttributeValue> {
 }
 
 /// The archive's nodes, with running stores. No agent and no etcd runs yet.
-async fn unpacked() -> Cluster {
+async fn unpacked(archive: &Archive) -> Cluster {
     let dir = tempfile::Builder::new().prefix("drill-").tempdir().expect("a directory");
     for name in ["stores.tar.xz", "nodes.tar.xz"] {
-        let done =
-            Command::new("tar").arg("-xJf").arg(archive(name)).arg("-C").arg(dir.path()).status();
+        let done = Command::new("tar")
+            .arg("-xJf")
+            .arg(archive.file(name))
+            .arg("-C")
+            .arg(dir.path())
+            .status();
         assert!(done.expect("tar runs").success(), "{name} does not unpack");
     }
     let ours = Disk::new("a", dir.path().join("a/data"), dir.path().join("a/state")).data().await;
     let ours = ours.stated_fs.expect("the file system has an id");
-    for file in files_below(dir.path()).iter().filter(|file| file.ends_with("memory.json")) {
-        let text = fs::read_to_string(file).expect("text").replace(THEIR_VOLUME, &ours);
-        fs::write(file, text).expect("written");
+    let names_machine = |file: &&PathBuf| {
+        ["memory.json", "table.json", "lock.json"].iter().any(|it| file.ends_with(it))
+    };
+    for file in files_below(dir.path()).iter().filter(names_machine) {
+        let text = fs::read_to_string(file).expect("text").replace(archive.volume, &ours);
+        fs::write(file, text.replace("/NODES", &dir.path().to_string_lossy())).expect("written");
     }
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let stores = Stores::start(any, any, dir.path(), false).await.expect("stores");
+    let stores = stores.with_lock(archive.lock);
     let hosts = hosts(dir.path(), &stores);
     let made = hosts[0].run_with(&stores.env(Client::Operator), &["create-table"]).await;
     assert!(made.expect("the program runs").status.success(), "no table");
-    fill(&stores, dir.path(), &ours).await;
+    fill(&stores, dir.path()).await;
     Cluster::of(hosts, stores, Pace::Quick, dir)
 }
 
@@ -106,11 +126,13 @@ fn hosts(dir: &Path, stores: &Stores) -> Vec<Host> {
         ("ETCD_INITIAL_CLUSTER", list(2380)),
         ("REQUORUM_CLIENT_URLS", list(2379)),
         ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", format!("s3://{BUCKET}/released")),
-        ("REQUORUM_TABLE", TABLE.into()),
         ("REQUORUM_ETCD_DIR", etcd_dir.display().to_string()),
         ("REQUORUM_TIMERS", Pace::Quick.name().into()),
     ] {
         env.insert(key.to_owned(), value);
+    }
+    if stores.lock() == LockKind::DynamoDb {
+        env.insert("REQUORUM_TABLE".into(), TABLE.into());
     }
     let host = |(ip, name): (u8, &str)| {
         let (ip, home) = (format!("127.0.14.{ip}"), dir.join(name));
@@ -136,7 +158,7 @@ async fn clients_of(stores: &Stores) -> AwsClients {
 }
 
 /// Puts the archive's objects and rows into the stores.
-async fn fill(stores: &Stores, dir: &Path, volume: &str) {
+async fn fill(stores: &Stores, dir: &Path) {
     let AwsClients { s3, dynamodb, .. } = clients_of(stores).await;
     let bucket = dir.join("bucket");
     for file in files_below(&bucket) {
@@ -145,8 +167,7 @@ async fn fill(stores: &Stores, dir: &Path, volume: &str) {
         s3.put_object().bucket(BUCKET).key(key).body(body).send().await.expect("stored");
     }
     let rows = fs::read_to_string(dir.join("table.json")).expect("rows");
-    let rows: Vec<Value> =
-        serde_json::from_str(&rows.replace(THEIR_VOLUME, volume)).expect("a list");
+    let rows: Vec<Value> = serde_json::from_str(&rows).expect("a list");
     for row in &rows {
         let put = dynamodb.put_item().table_name(TABLE).set_item(Some(attributes(row)));
         put.send().await.expect("stored");
@@ -154,7 +175,7 @@ async fn fill(stores: &Stores, dir: &Path, volume: &str) {
 }
 
 /// If `cluster.json` is damaged, a command finds the cluster in the lock table.
-async fn cluster_is_found_although_cluster_json_is_damaged(cluster: &Cluster) {
+async fn cluster_is_found_although_cluster_json_is_damaged(cluster: &Cluster, snapshots: usize) {
     let objects = clients_of(&cluster.stores).await.s3;
     let key = "released/requorum/cluster.json";
     let sound = objects.get_object().bucket(BUCKET).key(key).send().await.expect("it is there");
@@ -166,7 +187,7 @@ async fn cluster_is_found_although_cluster_json_is_damaged(cluster: &Cluster) {
     for damage in [Vec::new(), b"{\"v\":1".to_vec(), vec![b' '; 1 << 20]] {
         put(damage).await;
         let listed = json(&cluster.hosts[0], &["snapshot", "ls", "--all"]).await;
-        assert_eq!(listed["snapshots"].as_array().map(Vec::len), Some(11), "{listed}");
+        assert_eq!(listed["snapshots"].as_array().map(Vec::len), Some(snapshots), "{listed}");
     }
     put(b"{\"v\":3,\"uid\":\"later\"}".to_vec()).await;
     let refused = cluster.hosts[0].run(&["snapshot", "ls"]).await.expect("the program runs");
@@ -190,11 +211,18 @@ fn fields(at: &str, value: &Value, found: &mut BTreeSet<String>) {
     }
 }
 
-/// The fields of all JSON documents of commands that change nothing, with their schemas.
+/// The fields of all JSON documents of commands that leave etcd's data alone, with their schemas.
 async fn documents(host: &Host, newest: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let verbs: [&[&str]; 8] = [
+    let verbs: [&[&str]; 15] = [
+        &["pause", "--for", "1h", "--because", "test"],
+        &["resume"],
+        &["save"],
+        &["snapshot", "rehearse"],
+        &["history", "--all"],
+        &["restore", "--dry-run", "--rollback"],
         &["status"],
+        &["status", "--cost"],
         &["explain"],
         &["check"],
         &["doctor"],
@@ -226,9 +254,71 @@ async fn content(cluster: &Cluster) -> Vec<(Vec<u8>, Vec<u8>)> {
     found.kvs().iter().map(|pair| (pair.key().to_vec(), pair.value().to_vec())).collect()
 }
 
+/// Compares the cluster with what etcdctl printed when the archive was made.
+async fn has_expected_content(cluster: &Cluster, expected: &Path) {
+    let expected: Value =
+        serde_json::from_slice(&fs::read(expected).expect("a file")).expect("JSON");
+    let lines = content(cluster).await.into_iter().flat_map(<[_; 2]>::from);
+    let keys: String = lines.map(|line| String::from_utf8(line).expect("text") + "\n").collect();
+    assert_eq!(keys, expected["keys"]);
+    let (revision, ..) = own_view(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    assert_eq!(revision.to_string(), expected["revision"]);
+}
+
+async fn prints_released_fields(cluster: &Cluster, archive: &Archive, snapshot: &str) {
+    let record = archive.file("documents.txt");
+    if std::env::var("RECORD_RELEASED").is_ok_and(|version| archive.folder.starts_with(&version)) {
+        let printed = documents(&cluster.hosts[0], snapshot).await;
+        let text: String = printed.iter().map(|line| format!("{line}\n")).collect();
+        fs::write(&record, text).expect("written");
+    }
+    let released = fs::read_to_string(record).expect("the released fields");
+    let mut gone: Vec<&str> = released.lines().collect();
+    // Some objects are null until the other agents have reported.
+    let waited = cluster.until("all released fields are printed", async |cluster| {
+        let printed = documents(&cluster.hosts[0], snapshot).await;
+        gone.retain(|line| !printed.contains(*line));
+        gone.is_empty().then_some(())
+    });
+    waited.await.unwrap_or_else(|why| panic!("missing fields: {gone:#?}\n{why}"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_of_the_first_release_runs_on_and_is_restored() {
-    let mut cluster = unpacked().await;
+    runs_on_and_is_restored(&Archive {
+        folder: "fddc82c",
+        lock: LockKind::DynamoDb,
+        volume: "fsid:150748fae453b49c",
+        snapshots: 11,
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_of_the_second_release_with_the_lock_in_dynamodb() {
+    runs_on_and_is_restored(&Archive {
+        folder: "591a32b-dynamodb",
+        lock: LockKind::DynamoDb,
+        volume: "fsid:2151dd9bfb13fb30",
+        snapshots: 17,
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_of_the_second_release_with_the_lock_in_s3() {
+    runs_on_and_is_restored(&Archive {
+        folder: "591a32b-s3",
+        lock: LockKind::S3,
+        volume: "fsid:2151dd9bfb13fb30",
+        snapshots: 14,
+    })
+    .await;
+}
+
+async fn runs_on_and_is_restored(archive: &Archive) {
+    let _addresses = ADDRESSES.lock().await;
+    let mut cluster = unpacked(archive).await;
 
     let alone = json(&cluster.hosts[0], &["status"]).await;
     assert_eq!(
@@ -240,10 +330,12 @@ async fn cluster_of_the_first_release_runs_on_and_is_restored() {
     let snapshots = listed["snapshots"].as_array().expect("a list").clone();
     assert_eq!(
         (snapshots.len(), &listed["unreadable"]),
-        (11, &Value::Array(Vec::new())),
+        (archive.snapshots, &Value::Array(Vec::new())),
         "{listed}"
     );
-    cluster_is_found_although_cluster_json_is_damaged(&cluster).await;
+    if archive.lock == LockKind::DynamoDb {
+        cluster_is_found_although_cluster_json_is_damaged(&cluster, archive.snapshots).await;
+    }
     let key = |snapshot: &Value| snapshot["key"].as_str().expect("a key").to_owned();
     for key in snapshots.iter().map(key) {
         let verified = cluster.hosts[0].run(&["snapshot", "verify", &key]).await.expect("it runs");
@@ -257,19 +349,17 @@ async fn cluster_of_the_first_release_runs_on_and_is_restored() {
     let before = content(&cluster).await;
     assert!(before.len() >= 60, "{} keys", before.len());
 
-    let printed = documents(&cluster.hosts[0], &key(&snapshots[0])).await;
-    let record = archive("documents.txt");
-    if std::env::var_os("RECORD_RELEASED").is_some() {
-        let text: String = printed.iter().map(|line| format!("{line}\n")).collect();
-        fs::write(&record, text).expect("written");
+    let expected = archive.file("expected.json");
+    if expected.exists() {
+        has_expected_content(&cluster, &expected).await;
     }
-    let released = fs::read_to_string(record).expect("the released fields");
-    let gone: Vec<&str> = released.lines().filter(|line| !printed.contains(*line)).collect();
-    assert!(gone.is_empty(), "the first release printed these, and this build does not: {gone:#?}");
 
     for host in &cluster.hosts {
         host.wipe(Wipe::Data).expect("wiped");
     }
     cluster.healed(3).await.expect("restored from the released version's bucket");
     assert_eq!(content(&cluster).await, before);
+
+    // Last, because it saves a snapshot, which the restore would have preferred to the released ones.
+    prints_released_fields(&cluster, archive, &key(&snapshots[0])).await;
 }

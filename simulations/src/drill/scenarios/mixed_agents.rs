@@ -1,14 +1,15 @@
-//! The quorum is lost while the agents are upgraded one by one: some are of the last release, the others of this commit.
+//! The quorum is lost while the agents are upgraded one by one: some are of a release, the others of this commit.
 //!
 //! Released agents found the cluster. One kind leads, and it restores first the data of a survivor with the
-//! other kind, then the newest snapshot after all disks were lost. Both kinds have to follow its plans. At last all
-//! agents are upgraded, and the lock table is moved, which a released agent must refuse to use.
+//! other kind, then the newest snapshot after all disks were lost. Both kinds have to follow its plans. Finally the
+//! lock table is moved. Released agents follow it, or refuse to use it if they predate `move-lock`.
 
 use crate::drill::{
     host::{Host, Wipe},
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::place,
     trouble::Trouble,
+    verdict::read_all,
 };
 
 use std::{collections::BTreeSet, path::Path};
@@ -19,7 +20,7 @@ const LEADER: usize = 0;
 /// The kind of agent that leads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeadingAgent {
-    /// That of the last release.
+    /// That of a release.
     Released,
     /// That of this commit.
     New,
@@ -63,7 +64,30 @@ pub(super) async fn run(test: &mut TestCluster, leading: LeadingAgent) -> Result
     test.restored().await?;
     check_leader(test, leading);
     test.check_writes(Loss::AfterSnapshot { saved }).await?;
-    move_lock(test, &released).await
+    let old = if leading == LeadingAgent::Released { LEADER } else { LEADER + 1 };
+    if test.cluster.hosts[old].run(&["move-lock", "--help"]).await?.status.success() {
+        follow_lock(test, leading, &all).await
+    } else {
+        move_lock(test, &released).await
+    }
+}
+
+/// Both kinds of agent follow the lock table to the bucket, and restore the cluster with it.
+async fn follow_lock(
+    test: &mut TestCluster,
+    leading: LeadingAgent,
+    all: &[usize],
+) -> Result<(), Trouble> {
+    test.check_command(LEADER, "move-lock s3", 0, "the lock table is now in s3://").await?;
+    test.cluster.healed(test.inc).await?;
+    let before = read_all(&test.cluster.urls()).await?.keys;
+    test.lose_disks(&all[..test.majority()], Wipe::Data)?;
+    test.restored().await?;
+    check_leader(test, leading);
+    let after = read_all(&test.cluster.urls()).await?.keys;
+    let lost = before.iter().filter(|(key, value)| after.get(*key) != Some(value)).count();
+    test.checks.equal("no write is lost with the lock table in the bucket", &lost, &0);
+    Ok(())
 }
 
 async fn move_lock(test: &mut TestCluster, released: &Path) -> Result<(), Trouble> {
