@@ -381,22 +381,25 @@ impl Agent {
         }
     }
 
-    /// For drills: if this agent leads an attempt in the phase that `REQUORUM_HOLD` names, it stops here for
-    /// ever, before it acts in that phase.
+    /// For drills: if this agent leads an attempt in the phase that `REQUORUM_HOLD` names, it stops here
+    /// before it acts in that phase, until the drill writes `continue` to the file `hold`.
     async fn stop_if_held(&self) {
         let Some(point) = &self.executor.config.hold else { return };
         let Ok(status) = self.core.status(self.now()) else { return };
         // the founding of a cluster passes the same phases, but is no attempt
         if status.leading && status.attempt > 0 && status.phase.name() == point {
             let file = self.executor.config.state_dir.join("hold");
+            let is_released = || std::fs::read(&file).is_ok_and(|text| text == b"continue\n");
+            if is_released() {
+                return;
+            }
             if let Err(error) = std::fs::write(&file, format!("hold {point}\n")) {
                 tracing::error!(%error, "the file `hold`, by which a drill sees that the agent stopped, can't be written");
             }
-            tracing::warn!(
-                point,
-                "the agent stops in this phase for ever, because REQUORUM_HOLD is set"
-            );
-            std::future::pending::<()>().await;
+            tracing::warn!(point, "the agent stops in this phase, because REQUORUM_HOLD is set");
+            while !is_released() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
         }
     }
 }

@@ -19,7 +19,7 @@ use simulations::{
         process::interrupted,
         report::{self, Report},
         rig,
-        scenarios::{self, OperatorDrill, Scenario},
+        scenarios::{self, OperatorDrill, Scenario, random},
         small_disk::SmallDisk,
         stores::{Client, Stores},
         timeline::{Tell, TimelineEntry},
@@ -34,6 +34,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
+    time::{Duration, Instant},
 };
 
 /// Runs failure drills with real etcd and real agents. S3 and DynamoDB are embedded, unless --store is given.
@@ -68,6 +69,8 @@ struct Cli {
 enum Command {
     /// Start a cluster, print commands to try on it, and keep it running until Ctrl-C.
     Up(Box<Settings>),
+    /// Inject random faults in rounds, and recover only by the commands that `status` suggests.
+    Random(Box<RandomRun>),
     /// Start only the embedded S3 and DynamoDB, for agents that you start yourself.
     Stores {
         /// Directory for the lock table [default: a temporary one]. Objects are lost when this command
@@ -81,6 +84,24 @@ enum Command {
         #[arg(long, default_value_t = 0)]
         dynamodb_port: u16,
     },
+}
+
+#[derive(Debug, Args)]
+struct RandomRun {
+    /// The number from which all faults are drawn.
+    #[arg(long)]
+    seed: u64,
+    /// Start new rounds for this long. The last round runs to its end.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..))]
+    minutes: u32,
+    /// Run only this round.
+    #[arg(long, conflicts_with = "minutes")]
+    round: Option<u64>,
+    /// Directory for the logs of failed rounds [default: target/drill-report].
+    #[arg(long, value_name = "DIR")]
+    report: Option<PathBuf>,
+    #[command(flatten)]
+    settings: Settings,
 }
 
 #[derive(Debug, Args)]
@@ -177,6 +198,7 @@ async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
     }
     match cli.command {
         Some(Command::Up(settings)) => up(&settings.options()?).await,
+        Some(Command::Random(run)) => run_random(&run).await,
         Some(Command::Stores { dir, s3_port, dynamodb_port }) => {
             stores(dir, s3_port, dynamodb_port).await
         }
@@ -286,8 +308,7 @@ async fn run_all(
         Output::Text => println!("{}", report::closing(&reports)),
         Output::Json => println!("{document}"),
     }
-    let usual =
-        options.binary.ancestors().nth(2).unwrap_or_else(|| Path::new(".")).join("drill-report");
+    let usual = usual_report_dir(options);
     let dir = into.unwrap_or(&usual);
     match write(dir, "report.html", &html::page(&reports)) {
         Ok(()) => eprintln!("the report is in {}", dir.join("report.html").display()),
@@ -298,6 +319,29 @@ async fn run_all(
     }
     let (_, failed) = report::totals(&reports);
     Ok(if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn usual_report_dir(options: &DrillOptions) -> PathBuf {
+    options.binary.ancestors().nth(2).unwrap_or_else(|| Path::new(".")).join("drill-report")
+}
+
+async fn run_random(run: &RandomRun) -> Result<ExitCode, Trouble> {
+    let options = run.settings.options()?;
+    if options.store.is_some() {
+        eprintln!("drill: random injects errors into the embedded S3; remove --store");
+        return Ok(ExitCode::from(2));
+    }
+    let into = run.report.clone().unwrap_or_else(|| usual_report_dir(&options));
+    let end = Instant::now() + Duration::from_mins(run.minutes.into());
+    let mut totals = random::RandomTotals::default();
+    for round in run.round.map_or(1..=u64::MAX, |only| only..=only) {
+        random::run(run.seed, round, &options, &into, print_progress(), &mut totals).await;
+        if Instant::now() >= end {
+            break;
+        }
+    }
+    println!("\n{totals}");
+    Ok(if totals.passed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 async fn up(options: &DrillOptions) -> Result<ExitCode, Trouble> {

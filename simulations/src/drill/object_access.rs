@@ -61,6 +61,11 @@ pub(super) struct Access {
 impl S3Access for Access {
     async fn check(&self, cx: &mut S3AccessContext<'_>) -> S3Result<()> {
         let Some(caller) = cx.credentials() else { return Err(s3_error!(AccessDenied)) };
+        if self.roles.0.contains_key(&caller.access_key)
+            && let Some(code) = self.store.next_failure()
+        {
+            return Err(code.into());
+        }
         let header = |name: &str| cx.headers().get(name).and_then(|value| value.to_str().ok());
         let at = cx.s3_path();
         let bucket = format!("arn:aws:s3:::{}", at.get_bucket_name().unwrap_or_default());

@@ -93,6 +93,12 @@ impl ObjectServer {
         self.store.hold(bucket, end);
     }
 
+    /// Answers callers that have a role with these errors in rotation. `None` lets a call pass, and an empty
+    /// pattern all of them.
+    pub fn fail_calls(&self, pattern: Vec<Option<s3s::S3ErrorCode>>) {
+        self.store.fail_calls(pattern);
+    }
+
     /// The version of an object; `None`: there is no such object.
     pub fn version(&self, bucket: &str, key: &str) -> Option<String> {
         self.store.get(bucket, key).ok().map(|stored| stored.etag)

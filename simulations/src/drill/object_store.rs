@@ -100,6 +100,8 @@ struct State {
     buckets: BTreeMap<String, BTreeMap<String, Stored>>,
     uploads: BTreeMap<String, Upload>,
     held: BTreeSet<(String, String)>,
+    /// The errors for the next calls; `None` lets a call pass.
+    failures: Vec<Option<s3s::S3ErrorCode>>,
     copies: u64,
     next_upload: u64,
     /// The last version of an object or part. S3 guarantees only that another content has another version.
@@ -188,6 +190,17 @@ impl Store {
     /// From now on refuses to delete objects whose keys end with `end`.
     pub fn hold(&self, bucket: &str, end: &str) {
         self.state().held.insert((bucket.to_owned(), end.to_owned()));
+    }
+
+    pub(super) fn fail_calls(&self, pattern: Vec<Option<s3s::S3ErrorCode>>) {
+        self.state().failures = pattern;
+    }
+
+    pub(super) fn next_failure(&self) -> Option<s3s::S3ErrorCode> {
+        let failures = &mut self.state().failures;
+        let next = failures.first()?.clone();
+        failures.rotate_left(1);
+        next
     }
 
     /// One page of keys in order.

@@ -65,6 +65,7 @@ pub struct Writer {
     order: watch::Sender<Order>,
     resting: watch::Receiver<usize>,
     lanes: JoinSet<()>,
+    pause: Duration,
 }
 
 impl std::fmt::Debug for Order {
@@ -81,6 +82,7 @@ impl std::fmt::Debug for Order {
 struct Lane {
     urls: Vec<ClientUrl>,
     at: usize,
+    pause: Duration,
     client: Option<Client>,
     history: Arc<Mutex<WriteHistory>>,
     order: watch::Receiver<Order>,
@@ -90,7 +92,12 @@ struct Lane {
 impl Writer {
     /// Starts to write through those URLs that answer.
     pub fn start(urls: &[ClientUrl]) -> Self {
-        Self::continuing(urls, Arc::default())
+        Self::paced(urls, PAUSE)
+    }
+
+    /// As [`Self::start`], with this pause between two writes of a lane.
+    pub fn paced(urls: &[ClientUrl], pause: Duration) -> Self {
+        Self::continuing(urls, Arc::default(), pause)
     }
 
     /// Goes on through other URLs.
@@ -99,11 +106,11 @@ impl Writer {
     /// If the load has ended.
     pub async fn move_to(&mut self, urls: &[ClientUrl]) -> Result<(), Trouble> {
         self.rest().await?;
-        *self = Self::continuing(urls, Arc::clone(&self.history));
+        *self = Self::continuing(urls, Arc::clone(&self.history), self.pause);
         Ok(())
     }
 
-    fn continuing(urls: &[ClientUrl], history: Arc<Mutex<WriteHistory>>) -> Self {
+    fn continuing(urls: &[ClientUrl], history: Arc<Mutex<WriteHistory>>, pause: Duration) -> Self {
         let (order, orders) = watch::channel(Order::Write);
         let (rest, resting) = watch::channel(0);
         let mut lanes = JoinSet::new();
@@ -111,6 +118,7 @@ impl Writer {
             let lane = Lane {
                 urls: urls.to_vec(),
                 at,
+                pause,
                 client: None,
                 history: Arc::clone(&history),
                 order: orders.clone(),
@@ -118,7 +126,7 @@ impl Writer {
             };
             lanes.spawn(lane.run());
         }
-        Self { history, order, resting, lanes }
+        Self { history, order, resting, lanes, pause }
     }
 
     /// The number of acknowledged writes.
@@ -175,7 +183,8 @@ impl Lane {
                     }
                 }
                 Order::Write => {
-                    let pause = if self.write().await { PAUSE } else { AFTER_FAILURE };
+                    let pause =
+                        if self.write().await { self.pause } else { AFTER_FAILURE.max(self.pause) };
                     tokio::time::sleep(pause).await;
                 }
             }

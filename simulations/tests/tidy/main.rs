@@ -295,7 +295,7 @@ fn unknown(command: &str, targets: &[String]) -> Option<String> {
                 .then(|| format!("no target is called {name}"));
         }
         ("drill", Some(name)) => {
-            let exists = matches!(*name, "up" | "stores")
+            let exists = matches!(*name, "up" | "stores" | "random")
                 || scenarios::named(name).is_ok()
                 || hosts::named(name).is_ok();
             return (!exists).then(|| format!("no drill is called {name}"));

@@ -4,7 +4,7 @@
 //! reports it; and damaged snapshots that a restore must skip.
 
 use super::saved::Line;
-use crate::drill::{scenarios::test_cluster::TestCluster, trouble::Trouble};
+use crate::drill::{scenarios::test_cluster::TestCluster, stores::Stores, trouble::Trouble};
 
 use agent::{
     adapters::s3::S3Store,
@@ -16,8 +16,8 @@ use protocol::{
 };
 
 /// How the data of a snapshot is damaged.
-#[derive(Clone, Copy, Debug)]
-enum Damage {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Damage {
     /// One bit in the middle is wrong. In a pack it belongs to compressed blocks.
     FlippedBit,
     /// One bit near the beginning is wrong: in the header of the first page, or of the compressed blocks.
@@ -36,7 +36,7 @@ enum Damage {
     Deleted,
 }
 
-const EVERY: [Damage; 8] = [
+pub(super) const EVERY: [Damage; 8] = [
     Damage::FlippedBit,
     Damage::PageHeader,
     Damage::Zeroed,
@@ -73,8 +73,11 @@ pub(super) struct ClusterBucket {
 
 impl ClusterBucket {
     pub(super) async fn of(test: &TestCluster) -> Result<Self, Trouble> {
-        let (store, (_, prefix)) =
-            (test.cluster.stores.bucket().await?, test.cluster.stores.place());
+        Self::in_stores(&test.cluster.stores).await
+    }
+
+    pub(super) async fn in_stores(stores: &Stores) -> Result<Self, Trouble> {
+        let (store, (_, prefix)) = (stores.bucket().await?, stores.place());
         let named = store
             .get(&Keys::cluster_json(prefix), usize::MAX)
             .await
@@ -105,7 +108,17 @@ impl ClusterBucket {
         deleted.map_err(|e| Trouble::of(key, e))
     }
 
-    async fn manifest(&self, key: &str) -> Result<Manifest, Trouble> {
+    pub(super) async fn damage(&self, key: &str, damage: Damage) -> Result<(), Trouble> {
+        let (bytes, etag) = self.read(key).await?;
+        let full = self.keys.under(key);
+        let done = match damage.of(bytes) {
+            Some(damaged) => self.store.put_if_match(&full, damaged, &etag).await.map(drop),
+            None => self.store.delete(&full).await,
+        };
+        done.map_err(|e| Trouble::of(key, e))
+    }
+
+    pub(super) async fn manifest(&self, key: &str) -> Result<Manifest, Trouble> {
         let (bytes, _) = self.read(key).await?;
         parse_manifest(&bytes).map_err(|e| Trouble::of(key, e))
     }
@@ -172,13 +185,7 @@ pub(super) async fn spoil(test: &TestCluster, lines: &[&Line]) -> Result<usize, 
     let bucket = ClusterBucket::of(test).await?;
     for (line, damage) in lines.iter().zip(EVERY.iter().cycle()) {
         let manifest = bucket.manifest(&line.key).await?;
-        let (bytes, etag) = bucket.read(&manifest.data).await?;
-        let full = bucket.keys.under(&manifest.data);
-        let done = match damage.of(bytes) {
-            Some(damaged) => bucket.store.put_if_match(&full, damaged, &etag).await.map(drop),
-            None => bucket.store.delete(&full).await,
-        };
-        done.map_err(|e| Trouble::of(&manifest.data, e))?;
+        bucket.damage(&manifest.data, *damage).await?;
         test.print(format!("{damage:?}: {}", manifest.data));
     }
     Ok(lines.len())

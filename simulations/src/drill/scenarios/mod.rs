@@ -22,6 +22,7 @@ mod snapshots;
 mod damage;
 mod saved;
 mod prepared;
+pub mod random;
 mod slow_pace;
 mod sealed;
 mod store_down;
