@@ -97,7 +97,7 @@ test-hosts:
 	target/proof/explore --mutants
 	target/debug/drill prepared
 	target/debug/drill slow-pace
-	target/debug/drill random --seed 0 --minutes 1
+	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
 
 # Seeds that no commit played before: a number from this one's id. What they find is replayed by the command they print.

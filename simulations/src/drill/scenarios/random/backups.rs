@@ -51,7 +51,7 @@ impl Backups {
         Ok(())
     }
 
-    fn plan(&self) -> Option<&Plan> {
+    pub(super) fn plan(&self) -> Option<&Plan> {
         self.plans.values().max_by_key(|plan| (plan.inc, plan.attempt, plan.epoch))
     }
 

@@ -97,11 +97,13 @@ impl<'a> Player<'a> {
         self.until("etcd accepts writes", end, |it| it.round.writer.acknowledged() >= goal).await
     }
 
-    /// Leaves a snapshot, and later writes that all agents know of.
+    /// Leaves two snapshots, so that one can be damaged, and later writes that all agents know of.
     async fn begin(&mut self) -> Result<(), Trouble> {
         let end = self.deadline();
-        self.round.command(0, &["save"]).await?;
-        self.load(UNSAVED, end).await?;
+        for _ in 0..2 {
+            self.round.command(0, &["save"]).await?;
+            self.load(UNSAVED, end).await?;
+        }
         let last = self.round.writer.so_far().acks.last().copied();
         let start = last
             .map(|it| Extent { cluster: it.cluster, revision: it.revision })

@@ -97,7 +97,9 @@ impl Round {
     fn kill_agents(&mut self, on: &[usize], end: Instant) {
         self.outages.extend(on.iter().map(|at| (Outage::Agent(*at), end)));
         on.iter().for_each(|at| self.cluster.hosts[*at].kill_agent());
-        self.killed.extend(on);
+        if self.backups.plan().is_none_or(|plan| plan.inc <= self.inc) {
+            self.killed.extend(on);
+        }
     }
 
     /// Kills etcd and whatever else the agents have started.

@@ -5,7 +5,7 @@ use super::state::{Outage, Round};
 use crate::drill::trouble::Trouble;
 use serde::Deserialize;
 use serde_json::Value;
-use std::time::Instant;
+use std::{collections::BTreeMap, time::Instant};
 
 /// An entry of `overview.actions`.
 #[derive(Debug, Deserialize)]
@@ -29,6 +29,8 @@ pub(super) struct Operator {
     looks: usize,
     /// The suggestions of the previous look. Like a person, it does not react to one that lasts for only a moment.
     seen: Vec<Vec<String>>,
+    /// When each command was last run. One that did not help is not repeated at once.
+    ran: BTreeMap<(Option<String>, Vec<String>), Instant>,
 }
 
 impl Operator {
@@ -50,7 +52,14 @@ impl Operator {
         self.seen = actions.iter().map(|action| action.argv.clone()).collect();
         for action in actions.iter().filter(|action| seen.contains(&action.argv)) {
             let at = action.node.as_deref().map_or(Ok(here), |name| machine(round, name))?;
-            if is_possible(round, action, at)? && run(round, action, at).await? {
+            let command = (action.node.clone(), action.argv.clone());
+            let is_recent =
+                self.ran.get(&command).is_some_and(|at| at.elapsed() < round.seconds(8));
+            if is_recent || !is_possible(round, action, at)? {
+                continue;
+            }
+            self.ran.insert(command, Instant::now());
+            if run(round, action, at).await? {
                 self.seen.clear();
                 break;
             }

@@ -42,7 +42,7 @@ pub(super) struct Round {
     pub(super) outages: BTreeMap<Outage, Instant>,
     /// Destroyed machines whose successors have no member yet.
     pub(super) destroyed: BTreeSet<usize>,
-    /// The agents that were killed in this episode.
+    /// The agents that were killed in this episode before a plan recorded the loss.
     pub(super) killed: BTreeSet<usize>,
     /// The last answer of each agent that gave one when it was last asked.
     pub(super) statuses: BTreeMap<usize, Status>,
