@@ -5,6 +5,7 @@ use super::{
     reported::AgentReports,
 };
 use crate::{
+    cluster::Seat,
     coordinator::{
         alarms::RaisedAlarm,
         cluster_view::ClusterView,
@@ -160,7 +161,7 @@ impl ClusterView<'_> {
     }
 
     fn for_snapshots(&self, reports: &AgentReports) -> impl Iterator<Item = OperatorAction> {
-        let healthy = self.ctrl.seats.iter().find(|seat| self.votes_healthy(seat.id));
+        let healthy = self.healthy_seat();
         let save = |code, text| {
             Some(OperatorAction::new(code, text, &["requorum", "save"]).on(&healthy?.name))
         };
@@ -229,9 +230,15 @@ impl ClusterView<'_> {
         actions
     }
 
+    /// This agent may know of a quorum before any vote shows it.
+    fn healthy_seat(&self) -> Option<&Seat> {
+        let own = || self.ctrl.seat(self.seat_id).filter(|_| self.reaches_quorum());
+        self.ctrl.seats.iter().find(|seat| self.votes_healthy(seat.id)).or_else(own)
+    }
+
     /// A call of etcdctl on the node of a healthy member.
     fn etcdctl(&self, code: ReasonCode, text: String, words: &[&str]) -> Option<OperatorAction> {
-        let seat = self.ctrl.seats.iter().find(|seat| self.votes_healthy(seat.id))?;
+        let seat = self.healthy_seat()?;
         let argv = [&["etcdctl"], words, &["--endpoints", &seat.client_url]].concat();
         Some(OperatorAction::new(code, text, &argv).on(&seat.name))
     }
