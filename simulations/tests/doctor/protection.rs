@@ -89,6 +89,7 @@ async fn status_names_each_gap_and_its_command_closes_it() {
         agent::render::status_text(&first.await.expect("it does"), agent::render::Colours::Off);
     assert!(first.starts_with("STARTING") || first.starts_with("HEALTHY"), "{first}");
     all_report(&cluster, None).await;
+    shows(&cluster, &["status"], &["HEALTHY:", "all writes are backed up"]).await;
 
     refused_uploads(&cluster, &bucket).await;
     undecodable_rows(&cluster).await;

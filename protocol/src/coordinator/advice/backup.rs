@@ -85,6 +85,12 @@ impl ClusterView<'_> {
             .filter_map(|(key, _)| key.strip_prefix(&folder)?.split_once('-')?.0.parse().ok());
         // without a snapshot of its own, an incarnation is restored from its source again
         let source = self.ctrl.source.iter().filter(|source| source.object.is_some());
-        saved.chain(source.map(|source| source.revision + source.bump)).max()
+        let highest = saved.chain(source.map(|source| source.revision + source.bump)).max()?;
+        // an etcd that was never written to reports revision 1, and its snapshot has revision 0
+        let highest = highest.max(1);
+        // a snapshot has the revision of its newest key, which compaction may have removed
+        let is_trusted = known.saved.as_ref().is_some_and(|(_, manifest)| manifest.doubt.is_none());
+        let current = self.answer().filter(|_| is_trusted && self.holds_nothing_new());
+        Some(current.map_or(highest, |status| status.revision.max(highest)))
     }
 }
