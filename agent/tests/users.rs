@@ -105,6 +105,33 @@ async fn snapshot_to(file: &Path, client: &EtcdClient, endpoint: &MemberEndpoint
     std::fs::write(file, bytes).expect("a snapshot file");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_tells_who_could_log_in_after_its_restore() {
+    let (cluster, endpoint, root) = logged_in(&[]).await;
+    let options = ConnectOptions::new().with_user("root", "secret");
+    let mut admin =
+        Client::connect([&cluster.members[0].client], Some(options)).await.expect("root");
+    admin.user_add("reader", "secret", None).await.expect("a user");
+    let file = cluster.root.path().join("snapshot.db");
+    snapshot_to(&file, &root, &endpoint).await;
+    assert_eq!(root.refusal_after_restore(&file).await, Ok(None));
+    let others = [
+        (client_for("root", "changed"), "another password"),
+        (client_for("reader", "secret"), "no user reader with the role root"),
+        (client_for("later", "secret"), "no user later"),
+        (client_for("", "").with_user(None), "authentication enabled"),
+    ];
+    for (client, cause) in &others {
+        let refusal = client.refusal_after_restore(&file).await.expect("it is read");
+        assert!(refusal.is_some_and(|why| why.contains(cause)), "{cause}");
+    }
+    admin.auth_disable().await.expect("root may");
+    snapshot_to(&file, &root, &endpoint).await;
+    for (client, _) in &others {
+        assert_eq!(client.refusal_after_restore(&file).await, Ok(None));
+    }
+}
+
 /// After a restore the old token is refused. The error depends on the kind of token and on whether users were
 /// changed since the snapshot was taken.
 #[tokio::test(flavor = "multi_thread")]

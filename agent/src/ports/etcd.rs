@@ -13,7 +13,7 @@ use protocol::{
     observation::{Alarm, ContentCheck, ProbeResult},
     version::EtcdVersion,
 };
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// How a member is reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,10 @@ pub struct EtcdError(pub String);
 pub trait Etcd: Send + Sync {
     /// Reads `Status`, then makes a linearizable read.
     async fn probe(&self, endpoint: &MemberEndpoint) -> ProbeResult;
+    /// Why an etcd that is restored from this file would refuse this client, if so.
+    async fn refusal_after_restore(&self, _snapshot: &Path) -> Result<Option<String>, EtcdError> {
+        Ok(None)
+    }
     /// HashKV and the number of keys at a revision. etcd reads its whole database for this.
     async fn check(
         &self,

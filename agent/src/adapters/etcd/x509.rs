@@ -8,7 +8,10 @@ use x509_cert::{
     certificate::{CertificateInner, Raw},
     der::{
         Decode, Encode as _,
-        oid::{AssociatedOid, ObjectIdentifier, db::rfc5280 as oid},
+        oid::{
+            AssociatedOid, ObjectIdentifier,
+            db::{rfc4519, rfc5280 as oid},
+        },
     },
     ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage},
 };
@@ -42,6 +45,13 @@ impl X509 {
     /// When it expires, in seconds since 1970.
     pub(super) fn not_after(&self) -> u64 {
         self.0.tbs_certificate.validity.not_after.to_unix_duration().as_secs()
+    }
+
+    /// The name that etcd takes for the client's user.
+    pub(super) fn common_name(&self) -> Option<String> {
+        let parts = self.0.tbs_certificate.subject.0.iter().flat_map(|part| part.0.as_slice());
+        let name = parts.rev().find(|part| part.oid == rfc4519::COMMON_NAME)?;
+        String::from_utf8(name.value.value().to_vec()).ok()
     }
 
     pub(super) fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'static>> {

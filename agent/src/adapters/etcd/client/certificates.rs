@@ -75,6 +75,12 @@ impl Certificates {
         io::Error::new(error.kind(), text)
     }
 
+    /// The common name in the client certificate, if there is one.
+    pub(super) async fn common_name(&self) -> Result<Option<String>, String> {
+        let Some((file, _)) = &self.own else { return Ok(None) };
+        Ok(X509::parse(&read_certificates(file).await?[0])?.common_name())
+    }
+
     /// Why etcd may have rejected the client. Often it closes the connection without saying.
     pub(super) async fn client_hint(&self) -> String {
         let Some((file, _)) = &self.own else {

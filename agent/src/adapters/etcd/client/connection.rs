@@ -26,7 +26,7 @@ use tower::ServiceExt as _;
 pub struct EtcdClient {
     connect: Duration,
     pub(super) call: Duration,
-    certificates: Option<Certificates>,
+    pub(super) certificates: Option<Certificates>,
     pub(super) session: Option<Arc<Session>>,
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod errors;
 pub(crate) mod connection;
 pub(crate) mod pages;
 mod leased_keys;
+mod stored_users;
 
 use crate::{
     adapters::etcd::client::{
@@ -38,6 +39,7 @@ use protocol::{
     observation::{Alarm, AlarmKind, ContentCheck, EtcdStatus, ProbeResult},
 };
 
+use std::path::Path;
 use tokio::time::timeout;
 use tonic::Code;
 
@@ -130,6 +132,18 @@ impl EtcdClient {
 
 #[async_trait]
 impl Etcd for EtcdClient {
+    async fn refusal_after_restore(&self, snapshot: &Path) -> Result<Option<String>, EtcdError> {
+        let name = match &self.certificates {
+            Some(certificates) => certificates.common_name().await.map_err(EtcdError)?,
+            None => None,
+        };
+        let (file, user) = (snapshot.to_owned(), self.session.as_ref().map(|it| it.user.clone()));
+        let read = super::tools::blocking(move || {
+            stored_users::refusal(&file, user.as_ref(), name.as_deref())
+        });
+        read.await.map_err(|why| EtcdError(why.to_string()))
+    }
+
     async fn probe(&self, address: &MemberEndpoint) -> ProbeResult {
         match self.try_probe(address).await {
             Ok(answer) => answer,

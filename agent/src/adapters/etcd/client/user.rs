@@ -50,7 +50,7 @@ impl fmt::Debug for User {
 /// A user, and the result of its last login.
 #[derive(Debug)]
 pub(crate) struct Session {
-    user: User,
+    pub(super) user: User,
     login: Mutex<Login>,
 }
 
