@@ -5,7 +5,7 @@
 use crate::ports::chunk_source::ChunkSource;
 use async_trait::async_trait;
 use protocol::{
-    cluster::Digest,
+    cluster::{ClusterId, Digest},
     observation::{ContentCheck, EntryId},
     plan::Plan,
     version::{EtcdVersion, MIN_ETCDUTL},
@@ -163,6 +163,14 @@ pub trait Snapshots: Send + Sync {
     /// [`Snapshots::scratch`]. It contains the whole log, including entries that the member did not know to
     /// be committed.
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError>;
+    /// The same for the member of this etcd cluster that a restore has moved to `.requorum/old`.
+    async fn salvage_replaced(
+        &self,
+        cluster_id: ClusterId,
+        _file: &Path,
+    ) -> Result<SalvagedData, SnapshotError> {
+        Err(SnapshotError::Bad(format!("this node keeps no member of etcd cluster {cluster_id}")))
+    }
     /// Makes a snapshot from the database of a member without a log and writes it to `file`, below
     /// [`Snapshots::scratch`]. It contains the log up to entry `last`.
     async fn salvage_database(&self, file: &Path, last: u64) -> Result<(), SnapshotError>;

@@ -33,7 +33,7 @@ use crate::{
 
 use async_trait::async_trait;
 use protocol::{
-    cluster::{Digest, Seat},
+    cluster::{ClusterId, Digest, Seat},
     plan::Plan,
 };
 use serde::Deserialize;
@@ -229,6 +229,16 @@ impl Snapshots for Etcdutl {
 
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {
         salvage::salvage(&self.etcd_dir, &self.member()?, &self.scratch(), file).await
+    }
+
+    async fn salvage_replaced(
+        &self,
+        cluster_id: ClusterId,
+        file: &Path,
+    ) -> Result<SalvagedData, SnapshotError> {
+        let old = self.paths.own().join("old");
+        let member = blocking(move || StoppedMember::replaced(&old, cluster_id)).await?;
+        salvage::salvage(&self.etcd_dir, &member, &self.scratch(), file).await
     }
 
     async fn salvage_database(&self, file: &Path, last: u64) -> Result<(), SnapshotError> {

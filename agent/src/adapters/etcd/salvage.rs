@@ -10,7 +10,7 @@
 //! other nodes still have an older etcd, which refuses a newer version.
 
 use super::{
-    bolt::{Database, Versions},
+    bolt::{Database, META, Versions},
     child::run,
     tools::{self, blocking},
 };
@@ -22,10 +22,12 @@ use crate::{
     ports::snapshots::{SalvagedData, SnapshotError},
 };
 
+use protocol::cluster::{ClusterId, Digest};
 use sha2::{Digest as _, Sha256};
 use std::{
     fs::{self, File},
     io::{self, Write as _},
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
     time::SystemTime,
 };
@@ -99,6 +101,22 @@ pub(crate) struct StoppedMember {
 }
 
 impl StoppedMember {
+    /// The member of this cluster that a restore moved to `old`, as `inc-<k>-<plan>`. Directories without a plan in
+    /// their name hold members that were replaced earlier, perhaps because their data was wrong.
+    pub(crate) fn replaced(old: &Path, cluster_id: ClusterId) -> io::Result<Self> {
+        for entry in fs::read_dir(old)? {
+            let entry = entry?;
+            let has_plan =
+                entry.file_name().to_string_lossy().split(['-', '.']).any(Digest::is_short);
+            let (snap, log) = (entry.path().join("member/snap"), entry.path().join("member/wal"));
+            if has_plan && log::head_in(&log).is_ok_and(|head| head.cluster_id == cluster_id) {
+                return Ok(Self { snap, log });
+            }
+        }
+        let why = format!("{} holds no log of etcd cluster {cluster_id}", old.display());
+        Err(io::Error::new(io::ErrorKind::InvalidData, why))
+    }
+
     /// Copies the member into a data dir.
     pub(crate) async fn copy_to(&self, data_dir: &Path) -> Result<(), SnapshotError> {
         let member = data_dir.join("member");
@@ -164,6 +182,9 @@ fn append_checksum(path: &Path, last: u64) -> io::Result<()> {
     }
     let file = File::options().read(true).write(true).open(path)?;
     file.set_len(database.used())?;
+    // Snapshots are known by their digest, so a second salvage must not have that of a first one that was damaged in
+    // the bucket. bbolt does not read the rest of a meta page.
+    file.write_all_at(uuid::Uuid::new_v4().as_bytes(), META as u64)?;
     let mut sha = Sha256::new();
     io::copy(&mut &file, &mut sha)?;
     (&file).write_all(&sha.finalize())
