@@ -17,8 +17,9 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     registry::{
-        Change, ClusterRecord, Guard, Lease, ObjectRef, Owner, Phase, RecordChange, Records, Row,
-        Salvage, Saver, Scalar, SeatRecord, UnattendedMember, WaitingFor,
+        Change, ClusterRecord, Guard, Lease, ObjectRef, Owner, Phase, Predecessor, Question,
+        RecordChange, Records, Row, Salvage, Saver, Scalar, SeatRecord, UnattendedMember,
+        WaitingFor,
     },
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
@@ -169,6 +170,14 @@ pub fn commit(
     change
 }
 
+/// Adds to a commit what its source was chosen from.
+pub(crate) fn with_predecessor(mut commit: Change, predecessor: Option<Predecessor>) -> Change {
+    if let RecordChange::Ctrl { after, .. } = &mut *commit.record {
+        after.predecessor = predecessor.map(Box::new);
+    }
+    commit
+}
+
 /// The attribute belongs to an earlier attempt, or does not exist.
 fn not_of(name: &'static str, path: &'static str, attempt: u64) -> Guard {
     Guard::Any(vec![Guard::Absent(name), Guard::Below(path, attempt)])
@@ -214,6 +223,7 @@ fn incarnation(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> Clust
         intent: None,
         drift: None,
         parked: None,
+        asked: None,
         approved: Vec::new(),
         resume: None,
         aborts: 0,
@@ -252,6 +262,7 @@ pub fn abort(ctrl: &ClusterRecord) -> Change {
         request: if carried { None } else { ctrl.request.clone() },
         draft: None,
         parked: None,
+        asked: None,
         approved: Vec::new(),
         aborts: ctrl.aborts.saturating_add(1),
         ..ctrl.clone()
@@ -259,14 +270,24 @@ pub fn abort(ctrl: &ClusterRecord) -> Change {
     by_leader("abort", ctrl, vec![phase_is(Phase::Fencing), number("attempt", ctrl.attempt)], after)
 }
 
-/// Records that the attempt waits for an operator or for more agents, or that it continues. This may also
-/// happen after the commit, if the snapshot can't be read and the next one is doubtful.
+/// Records that the attempt waits for an operator or for more agents, or that it continues.
 pub fn park(ctrl: &ClusterRecord, parked: Option<WaitingFor>) -> Change {
     assert!(
         matches!(ctrl.phase, Phase::Fencing | Phase::Restoring),
         "an attempt waits only in these phases"
     );
     by_leader("park", ctrl, vec![phase_is(ctrl.phase)], ClusterRecord { parked, ..ctrl.clone() })
+}
+
+/// Parks the attempt with a question. Approvals of a proposal that lost less are withdrawn.
+pub(crate) fn ask(ctrl: &ClusterRecord, question: Question) -> Change {
+    let mut after = ctrl.clone();
+    after.approved.retain(|approval| {
+        approval.about.is_some()
+            || question.proposal.is_some_and(|it| ctrl.is_accepted(approval.parked, it))
+    });
+    (after.parked, after.asked) = (Some(question.approval.parked), Some(Box::new(question)));
+    by_leader("park", ctrl, vec![phase_is(Phase::Fencing)], after)
 }
 
 /// Returns to the phase in which the aborted attempt began.

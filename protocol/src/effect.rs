@@ -143,7 +143,8 @@ pub enum DataEffect {
     Restore(Box<Plan>, Digest),
     /// Take a snapshot from the running member, verify it and write its manifest.
     Save(Box<SaveRequest>),
-    /// Take a snapshot from a copy of the stopped member's data and verify it.
+    /// Take a snapshot from a copy of the stopped member's data and verify it. If a restored member has taken its
+    /// place, the data is found in `.requorum/old`.
     SalvageCopy {
         /// The incarnation of the data.
         inc: u64,

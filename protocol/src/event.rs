@@ -78,7 +78,14 @@ pub enum Outcome {
     Catalogue(Vec<Manifest>),
     /// Of `Verify`, instead of `Ok`, if the file names the oldest etcd that can open it.
     NeedsEtcd(EtcdVersion),
-    /// Of `Prepare`.
+    /// Of `Verify`, if the snapshot can be restored, but etcd would then refuse this agent.
+    LoginRefused {
+        /// Why.
+        why: String,
+        /// The oldest etcd that can open the snapshot, if the file names one.
+        min_etcd: Option<EtcdVersion>,
+    },
+    /// Of `Prepare`; and of `Restore`, instead of `Ok`, if the result could be compared with the snapshot.
     Prepared {
         /// The digest of the restored member's key space.
         content: Digest,
@@ -146,6 +153,13 @@ pub enum Command {
         /// about.
         attempt: u64,
     },
+    /// The same, if the attempt still asks this question.
+    ApproveQuestion {
+        /// The attempt's number.
+        attempt: u64,
+        /// The [id](crate::registry::Question::id) of the question.
+        question: String,
+    },
     /// Abort the attempt.
     Abort,
     /// Replace one member at once, without the usual wait.
@@ -200,7 +214,7 @@ impl Command {
         match self {
             Self::Restore(_) => "restore",
             Self::Attest { .. } => "attest",
-            Self::Approve { .. } => "approve",
+            Self::Approve { .. } | Self::ApproveQuestion { .. } => "approve",
             Self::Abort => "abort",
             Self::Replace { .. } => "replace",
             Self::Rename { .. } => "rename",

@@ -38,9 +38,10 @@ pub fn last_state(catalogue: &[Manifest]) -> Option<&Manifest> {
 }
 
 /// Whether the restore from `source` kept all of a state with this revision. An undo would only lose what was
-/// written since. The revisions of an adopted file can't be compared.
+/// written since. The revisions of an adopted file can't be compared. If the source's manifest is gone, it counts
+/// as the cluster's own.
 pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest]) -> bool {
     let is_source = |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.key == it.data);
-    let own = catalogue.iter().find(is_source).filter(|it| it.reason != SnapshotTrigger::Adopted);
-    own.is_some() && revision <= source.revision
+    let found = catalogue.iter().find(is_source);
+    found.is_none_or(|it| it.reason != SnapshotTrigger::Adopted) && revision <= source.revision
 }

@@ -6,11 +6,15 @@
 
 pub mod adoption;
 mod conditional;
+mod predecessor;
+mod question;
 mod records;
 
 pub use crate::plan::{ObjectRef, RestoreSource};
 pub use adoption::Adoption;
 pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
+pub use predecessor::{Predecessor, Survivor};
+pub use question::{Proposal, Question};
 pub use records::{Records, Saver};
 
 use crate::{
@@ -91,6 +95,8 @@ pub struct ClusterRecord {
     pub plan: Option<ObjectRef>,
     /// The snapshot that this incarnation was restored from.
     pub source: Option<RestoreSource>,
+    /// What that snapshot was chosen from. Read it with [`Self::predecessor()`].
+    pub predecessor: Option<Box<Predecessor>>,
     /// The plan that the agents prepare while a loss of the quorum is confirmed. It decides nothing.
     pub draft: Option<Box<Plan>>,
     /// How often the agents ask the stores.
@@ -113,6 +119,8 @@ pub struct ClusterRecord {
     pub aborts: u32,
     /// What the attempt waits for, if it can't continue by itself.
     pub parked: Option<WaitingFor>,
+    /// The last question to an operator. Read it with [`Self::parked_question`].
+    pub asked: Option<Box<Question>>,
     /// What an operator approved, for each reason for which the attempt waited.
     pub approved: Vec<Approval>,
     /// The snapshots that operators adopted: those of other clusters, and doubtful ones of this cluster.
@@ -368,7 +376,8 @@ pub struct RestoreReport {
     pub plan: Digest,
     /// The attempt during which the report was written.
     pub attempt: u64,
-    /// The digest of the restored member's key space, if it was prepared.
+    /// The digest of the restored member's key space before its first start. Until that start, only prepared
+    /// members report it.
     pub content: Option<Digest>,
     /// The state of the started member; `None` if it was restored and not started yet.
     pub started: Option<StartReport>,
@@ -386,7 +395,7 @@ pub struct StartReport {
     /// Its revision.
     pub revision: u64,
     /// What it holds at the revision `source.revision + source.bump`, at which all restored members must be
-    /// equal.
+    /// equal. `None`: etcd refuses the agent's requests, so that leader and revision are unknown too.
     pub check: Option<ContentCheck>,
 }
 
@@ -412,6 +421,7 @@ impl ClusterRecord {
             aborted: None,
             plan: None,
             source: None,
+            predecessor: None,
             draft: None,
             pace: AgentPace::Fast,
             request: None,
@@ -422,6 +432,7 @@ impl ClusterRecord {
             members_seen: 0,
             aborts: 0,
             parked: None,
+            asked: None,
             approved: Vec::new(),
             adopted: Vec::new(),
             op_id: String::new(),
@@ -431,6 +442,11 @@ impl ClusterRecord {
     /// Whether the cluster began without data and was never restored from a snapshot.
     pub fn began_empty(&self) -> bool {
         self.source.as_ref().is_some_and(|source| source.object.is_none())
+    }
+
+    /// The key of the manifest that an operator asked to restore.
+    pub fn named_source(&self) -> Option<&String> {
+        self.request.as_ref()?.source.as_ref()
     }
 
     /// The seat with this number.

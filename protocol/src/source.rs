@@ -67,35 +67,37 @@ pub fn snapshot_instead_of_salvage<'a>(
         let others_continued = last.term > log.last_term && !log.holds(last);
         last.index >= log.last_saved().index || others_continued
     };
-    of_this_incarnation(ctrl, catalogue, bad).into_iter().find(holds)
+    of_lineage(ctrl, catalogue, bad).into_iter().find(holds)
 }
 
 /// The snapshot that a restore would choose now, if no operator names another one and all can be read.
 pub fn newest<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a Manifest> {
-    of_this_incarnation(ctrl, catalogue, &[]).into_iter().next()
+    of_lineage(ctrl, catalogue, &[]).into_iter().next()
 }
 
-/// Chooses among the snapshots of this incarnation, except those in `bad`, which can't be read.
+/// Chooses among the snapshots of the [`lineage`], except those in `bad`, which can't be read.
 pub fn choose(
     ctrl: &ClusterRecord,
     catalogue: &[Manifest],
     bad: &[crate::cluster::Digest],
 ) -> SourceChoice {
-    let usable = of_this_incarnation(ctrl, catalogue, bad);
-    if let Some(named) = ctrl.request.as_ref().and_then(|request| request.source.as_ref()) {
+    let usable = of_lineage(ctrl, catalogue, bad);
+    if let Some(named) = ctrl.named_source() {
         // if an operator names a snapshot, no other one is restored
         let found = usable.iter().find(|manifest| manifest.key() == *named);
         return found.map_or(SourceChoice::None, |found| {
             SourceChoice::Manifest((*found).clone(), Vec::new())
         });
     }
-    // An incarnation that never accepted clients has no data of its own: only its source counts.
+    // An incarnation that never accepted clients has no data of its own: its source comes first.
     match (ctrl.opened, usable.split_first(), &ctrl.source) {
         (true, Some((best, rest)), _) => SourceChoice::Manifest((*best).clone(), keys(rest)),
         (false, _, Some(source)) if source.object.is_none() => SourceChoice::Again(source.clone()),
         (false, _, Some(source)) | (true, None, Some(source)) if is_usable(source, bad) => {
             SourceChoice::Again(source.clone())
         }
+        (false, _, Some(source)) => next_older(ctrl, source, catalogue, bad)
+            .map_or(SourceChoice::None, |(next, rest)| SourceChoice::Manifest(next.clone(), rest)),
         (_, _, _) => SourceChoice::None,
     }
 }
@@ -113,34 +115,43 @@ pub fn lineage(ctrl: &ClusterRecord) -> u64 {
 
 /// Replaces a source that can't be read, after the restore was committed. It is the newest snapshot of the
 /// same incarnation that is not newer than the old source (S12), because newer ones were rejected before the
-/// commit. Exception: a snapshot that an operator adopted after the commit may be chosen whatever its
-/// revision. A foreign one is chosen only in this case. The keys are those of the next ones.
+/// commit. A survivor's salvage may be newer, and so may a snapshot that an operator adopted after the commit. A
+/// foreign one is chosen only in this case. The keys are those of the next ones.
 pub fn next_older<'a>(
     ctrl: &ClusterRecord,
     old: &RestoreSource,
     catalogue: &'a [Manifest],
     bad: &[crate::cluster::Digest],
 ) -> Option<(&'a Manifest, Vec<String>)> {
-    let mut usable = newest_first(ctrl, lineage(ctrl), catalogue, bad);
+    let mut usable = of_lineage(ctrl, catalogue, bad);
+    let salvages = ctrl.predecessor().is_some_and(|it| !it.survivors.is_empty());
     usable.retain(|manifest| {
         let word = adoption::find(&ctrl.adopted, &manifest.sha256);
         let since = word.is_some_and(|word| word.inc == ctrl.inc);
         let older =
             manifest.revision <= old.revision && manifest.reason != SnapshotTrigger::Adopted;
-        since || older
+        since || older || (salvages && manifest.reason == SnapshotTrigger::Salvage)
     });
     let (next, rest) = usable.split_first()?;
     Some((next, keys(rest)))
 }
 
-/// The snapshots of the present incarnation and its etcd cluster that may be restored, newest first.
-fn of_this_incarnation<'a>(
+/// The snapshots of the [`lineage`] that may be restored, newest first.
+fn of_lineage<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
     bad: &[crate::cluster::Digest],
 ) -> Vec<&'a Manifest> {
-    let mut usable = newest_first(ctrl, ctrl.inc, catalogue, bad);
-    usable.retain(|manifest| ctrl.cluster_id.is_none_or(|id| id == manifest.cluster_id));
+    let inc = lineage(ctrl);
+    let mut usable = newest_first(ctrl, inc, catalogue, bad);
+    if inc == ctrl.inc {
+        usable.retain(|manifest| ctrl.cluster_id.is_none_or(|id| id == manifest.cluster_id));
+    } else if let Some(ended) = ctrl.predecessor().filter(|ended| ended.inc == inc) {
+        // A file that is adopted into an ended incarnation has no cluster id.
+        usable.retain(|it| {
+            it.cluster_id == ended.cluster_id || it.reason == SnapshotTrigger::Adopted
+        });
+    }
     usable
 }
 

@@ -153,6 +153,9 @@ pub enum Verb {
     Approve {
         /// Number of the attempt, as `status` shows it
         attempt: u64,
+        /// Approve only if the attempt still asks this question, as `status` shows it
+        #[arg(long, value_name = "ID")]
+        question: Option<String>,
     },
     /// Abort an attempt to restore, a request for one, or the replacement of a member
     Abort,

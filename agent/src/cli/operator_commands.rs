@@ -220,7 +220,10 @@ fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
             AgentRequest::Attest { name, by: operator_name(), because }
         }
         Verb::Rename { old, new } => AgentRequest::Rename { old, new },
-        Verb::Approve { attempt } => AgentRequest::Approve { attempt },
+        Verb::Approve { attempt, question: None } => AgentRequest::Approve { attempt },
+        Verb::Approve { attempt, question: Some(question) } => {
+            AgentRequest::ApproveQuestion { attempt, question }
+        }
         Verb::Abort => AgentRequest::Abort,
         Verb::Pause { because, seconds: None } => AgentRequest::Pause { because },
         Verb::Pause { because, seconds: Some(seconds) } => {

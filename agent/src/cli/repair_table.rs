@@ -184,7 +184,7 @@ fn unread(error: StoreError, what: &str) -> Problem {
 }
 
 /// The plans in the bucket that create incarnation `inc`.
-async fn plans(
+pub(super) async fn plans(
     executor: &Executor,
     uid: &str,
     inc: u64,

@@ -113,6 +113,9 @@ pub(super) fn of_command(command: &Command, status: &ClusterStatus) -> Option<(E
             format!("attests that the machine of {} is gone: {because}", name(*seat_id))
         }
         Command::Approve { attempt } => format!("approves attempt {attempt}"),
+        Command::ApproveQuestion { attempt, question } => {
+            format!("approves question {question} of attempt {attempt}")
+        }
         Command::Abort => "aborts the attempt, request or replacement".into(),
         Command::Replace { seat_id, because } => format!("replaces {}: {because}", name(*seat_id)),
         Command::Rename { old, new } => format!("renames {old} to {new}"),

@@ -49,6 +49,13 @@ pub enum AgentRequest {
         /// The attempt's number.
         attempt: u64,
     },
+    /// The same for one question. It has a name of its own, so that an earlier agent refuses it and approves nothing.
+    ApproveQuestion {
+        /// The attempt's number.
+        attempt: u64,
+        /// The question's id.
+        question: String,
+    },
     /// Aborts an attempt, a request for a restore, or the replacement of a member.
     Abort,
     /// Replaces a member.
@@ -159,6 +166,7 @@ impl AgentRequest {
             Self::Status
             | Self::Preview { .. }
             | Self::Approve { .. }
+            | Self::ApproveQuestion { .. }
             | Self::Abort
             | Self::Save
             | Self::Resume => {

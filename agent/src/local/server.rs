@@ -254,6 +254,9 @@ fn command(request: AgentRequest, seats: &[core::MemberStatus], now: u64) -> Opt
             Command::Attest { seat_id: seat_id(&name)?, by, because }
         }
         AgentRequest::Approve { attempt } => Command::Approve { attempt },
+        AgentRequest::ApproveQuestion { attempt, question } => {
+            Command::ApproveQuestion { attempt, question }
+        }
         AgentRequest::Abort => Command::Abort,
         AgentRequest::Replace { name, because } => {
             Command::Replace { seat_id: seat_id(&name)?, because }

@@ -258,7 +258,9 @@ pub fn report(seat_id: SeatId, before: &SeatRecord, me: &Owner, restored: Restor
 
 /// Records the snapshot that was saved from the seat's data for this attempt.
 pub fn record_salvage(seat_id: SeatId, before: &SeatRecord, salvage: Salvage) -> Change {
-    let guard = number("fence.attempt", salvage.attempt);
+    // A survivor that the last plan left out has only the fence of its own incarnation.
+    let fenced = before.fence.as_ref().map_or(salvage.attempt, |fence| fence.attempt);
+    let guard = number("fence.attempt", fenced.min(salvage.attempt));
     slot_change(
         "salvage",
         seat_id,

@@ -9,7 +9,7 @@ use crate::{
     effect::ListedMember,
     fence::FenceStatus,
     reason::ReasonCode,
-    registry::{ApprovalReason, ClusterRecord, Evidence, WaitingFor},
+    registry::{ApprovalReason, ClusterRecord, Evidence, Proposal},
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -76,9 +76,12 @@ impl<'a> ClusterView<'a> {
 
     /// Asks an operator before a restore counts on a node that has moved and lost its data. A copy of a machine that
     /// still runs looks like that, as soon as the original has put later progress on record.
-    pub(crate) fn ask_about_copies(&self, standing: &FenceStatus) -> Option<Step> {
-        let parked = WaitingFor::Approval(ApprovalReason::Ask);
-        if standing.recoverable || self.ctrl.request.is_some() || self.is_approved(parked, None) {
+    pub(crate) fn ask_about_copies(
+        &self,
+        standing: &FenceStatus,
+        proposal: Proposal,
+    ) -> Option<Step> {
+        if standing.recoverable || self.ctrl.request.is_some() {
             return None;
         }
         let nodes = self.about_seats(|seat_id| {
@@ -87,12 +90,9 @@ impl<'a> ClusterView<'a> {
             let url = self.new_url(seat).filter(|_| is_lost)?;
             Some(format!("it moved from {} to {url}, and its data is lost or old", seat.peer_url))
         })?;
-        let text = format!(
-            "{nodes}. If no etcd runs at the old URLs, run `requorum approve {}`. If these are copies of machines \
-             that still run, stop the copies and run `requorum abort`",
-            self.ctrl.attempt
-        );
-        Some(self.park(parked, ReasonCode::ApprovalNeeded, text))
+        let why = format!("{nodes}. No etcd may run at the old URLs");
+        let otherwise = "stop these copies of running machines, and run `requorum abort`";
+        self.propose(proposal, ApprovalReason::Ask, &why, otherwise)
     }
 
     /// Waits while etcd has a quorum and does not know a node's new URL. That may be mistyped, or meant for later, and

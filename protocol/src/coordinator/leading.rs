@@ -253,13 +253,8 @@ impl ClusterView<'_> {
         if !self.wants_fencing() {
             return None;
         }
-        if let Some(because) = self.pause() {
-            return Step::wait(
-                ReasonCode::Paused,
-                alloc::format!(
-                    "an operator paused automation: {because}; `requorum resume` ends the pause"
-                ),
-            );
+        if let Some(paused) = self.paused() {
+            return Some(paused);
         }
         if self.ctrl.phase != Phase::Idle && mutant::is(Mutant::FencingBarred) {
             return None;
@@ -290,6 +285,15 @@ impl ClusterView<'_> {
     /// The operator's reason for pausing automation, if it is paused.
     pub(crate) fn pause(&self) -> Option<&str> {
         self.ctrl.paused.as_deref().filter(|_| !mutant::is(Mutant::PausedIgnored))
+    }
+
+    /// Waits while automation is paused.
+    pub(crate) fn paused(&self) -> Option<Step> {
+        let because = self.pause()?;
+        let text = alloc::format!(
+            "an operator paused automation: {because}; `requorum resume` ends the pause"
+        );
+        Step::wait(ReasonCode::Paused, text)
     }
 
     /// Whether the votes alone are enough to begin an attempt.

@@ -137,7 +137,9 @@ impl Coordinator {
                 Step::Do(effect, reason) => {
                     let failed = self.why_retried(&effect, &reason);
                     let begins = self.begin(now, effect, Some(&reason), &mut turn);
-                    turn.reasons.extend(failed.or_else(|| begins.then_some(reason)));
+                    // A question stays visible while the work beside it runs or pauses.
+                    let is_shown = begins || reason.code.needs_operator();
+                    turn.reasons.extend(failed.or_else(|| is_shown.then_some(reason)));
                 }
                 Step::Wait(reason) => turn.reasons.push(reason),
             }

@@ -9,7 +9,6 @@ use crate::{
     coordinator::{
         cluster_view::{ClusterView, Step},
         known::commands::{CommandReply, CommandState, PendingCommand},
-        restore::choose_snapshot::SALVAGE,
         state::Coordinator,
         turn::Turn,
     },
@@ -21,10 +20,10 @@ use crate::{
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{
-        Approval, ApprovalReason, Attestation, Change, ClusterRecord, Phase, RestoreRequest,
-        WaitingFor,
+        Attestation, Change, ClusterRecord, Phase, RestoreRequest,
         adoption::{self, Adoption},
     },
+    source,
     time::Moment,
     vote::Health,
 };
@@ -156,7 +155,10 @@ impl ClusterView<'_> {
             Command::Rename { old, new } => {
                 self.core.decide_rename(self.now, (self.ctrl, self.records), &old, &new)
             }
-            Command::Approve { attempt } => self.decide_approval(attempt),
+            Command::Approve { attempt } => self.decide_approval(attempt, None),
+            Command::ApproveQuestion { attempt, question } => {
+                self.decide_approval(attempt, Some(question))
+            }
             Command::Abort if self.ctrl.phase == Phase::Fencing => {
                 let after = change_target(change::abort(self.ctrl));
                 recorded(ClusterRecord { request: None, ..after }, "the restore attempt is aborted")
@@ -164,9 +166,10 @@ impl ClusterView<'_> {
             Command::Abort if self.ctrl.request.is_some() => {
                 recorded(ClusterRecord { request: None, ..ctrl() }, "the request is withdrawn")
             }
-            Command::Abort => match &self.ctrl.op {
-                Some(op) => self.decide_cancel(op),
-                None => refuse(
+            Command::Abort => match (&self.ctrl.op, self.refuse_while_committed()) {
+                (Some(op), _) => self.decide_cancel(op),
+                (None, Some(refusal)) => Err(refusal),
+                (None, None) => refuse(
                     ReasonCode::AllWell,
                     "there is nothing to abort: no restore attempt is open, and no \
                      member is being replaced",
@@ -235,41 +238,46 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), adopting::accepted(self.ctrl)))
     }
 
-    /// Approves what the attempt waits for now, and nothing that it may ask later.
-    fn decide_approval(&self, attempt: u64) -> CommandResult {
-        let asks = matches!(self.ctrl.phase, Phase::Fencing | Phase::Restoring);
-        let open = asks && attempt == self.ctrl.attempt;
-        match self.ctrl.parked.filter(|_| open) {
-            Some(WaitingFor::Approval(ApprovalReason::NoSource)) => refuse(
-                ReasonCode::NoSnapshot,
-                "there is nothing to restore, so there is nothing to approve: bring back a machine \
-                 that has data, add a snapshot, or run `requorum abort`",
-            ),
-            Some(parked @ WaitingFor::Approval(_)) => {
-                let mut after = self.ctrl.clone();
-                let about = (parked == SALVAGE).then(|| self.asked_about()).flatten();
-                let approval = Approval { attempt, parked, about };
-                after
-                    .approved
-                    .retain(|other| *other != approval && !mutant::is(Mutant::ConsentOverwritten));
-                after.approved.push(approval); // an attempt may need several approvals
-                Ok((
-                    change::operator_command(self.ctrl, after),
-                    Reason::new(ReasonCode::Requested, "approved"),
-                ))
-            }
-            Some(WaitingFor::MinMembers) => refuse(
-                ReasonCode::MinMembers,
-                "the attempt waits for agents, not for an approval: start the missing agents",
-            ),
-            None => refuse(
-                ReasonCode::ApprovalNeeded,
-                "no such attempt waits for an approval; `requorum status` shows what is waited for",
-            ),
+    /// Replaces a committed restore. The command's own write begins the attempt, so the incarnation either opened
+    /// before, and the write is refused, or it can't open while the request stands.
+    fn decide_other_source(&self, request: RestoreRequest) -> CommandResult {
+        self.check_named_source(&request)?;
+        if let Some(Step::Wait(reason)) =
+            self.paused().or_else(|| self.conflicts_prevent_a_restore())
+        {
+            return Err(reason);
         }
+        let mut after = if self.ctrl.phase == Phase::Fencing {
+            ClusterRecord { parked: None, ..self.ctrl.clone() }
+        } else {
+            change_target(change::start_fencing(self.ctrl))
+        };
+        after.request =
+            Some(RestoreRequest { scope: Vec::new(), attempt: Some(after.attempt), ..request });
+        let text = "the restore is requested, and replaces the one that has not let clients in; \
+                    `requorum status -w 2` shows its progress";
+        Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
+    }
+
+    fn check_named_source(&self, request: &RestoreRequest) -> Result<(), Reason> {
+        let inc = source::lineage(self.ctrl);
+        let folder = Manifest::folder(inc);
+        let Some(named) = request.source.as_ref().filter(|key| !key.starts_with(&folder)) else {
+            return Ok(());
+        };
+        let text = alloc::format!(
+            "{named} is not a manifest of incarnation {inc}: those are named {folder}REVISION-SHA.json"
+        );
+        refuse(ReasonCode::NoSnapshot, text)
     }
 
     pub(crate) fn decide_restore(&self, request: RestoreRequest) -> CommandResult {
+        match self.refuse_while_committed() {
+            Some(_) if request.source.is_some() => return self.decide_other_source(request),
+            // A quorum in quarantine serves no clients.
+            Some(refusal) if self.quorum_is_proven() && !request.rollback => return Err(refusal),
+            Some(_) | None => {}
+        }
         let alive = self.verdict() == QuorumState::QuorumAlive;
         if alive && !request.rollback {
             let text = "etcd has a quorum, so nothing has to be restored: to go back to an earlier \
@@ -293,15 +301,7 @@ impl ClusterView<'_> {
         {
             return Err(reason);
         }
-        let folder = Manifest::folder(self.ctrl.inc);
-        if let Some(named) = request.source.as_ref().filter(|key| !key.starts_with(&folder)) {
-            let text = alloc::format!(
-                "{named} is not a manifest of incarnation {}: those are named \
-                 {folder}REVISION-SHA.json",
-                self.ctrl.inc
-            );
-            return refuse(ReasonCode::NoSnapshot, text);
-        }
+        self.check_named_source(&request)?;
         let scope: Vec<SeatId> = if request.rollback {
             self.ctrl.voters_with_agents().map(|member| member.seat_id).collect()
         } else {
@@ -360,6 +360,10 @@ impl ClusterView<'_> {
             return refuse(ReasonCode::SeatTaken, text);
         }
         if !self.is_silent(seat_id, machine) {
+            let is_unread = self.core.known.failed_votes.iter().any(|(of, _)| *of == seat_id);
+            if let Some(why) = self.unreadable_vote(seat_id).filter(|_| is_unread) {
+                return refuse(ReasonCode::StoreUnreachable, why);
+            }
             let text = alloc::format!(
                 "the agent has not read the votes for long enough to tell that {} is silent: \
                  run this again in {} s",
@@ -402,7 +406,7 @@ fn change_target(change: Change) -> ClusterRecord {
     match *change.record {
         crate::registry::RecordChange::Ctrl { after, .. } => after,
         crate::registry::RecordChange::Seat { .. } | crate::registry::RecordChange::Save { .. } => {
-            unreachable!("an abort changes ctrl")
+            unreachable!("only changes of ctrl are passed")
         }
     }
 }

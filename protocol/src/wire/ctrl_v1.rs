@@ -6,15 +6,15 @@
 use super::{
     WireError,
     fields::{Fields, Node, parse_row_of},
-    parts_v1, row,
+    parts_v1, predecessor_v1, row,
 };
 use crate::{
     cluster::{Digest, Nonce, SeatId},
     pace::AgentPace,
     plan::Plan,
     registry::{
-        Adoption, Approval, ClusterRecord, Lease, Operation, Phase, RestoreRequest, Stage,
-        UnattendedMember, WaitingFor,
+        Adoption, Approval, ClusterRecord, Lease, Operation, Phase, Proposal, Question,
+        RestoreRequest, Stage, UnattendedMember, WaitingFor,
     },
     time::Span,
 };
@@ -56,6 +56,8 @@ struct CtrlV1<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     source: Option<parts_v1::SourceV1<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    predecessor: Option<predecessor_v1::PredecessorV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     draft: Option<DraftV1<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pace: Option<PaceV1>,
@@ -74,6 +76,8 @@ struct CtrlV1<'a> {
     aborts: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     parked: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    asked: Option<QuestionV1<'a>>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     approved: Vec<ApprovalV1>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -124,6 +128,20 @@ struct ApprovalV1 {
     parked: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     about: Option<u8>,
+}
+
+#[derive(Serialize)]
+struct QuestionV1<'a> {
+    approval: ApprovalV1,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proposal: Option<ProposalV1>,
+    text: &'a str,
+}
+
+#[derive(Serialize)]
+struct ProposalV1 {
+    revision: u64,
+    loss: u64,
 }
 
 #[derive(Serialize)]
@@ -196,6 +214,7 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
         aborted: ctrl.aborted.as_ref().map(parts_v1::in_attempt),
         plan: ctrl.plan.as_ref().map(parts_v1::pin),
         source: ctrl.source.as_ref().map(parts_v1::source),
+        predecessor: ctrl.predecessor.as_deref().map(predecessor_v1::encode),
         draft: ctrl.draft.as_deref().map(draft),
         pace: pace(ctrl.pace),
         request: ctrl.request.as_ref().map(request),
@@ -209,6 +228,7 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
         members_seen: Some(ctrl.members_seen).filter(|attempt| *attempt > 0),
         aborts: ctrl.aborts,
         parked: ctrl.parked.map(WaitingFor::name),
+        asked: ctrl.asked.as_deref().map(question),
         approved: ctrl.approved.iter().map(approval).collect(),
         adopted: ctrl.adopted.iter().map(adoption).collect(),
         op_id: &ctrl.op_id,
@@ -254,6 +274,7 @@ fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
         aborted: at.get("aborted").optional(parts_v1::read_in_attempt)?,
         plan: at.get("plan").optional(parts_v1::read_pin)?,
         source: at.get("source").optional(parts_v1::read_source)?,
+        predecessor: at.get("predecessor").optional(predecessor_v1::read)?,
         request: at.get("request").optional(read_request)?,
         op: at.get("op").optional(read_operation)?,
         drift: at.get("drift").optional(Node::text)?,
@@ -262,6 +283,7 @@ fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {
         members_seen: at.get("members_seen").optional(Node::number)?.unwrap_or_default(),
         aborts: at.get("aborts").number32()?,
         parked: at.get("parked").optional(|parked| parked.named(WaitingFor::parse))?,
+        asked: at.get("asked").optional(read_question)?,
         adopted: at.get("adopted").optional(adoptions)?.unwrap_or_default(),
         approved: at.get("approved").optional(|all| all.list(read_approval))?.unwrap_or_default(),
         op_id: at.get("op_id").text()?,
@@ -349,6 +371,23 @@ fn read_approval(node: &Node<'_>) -> Result<Approval, WireError> {
         parked: at.get("parked").named(WaitingFor::parse)?,
         about: at.get("about").optional(Node::slot)?,
     })
+}
+
+fn question(question: &Question) -> QuestionV1<'_> {
+    let proposal = question.proposal.map(|it| ProposalV1 { revision: it.revision, loss: it.loss });
+    QuestionV1 { approval: approval(&question.approval), proposal, text: &question.text }
+}
+
+fn read_question(node: &Node<'_>) -> Result<Box<Question>, WireError> {
+    let at = node.map()?;
+    Ok(Box::new(Question {
+        approval: read_approval(&at.get("approval"))?,
+        proposal: at.get("proposal").optional(|proposal| {
+            let at = proposal.map()?;
+            Ok(Proposal { revision: at.get("revision").number()?, loss: at.get("loss").number()? })
+        })?,
+        text: at.get("text").text()?,
+    }))
 }
 
 fn adoption(adoption: &Adoption) -> AdoptionV1<'_> {

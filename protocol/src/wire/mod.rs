@@ -27,6 +27,7 @@ mod names;
 mod pack_v2;
 mod parts_v1;
 mod plan_v1;
+mod predecessor_v1;
 mod registry_v1;
 mod save_v1;
 mod slot_v1;

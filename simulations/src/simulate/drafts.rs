@@ -1,7 +1,7 @@
 //! Checks prepared restores: S25, and S14 for members that were compared before their start.
 
 use super::Sim;
-use protocol::{effect::MachineEffect, registry::ClusterRecord};
+use protocol::{cluster::quorum, effect::MachineEffect, registry::ClusterRecord};
 use std::collections::BTreeSet;
 
 impl Sim {
@@ -22,6 +22,19 @@ impl Sim {
             self.fail("S25: a prepared member is used for another plan than its own".to_owned());
         }
         self.history.count("prepared");
+    }
+
+    /// S14: whether etcd refused an agent, and a quorum reported the same content from before its start.
+    pub(super) fn agree_offline(&self, new: &ClusterRecord) -> bool {
+        let Some(plan) = new.plan.as_ref().map(|pin| pin.sha256) else { return false };
+        let contents: Vec<_> = new
+            .members
+            .iter()
+            .filter_map(|it| self.history.contents.get(&(plan, it.seat_id)))
+            .collect();
+        self.history.refused.contains(&plan)
+            && contents.len() >= quorum(new.members.len())
+            && contents.iter().all(|content| *content == contents[0])
     }
 
     /// S14: without a quarantine, clients are let in only if all members reported the same content.

@@ -59,8 +59,12 @@ pub(super) struct History {
     /// The members that were fenced when each incarnation ended, with the last index of the log that each
     /// showed.
     pub(super) fenced: BTreeMap<u64, BTreeMap<MemberId, Option<u64>>>,
+    /// The machines with a fenced log when the last incarnation that served clients ended, and their members.
+    pub(super) survivors: Vec<(Instance, MemberId)>,
     /// What each seat last reported of its restored member, by plan.
     pub(super) reports: BTreeMap<(Digest, SeatId), ContentCheck>,
+    /// The plans of which a member refused its agent.
+    pub(super) refused: BTreeSet<Digest>,
     /// The content of each prepared member, by plan and seat.
     pub(super) contents: BTreeMap<(Digest, SeatId), Digest>,
     /// For a salvage with entries that were perhaps never committed: the revision up to which they were.

@@ -1,11 +1,14 @@
 //! Checks which incarnation's snapshots are restored (S15), and which snapshot takes the place of a chosen
-//! one that can't be read (S12 after the commit).
+//! one that can't be read (S12 and S13 after the commit).
 //!
 //! An incarnation that was never opened to clients is restored from the snapshots of the incarnation that its
 //! own source came from.
 
 use super::Sim;
+use crate::world::etcd::Entry;
 use protocol::{
+    cluster::Digest,
+    coordinator::Mode,
     manifest::{Doubt, Manifest},
     registry::{Adoption, ClusterRecord},
     snapshot_checks,
@@ -29,6 +32,48 @@ impl Sim {
         saved.map_or(ctrl.inc, |manifest| manifest.inc)
     }
 
+    /// S13: a committed write that the first source had is not dropped while a survivor still has it, unless an
+    /// operator approved that or the machine was silent.
+    fn check_survivors_again(&mut self, old: &ClusterRecord, was: &Digest, is: &Digest) {
+        let has = |of: &Digest, key: &u64| {
+            self.bucket.contents.get(of).is_some_and(|it| it.keys.contains(key))
+        };
+        let timers = self.options.pace.timers();
+        let waited = self.now.saturating_sub(self.history.opened_at) >= timers.fence.0;
+        let dropped = self.history.survivors.iter().find_map(|(instance, id)| {
+            let at = self.machines.iter().position(|it| it.instance == *instance && !it.terminated)?;
+            let is_approved = old.approved.iter().any(|it| it.about.is_some());
+            if is_approved || (waited && self.history.was_silent(at, self.now, &timers)) {
+                return None;
+            }
+            let state = self.machines[at].to_salvage(self.lineage_of(old));
+            let state = state.filter(|state| state.id == *id && state.is_voter())?;
+            let is_dropped = |index: &usize| {
+                matches!(state.log.entry(*index), Some(Entry::Put(key)) if has(was, key) && !has(is, key))
+                    && self.history.is_committed(state.cluster, *index, state.log.term(*index))
+            };
+            Some((instance, (1..=state.log.len()).find(is_dropped)?))
+        });
+        let was_named = old.predecessor().is_some_and(|it| it.is_named) && !old.approved.is_empty();
+        if let Some((machine, index)) = dropped.filter(|_| !was_named) {
+            self.fail(format!(
+                "S13: the second source lacks committed entry {index}, which {machine} has"
+            ));
+        }
+    }
+
+    /// S13: mode and limit apply to a second source too.
+    fn check_grown_loss(&mut self, old: &ClusterRecord, new: &ClusterRecord) {
+        let [was, is] = [old, new].map(|ctrl| ctrl.source.as_ref().map_or(0, |it| it.revision));
+        let limit =
+            if self.options.mode == Mode::Automatic { self.options.max_loss } else { Some(0) };
+        let shown = old.asked.as_ref().and_then(|asked| asked.proposal);
+        let is_approved = shown.is_some_and(|it| it.revision <= is) && !old.approved.is_empty();
+        if limit.is_some_and(|limit| was.saturating_sub(is) > limit) && !is_approved {
+            self.fail(format!("S13: the source fell from revision {was} to {is} without approval"));
+        }
+    }
+
     /// Checks another snapshot that was chosen after the commit. It is of the same incarnation as the one
     /// before, and it is not doubtful unless an operator adopted it. A doubtful one is passed over only with
     /// approval.
@@ -40,6 +85,8 @@ impl Sim {
             return;
         }
         self.history.count("another source");
+        self.check_survivors_again(old, &was.sha256, &is.sha256);
+        self.check_grown_loss(old, new);
         let inc = self.lineage_of(old);
         let all = || self.history.manifests.iter().map(|(_, manifest)| manifest);
         let of_it = |manifest: &&Manifest| manifest.inc == inc;

@@ -29,7 +29,9 @@ impl Sim {
                 Command::Pause { because: because(), until: None }
             }
             Fault::Restore => Command::Restore(request(false)),
-            Fault::Rollback => Command::Restore(request(true)),
+            Fault::Rollback => {
+                Command::Restore(RestoreRequest { source: self.other_source(), ..request(true) })
+            }
             Fault::Replace => Command::Replace { seat_id, because: because() },
             Fault::Save => Command::Save,
             Fault::Attest => {
@@ -48,6 +50,14 @@ impl Sim {
         self.send_command(command);
     }
 
+    /// The snapshot with which an operator replaces a restore that has not let clients in.
+    fn other_source(&self) -> Option<String> {
+        let records = self.records();
+        let ctrl = records.ctrl.as_ref().filter(|ctrl| source::lineage(ctrl) < ctrl.inc)?;
+        let all = self.bucket.manifests(source::lineage(ctrl), self.now, &[]);
+        all.iter().rfind(|it| it.doubt.is_none()).map(Manifest::key)
+    }
+
     /// Needed after members were changed by hand, because no restore begins by itself then.
     pub(super) fn ask_for_a_restore(&mut self) {
         self.send_command(Command::Restore(request(false)));
@@ -61,6 +71,9 @@ impl Sim {
         let doubts = ctrl.parked == Some(WaitingFor::Approval(ApprovalReason::Doubt));
         // without any other source, the doubtful snapshot is always adopted
         let alone = ctrl.parked == Some(WaitingFor::Approval(ApprovalReason::NoSource));
+        if alone && ctrl.named_source().is_some() {
+            return Some(Command::Abort);
+        }
         let inc = source::lineage(ctrl);
         let of_it = |manifest: &&Manifest| manifest.inc == inc && manifest.doubt.is_some();
         let all = self.history.manifests.iter().map(|(_, manifest)| manifest);

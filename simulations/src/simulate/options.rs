@@ -194,10 +194,15 @@ const FAULTS_END_BY: u64 = 360_000;
 /// One seed in so many has the next scenario of [`Kind::IN_TURN`].
 const SEEDS_PER_SCENARIO: u64 = 8;
 
-/// Of so many consecutive seeds, these four have a rarer scenario.
+/// Of so many consecutive seeds, these five have a rarer scenario.
 const SEEDS_PER_RARE: u64 = 64;
-const RARE: [(u64, Kind); 4] =
-    [(56, Kind::LateFence), (58, Kind::Beneath), (60, Kind::NeverComes), (62, Kind::AtTheEdge)];
+const RARE: [(u64, Kind); 5] = [
+    (22, Kind::DamagedAtCommit),
+    (56, Kind::LateFence),
+    (58, Kind::Beneath),
+    (60, Kind::NeverComes),
+    (62, Kind::AtTheEdge),
+];
 
 const fn takes_turn(seed: u64) -> bool {
     seed % SEEDS_PER_SCENARIO == SEEDS_PER_SCENARIO - 1

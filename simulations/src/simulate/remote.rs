@@ -84,8 +84,8 @@ impl Sim {
             DraftEffect::Prepare(draft) => {
                 self.machines[machine].discard(None);
                 match self.restore(machine, draft, draft.draft_digest()) {
-                    Outcome::Ok => self.unless_lost(self.machines[machine].prepared(draft)),
-                    failed => failed,
+                    failed @ Outcome::Failed(_) => failed,
+                    prepared => self.unless_lost(prepared),
                 }
             }
         }
@@ -165,7 +165,7 @@ impl Sim {
             self.fail("S10: etcd derives another cluster id than the plan".to_owned());
         }
         self.machines[machine].dir_mut().restored.insert(digest.short(), state);
-        Outcome::Ok
+        self.machines[machine].compared(digest)
     }
 
     fn verify(&self, source: &RestoreSource) -> Outcome {
@@ -190,8 +190,7 @@ impl Sim {
 
     /// Takes a snapshot of a copy of the stopped member's data, with its whole log applied.
     fn salvage(&mut self, machine: usize, uid: &str, inc: u64) -> Outcome {
-        let dir = self.machines[machine].dir();
-        let Some(mut state) = dir.member.clone().or_else(|| dir.database.clone()) else {
+        let Some(mut state) = self.machines[machine].to_salvage(inc).cloned() else {
             return unavailable("there is no member to salvage");
         };
         if state.commit == state.log.len() {
@@ -218,7 +217,8 @@ impl Sim {
     ) -> Outcome {
         let alarms = self.alarms_of(state.cluster);
         let taken_by = self.seat_of(machine);
-        let manifest = Manifest { taken_by, reason, ..state.manifest(uid, inc, doubt) };
+        let mut manifest = Manifest { taken_by, reason, ..state.manifest(uid, inc, doubt) };
+        self.bucket.distinguish(&mut manifest);
         self.saved(&manifest);
         self.bucket.put_snapshot(self.now, &manifest, state.content(alarms));
         Outcome::Saved(manifest)

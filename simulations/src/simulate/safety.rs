@@ -39,6 +39,11 @@ impl Sim {
                     self.history.reports.insert((report.plan, *seat_id), check);
                 }
                 if let Some(report) = &new.restore
+                    && report.started.is_some_and(|started| started.check.is_none())
+                {
+                    self.history.refused.insert(report.plan);
+                }
+                if let Some(report) = &new.restore
                     && let Some(content) = report.content
                 {
                     self.history.contents.insert((report.plan, *seat_id), content);
@@ -213,6 +218,13 @@ impl Sim {
         self.check_recoverable(old, &fences, records);
         self.check_survivors(old, new, &fences, records);
         self.check_source(old, new, records);
+        if old.opened {
+            let survivors = fences.iter().filter(|(_, fence)| shown(fence).is_some());
+            self.history.survivors =
+                survivors.map(|(id, fence)| (fence.instance.clone(), *id)).collect();
+        } else if old.named_source().is_none() {
+            self.check_fallback(old, new);
+        }
         self.check_old_quorum();
         let Some(cluster) = old.cluster_id.filter(|id| !self.names_former_members(old, *id)) else {
             return;
@@ -512,6 +524,9 @@ impl Sim {
             .filter(|check| check.revision == agreed)
             .collect();
         let kinds: BTreeSet<_> = checks.iter().collect();
+        if kinds.len() <= 1 && checks.len() < quorum(new.members.len()) && self.agree_offline(new) {
+            return self.history.count("compared offline");
+        }
         if kinds.len() != 1 || checks.len() < quorum(new.members.len()) {
             self.fail(format!(
                 "S14: opened with {} different contents in {} reports",

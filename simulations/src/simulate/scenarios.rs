@@ -3,7 +3,7 @@
 //!
 //! Random faults hardly ever produce these sequences, and each tests a safeguard of the coordinator that
 //! nothing else tests. One seed in eight has a scenario, with random seats and timing, and at most three
-//! other faults. Four rarer ones have seeds of their own. [`triggers`](super::triggers) runs them.
+//! other faults. Five rarer ones have seeds of their own. [`triggers`](super::triggers) runs them.
 
 use super::planned::Fault;
 use protocol::{
@@ -42,6 +42,8 @@ pub enum Kind {
     Promoted,
     /// The chosen snapshot becomes unreadable while members restore it.
     Unreadable,
+    /// At the commit all agents are killed, and the snapshot of a survivor's data is damaged.
+    DamagedAtCommit,
     /// A machine disappears for good while its member is replaced, and another seat loses its data.
     NeverComes,
     /// Survivors of a loss reach the lock table again during a slow commit, so that a fence arrives between
@@ -93,6 +95,8 @@ pub(super) enum Trigger {
     Unsaved,
     /// So many milliseconds have passed since the last step.
     After(u64),
+    /// A restore was committed.
+    Committed,
     /// A restored incarnation is in this phase.
     Restored(Phase),
     /// A restored incarnation acknowledged a client's write.
@@ -240,6 +244,12 @@ const UNREADABLE: &[ScenarioStep] = &[
     ),
 ];
 
+const DAMAGED_AT_COMMIT: &[ScenarioStep] = &[
+    (Trigger::Unsaved, ScenarioAction::Inject(Fault::Wiped, Target::Blocking, 0)),
+    (Trigger::Committed, ScenarioAction::Inject(Fault::AgentKilled, Target::All, 500)),
+    (Trigger::After(0), ScenarioAction::InjectIntoStores(Fault::SnapshotSpoilt, 200_000)),
+];
+
 const NEVER_COMES: &[ScenarioStep] = &[
     (Trigger::Settled, ScenarioAction::Send(Fault::Replace)),
     (
@@ -294,6 +304,7 @@ impl Kind {
             Self::Unmarked => "unmarked",
             Self::Promoted => "promoted",
             Self::Unreadable => "unreadable",
+            Self::DamagedAtCommit => "damaged at the commit",
             Self::NeverComes => "never comes",
             Self::Beneath => "beneath",
             Self::LateFence => "late fence",
@@ -311,6 +322,7 @@ impl Kind {
             Self::Unmarked => UNMARKED,
             Self::Promoted => PROMOTED,
             Self::Unreadable => UNREADABLE,
+            Self::DamagedAtCommit => DAMAGED_AT_COMMIT,
             Self::NeverComes => NEVER_COMES,
             Self::Beneath => BENEATH,
             Self::LateFence => LATE_FENCE,

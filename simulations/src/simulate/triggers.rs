@@ -75,6 +75,7 @@ impl Sim {
             Trigger::Settled => self.is_settled(ctrl),
             Trigger::Unsaved => self.is_settled(ctrl) && self.is_unsaved(ctrl),
             Trigger::After(after) => self.now >= self.progress.at + after,
+            Trigger::Committed => restored,
             Trigger::Restored(phase) => restored && ctrl.phase == phase,
             Trigger::Acknowledged => restored && self.history.shown.contains_key(&ctrl.inc),
             Trigger::Fenced => {

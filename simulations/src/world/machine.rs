@@ -502,8 +502,21 @@ impl Machine {
 
     /// The outcome of `Prepare`, once the member was restored for this draft.
     pub fn prepared(&self, draft: &Plan) -> Outcome {
-        let member =
-            self.dir().restored.get(&draft.draft_digest().short()).expect("it was restored");
+        self.compared(draft.draft_digest())
+    }
+
+    /// What a salvage of incarnation `inc` reads: the data in place, unless a restore has moved it aside.
+    pub fn to_salvage(&self, inc: u64) -> Option<&MemberState> {
+        let (dir, data) = (self.dir(), self.data());
+        if data.swap.is_some() || data.incarnation.is_some_and(|it| it.inc > inc) {
+            return dir.aside.iter().rfind(|(of, _)| *of == inc).map(|(_, old)| old);
+        }
+        dir.member.as_ref().or(dir.database.as_ref())
+    }
+
+    /// The content of the member that was restored for this plan or draft.
+    pub fn compared(&self, digest: Digest) -> Outcome {
+        let member = self.dir().restored.get(&digest.short()).expect("it was restored");
         let content = member.content(BTreeSet::new());
         let content = format!("{} {} {}", content.keys.len(), content.sum, member.revision());
         Outcome::Prepared { content: Digest::of(content.as_bytes()), min_etcd: None }

@@ -4,7 +4,7 @@
 use protocol::{
     cluster::{Digest, SeatId},
     effect::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
-    manifest::Manifest,
+    manifest::{Manifest, SnapshotTrigger},
     observation::{Alarm, TableState},
     plan::Plan,
     registry::{Change, ObjectRef, Records, WriteOutcome},
@@ -151,6 +151,16 @@ impl Bucket {
     pub fn put_snapshot(&mut self, at: u64, manifest: &Manifest, content: Content) {
         self.contents.entry(manifest.sha256).or_insert(content);
         self.manifests.entry(manifest.key()).or_insert_with(|| (at, manifest.clone()));
+    }
+
+    /// Gives a salvage another digest if a damaged snapshot has the same. Real salvages never have the same.
+    pub fn distinguish(&self, manifest: &mut Manifest) {
+        while manifest.reason == SnapshotTrigger::Salvage
+            && self.contents.get(&manifest.sha256).is_some_and(|content| !content.sound)
+        {
+            manifest.sha256 = Digest::of(manifest.key().as_bytes());
+            manifest.data = wire::Keys::data(manifest.inc, &manifest.sha256.short());
+        }
     }
 
     /// The manifests of an incarnation that a LIST shows if it misses what was written after `until`. Those

@@ -23,7 +23,7 @@ use protocol::{
     manifest::{Manifest, SnapshotTrigger},
     reason::{Reason, ReasonCode},
     registry::RestoreSource,
-    snapshot_checks,
+    snapshot_checks, source,
     time::Span,
     version::EtcdVersion,
 };
@@ -44,6 +44,8 @@ pub(super) struct TriedSource {
     pub(super) size: u64,
     pub(super) taken: Option<u64>,
     pub(super) min_etcd: Option<EtcdVersion>,
+    /// Why etcd would refuse the agents afterwards.
+    pub(super) login_refusal: Option<String>,
     /// Whether its revision can be compared with the cluster's.
     pub(super) is_comparable: bool,
     /// How long its check took, or why it can't be restored.
@@ -56,6 +58,7 @@ impl TriedSource {
         let clock = &catalog.executor.ports.clock;
         let began = clock.now();
         let verified = catalog.verify(manifest).await;
+        let needs = verified.clone().unwrap_or_default();
         let unusable = |why: Problem| Reason::new(ReasonCode::NoSnapshot, why.clause());
         Self {
             name: manifest.key(),
@@ -63,8 +66,9 @@ impl TriedSource {
             revision: manifest.revision,
             size: manifest.size,
             taken: manifest.taken,
-            min_etcd: verified.clone().ok().flatten().or(manifest.min_etcd),
-            is_comparable: manifest.inc == catalog.ctrl.inc
+            min_etcd: needs.min_etcd.or(manifest.min_etcd),
+            login_refusal: needs.login_refusal,
+            is_comparable: manifest.inc == source::lineage(&catalog.ctrl)
                 && manifest.reason != SnapshotTrigger::Adopted,
             tried: verified.map(|_| clock.now().since(began)).map_err(unusable),
         }
@@ -89,6 +93,7 @@ impl TriedSource {
             size: source.size,
             taken: None,
             min_etcd: source.min_etcd,
+            login_refusal: None,
             is_comparable: true,
             tried: verified
                 .map(|_| clock.now().since(began))
@@ -126,10 +131,14 @@ pub(super) async fn show(
     catalog: &SnapshotCatalog,
     source: TriedSource,
     rollback: bool,
+    is_undo: bool,
 ) -> Result<(), Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
-    let request = AgentRequest::Preview { rollback, source: source.named.clone(), min_etcd };
+    // An undo names a snapshot too, which gets its key only when it is stored.
+    let unstored = is_undo.then(|| Manifest::folder(source::lineage(&catalog.ctrl)));
+    let named = source.named.clone().or(unstored);
+    let request = AgentRequest::Preview { rollback, source: named.clone(), min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
     let age = source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
@@ -137,11 +146,15 @@ pub(super) async fn show(
         source.is_comparable.then(|| preview.highest_revision.saturating_sub(source.revision));
     let survivors: Vec<&MemberDocument> = status.members.iter().filter(|it| has_data(it)).collect();
     // unless a snapshot is named, a newer one is made from the members' data
-    let salvages = source.named.is_none() && source.is_comparable && !survivors.is_empty();
+    let salvages = named.is_none() && source.is_comparable && !survivors.is_empty();
     let mut obstacles = preview.obstacles;
     let needs_snapshot = !salvages || source.size > 0;
     obstacles
         .extend(source.tried.as_ref().err().filter(|_| needs_snapshot).map(ReasonDocument::from));
+    let refusal = source.login_refusal.filter(|_| rollback && !salvages && catalog.ctrl.opened);
+    obstacles.extend(
+        refusal.map(|why| ReasonDocument::from(&Reason::new(ReasonCode::EtcdRefuses, why))),
+    );
     obstacles.extend(too_full(&status, source.size));
     let measured = source.tried.ok();
     let timers = &context.settings()?.timers;

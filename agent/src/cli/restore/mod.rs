@@ -15,7 +15,7 @@ use crate::{
     render,
 };
 use clap::Args;
-use protocol::manifest::Manifest;
+use protocol::{manifest::Manifest, source};
 
 /// What to restore.
 #[derive(Debug, Args)]
@@ -46,7 +46,7 @@ pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<()
             } else {
                 dry_run::try_out(&catalog, flags.from.as_deref()).await?
             };
-            dry_run::show(context, &catalog, source, flags.rollback || flags.undo).await
+            dry_run::show(context, &catalog, source, flags.rollback || flags.undo, flags.undo).await
         };
         return unless_interrupted(work, "nothing was changed").await;
     }
@@ -84,7 +84,7 @@ async fn resolve(context: &Context<'_>, name: Option<&str>) -> Result<String, Pr
 }
 
 fn refuse_ended(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Problem> {
-    if manifest.inc == catalog.ctrl.inc {
+    if manifest.inc == source::lineage(&catalog.ctrl) {
         return Ok(());
     }
     Err(Problem::new(Code::NoSnapshot, format!("{} is from before a restore", manifest.key()))

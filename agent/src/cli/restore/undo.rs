@@ -1,34 +1,37 @@
 //! `restore --undo`: goes back to the state that the last restore put aside.
 //!
-//! That is the last state of the incarnation before: its newest snapshot, or this node's old member if that reaches
-//! further. It is adopted into the present incarnation like any other file, and then restored by a rollback. So an undo
-//! puts the present state aside too, and can be undone itself.
+//! That is the last state of the last incarnation that served clients: its newest snapshot, or this node's old member
+//! if that reaches further. It is adopted like any other file, and then restored by a rollback. So an undo puts the
+//! present state aside too, and can be undone itself. It also replaces a restore that has not let clients in.
 
 use super::dry_run::TriedSource;
 use crate::{
     cli::{
         Context,
+        repair_table::plans,
         snapshot::{SnapshotCatalog, adopt},
         without_agent::failed,
     },
     driver::{CopiedFile, snapshot::temporary_file::TemporaryFile},
     exit::{Code, Problem},
-    ports::{old_members::OldMember, snapshots::InspectedSnapshot},
+    ports::snapshots::{InspectedSnapshot, SalvagedData},
     render,
 };
 use protocol::{
     event::FailureKind,
     limits::BECAUSE_MAX,
-    manifest::{Manifest, SnapshotTrigger},
+    manifest::Manifest,
     old_members::{last_state, was_restored},
+    source::lineage,
     time::Span,
 };
+use std::path::PathBuf;
 
 /// The state that was put aside.
 enum AsideState {
     Snapshot(Box<Manifest>),
-    /// An old member of this node, its state as a file, and how long it took to make that.
-    OldMember(OldMember, TemporaryFile, InspectedSnapshot, Span),
+    /// The directory of an old member of this node, its state as a file, and how long it took to make that.
+    OldMember(PathBuf, TemporaryFile, InspectedSnapshot, Span),
 }
 
 /// Finds the state, and refuses if there is none or if the restore kept all of it.
@@ -38,23 +41,25 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
     let source = ctrl.source.as_ref().filter(|source| source.object.is_some());
     let source = source
         .ok_or_else(|| refused("this cluster was never restored, so there is nothing to undo"))?;
-    if !ctrl.opened {
-        return Err(refused("the restore has not ended; it can be undone once clients are let in")
-            .next("requorum status"));
-    }
     let oldest = source.object.as_ref().and_then(|pin| Manifest::inc_of(&pin.key)).unwrap_or(1);
-    for inc in (oldest..ctrl.inc).rev() {
+    // The commits of released agents do not record which incarnation served last.
+    let incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
+    for inc in incs.rev() {
         let (catalogue, _) = catalog.manifests(inc, usize::MAX).await?;
-        // one in between that never served clients has left only a copy of the source
-        if inc > oldest && catalogue.iter().all(|it| it.reason == SnapshotTrigger::Adopted) {
-            continue;
-        }
         let Some(state) = state_of(context, catalog, inc, &catalogue).await? else { continue };
         let revision = match &state {
             AsideState::Snapshot(manifest) => manifest.revision,
             AsideState::OldMember(_, _, inspected, _) => inspected.revision,
         };
-        if inc == oldest && was_restored(revision, source, &catalogue) {
+        if inc > oldest {
+            let plans = plans(&catalog.executor, &catalog.uid, inc).await?;
+            if plans.iter().any(|(_, plan)| plan.agreed_revision() == revision) {
+                continue; // it has no write of its own, only a copy of the source
+            }
+        }
+        // A stuck restore may need the same state from another file, but never an older one.
+        let is_repeated = !ctrl.opened && revision == source.revision;
+        if inc == oldest && was_restored(revision, source, &catalogue) && !is_repeated {
             let text = format!(
                 "there is nothing to undo: the last restore kept the newest state that is known here, revision {revision}"
             );
@@ -79,6 +84,32 @@ async fn state_of(
     catalogue: &[Manifest],
 ) -> Result<Option<AsideState>, Problem> {
     let (saved, executor) = (last_state(catalogue), &catalog.executor);
+    let of_bucket = saved.map(|manifest| AsideState::Snapshot(manifest.clone().into()));
+    let began = executor.ports.clock.now();
+    let Some((dir, file, salvaged)) = read_member(context, catalog, inc, catalogue).await? else {
+        return Ok(of_bucket);
+    };
+    let inspected = executor.ports.snapshots.inspect(&file.0).await;
+    let inspected = inspected.map_err(|error| failed(error.into(), "reading the old member"))?;
+    // If both have the same state, the member is used: the snapshot may be the one that can't be read.
+    if saved.is_some_and(|it| it.revision != inspected.revision && it.last_entry() >= salvaged.last)
+    {
+        return Ok(of_bucket);
+    }
+    Ok(Some(AsideState::OldMember(dir, file, inspected, executor.ports.clock.now().since(began))))
+}
+
+/// Salvages this node's member of an ended incarnation. It is still in place if no restored member has started here.
+async fn read_member(
+    context: &Context<'_>,
+    catalog: &SnapshotCatalog,
+    inc: u64,
+    catalogue: &[Manifest],
+) -> Result<Option<(PathBuf, TemporaryFile, SalvagedData)>, Problem> {
+    let executor = &catalog.executor;
+    let recorded = catalog.ctrl.predecessor().map(|it| it.cluster_id);
+    let ended = recorded.or_else(|| Some(last_state(catalogue)?.cluster_id));
+    let in_place = executor.ports.machine.data().await.log.owner();
     let members = context.factory.old_members(context.settings()?);
     let all = members.list().map_err(|why| {
         Problem::new(Code::Failed, "this node's old members can't be listed")
@@ -89,31 +120,30 @@ async fn state_of(
     // that came back too late for the restore was replaced, so its name has no plan.
     let all = all.into_iter().filter(|old| old.inc == inc);
     let old = all.max_by_key(|old| old.dir.as_os_str().len());
-    let of_bucket = saved.map(|manifest| AsideState::Snapshot(manifest.clone().into()));
-    let Some(old) = old else { return Ok(of_bucket) };
-    let began = executor.ports.clock.now();
-    let (file, salvaged) = match executor.salvage_old_member(&*members, &old).await {
-        Ok(salvaged) => salvaged,
+    let (dir, read) = if in_place.is_some_and(|(cluster_id, _)| Some(cluster_id) == ended) {
+        let file = executor.scratch();
+        let read = executor.ports.snapshots.salvage(&file.0).await;
+        (context.settings()?.data_dir.clone(), read.map(|it| (file, it)).map_err(Into::into))
+    } else if let Some(old) = old {
+        let read = executor.salvage_old_member(&*members, &old).await;
+        (old.dir, read)
+    } else {
+        return Ok(None);
+    };
+    match read {
+        Ok((file, salvaged)) => Ok(Some((dir, file, salvaged))),
         // it may have newer data, so an older state must not take its place
         Err(failure) if failure.kind != FailureKind::Bad => {
-            return Err(failed(failure, &format!("reading {}", old.dir.display())));
+            Err(failed(failure, &format!("reading {}", dir.display())))
         }
         Err(failure) => {
             render::notice(
-                &format!("{} is not used: {}", old.dir.display(), failure.text),
+                &format!("{} is not used: {}", dir.display(), failure.text),
                 context.output,
             );
-            return Ok(of_bucket);
+            Ok(None)
         }
-    };
-    let inspected = executor.ports.snapshots.inspect(&file.0).await;
-    let inspected = inspected.map_err(|error| failed(error.into(), "reading the old member"))?;
-    if saved.is_some_and(|saved| {
-        saved.revision == inspected.revision || saved.last_entry() >= salvaged.last
-    }) {
-        return Ok(of_bucket);
     }
-    Ok(Some(AsideState::OldMember(old, file, inspected, executor.ports.clock.now().since(began))))
 }
 
 /// For `--undo --dry-run`.
@@ -123,30 +153,31 @@ pub(super) async fn try_out(
 ) -> Result<TriedSource, Problem> {
     Ok(match find(context, catalog).await? {
         AsideState::Snapshot(manifest) => TriedSource::of(catalog, &manifest).await,
-        AsideState::OldMember(old, file, inspected, took) => TriedSource {
-            name: old.dir.display().to_string(),
+        AsideState::OldMember(dir, file, inspected, took) => TriedSource {
+            name: dir.display().to_string(),
             named: None,
             revision: inspected.revision,
-            size: std::fs::metadata(&file.0).map_or(old.bytes, |file| file.len()),
+            size: std::fs::metadata(&file.0).map_or(0, |file| file.len()),
             taken: None,
             min_etcd: inspected.min_etcd,
+            login_refusal: catalog.executor.login_refusal(&file.0).await,
             is_comparable: false,
             tried: Ok(took),
         },
     })
 }
 
-/// Adopts the state into the present incarnation, and returns the key of its manifest there.
+/// Adopts the state among the snapshots that a restore chooses from, and returns the key of its manifest there.
 pub(super) async fn prepare(context: &Context<'_>, because: &str) -> Result<String, Problem> {
     let catalog = SnapshotCatalog::open(context).await?;
-    let (executor, inc) = (&catalog.executor, catalog.ctrl.inc);
+    let (executor, inc) = (&catalog.executor, lineage(&catalog.ctrl));
     let (name, stored) = match find(context, &catalog).await? {
         AsideState::Snapshot(manifest) => {
             let file = catalog.download(&manifest).await?;
             (manifest.key(), executor.store_file(&catalog.uid, inc, file.verified.path()).await)
         }
-        AsideState::OldMember(old, file, ..) => {
-            (old.dir.display().to_string(), executor.store_file(&catalog.uid, inc, &file.0).await)
+        AsideState::OldMember(dir, file, ..) => {
+            (dir.display().to_string(), executor.store_file(&catalog.uid, inc, &file.0).await)
         }
     };
     let (data, inspected) =

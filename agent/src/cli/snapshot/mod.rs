@@ -145,6 +145,15 @@ async fn act(context: &Context<'_>, what: SnapshotVerb) -> Result<(), Problem> {
     }
 }
 
+/// What a verified snapshot requires of the nodes.
+#[derive(Clone, Default)]
+pub(super) struct SnapshotNeeds {
+    /// The oldest etcd that can open it, if its file names one.
+    pub(super) min_etcd: Option<EtcdVersion>,
+    /// Why etcd would refuse the agent after its restore.
+    pub(super) login_refusal: Option<String>,
+}
+
 /// The snapshots of one cluster, and its records.
 pub(super) struct SnapshotCatalog {
     pub(super) executor: Executor,
@@ -222,7 +231,8 @@ impl SnapshotCatalog {
                 self.at_key(names::key_with_id(&id, &listed)?).await
             }
             SnapshotName::Age(wanted) => {
-                let listed = self.keys(self.ctrl.inc..=self.ctrl.inc).await?;
+                let inc = source::lineage(&self.ctrl);
+                let listed = self.keys(inc..=inc).await?;
                 for (key, _) in listed.iter().filter(|(_, age)| *age >= Some(wanted)) {
                     let manifest = self.at_key(key).await?;
                     if snapshot_checks::is_trusted(&manifest, &self.ctrl.adopted) {
@@ -244,8 +254,8 @@ impl SnapshotCatalog {
         file.map_err(|failure| failed(failure, &format!("downloading {}", manifest.key())))
     }
 
-    /// Checks a snapshot as a restore does. Returns the oldest etcd that can open it, if its file names one.
-    pub(super) async fn verify(&self, manifest: &Manifest) -> Result<Option<EtcdVersion>, Problem> {
+    /// Checks a snapshot as a restore does.
+    pub(super) async fn verify(&self, manifest: &Manifest) -> Result<SnapshotNeeds, Problem> {
         self.verify_source(source::from_manifest(manifest, 0), &manifest.key()).await
     }
 
@@ -254,12 +264,16 @@ impl SnapshotCatalog {
         &self,
         source: RestoreSource,
         name: &str,
-    ) -> Result<Option<EtcdVersion>, Problem> {
+    ) -> Result<SnapshotNeeds, Problem> {
         let effect_context = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
         let effect = Effect::Data(DataEffect::Verify(source));
         let proven = perform::perform(&self.executor, &effect_context, &effect).await;
         let proven = unless_failed(proven, &format!("verifying {name}"))?;
-        Ok(if let Outcome::NeedsEtcd(version) = proven { Some(version) } else { None })
+        if let Outcome::LoginRefused { why, min_etcd } = proven {
+            return Ok(SnapshotNeeds { min_etcd, login_refusal: Some(why) });
+        }
+        let min_etcd = if let Outcome::NeedsEtcd(version) = proven { Some(version) } else { None };
+        Ok(SnapshotNeeds { min_etcd, login_refusal: None })
     }
 
     async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
@@ -275,14 +289,14 @@ impl SnapshotCatalog {
 
     /// The snapshot that a restore would choose.
     pub(super) async fn chosen(&self) -> Result<Option<Manifest>, Problem> {
-        let read = self.executor.manifests(&self.uid, self.ctrl.inc, &[]).await;
+        let read = self.executor.manifests(&self.uid, source::lineage(&self.ctrl), &[]).await;
         let manifests = read.map_err(|failure| failed(failure, "reading the manifests"))?;
         Ok(source::newest(&self.ctrl, &manifests).cloned())
     }
 
     async fn newest(&self) -> Result<Manifest, Problem> {
         self.chosen().await?.ok_or_else(|| {
-            let inc = self.ctrl.inc;
+            let inc = source::lineage(&self.ctrl);
             let text = format!("incarnation {inc} has no snapshot that may be restored");
             Problem::new(Code::NoSnapshot, text).next("requorum snapshot ls --all")
         })

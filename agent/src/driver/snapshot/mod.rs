@@ -92,7 +92,7 @@ struct ComparedWith<'a> {
 }
 
 impl Executor {
-    pub(super) fn scratch(&self) -> TemporaryFile {
+    pub(crate) fn scratch(&self) -> TemporaryFile {
         TemporaryFile(self.ports.snapshots.scratch().join(format!("{}.db", uuid::Uuid::new_v4())))
     }
 
@@ -247,7 +247,15 @@ impl Executor {
         let file = self.scratch();
         let _work = self.begin_work("makes a snapshot from a copy of its data", 0);
         // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
-        let (salvaged, cluster_id, member) = match self.ports.machine.data().await.log {
+        let data = self.ports.machine.data().await;
+        let is_swapping =
+            data.swap.is_some() && data.log.owner().is_none_or(|(id, _)| id != cluster_id);
+        let (salvaged, cluster_id, member) = match data.log {
+            _ if is_swapping || data.incarnation.is_some_and(|it| it.inc > inc) => (
+                self.ports.snapshots.salvage_replaced(cluster_id, &file.0).await?,
+                cluster_id,
+                None,
+            ),
             LogState::Present { cluster_id, member_id } => {
                 let salvaged = self.ports.snapshots.salvage(&file.0).await?;
                 (salvaged, cluster_id, Some(member_id))
@@ -428,8 +436,22 @@ impl Executor {
                 object_ref.key, inspected.revision, source.revision
             )));
         }
+        let (refusal, min_etcd) =
+            (self.login_refusal(file.verified.path()).await, inspected.min_etcd);
         self.cache.keep(object_ref, file).await;
-        Ok(inspected.min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd))
+        Ok(match refusal {
+            Some(why) => Outcome::LoginRefused { why, min_etcd },
+            None => min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd),
+        })
+    }
+
+    /// Why etcd would refuse the agent after a restore of this file. A failure to find out holds up no restore.
+    pub(crate) async fn login_refusal(&self, file: &Path) -> Option<String> {
+        let read = self.ports.etcd.refusal_after_restore(file).await;
+        read.inspect_err(|why| {
+            tracing::warn!("the agent's login can't be checked against the snapshot: {why}")
+        })
+        .ok()?
     }
 
     /// The bytes that must be free to restore a snapshot. Its verified file may be on the disk already.
@@ -449,6 +471,13 @@ impl Executor {
         let file = self.cached_or_fetched(uid, object_ref, size).await?;
         let _work = self.begin_work("restores the snapshot", 0);
         self.ports.snapshots.restore(&file.verified, &self.config.name, plan, digest).await?;
-        Ok(Outcome::Ok)
+        // The digest is needed only if etcd will refuse the agents. Otherwise they compare the running members.
+        Ok(match self.ports.snapshots.compare_restored(&file.verified, plan, digest).await {
+            Ok(it) => Outcome::Prepared { content: it.content, min_etcd: it.min_etcd },
+            Err(why) => {
+                tracing::warn!("the restored member can't be compared offline: {why}");
+                Outcome::Ok
+            }
+        })
     }
 }

@@ -61,24 +61,18 @@ impl ClusterView<'_> {
 
     /// The text comes from the record, like the command, because the leader's report may show an earlier question.
     fn for_question(&self) -> Option<OperatorAction> {
-        let parked @ WaitingFor::Approval(why) = self.ctrl.parked? else { return None };
-        let about = (why == ApprovalReason::Salvage).then(|| self.asked_about()).flatten();
-        let question: String = match why {
-            _ if self.is_approved(parked, about) => return None,
-            ApprovalReason::NoSource => return None,
-            ApprovalReason::Ask => "REQUORUM_MODE requires it".into(),
-            ApprovalReason::Loss => "it would lose more than REQUORUM_MAX_LOSS allows".into(),
-            ApprovalReason::Salvage => {
-                let name = about.map_or_else(|| "a member".into(), |seat_id| self.name(seat_id));
-                format!("{name} has newer data that cannot be saved (see `requorum explain`)")
-            }
-            ApprovalReason::Doubt => "it would skip a newer, doubtful snapshot or use an imported \
-                                      one (see `requorum explain`)"
-                .into(),
-        };
-        let text = format!("the restore needs approval because {question}");
-        let argv = ["requorum", "approve", &self.ctrl.attempt.to_string()];
-        Some(OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv).losing(UNSAVED, None))
+        let attempt = self.ctrl.attempt;
+        let parked = self.awaited_approval(attempt).ok()?;
+        if self.ctrl.approved.contains(&self.approval_of(parked)) {
+            return None;
+        }
+        let text = format!("the restore needs approval: {}", self.question_text(parked));
+        let argv = ["requorum", "approve", &attempt.to_string()];
+        let mut action = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv);
+        action
+            .argv
+            .extend(self.ctrl.question().into_iter().flat_map(|id| ["--question".into(), id]));
+        Some(action.losing(UNSAVED, self.ctrl.asked_loss()))
     }
 
     fn for_doubt(&self) -> Option<OperatorAction> {
@@ -107,7 +101,9 @@ impl ClusterView<'_> {
                 .or_else(|| named.and_then(|_| reports.any(ReasonCode::EtcdRefuses)))
                 .or_else(|| named.and_then(|_| reports.any(ReasonCode::NoSnapshot)))
                 .or_else(|| doubt.filter(|it| named.is_some_and(|key| it.text.contains(key))))
-                .filter(|_| self.ctrl.opened || request.attempt.is_none())?
+                .filter(|_| {
+                    self.ctrl.opened || request.attempt.is_none() || self.ctrl.parked.is_some()
+                })?
         } else {
             let is_back = self.ctrl.seats.iter().any(|seat| {
                 let fence = self.records.seat(seat.id).fence.as_ref();
@@ -147,14 +143,21 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(code, text, &argv).losing(UNSAVED, None))
     }
 
-    /// A restore that the agents have started over, because its members did not come up.
+    /// A restore that the agents have started over. If an operator named its snapshot, the agents try no other.
     fn for_stuck_restore(&self) -> Option<OperatorAction> {
         let ctrl = self.ctrl;
         let origin = if ctrl.began_empty() { 0 } else { source::lineage(ctrl) };
         let opened = self.observation.persistent_state.opened;
         let is_repeated = !ctrl.opened && ctrl.inc > opened.max(origin) + 1;
-        let text =
-            "the restored members did not come up, and the agents started over; find out why";
+        let is_late = ctrl.phase != Phase::Fencing && self.in_phase() >= self.timers().restore;
+        if is_repeated && is_late && ctrl.predecessor().is_some_and(|it| it.is_named) {
+            let text = "the requested restore is stuck again; go back to the state before it";
+            let argv = ["requorum", "restore", "--undo", "--because", "the restore is stuck"];
+            return Some(
+                OperatorAction::new(ReasonCode::Restoring, text, &argv).losing(UNSAVED, None),
+            );
+        }
+        let text = "a restore did not complete, and was started over; find out why";
         is_repeated.then(|| {
             OperatorAction::new(ReasonCode::Restoring, text, &["requorum", "history", "--last"])
         })

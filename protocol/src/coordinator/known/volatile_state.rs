@@ -186,6 +186,10 @@ pub(crate) struct VolatileState {
     pub(crate) verified: Vec<(Digest, Moment)>,
     /// The oldest etcd that can open each of them, as the file itself says.
     pub(crate) min_etcd: BTreeMap<Digest, EtcdVersion>,
+    /// Why etcd would refuse this agent after a restore of such a snapshot.
+    pub(crate) login_refused: BTreeMap<Digest, String>,
+    /// The last plan that this process has restored, and the digest of the result's key space.
+    pub(crate) restored: Option<(Digest, Digest)>,
     /// Snapshots that can't be restored, each with the attempt that found it.
     pub(crate) bad: Vec<(u64, Digest)>,
     /// Plans that this machine can't restore.
@@ -287,9 +291,8 @@ impl VolatileState {
                 self.instance_history.take(asked, &answers);
             }
             (Effect::Machine(effect), Outcome::Ok) => self.machine_changed(now, &effect),
-            (Effect::Data(DataEffect::Restore(..)), Outcome::Ok) => {
-                self.preparation.prepared = None;
-                self.etcd_changed(now);
+            (Effect::Data(DataEffect::Restore(_, plan)), done) => {
+                self.has_restored(now, plan, &done)
             }
             (Effect::Etcd(effect), Outcome::Ok | Outcome::LearnerAdded(_)) => {
                 self.etcd_changed(now);
@@ -309,6 +312,16 @@ impl VolatileState {
         let earlier = failed.iter().filter_map(|seat_id| self.votes.last(*seat_id));
         let ctrl = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());
         self.contradictions.compare_votes(now, ctrl, read.iter().map(Arc::as_ref).chain(earlier));
+    }
+
+    fn has_restored(&mut self, now: Moment, plan: Digest, outcome: &Outcome) {
+        self.restored = if let Outcome::Prepared { content, .. } = outcome {
+            Some((plan, *content))
+        } else {
+            None
+        };
+        self.preparation.prepared = None;
+        self.etcd_changed(now);
     }
 
     fn salvaged(&mut self, now: Moment, salvage: &DataEffect, manifest: Manifest) {
@@ -348,6 +361,11 @@ impl VolatileState {
         self.verified.push((sha256, asked));
         if let Outcome::NeedsEtcd(version) = found {
             self.min_etcd.insert(sha256, *version);
+        }
+        self.login_refused.remove(&sha256);
+        if let Outcome::LoginRefused { why, min_etcd } = found {
+            self.login_refused.insert(sha256, why.clone());
+            self.min_etcd.extend(min_etcd.map(|version| (sha256, version)));
         }
     }
 

@@ -5,18 +5,15 @@
 use crate::{
     change,
     cluster::{Digest, Seat, SeatId},
-    coordinator::{
-        cluster_view::{ClusterView, Step},
-        policy::Mode,
-    },
+    coordinator::cluster_view::{ClusterView, Step},
     effect::{DataEffect, Effect, TableEffect},
     fence::{self, FenceStatus},
     limits::{ABORTS_PER_WINDOW, REVISION_END},
     manifest::{Doubt, Manifest},
     plan::{Plan, loss_text},
     reason::{Reason, ReasonCode},
-    registry::{Approval, ApprovalReason, RestoreSource, WaitingFor},
-    snapshot_checks::{self, RestoredState},
+    registry::{ApprovalReason, Proposal, RestoreSource, WaitingFor},
+    snapshot_checks,
     source::{self, SourceChoice},
     time::Moment,
     version::EtcdVersion,
@@ -25,19 +22,16 @@ use crate::{
 
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
 
-/// The data of a stopped member can't be saved.
-pub(crate) const SALVAGE: WaitingFor = WaitingFor::Approval(ApprovalReason::Salvage);
-
 /// The most rejected snapshots that a plan names.
 const NAMED_MAX: usize = 8;
 
 impl ClusterView<'_> {
-    /// The manifests of the present incarnation, if they were listed during this phase; otherwise the step
+    /// The manifests that a restore chooses from, if they were listed during this phase; otherwise the step
     /// that lists them.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn catalogue(&self) -> Result<&[Manifest], Step> {
         let phase_since = self.core.known.phase_since.map(|(_, since)| since);
-        self.catalogue_of(self.ctrl.inc, phase_since.unwrap_or_default())
+        self.catalogue_of(source::lineage(self.ctrl), phase_since.unwrap_or_default())
     }
 
     /// The manifests of an incarnation, if they were listed at `since` or later; otherwise the
@@ -49,7 +43,8 @@ impl ClusterView<'_> {
         let read = read
             .as_ref()
             .filter(|read| read.inc == inc && read.asked >= since)
-            .filter(|read| !self.lacks_salvage(read));
+            .filter(|read| !self.lacks_salvage(read))
+            .filter(|read| self.ctrl.named_source().is_none_or(|key| read.pointers.contains(key)));
         match read {
             Some(read) => Ok(&read.manifests),
             None => {
@@ -61,6 +56,17 @@ impl ClusterView<'_> {
                 ))
             }
         }
+    }
+
+    /// When those manifests were last listed.
+    pub(crate) fn listed_at(&self) -> Option<Moment> {
+        let known = &self.core.known;
+        let has_ended = source::lineage(self.ctrl) < self.ctrl.inc;
+        Some(if has_ended { &known.ended } else { &known.catalogue }.as_ref()?.asked)
+    }
+
+    pub(crate) fn list_snapshots(&self) -> DataEffect {
+        DataEffect::ReadCatalogue { inc: source::lineage(self.ctrl), pointers: self.pointers() }
     }
 
     /// Snapshots that this attempt could not restore.
@@ -121,30 +127,30 @@ impl ClusterView<'_> {
             Err(step) => return Some(step),
         };
         let loss = self.loss(&chosen.0);
-        self.ask_about_doubtful(catalogue, &chosen.0)
-            .or_else(|| self.ask_about_copies(standing))
-            .or_else(|| self.ask_operator(loss))
+        let proposal = Proposal { revision: chosen.0.revision, loss };
+        self.ask_about_doubtful(catalogue, &chosen.0, proposal)
+            .or_else(|| self.ask_about_copies(standing, proposal))
+            .or_else(|| self.ask_about_loss(proposal))
+            .map(|question| self.keep_looking(question))
             .or_else(|| self.count_members(chosen.0.min_etcd))
             .or_else(|| self.commit(standing, chosen, loss))
     }
 
     /// How many revisions that clients may have seen are lost at least. Clients never saw those of an
     /// incarnation that was not opened. The bump of the last restore is no loss: no write has those revisions.
-    fn loss(&self, chosen: &RestoreSource) -> u64 {
+    pub(crate) fn loss(&self, chosen: &RestoreSource) -> u64 {
         let highest = self.core.known.votes.highest_revision();
         match &self.ctrl.source {
-            Some(source) if !self.ctrl.opened => source.revision.saturating_sub(chosen.revision),
+            Some(source) if !self.ctrl.opened => {
+                let before = self.ctrl.predecessor().map_or(0, |it| it.loss);
+                (source.revision + before).saturating_sub(chosen.revision)
+            }
             Some(source) if chosen.revision < source.revision + source.bump => {
                 let since = highest.saturating_sub(source.revision + source.bump);
                 since + source.revision.saturating_sub(chosen.revision)
             }
             Some(_) | None => highest.saturating_sub(chosen.revision),
         }
-    }
-
-    /// Whether an operator approved exactly this question of this attempt.
-    pub(crate) fn is_approved(&self, parked: WaitingFor, about: Option<SeatId>) -> bool {
-        self.ctrl.approved.contains(&Approval { attempt: self.ctrl.attempt, parked, about })
     }
 
     /// Whether the request is a rollback. It discards intact data, so that data is always saved first.
@@ -157,7 +163,7 @@ impl ClusterView<'_> {
         // A snapshot that was whole in an earlier attempt may be gone now.
         let since = self.core.known.phase_since.map(|(_, since)| since).unwrap_or_default();
         let Some((source, fallbacks)) = self.best_source(catalogue) else {
-            return self.choose_another();
+            return Err(self.await_source());
         };
         self.prepared_or_proven(&source, since).map(|()| (source, fallbacks))
     }
@@ -183,29 +189,21 @@ impl ClusterView<'_> {
         }
     }
 
-    /// An incarnation that never served clients is restored from its own source. If that can't be read, the
-    /// next snapshot of the same plan takes its place.
-    #[expect(clippy::result_large_err, reason = "the step is taken at once")]
-    fn choose_another(&self) -> Result<(RestoreSource, Vec<String>), Step> {
-        let named = self.ctrl.request.as_ref().is_some_and(|request| request.source.is_some());
-        let old = self.ctrl.source.as_ref().filter(|_| !self.ctrl.opened && !named);
-        if let Some(found) = old.map(|old| self.fall_back(old)).transpose()?.flatten() {
-            return Ok(found);
-        }
-        Err(self.data_is_back().or_else(|| self.read_catalogue_again()).unwrap_or_else(|| {
+    fn await_source(&self) -> Step {
+        self.data_is_back().or_else(|| self.read_catalogue_again()).unwrap_or_else(|| {
             self.park(
                 WaitingFor::Approval(ApprovalReason::NoSource),
                 ReasonCode::NoSnapshot,
                 self.no_source(),
             )
-        }))
+        })
     }
 
     /// If a fenced member's data could not be read before and can be now, the attempt is aborted, because it
     /// keeps the first fence of a seat and only the next attempt can use that data. After several aborts an
     /// operator is asked instead.
     fn data_is_back(&self) -> Option<Step> {
-        let named = self.ctrl.request.as_ref().is_some_and(|request| request.source.is_some());
+        let named = self.ctrl.named_source().is_some();
         let back = self.readable_again();
         if named || back.is_empty() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
@@ -232,19 +230,17 @@ impl ClusterView<'_> {
     /// Lists the bucket again from time to time while there is nothing to restore, because
     /// somebody may add a snapshot.
     fn read_catalogue_again(&self) -> Option<Step> {
-        let inc = source::lineage(self.ctrl);
-        let known = &self.core.known;
-        let read = if inc < self.ctrl.inc { &known.ended } else { &known.catalogue };
-        let asked = read.as_ref()?.asked;
+        let asked = self.listed_at()?;
         let due = self.ctrl.parked.is_some() && self.now.since(asked) >= self.timers().lin;
-        let effect = Effect::Data(DataEffect::ReadCatalogue { inc, pointers: self.pointers() });
+        let effect = Effect::Data(self.list_snapshots());
         let reason = Reason::new(ReasonCode::NoSnapshot, self.no_source());
         due.then_some(Step::Do(effect, reason))
     }
 
-    /// Why a requested restore can't begin yet: its snapshot is missing, was not tested, or is too new.
+    /// Why a requested restore can't begin yet: its snapshot is missing, was not tested, is too new, or would
+    /// lock the agents out.
     pub(crate) fn requested_source_waits(&self, since: Moment) -> Option<Step> {
-        let catalogue = match self.catalogue_of(self.ctrl.inc, since) {
+        let catalogue = match self.catalogue_of(source::lineage(self.ctrl), since) {
             Ok(catalogue) => catalogue,
             Err(step) => return Some(step),
         };
@@ -255,7 +251,21 @@ impl ClusterView<'_> {
         };
         let source = self.as_tested(source);
         let refused = self.refuse_rollback(source.min_etcd).filter(|_| self.is_rollback());
-        refused.map(Step::Wait).or_else(|| self.proven(&source, since).err())
+        refused
+            .map(Step::Wait)
+            .or_else(|| self.proven(&source, since).err())
+            .or_else(|| self.would_lock_out(&source))
+    }
+
+    /// Users and passwords are restored with the keys. A rollback does not end a working cluster for one that the
+    /// agents can't protect.
+    fn would_lock_out(&self, source: &RestoreSource) -> Option<Step> {
+        self.ctrl.named_source().filter(|_| self.is_rollback())?;
+        let why = self.core.known.login_refused.get(&source.object.as_ref()?.sha256)?;
+        let text = alloc::format!(
+            "the requested rollback does not begin: {why}. Run `requorum abort` to withdraw it"
+        );
+        Step::wait(ReasonCode::EtcdRefuses, text)
     }
 
     /// Waits while the requested snapshot is damaged or missing. Somebody may put it back, so it is read
@@ -280,21 +290,27 @@ impl ClusterView<'_> {
         }
         let effect = match damaged {
             Some(damaged) => Effect::Data(DataEffect::Verify(source::from_manifest(damaged, 0))),
-            None => Effect::Data(DataEffect::ReadCatalogue {
-                inc: self.ctrl.inc,
-                pointers: self.pointers(),
-            }),
+            None => Effect::Data(self.list_snapshots()),
         };
-        let asked = self.core.known.catalogue.as_ref()?.asked;
+        let asked = self.listed_at()?;
         let due = damaged.is_some() || self.now.since(asked) >= self.timers().lin;
         Some(if due { Step::Do(effect, reason) } else { Step::Wait(reason) })
     }
 
     fn no_source(&self) -> Cow<'static, str> {
-        if self.ctrl.request.as_ref().is_some_and(|request| request.source.is_some()) {
+        if self.ctrl.named_source().is_some() {
             return "the requested snapshot is missing or can't be restored: put it back, or run \
                     `requorum abort`"
                 .into();
+        }
+        if let Some(lost) = self.unreadable_source() {
+            let text = alloc::format!(
+                "the committed snapshot {} can't be read, and no other one may be used: put it back \
+                 under that key, or allow a doubtful snapshot or another file with `requorum \
+                 snapshot adopt KEY --because TEXT`",
+                lost.key
+            );
+            return text.into();
         }
         let back = self.readable_again();
         if back.is_empty() {
@@ -318,7 +334,7 @@ impl ClusterView<'_> {
         self.core.known.votes.highest_revision().max(saved).max(began)
     }
 
-    pub(crate) fn park(
+    fn park(
         &self,
         parked: WaitingFor,
         code: ReasonCode,
@@ -329,58 +345,6 @@ impl ClusterView<'_> {
             return Step::Wait(reason);
         }
         Step::Do(Effect::Table(TableEffect::Write(change::park(self.ctrl, Some(parked)))), reason)
-    }
-
-    /// Asks an operator if a newer snapshot is doubtful, or if only one from another cluster is left. Without
-    /// an answer, a restore could lose acknowledged writes or bring back data that clients never wrote.
-    fn ask_about_doubtful(&self, catalogue: &[Manifest], chosen: &RestoreSource) -> Option<Step> {
-        let named = self.ctrl.request.as_ref().is_some_and(|request| request.source.is_some());
-        let parked = WaitingFor::Approval(ApprovalReason::Doubt);
-        if named || self.is_approved(parked, None) {
-            return None;
-        }
-        let object = chosen.object.as_ref()?;
-        let reason = match catalogue.iter().find(|found| found.sha256 == object.sha256) {
-            Some(chosen) => self.question(catalogue, chosen, u64::MAX)?,
-            // A source that is restored a second time was approved before, but not passing over all that was
-            // saved since.
-            None if self.ctrl.opened => {
-                let restored = RestoredState {
-                    inc: self.ctrl.inc,
-                    revision: chosen.revision,
-                    is_salvage: false,
-                };
-                self.question_of_doubt(catalogue, restored, u64::MAX)?
-            }
-            None => return None,
-        };
-        Some(self.park(parked, reason.code, reason.text))
-    }
-
-    /// Asks an operator if the settings demand it: always, or only above a certain loss.
-    fn ask_operator(&self, loss: u64) -> Option<Step> {
-        if self.ctrl.request.is_some() {
-            return None;
-        }
-        let policy = self.policy();
-        let too_much = policy.max_loss.is_some_and(|bound| loss > bound);
-        let why = match (policy.mode, too_much) {
-            (Mode::Automatic, false) => return None,
-            (Mode::Automatic, true) => ApprovalReason::Loss,
-            (Mode::Ask | Mode::Off, _) => ApprovalReason::Ask,
-        };
-        if self.is_approved(WaitingFor::Approval(why), None) {
-            return None;
-        }
-        let attempt = self.ctrl.attempt;
-        let setting =
-            if why == ApprovalReason::Loss { "REQUORUM_MAX_LOSS" } else { "REQUORUM_MODE" };
-        let text = alloc::format!(
-            "the restore is ready, and {setting} demands your approval; {}: run `requorum approve \
-             {attempt}` to restore, or `requorum abort` to start the old members again",
-            loss_text(loss)
-        );
-        Some(self.park(WaitingFor::Approval(why), ReasonCode::ApprovalNeeded, text))
     }
 
     /// The seats of the new members: those whose agents vote, whose volume is mounted, whose settings
@@ -432,8 +396,12 @@ impl ClusterView<'_> {
                 plan.source.revision,
                 loss_text(loss)
             );
+            let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
             return Step::act(
-                TableEffect::Write(change::commit(self.ctrl, self.records, plan, pin, &counted)),
+                TableEffect::Write(change::with_predecessor(
+                    commit,
+                    self.predecessor_of(plan, standing),
+                )),
                 ReasonCode::Restoring,
                 text,
             );
@@ -474,6 +442,7 @@ impl ClusterView<'_> {
     ) -> Plan {
         let because = match &self.ctrl.request {
             Some(request) => alloc::format!("asked for by {}: {}", request.by, request.because),
+            None if !self.ctrl.opened => "the last plan could not be completed".into(),
             None => alloc::format!("a quorum of incarnation {} was lost", inc - 1),
         } + &self.passed_over();
         Plan {

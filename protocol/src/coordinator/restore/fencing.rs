@@ -36,8 +36,12 @@ impl ClusterView<'_> {
     /// This machine's steps in the open attempt.
     pub(crate) fn fencing_part(&self) -> Option<Step> {
         let concerned = fence::seats_concerned(self.ctrl).contains(&self.seat_id);
-        if self.ctrl.paused.is_some() || !concerned || !self.may_fence_seat() {
+        if self.ctrl.paused.is_some() {
             return None;
+        }
+        if !concerned || !self.may_fence_seat() {
+            // A survivor of the predecessor need not be a member of the unopened incarnation.
+            return self.owner().filter(|_| !self.ctrl.opened).and_then(|_| self.salvage());
         }
         let attempt = AttemptId { inc: self.ctrl.inc, attempt: self.ctrl.attempt };
         let marked = self.core.known.marker_written.is_some_and(|(marker, _)| marker >= attempt);
@@ -89,8 +93,9 @@ impl ClusterView<'_> {
     /// Saves a snapshot before etcd is stopped. That needs no quorum, and the snapshot holds all that the
     /// member has applied. It is tried once; a failure does not delay the fence.
     fn take_final_snapshot(&self) -> Option<Step> {
-        let answers = self.answer().is_some();
-        if !answers
+        // An unopened incarnation has only a copy of its source, which would displace real snapshots in retention.
+        if !self.ctrl.opened
+            || self.answer().is_none()
             || self.core.known.final_snapshot == Some(self.ctrl.attempt)
             || self.is_saved_lately()
             || self.is_salvaged_early()
@@ -317,13 +322,8 @@ impl ClusterView<'_> {
         {
             return Some(step);
         }
-        if let Some(because) = self.pause() {
-            return Step::wait(
-                ReasonCode::Paused,
-                alloc::format!(
-                    "an operator paused automation: {because}; `requorum resume` ends the pause"
-                ),
-            );
+        if let Some(paused) = self.paused() {
+            return Some(paused);
         }
         if let Some(step) = self.fence_attested(&standing).or_else(|| self.log_is_back(&standing)) {
             return Some(step);
@@ -343,7 +343,7 @@ impl ClusterView<'_> {
     /// first fence of a seat, so only the next one would count that data. The aborts are limited, because a
     /// disk may stall in each attempt.
     fn log_is_back(&self, standing: &FenceStatus) -> Option<Step> {
-        let named = self.ctrl.request.as_ref().is_some_and(|request| request.source.is_some());
+        let named = self.ctrl.named_source().is_some();
         if named || !self.ctrl.is_guarded() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
         }

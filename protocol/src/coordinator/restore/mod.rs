@@ -1,7 +1,8 @@
 //! Restores the whole cluster: from the fences to the last member that serves clients again.
 
 pub(crate) mod salvaging;
-pub(crate) mod next_snapshot;
+pub(crate) mod approvals;
+pub(crate) mod unopened;
 pub(crate) mod conflicts;
 pub(crate) mod choose_snapshot;
 pub(crate) mod fencing;

@@ -19,7 +19,7 @@ pub struct RestorePreview {
     pub obstacles: Vec<Reason>,
     /// Each seat's name, and why its node would be left out, if so.
     pub nodes: Vec<(String, Option<String>)>,
-    /// The highest revision in any vote about the present incarnation.
+    /// The highest revision that clients are known to have seen.
     pub highest_revision: u64,
 }
 
@@ -36,7 +36,7 @@ impl Coordinator {
         let obstacles = [
             blind,
             view.decide_restore(request.clone()).err(),
-            view.is_busy_or_paused(),
+            view.is_busy_or_paused(request),
             view.too_few_fences(request),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),
             view.too_few_nodes(min_etcd),
@@ -51,25 +51,34 @@ impl Coordinator {
                     (seat.name.clone(), view.why_left_out(seat.id, min_etcd).map(Into::into))
                 })
                 .collect(),
-            highest_revision: revisions.max().unwrap_or(0),
+            highest_revision: view.committed_source().map_or_else(
+                || revisions.max().unwrap_or(0),
+                |source| source.revision + view.loss(source),
+            ),
         })
     }
 }
 
 impl ClusterView<'_> {
-    fn is_busy_or_paused(&self) -> Option<Reason> {
+    fn is_busy_or_paused(&self, request: &RestoreRequest) -> Option<Reason> {
         if let Some(because) = self.pause() {
             let text = format!("automation is paused: {because}; `requorum resume` ends the pause");
             return Some(Reason::new(ReasonCode::Paused, text));
         }
         let text = "a restore is under way; `requorum status` shows it";
-        let is_busy = !self.ctrl.opened && self.ctrl.phase != Phase::Fencing;
+        let is_busy =
+            !self.ctrl.opened && self.ctrl.phase != Phase::Fencing && request.source.is_none();
         is_busy.then(|| Reason::new(ReasonCode::Restoring, text))
     }
 
     /// A rollback needs the fence of every member, and another restore so many that the rest is no quorum.
     fn too_few_fences(&self, request: &RestoreRequest) -> Option<Reason> {
-        if !request.rollback && !self.quorum_is_proven() && self.is_restart_enough() {
+        let needs_all = request.rollback && self.ctrl.opened;
+        if self.ctrl.opened
+            && !request.rollback
+            && !self.quorum_is_proven()
+            && self.is_restart_enough()
+        {
             let text = "enough members have their data, so the agents would start them again and \
                         restore nothing; `--rollback` restores all the same";
             return Some(Reason::new(ReasonCode::Recoverable, text));
@@ -81,8 +90,7 @@ impl ClusterView<'_> {
         let silent: Vec<String> =
             seats.filter(is_silent).filter(is_needed).map(|id| self.name(id)).collect();
         let all = self.ctrl.members.len();
-        let needed =
-            if request.rollback || self.may_need_every_fence() { all } else { blocking(all) };
+        let needed = if needs_all || self.may_need_every_fence() { all } else { blocking(all) };
         let text = format!(
             "nothing proves that etcd is stopped on {}: bring the machine back, or if it is gone for \
              good, run `requorum attest NAME --because TEXT`",

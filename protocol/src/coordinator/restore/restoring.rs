@@ -217,31 +217,40 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Reports the running member's cluster id, leader and content, until the record has the same.
+    /// Reports the running member's cluster id, leader and content, until the record has the same. If etcd refuses
+    /// the agent, only the content from before its start is known.
     fn show_content(&self) -> Option<Step> {
         let verifies = matches!(self.ctrl.phase, Phase::Starting | Phase::Verifying);
-        let plan = self.ctrl.plan.as_ref()?.sha256;
-        let status = self.answer().filter(|_| verifies && self.ran_here())?;
-        let (revision, check) = (status.revision, status.check);
-        let shown = self
-            .mine
-            .restore
-            .as_ref()
-            .filter(|restored| restored.plan == plan && restored.attempt == self.ctrl.attempt);
+        let plan = self.ctrl.plan.as_ref().filter(|_| verifies && self.ran_here())?.sha256;
+        let content = self.offline_content();
+        let started = match self.answer() {
+            Some(status) => StartReport {
+                cluster_id: status.cluster_id,
+                leader: status.leader,
+                revision: status.revision,
+                check: Some(status.check?),
+            },
+            None if content.is_some() && self.report_etcd_refusal().is_some() => {
+                let (cluster_id, _) = self.data().log.owner()?;
+                StartReport { cluster_id, leader: None, revision: 0, check: None }
+            }
+            None => return None,
+        };
+        let attempt = self.ctrl.attempt;
+        let shown =
+            self.mine.restore.as_ref().filter(|it| it.plan == plan && it.attempt == attempt);
         let recorded = shown.and_then(|restored| restored.started);
-        let same = recorded.is_some_and(|it| it.leader == status.leader && it.check == check);
-        if same || check.is_none() {
+        if recorded.is_some_and(|it| (it.leader, it.check) == (started.leader, started.check)) {
             return None;
         }
-        let started =
-            StartReport { cluster_id: status.cluster_id, leader: status.leader, revision, check };
-        self.report(RestoreReport {
-            plan,
-            content: None,
-            attempt: self.ctrl.attempt,
-            started: Some(started),
-            failed: false,
-        })
+        self.report(RestoreReport { plan, content, attempt, started: Some(started), failed: false })
+    }
+
+    /// The digest of the key space that this process has restored for the plan.
+    fn offline_content(&self) -> Option<Digest> {
+        let plan = self.ctrl.plan.as_ref()?.sha256;
+        let restored = self.core.known.restored.filter(|(of, _)| *of == plan);
+        restored.map(|(_, content)| content).or_else(|| self.prepared_content(self.plan()?))
     }
 
     // ------------------------------------------------------------ the leader
@@ -265,7 +274,8 @@ impl ClusterView<'_> {
 
     /// Whether clients were let in before any member had started.
     pub(crate) fn was_opened_unstarted(&self) -> bool {
-        self.ctrl.phase == Phase::Open && is_same_content(&self.reports())
+        let is_unstarted = || self.reports().iter().all(|(_, report)| report.started.is_none());
+        self.ctrl.phase == Phase::Open && is_unstarted() && is_same_content(&self.reports())
     }
 
     /// No member starts before all have restored the snapshot, or after `timers.restore` a quorum of them.
@@ -314,14 +324,17 @@ impl ClusterView<'_> {
         able.count() >= quorum(self.ctrl.members.len())
     }
 
-    /// If too few members can restore this plan, the leader writes another, with a new token, the nodes that
-    /// vote now, and the next snapshot if this one can't be read. No member of the new incarnation has
-    /// started yet, so nothing is lost.
+    /// If too few members can restore this plan, the leader writes another, with a new token and the nodes that vote
+    /// now. No member has started yet, and the snapshot stays: another one takes another attempt.
     fn replan(&self) -> Option<Step> {
-        let (source, fallbacks) = match self.source_again() {
-            Ok((source, fallbacks)) => (self.as_tested(source), fallbacks),
-            Err(step) => return Some(step),
-        };
+        if let Some(lost) = self.unreadable_source() {
+            let trouble = alloc::format!("the committed snapshot {} can't be read", lost.key);
+            return self.attempt_again(ReasonCode::Restoring, &trouble);
+        }
+        let source = self.as_tested(self.committed_source()?.clone());
+        if let Err(test) = self.proven(&source, self.core.known.phase_since?.1) {
+            return Some(test);
+        }
         let seats = self.new_seats(source.min_etcd);
         if seats.len() < quorum(self.ctrl.seats.len()).min(self.ctrl.members.len()) {
             let text = alloc::format!(
@@ -349,10 +362,8 @@ impl ClusterView<'_> {
                 text,
             );
         }
-        let loss = self.core.known.votes.highest_revision().saturating_sub(source.revision);
-        let loss = self
-            .plan()
-            .map_or(loss, |plan| plan.loss + plan.source.revision.saturating_sub(source.revision));
+        let loss = self.plan().map_or_else(|| self.loss(&source), |plan| plan.loss);
+        let fallbacks = self.plan().map(|plan| plan.fallbacks.clone()).unwrap_or_default();
         let plan = self.new_plan(source, fallbacks, loss, self.ctrl.inc);
         Step::act(
             DataEffect::PutPlan(plan.into()),
@@ -386,10 +397,20 @@ impl ClusterView<'_> {
 
     /// Lets clients in once a quorum of members runs with the plan's cluster id, follows one leader,
     /// has reached the restored revision, and shows the same HashKV and the manifest's number of
-    /// live keys there (S14).
+    /// live keys there (S14). If etcd refuses agents, the contents from before the start are compared instead.
     pub(crate) fn lead_verifying(&self) -> Option<Step> {
-        let shown: Vec<StartReport> =
-            self.reports().iter().filter_map(|(_, restored)| restored.started).collect();
+        let mut reports = self.reports();
+        reports.retain(|(_, report)| report.started.is_some());
+        if self.agree_offline(&reports) {
+            let why = alloc::format!(
+                "{} members were restored with the same data; etcd refuses agents, so they were \
+                 compared offline",
+                reports.len()
+            );
+            return self.go(Phase::Open, ReasonCode::Opening, &why);
+        }
+        let started = reports.iter().filter_map(|(_, report)| report.started);
+        let shown: Vec<StartReport> = started.filter(|it| it.check.is_some()).collect();
         match self.disagreement(&shown) {
             None => self.go(
                 Phase::Open,
@@ -402,26 +423,33 @@ impl ClusterView<'_> {
         }
     }
 
-    /// If the new incarnation can't be verified in time, it is fenced and restored again. It has served no
-    /// client, so nothing is lost. If etcd refuses the agent's requests, that would not help: its users came
-    /// with the snapshot, and the next incarnation would have the same ones.
+    /// Whether too few members answer their agents, and a quorum runs with the plan's cluster id and the same content.
+    fn agree_offline(&self, reports: &[(SeatId, &RestoreReport)]) -> bool {
+        let needed = quorum(self.ctrl.members.len());
+        let started = || reports.iter().filter_map(|(_, report)| report.started);
+        let checks: Vec<_> = started().filter_map(|it| it.check).collect();
+        let contents: Vec<_> = reports.iter().filter_map(|(_, report)| report.content).collect();
+        checks.len() < needed
+            && contents.len() >= needed
+            && started().all(|it| Some(it.cluster_id) == self.ctrl.cluster_id)
+            && checks.windows(2).all(|pair| pair[0] == pair[1])
+            && contents.windows(2).all(|pair| pair[0] == pair[1])
+    }
+
+    /// If the new incarnation can't be verified in time, it is fenced and restored again. It has served no client, so
+    /// nothing is lost. A new cluster whose etcd refuses the agent has no snapshot to compare, so that would not help.
     fn start_over(&self, trouble: &str) -> Option<Step> {
-        if let Some(refused) =
-            self.report_etcd_refusal().or_else(|| self.conflicts_prevent_a_restore())
-        {
+        let refused = self.report_etcd_refusal().filter(|_| self.ctrl.began_empty());
+        if let Some(refused) = refused.or_else(|| self.conflicts_prevent_a_restore()) {
             return Some(refused);
         }
-        let asks = self
-            .core
-            .known
-            .refused
-            .map_or_else(|| self.in_phase(), |refused| self.now.since(refused));
-        let tried = self.in_phase().min(asks);
-        if tried < self.timers().restore.times(2) || self.ctrl.paused.is_some() {
+        let refused_at = self.core.known.refused.filter(|_| self.ctrl.began_empty());
+        let tried = refused_at
+            .map_or_else(|| self.in_phase(), |at| self.in_phase().min(self.now.since(at)));
+        if tried < self.timers().restore.times(2) {
             return None;
         }
-        let text = alloc::format!("begins restore attempt {}: {trouble}", self.ctrl.attempt + 1);
-        Step::act(TableEffect::Write(change::start_fencing(self.ctrl)), ReasonCode::Verifying, text)
+        self.attempt_again(ReasonCode::Verifying, trouble)
     }
 
     fn disagreement(&self, shown: &[StartReport]) -> Option<String> {
@@ -431,7 +459,7 @@ impl ClusterView<'_> {
         let checks: BTreeSet<_> = shown.iter().map(|started| started.check).collect();
         let check = checks.first().copied().flatten();
         if shown.len() < quorum(self.ctrl.members.len()) {
-            return Some(alloc::format!("only {} members run", shown.len()));
+            return Some(alloc::format!("only {} members answer their agents", shown.len()));
         }
         if shown.iter().any(|started| Some(started.cluster_id) != self.ctrl.cluster_id) {
             return Some("a member runs with another cluster id than the plan's".into());

@@ -4,14 +4,15 @@
 //! The agent saves a snapshot from a copy of the data, and the leader waits for it. Both use `best_survivor`,
 //! so they agree on the member. The agent may begin before all fences are written, because it always saves
 //! the whole log; the leader later decides whether to restore it.
+//!
+//! An incarnation that never opened has no data of its own. Its survivors are those of its predecessor.
 
 use crate::{
     change,
-    cluster::SeatId,
+    cluster::{ClusterId, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
         known::volatile_state::Catalogue,
-        restore::choose_snapshot::SALVAGE,
     },
     effect::{DataEffect, Effect, TableEffect},
     fence::{self, FenceStatus},
@@ -21,7 +22,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::LogSummary,
     reason::ReasonCode,
-    registry::Salvage,
+    registry::{RestoreSource, Salvage, Survivor},
     source,
     time::Moment,
     vote::Vote,
@@ -42,12 +43,15 @@ impl ClusterView<'_> {
         if best != self.seat_id || recorded.is_some_and(|recorded| recorded.manifest.is_some()) {
             return None;
         }
-        let salvaged = self.core.known.saved.as_ref().filter(|(_, manifest)| {
-            manifest.inc == self.ctrl.inc
-                && manifest.reason == SnapshotTrigger::Salvage
-                && manifest.last_entry() >= log.last_saved()
+        let (inc, cluster_id) = self.served_last()?;
+        // What was saved or tested before the last commit may be the very snapshot that can't be read.
+        let since = self.core.known.phase_since.filter(|_| !self.ctrl.opened).map(|(_, at)| at);
+        let salvaged = self.core.known.saved.as_ref().filter(|(at, manifest)| {
+            manifest.inc == inc && manifest.reason == SnapshotTrigger::Salvage && Some(*at) >= since
         });
-        if let Some((_, manifest)) = salvaged {
+        let is_whole =
+            |it: &Manifest| it.cluster_id == cluster_id && it.last_entry() >= log.last_saved();
+        if let Some((_, manifest)) = salvaged.filter(|(_, it)| is_whole(it)) {
             // The leader waits for this record even if the bucket already lists the snapshot.
             return self.record_salvage(Some(manifest.key()), "records the snapshot of its data");
         }
@@ -59,16 +63,24 @@ impl ClusterView<'_> {
             source::snapshot_instead_of_salvage(self.ctrl, catalogue, &self.bad_snapshots(), &log)
         {
             // The snapshot makes a salvage unnecessary only once it was tested.
-            return self.proven(&source::from_manifest(held, 0), Moment::default()).err();
+            return self.test_instead_of_salvage(
+                &source::from_manifest(held, 0),
+                since.unwrap_or_default(),
+            );
         }
         // The leader gives up a lost member's database as soon as this is on record, so the disk or the
         // bucket first gets some time.
-        let database = fence::remaining_database(self.ctrl, self.records, self.seat_id).is_some();
+        let database = self.has_only_database(self.seat_id);
         let tried = !database || self.in_phase() >= self.timers().fence;
         // The disk may have been put back to an older copy since the fence was written.
         let is_shorter = self.data().last_index.is_some_and(|last| last < log.last_index);
         let is_other = matches!(self.data_state(), DataState::OlderCopy | DataState::OtherMember);
-        let is_replaced = !database && (is_shorter || is_other);
+        // A restored member may be in its place, so after a commit only a salvage that ends too early shows that.
+        let is_replaced = if self.ctrl.opened {
+            !database && (is_shorter || is_other)
+        } else {
+            salvaged.is_some()
+        };
         let in_vain = is_replaced
             || self.copies_are_refused()
             || (tried && self.copies().failed >= FAILURES_OF_A_LEADER);
@@ -76,18 +88,26 @@ impl ClusterView<'_> {
             return self.record_salvage(None, "records that its data can't be saved");
         }
         if is_replaced {
-            let text = alloc::format!(
-                "this member's data was replaced since it was fenced: mount the volume that it had \
-                 then, or run `requorum approve {}` to restore without that data",
-                self.ctrl.attempt
-            );
+            let text = "this member's data was replaced since it was fenced: mount the volume that \
+                        it had then; `requorum status` shows how to restore without that data";
             return Step::wait(ReasonCode::DataLost, text);
         }
         Step::act(
-            DataEffect::SalvageCopy { inc: self.ctrl.inc, cluster_id: self.ctrl.cluster_id? },
+            DataEffect::SalvageCopy { inc, cluster_id },
             ReasonCode::Salvaging,
             "saves a snapshot from a copy of its data, because its log ends later than any snapshot",
         )
+    }
+
+    /// The snapshot may be damaged after this machine's test, and then a leader elsewhere waits for a salvage. So the
+    /// test is repeated while the attempt lasts.
+    fn test_instead_of_salvage(&self, held: &RestoreSource, since: Moment) -> Option<Step> {
+        let leads = self.ctrl.lease.as_ref().is_some_and(|lease| lease.holder == self.seat_id);
+        let period = self.timers().fence;
+        if self.in_phase() > period && !leads && self.ctrl.parked.is_none() {
+            return self.tested(held, Moment(self.now.0.saturating_sub(period.0))).err();
+        }
+        self.proven(held, since).err()
     }
 
     fn record_salvage(&self, manifest: Option<String>, text: &'static str) -> Option<Step> {
@@ -120,19 +140,19 @@ impl ClusterView<'_> {
         }
         let name = self.name(seat_id);
         if self.salvage_of(seat_id).is_some() {
-            let attempt = self.ctrl.attempt;
-            let text = alloc::format!(
-                "{name} has newer data than any snapshot, but it can't be saved: fix the cause \
-                 (`requorum explain` on {name} names it), or run `requorum approve {attempt}` to \
-                 restore without that data, or `requorum abort`"
-            );
-            return Some(self.park(SALVAGE, ReasonCode::ApprovalNeeded, text));
+            let why =
+                alloc::format!("{name} has newer data than any snapshot, but it can't be saved");
+            return Some(self.keep_looking(self.ask_about_survivor(seat_id, &why)));
         }
         let mut text = alloc::format!("waits until the data of {name} is saved");
         if self.vote(seat_id).is_none() && self.ends_an_intact_quorum() {
             text += &alloc::format!(
                 ": bring it back, or if it is gone for good, run `requorum attest {name} --because ...`"
             );
+        }
+        if self.ctrl.parked.is_some() {
+            let withdrawn = change::park(self.ctrl, None); // the question is out of date
+            return Step::act(TableEffect::Write(withdrawn), ReasonCode::Salvaging, text);
         }
         // The leader could not read this snapshot, but the other machine may have, and then it saves nothing.
         // So the leader tests it again.
@@ -143,11 +163,7 @@ impl ClusterView<'_> {
             }
             // The other machine may also have found a snapshot that this agent has not listed yet.
             Some(_) | None if self.catalogue_is_old() => {
-                let effect = Effect::Data(DataEffect::ReadCatalogue {
-                    inc: self.ctrl.inc,
-                    pointers: self.pointers(),
-                });
-                Step::act(effect, ReasonCode::Salvaging, text)
+                Step::act(self.list_snapshots(), ReasonCode::Salvaging, text)
             }
             Some(_) | None => Step::wait(ReasonCode::Salvaging, text),
         }
@@ -164,34 +180,22 @@ impl ClusterView<'_> {
         // Its key was asked for too, so a manifest that is not in the catalogue is missing or damaged.
         let salvaged = catalogue.iter().find(|manifest| manifest.key() == key);
         let readable = salvaged.is_some_and(|found| !self.bad_snapshots().contains(&found.sha256));
-        if readable || self.is_approved(SALVAGE, Some(seat_id)) || mutant::is(Mutant::BadForEver) {
+        if readable || self.is_approved_without(seat_id) || mutant::is(Mutant::BadForEver) {
             return None;
         }
-        let (name, attempt) = (self.name(seat_id), self.ctrl.attempt);
-        let text = alloc::format!(
-            "the snapshot {key} of {name}'s data can't be read: fix the cause, or run `requorum \
-             approve {attempt}` to restore without it, or `requorum abort`"
-        );
-        if self.ctrl.parked == Some(SALVAGE) {
-            let effect = match salvaged {
-                Some(salvaged) => {
-                    Effect::Data(DataEffect::Verify(source::from_manifest(salvaged, 0)))
-                }
-                None if self.catalogue_is_old() => Effect::Data(DataEffect::ReadCatalogue {
-                    inc: self.ctrl.inc,
-                    pointers: self.pointers(),
-                }),
-                None => return Step::wait(ReasonCode::ApprovalNeeded, text),
-            };
-            return Step::act(effect, ReasonCode::ApprovalNeeded, text);
-        }
-        Some(self.park(SALVAGE, ReasonCode::ApprovalNeeded, text))
+        let why =
+            alloc::format!("the snapshot {key} of {}'s data can't be read", self.name(seat_id));
+        let again = salvaged.map(|it| DataEffect::Verify(source::from_manifest(it, 0)));
+        let again = again.or_else(|| self.catalogue_is_old().then(|| self.list_snapshots()));
+        Some(match (self.ask_about_survivor(seat_id, &why), again) {
+            (Step::Wait(reason), Some(again)) => Step::Do(again.into(), reason),
+            (question, _) => question,
+        })
     }
 
     /// Whether the snapshots were listed longer ago than a vote stays fresh.
     fn catalogue_is_old(&self) -> bool {
-        let asked = self.core.known.catalogue.as_ref().map(|read| read.asked);
-        let old = asked.is_none_or(|asked| self.now.since(asked) >= self.timers().lin);
+        let old = self.listed_at().is_none_or(|asked| self.now.since(asked) >= self.timers().lin);
         old && !mutant::is(Mutant::StaleListTrusted)
     }
 
@@ -219,7 +223,9 @@ impl ClusterView<'_> {
         wanted: impl Fn(&SeatId) -> bool,
     ) -> Option<(SeatId, Cow<'_, LogSummary>)> {
         if !self.ctrl.opened {
-            return None; // nothing was written since the restore, and its source is restored again
+            let is_there = |it: &&Survivor| !self.records.is_attested(it.seat_id, self.ctrl.inc);
+            let best = self.earlier_survivors().filter(is_there).find(|it| wanted(&it.seat_id))?;
+            return Some((best.seat_id, Cow::Owned(LogSummary::of_database(best.last))));
         }
         let survivors: Vec<SeatId> = standing.survivors.iter().copied().filter(&wanted).collect();
         let survivor = fence::best_log(self.ctrl, self.records, &survivors);
@@ -236,6 +242,41 @@ impl ClusterView<'_> {
         }
     }
 
+    /// The last incarnation that served clients, and its id in etcd.
+    pub(crate) fn served_last(&self) -> Option<(u64, ClusterId)> {
+        if self.ctrl.opened {
+            return Some((self.ctrl.inc, self.ctrl.cluster_id?));
+        }
+        self.ctrl.predecessor().map(|it| (it.inc, it.cluster_id))
+    }
+
+    /// The survivors of the predecessor. They were saved before its end, so a named snapshot does not wait for them.
+    fn earlier_survivors(&self) -> impl Iterator<Item = &Survivor> {
+        let predecessor = self.ctrl.predecessor().filter(|it| {
+            it.inc == source::lineage(self.ctrl) && self.ctrl.named_source().is_none()
+        });
+        predecessor.into_iter().flat_map(|it| &it.survivors)
+    }
+
+    /// The survivors whose data this attempt has not given up, the best first.
+    pub(crate) fn kept_survivors(&self, standing: &FenceStatus) -> Vec<Survivor> {
+        let mut kept: Vec<Survivor> = Vec::new();
+        while let Some((seat_id, log)) = self.best_among(standing, |seat_id| {
+            !self.is_given_up(*seat_id) && kept.iter().all(|it| it.seat_id != *seat_id)
+        }) {
+            let has_log = !self.has_only_database(seat_id);
+            kept.push(Survivor { seat_id, last: log.last_saved(), has_log });
+        }
+        kept
+    }
+
+    fn has_only_database(&self, seat_id: SeatId) -> bool {
+        if self.ctrl.opened {
+            return fence::remaining_database(self.ctrl, self.records, seat_id).is_some();
+        }
+        self.earlier_survivors().any(|it| it.seat_id == seat_id && !it.has_log)
+    }
+
     /// The seat's salvage in this attempt.
     fn salvage_of(&self, seat_id: SeatId) -> Option<&Salvage> {
         self.records
@@ -249,23 +290,30 @@ impl ClusterView<'_> {
     /// voting. The plan names the loss.
     fn is_given_up(&self, seat_id: SeatId) -> bool {
         let refused = self.salvage_of(seat_id).is_some_and(|salvage| salvage.manifest.is_none());
-        let database = fence::remaining_database(self.ctrl, self.records, seat_id).is_some();
+        let database = self.has_only_database(seat_id);
         // If another machine of the seat has the member's volume, it saves the log. A remaining database is
         // not waited for in that case.
         let fenced = self.records.seat(seat_id).fence.as_ref().map(|fence| &fence.instance);
         let still_votes = |vote: &Vote| Some(&vote.instance) == fenced;
         // A restarted agent votes again within seconds, and goes on saving a log. So only a long silence counts.
         let unheard = self.core.known.votes.unchanged_for(seat_id) >= self.timers().fence;
-        let is_silent =
-            if database { !self.vote(seat_id).is_some_and(still_votes) } else { unheard };
+        let is_unread = self.core.known.failed_votes.iter().any(|(of, _)| *of == seat_id);
+        let is_silent = if database && !is_unread {
+            !self.vote(seat_id).is_some_and(still_votes)
+        } else {
+            unheard
+        };
         let silent = is_silent && self.in_phase() >= self.timers().fence;
         // A lost member's database is saved only if possible, so no approval is needed to go on without it.
-        (refused && (database || self.is_approved(SALVAGE, Some(seat_id))))
+        (refused && (database || self.is_approved_without(seat_id)))
             || (silent && !self.ends_an_intact_quorum() && self.salvage_of(seat_id).is_none())
     }
 
     /// Whether the attempt is a rollback, or restores members only because they have moved.
-    fn ends_an_intact_quorum(&self) -> bool {
+    pub(crate) fn ends_an_intact_quorum(&self) -> bool {
+        if !self.ctrl.opened {
+            return self.ctrl.predecessor().is_some_and(|it| it.was_intact);
+        }
         self.is_rollback() || fence::fence_status(self.ctrl, self.records).recoverable
     }
 

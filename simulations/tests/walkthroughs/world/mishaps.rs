@@ -198,14 +198,14 @@ impl World {
         self.print(to, "!! the old machine's volume is mounted");
     }
 
-    /// The manifest key for `oldest`; any other text is a key already.
+    /// The manifest key for `oldest` or `newest`; any other text is a key already.
     pub(super) fn named(&self, key: &str) -> String {
-        if key != "oldest" {
+        if !matches!(key, "oldest" | "newest") {
             return key.to_owned();
         }
-        let all = self.snapshots(self.records().ctrl.as_ref().map_or(0, |ctrl| ctrl.inc));
-        let oldest = all.iter().min_by_key(|manifest| manifest.revision);
-        oldest.expect("a snapshot was taken").key()
+        let all = self.snapshots(self.records().ctrl.as_ref().map_or(0, protocol::source::lineage));
+        let found = if key == "oldest" { all.first() } else { all.last() }; // keys sort by revision
+        found.expect("a snapshot was taken").key()
     }
 
     /// An operator adopts the newest doubtful snapshot of that incarnation.

@@ -249,7 +249,12 @@ impl World {
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
         assert_eq!(state.cluster, plan.cluster_id(), "etcd derives the id in the plan");
         self.machines[machine].dir_mut().restored.insert(digest.short(), state);
-        Outcome::Ok
+        let Outcome::Prepared { content, .. } = self.machines[machine].compared(digest) else {
+            unreachable!("it was just restored")
+        };
+        let content =
+            if self.differs.contains(&machine) { Digest::of(b"other data") } else { content };
+        Outcome::Prepared { content, min_etcd: self.min_etcd }
     }
 
     fn work_on_draft(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
@@ -261,16 +266,7 @@ impl World {
             }
         };
         self.machines[machine].discard(None);
-        let restored = self.restore(machine, draft, draft.draft_digest());
-        if restored != Outcome::Ok {
-            return restored;
-        }
-        let Outcome::Prepared { content, .. } = self.machines[machine].prepared(draft) else {
-            return restored;
-        };
-        let content =
-            if self.differs.contains(&machine) { Digest::of(b"other data") } else { content };
-        Outcome::Prepared { content, min_etcd: self.min_etcd }
+        self.restore(machine, draft, draft.draft_digest())
     }
 
     fn verify(&self, source: &RestoreSource) -> Outcome {
@@ -302,9 +298,9 @@ impl World {
         if self.faults[machine].mute {
             return unavailable(NO_SNAPSHOT);
         }
-        let dir = self.machines[machine].dir();
-        let left = dir.member.as_ref().or(dir.database.as_ref());
-        let mut state = left.expect("the coordinator has seen a log or a database").clone();
+        let Some(mut state) = self.machines[machine].to_salvage(inc).cloned() else {
+            return bad("this node keeps no such member");
+        };
         let doubt = (state.commit < state.log.len()).then_some(Doubt::Uncommitted);
         state.commit = state.log.len();
         self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc), doubt)
@@ -323,6 +319,7 @@ impl World {
         let min_etcd = self.min_etcd.filter(|_| !self.old_manifests);
         let mut manifest =
             Manifest { taken_by, reason, min_etcd, ..state.manifest(uid, inc, doubt) };
+        self.bucket.distinguish(&mut manifest);
         if let Some(needed) = self.min_etcd {
             manifest.etcd_version = needed.to_string();
         }

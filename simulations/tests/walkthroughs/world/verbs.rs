@@ -304,6 +304,9 @@ impl World {
         let Some(ctrl) = &records.ctrl else { return false };
         match what.split_once('=') {
             None if what == "serving" => self.serves() == self.policy.seats.len(),
+            None if what == "asking" => {
+                ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
+            }
             None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
             None if what == "replaced" => ctrl.op.is_none(),
@@ -443,7 +446,12 @@ impl World {
             "replace" => Command::Replace { seat_id: seat_id(), because },
             "approve" => {
                 let ctrl = self.records().ctrl.clone().expect("founded");
-                Command::Approve { attempt: ctrl.attempt }
+                let attempt = ctrl.attempt;
+                let id = rest.iter().find_map(|word| word.strip_prefix("question="));
+                id.map_or(Command::Approve { attempt }, |id| Command::ApproveQuestion {
+                    attempt,
+                    question: id.into(),
+                })
             }
             "adopt" => self.adoption(rest.first().expect("a snapshot")),
             "rename" => Command::Rename { old: rest[0].to_owned(), new: rest[1].to_owned() },

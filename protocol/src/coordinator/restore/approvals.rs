@@ -1,0 +1,217 @@
+//! Decides what an attempt must ask an operator, and takes the answer (docs/protocol.md#approvals).
+
+use crate::{
+    change,
+    cluster::SeatId,
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        policy::Mode,
+    },
+    effect::TableEffect,
+    manifest::{Doubt, Manifest, SnapshotTrigger},
+    mutant::{self, Mutant},
+    plan::loss_text,
+    reason::{Reason, ReasonCode},
+    registry::{
+        Approval, ApprovalReason, Change, Phase, Proposal, Question, RestoreSource, WaitingFor,
+    },
+    snapshot_checks::{self, RestoredState},
+};
+use alloc::{format, string::String};
+
+/// The data of a stopped member can't be saved.
+const SALVAGE: WaitingFor = WaitingFor::Approval(ApprovalReason::Salvage);
+
+impl ClusterView<'_> {
+    /// Puts a question on record, or waits if it is. `otherwise`: what the operator can do instead of approving.
+    fn ask(&self, question: Question, otherwise: &str) -> Step {
+        let is_doubt = question.approval.parked == WaitingFor::Approval(ApprovalReason::Doubt);
+        let code = if is_doubt { ReasonCode::DoubtfulSnapshot } else { ReasonCode::ApprovalNeeded };
+        let text = format!(
+            "{}. To accept that, run `requorum approve {} --question {}`; otherwise {otherwise}",
+            question.text,
+            self.ctrl.attempt,
+            question.id()
+        );
+        if self.ctrl.parked_question() == Some(&question) {
+            return Step::Wait(Reason::new(code, text));
+        }
+        Step::Do(
+            TableEffect::Write(change::ask(self.ctrl, question)).into(),
+            Reason::new(code, text),
+        )
+    }
+
+    /// How to decline a restore. Once an incarnation has ended, an abort does not bring its members back.
+    fn way_back(&self) -> &'static str {
+        if self.ctrl.opened {
+            "run `requorum abort` to start the old members again"
+        } else {
+            "put the unreadable snapshot back, or run `requorum restore --undo --because TEXT` on a \
+             node that had data"
+        }
+    }
+
+    fn without(&self, survivor: SeatId) -> Approval {
+        Approval { attempt: self.ctrl.attempt, parked: SALVAGE, about: Some(survivor) }
+    }
+
+    /// Whether an operator approved a restore without this survivor's data.
+    pub(crate) fn is_approved_without(&self, survivor: SeatId) -> bool {
+        self.ctrl.approved.contains(&self.without(survivor))
+    }
+
+    /// Asks whether to restore without a survivor's data.
+    pub(crate) fn ask_about_survivor(&self, survivor: SeatId, why: &str) -> Step {
+        let name = self.name(survivor);
+        let text = format!("{why}, so writes that only {name} has are lost");
+        self.ask(
+            Question { approval: self.without(survivor), proposal: None, text },
+            &format!("fix the cause (see `requorum explain` on {name}), or {}", self.way_back()),
+        )
+    }
+
+    /// Asks whether to restore the chosen snapshot, unless that is approved.
+    pub(crate) fn propose(
+        &self,
+        proposal: Proposal,
+        reason: ApprovalReason,
+        why: &str,
+        otherwise: &str,
+    ) -> Option<Step> {
+        let parked = WaitingFor::Approval(reason);
+        if self.ctrl.is_accepted(parked, proposal) {
+            return None;
+        }
+        let approval = Approval { attempt: self.ctrl.attempt, parked, about: None };
+        let Proposal { revision, loss } = proposal;
+        let text = format!("{why}; revision {revision} is restored, and {}", loss_text(loss));
+        Some(self.ask(Question { approval, proposal: Some(proposal), text }, otherwise))
+    }
+
+    /// Asks if a newer snapshot is doubtful, or if only one from another cluster is left. Without an answer, a
+    /// restore could lose acknowledged writes or bring back data that clients never wrote.
+    pub(crate) fn ask_about_doubtful(
+        &self,
+        catalogue: &[Manifest],
+        chosen: &RestoreSource,
+        proposal: Proposal,
+    ) -> Option<Step> {
+        let committed = self.committed_source();
+        let is_again = committed.is_some_and(|it| it.object == chosen.object);
+        let object = chosen.object.as_ref();
+        let object = object.filter(|_| self.ctrl.named_source().is_none() && !is_again)?;
+        let restored = match catalogue.iter().find(|found| found.sha256 == object.sha256) {
+            Some(chosen) if chosen.reason == SnapshotTrigger::Adopted => {
+                let why = format!(
+                    "no snapshot of this cluster is left, only {}, which an operator added",
+                    chosen.key()
+                );
+                return self.propose(proposal, ApprovalReason::Doubt, &why, self.way_back());
+            }
+            Some(chosen) => RestoredState::of(chosen),
+            // The incarnation's own source was approved before, but not passing over all that was saved since.
+            None => {
+                RestoredState { inc: self.ctrl.inc, revision: chosen.revision, is_salvage: false }
+            }
+        };
+        // The commit has passed over those that are newer than its source.
+        let newest = committed.map_or(u64::MAX, |source| source.revision);
+        let found = snapshot_checks::doubtful_alternatives(restored, catalogue, &self.ctrl.adopted);
+        let doubtful = found.into_iter().find(|manifest| manifest.revision <= newest)?;
+        let doubt = doubtful.doubt.map_or("", Doubt::name);
+        let why = format!("a snapshot at revision {} is doubtful ({doubt})", doubtful.revision);
+        let otherwise = format!(
+            "run `requorum snapshot adopt {} --force {doubt} --because TEXT` to use the doubtful one",
+            doubtful.key()
+        );
+        self.propose(proposal, ApprovalReason::Doubt, &why, &otherwise)
+    }
+
+    /// Asks if the settings require it: always, or above a certain loss. After a commit, only if the loss grew.
+    pub(crate) fn ask_about_loss(&self, proposal: Proposal) -> Option<Step> {
+        let committed = self.committed_source();
+        let is_accepted = committed.map_or_else(
+            || self.ctrl.request.is_some(),
+            |source| proposal.revision >= source.revision || self.ctrl.named_source().is_some(),
+        );
+        if is_accepted {
+            return None;
+        }
+        // The commit of a released agent does not tell who chose the source, or which survivors it had.
+        let is_fixed = committed.is_some() && self.ctrl.predecessor().is_none_or(|it| it.is_named);
+        let (reason, why) = if is_fixed {
+            (
+                ApprovalReason::Loss,
+                "the committed snapshot can't be read, and the next one is older",
+            )
+        } else if self.policy().mode != Mode::Automatic {
+            (ApprovalReason::Ask, "REQUORUM_MODE requires approval")
+        } else if self.policy().max_loss.is_some_and(|limit| proposal.loss > limit) {
+            (ApprovalReason::Loss, "the loss exceeds REQUORUM_MAX_LOSS")
+        } else {
+            return None;
+        };
+        self.propose(proposal, reason, why, self.way_back())
+    }
+
+    /// Approves what the attempt asks now, and nothing that it may ask later. `id`: only if it is this question.
+    pub(crate) fn decide_approval(
+        &self,
+        attempt: u64,
+        id: Option<String>,
+    ) -> Result<(Change, Reason), Reason> {
+        let parked = self.awaited_approval(attempt)?;
+        let text = self.question_text(parked);
+        if id.is_some() && id != self.ctrl.question() {
+            let text = format!(
+                "nothing was approved, because attempt {attempt} asks another question now: {text}. \
+                 `requorum status` shows how to answer it"
+            );
+            return Err(Reason::new(ReasonCode::ApprovalNeeded, text));
+        }
+        let approval = self.approval_of(parked);
+        let mut after = self.ctrl.clone();
+        after
+            .approved
+            .retain(|other| *other != approval && !mutant::is(Mutant::ConsentOverwritten));
+        after.approved.push(approval); // an attempt may need several approvals
+        let reply = Reason::new(ReasonCode::Requested, format!("approved: {text}"));
+        Ok((change::operator_command(self.ctrl, after), reply))
+    }
+
+    /// The approval that answers the present question. A released leader records only what it waits for.
+    pub(crate) fn approval_of(&self, parked: WaitingFor) -> Approval {
+        let unrecorded = || {
+            let about = (parked == SALVAGE).then(|| self.asked_about()).flatten();
+            Approval { attempt: self.ctrl.attempt, parked, about }
+        };
+        self.ctrl.parked_question().map_or_else(unrecorded, |question| question.approval)
+    }
+
+    pub(crate) fn question_text(&self, parked: WaitingFor) -> String {
+        let unrecorded = || format!("{} (see `requorum explain` on the leader)", parked.name());
+        self.ctrl.parked_question().map_or_else(unrecorded, |question| question.text.clone())
+    }
+
+    pub(crate) fn awaited_approval(&self, attempt: u64) -> Result<WaitingFor, Reason> {
+        // Released agents also ask in phase `restoring`.
+        let asks = matches!(self.ctrl.phase, Phase::Fencing | Phase::Restoring);
+        match self.ctrl.parked.filter(|_| asks && attempt == self.ctrl.attempt) {
+            Some(WaitingFor::Approval(ApprovalReason::NoSource)) => Err(Reason::new(
+                ReasonCode::NoSnapshot,
+                "there is nothing to restore, so there is nothing to approve: bring back a machine \
+                 that has data, add a snapshot, or run `requorum abort`",
+            )),
+            Some(parked @ WaitingFor::Approval(_)) => Ok(parked),
+            Some(WaitingFor::MinMembers) => Err(Reason::new(
+                ReasonCode::MinMembers,
+                "the attempt waits for agents, not for an approval: start the missing agents",
+            )),
+            None => Err(Reason::new(
+                ReasonCode::ApprovalNeeded,
+                "no such attempt waits for an approval; `requorum status` shows what is waited for",
+            )),
+        }
+    }
+}

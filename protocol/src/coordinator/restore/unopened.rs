@@ -1,0 +1,80 @@
+//! The ways out of a restore that is committed and has not let clients in (docs/protocol.md#after-the-commit).
+//!
+//! Only a commit changes the source. So each way out is an attempt against the unopened incarnation: it fences the
+//! members that have started, and chooses the snapshot as the first attempt did.
+
+use crate::{
+    change,
+    coordinator::cluster_view::{ClusterView, Step},
+    effect::{DataEffect, TableEffect},
+    fence::FenceStatus,
+    plan::Plan,
+    reason::{Reason, ReasonCode},
+    registry::{ObjectRef, Predecessor, RestoreSource},
+    source,
+};
+use alloc::{format, vec::Vec};
+
+impl<'a> ClusterView<'a> {
+    /// The source of the restore that is under way.
+    pub(crate) fn committed_source(&self) -> Option<&'a RestoreSource> {
+        self.ctrl.source.as_ref().filter(|_| !self.ctrl.opened)
+    }
+
+    /// Its snapshot, if this agent found that it can't be restored.
+    pub(crate) fn unreadable_source(&self) -> Option<&'a ObjectRef> {
+        let object = self.committed_source()?.object.as_ref();
+        object.filter(|object| self.bad_snapshots().contains(&object.sha256))
+    }
+
+    /// What the commit of `plan` records for a later attempt.
+    pub(crate) fn predecessor_of(
+        &self,
+        plan: &Plan,
+        standing: &FenceStatus,
+    ) -> Option<Predecessor> {
+        let (inc, cluster_id) = self.served_last()?;
+        let was_named = !self.ctrl.opened && self.ctrl.predecessor()?.is_named;
+        let is_named = was_named || self.ctrl.named_source().is_some();
+        Some(Predecessor {
+            of: plan.inc,
+            inc,
+            cluster_id,
+            survivors: if is_named { Vec::new() } else { self.kept_survivors(standing) },
+            was_intact: self.ends_an_intact_quorum(),
+            loss: plan.loss,
+            is_named,
+        })
+    }
+
+    /// Begins an attempt against the unopened incarnation.
+    pub(crate) fn attempt_again(&self, code: ReasonCode, trouble: &str) -> Option<Step> {
+        let text = format!("begins restore attempt {}: {trouble}", self.ctrl.attempt + 1);
+        self.paused()
+            .or_else(|| Step::act(TableEffect::Write(change::start_fencing(self.ctrl)), code, text))
+    }
+
+    /// While an operator is asked about another snapshot, somebody may put the committed one back or add a better one.
+    pub(crate) fn keep_looking(&self, question: Step) -> Step {
+        let lost = self.unreadable_source().and_then(|_| self.committed_source());
+        let (Step::Wait(reason), Some(lost)) = (&question, lost) else { return question };
+        let is_listed =
+            self.listed_at().is_some_and(|at| self.now.since(at) < self.timers().confirm);
+        let effect =
+            if is_listed { DataEffect::Verify(lost.clone()) } else { self.list_snapshots() };
+        Step::Do(effect.into(), reason.clone())
+    }
+
+    /// The answer to a command that does not apply between the commit and the opening.
+    pub(crate) fn refuse_while_committed(&self) -> Option<Reason> {
+        let source =
+            self.committed_source().filter(|_| source::lineage(self.ctrl) < self.ctrl.inc)?;
+        let text = format!(
+            "the restore of revision {} is committed and has not let clients in; `requorum status` \
+             shows why. To replace it, run `requorum restore --undo --because TEXT` or `requorum \
+             restore --from KEY --because TEXT`",
+            source.revision
+        );
+        Some(Reason::new(ReasonCode::Restoring, text))
+    }
+}
