@@ -196,7 +196,7 @@ pub enum Scenario {
 }
 
 /// All drills, the short ones first.
-pub const ALL: [Scenario; 63] = [
+pub const ALL: [Scenario; 67] = [
     Scenario::QuorumLost { rested: false },
     Scenario::QuorumLost { rested: true },
     Scenario::OneMemberLost(Part::Everything),
@@ -215,6 +215,10 @@ pub const ALL: [Scenario; 63] = [
     Scenario::Operator(OperatorDrill::Status),
     Scenario::Operator(OperatorDrill::Undo),
     Scenario::Operator(OperatorDrill::OldMember),
+    Scenario::Operator(OperatorDrill::UndoUnsaved),
+    Scenario::Operator(OperatorDrill::DamagedSource),
+    Scenario::Operator(OperatorDrill::Stuck),
+    Scenario::Operator(OperatorDrill::OldPassword),
     Scenario::Operator(OperatorDrill::Prometheus),
     Scenario::Prepared(Preparation::InTime),
     Scenario::Prepared(Preparation::FalseAlarm),

@@ -1,6 +1,7 @@
 //! The drills of the operator's side: what `status`, `history`, the webhook and the metrics tell in a failure, and
 //! how a restore is tried and taken back.
 
+mod after_commit;
 mod commands;
 mod http;
 mod monitoring;
@@ -18,6 +19,14 @@ pub enum OperatorDrill {
     Undo,
     /// Takes a restore back that left a machine with newer data out.
     OldMember,
+    /// The same, if the incarnation that is lost had saved no snapshot.
+    UndoUnsaved,
+    /// Has nothing to do, although the snapshot is damaged after the commit.
+    DamagedSource,
+    /// Replaces a restore that has not let clients in.
+    Stuck,
+    /// Has changed root's password since the last snapshot.
+    OldPassword,
     /// Watches the cluster with Prometheus.
     Prometheus,
 }
@@ -28,6 +37,10 @@ impl OperatorDrill {
             Self::Status => "status",
             Self::Undo => "undo",
             Self::OldMember => "old-member",
+            Self::UndoUnsaved => "undo-unsaved",
+            Self::DamagedSource => "damaged-source",
+            Self::Stuck => "stuck",
+            Self::OldPassword => "old-password",
             Self::Prometheus => "prometheus",
         }
     }
@@ -41,6 +54,10 @@ impl OperatorDrill {
             Self::OldMember => {
                 "a restore is undone from an old member; old members are stored, rehearsed and removed"
             }
+            Self::UndoUnsaved => "an undo finds the writes of an incarnation without snapshots",
+            Self::DamagedSource => "a survivor is saved again if the committed snapshot is damaged",
+            Self::Stuck => "an undo replaces a rollback that has not let clients in",
+            Self::OldPassword => "an old password holds up a rollback, but not a restore",
             Self::Prometheus => {
                 "Prometheus scrapes a failure; each query of the dashboard and the alerts has its metrics"
             }
@@ -53,6 +70,10 @@ pub(super) async fn run(test: &mut TestCluster, drill: OperatorDrill) -> Result<
         OperatorDrill::Status => seeing::run(test).await,
         OperatorDrill::Undo => undoing::after_rollback(test).await,
         OperatorDrill::OldMember => undoing::from_old_member(test).await,
+        OperatorDrill::UndoUnsaved => undoing::without_snapshot(test).await,
+        OperatorDrill::DamagedSource => after_commit::damaged_source(test).await,
+        OperatorDrill::Stuck => after_commit::stuck(test).await,
+        OperatorDrill::OldPassword => after_commit::old_password(test).await,
         OperatorDrill::Prometheus => monitoring::run(test).await,
     }
 }

@@ -4,11 +4,16 @@ use super::commands::{document, items};
 use crate::drill::{
     host::Wipe,
     process,
-    scenarios::test_cluster::{LOAD, Loss, TestCluster},
+    scenarios::{
+        damage::ClusterBucket,
+        saved,
+        test_cluster::{LOAD, Loss, TestCluster},
+    },
     stores::Client,
     trouble::Trouble,
     verdict,
 };
+use agent::ports::object_store::ObjectStore as _;
 use rustix::process::Signal;
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
@@ -100,11 +105,7 @@ async fn names_and_files(
         test.cluster.stores.bucket().await?,
         format!("{}/old.db.gz", test.cluster.stores.place().1),
     );
-    let packed = agent::ports::object_store::ObjectStore::put_if_absent(
-        &bucket,
-        &key,
-        b"\x1f\x8b\x08 and so on".to_vec(),
-    );
+    let packed = bucket.put_if_absent(&key, b"\x1f\x8b\x08 and so on".to_vec());
     packed.await.map_err(|error| Trouble::of(&key, error))?;
     test.check_command(1, &format!("snapshot adopt {key} --because test"), 1, "next: unpack it")
         .await
@@ -139,11 +140,41 @@ async fn lost_writes(test: &TestCluster) -> Result<usize, Trouble> {
     Ok(verdict::lost(&test.writer.so_far(), &content).len())
 }
 
-/// The only machine with the last writes is off while the others are restored without it.
 pub(super) async fn from_old_member(test: &mut TestCluster) -> Result<(), Trouble> {
     test.restart_agents(&[("REQUORUM_SNAPSHOT_INTERVAL", "0s")]).await?;
     test.load(LOAD).await?;
     test.save_on(0).await?;
+    restore_without_the_first(test).await?;
+    test.check_command(1, "restore --undo --because regret", 12, "run this command there").await?;
+    test.all_show("status", &["etcd1 keeps 1 old member", "removed in 6d23h"]).await?;
+    test.print("an operator undoes the restore on etcd1");
+    test.check_command(0, "restore --undo --because regret", 0, ".requorum/old/inc-1-").await?;
+    test.restored().await?;
+    test.check_writes(Loss::Nothing).await?;
+    removal(test).await
+}
+
+/// The second restore has the source of the first, so only an old member shows that clients wrote in between.
+pub(super) async fn without_snapshot(test: &mut TestCluster) -> Result<(), Trouble> {
+    test.restart_agents(&[("REQUORUM_SNAPSHOT_INTERVAL", "0s")]).await?;
+    test.settle().await?;
+    test.lose_disks(&(1..test.cluster.hosts.len()).collect::<Vec<_>>(), Wipe::Data)?;
+    test.restored().await?;
+    let bucket = ClusterBucket::of(test).await?;
+    for line in saved::listed(&test.cluster.hosts[0]).await? {
+        let deleted = bucket.store.delete(&bucket.keys.under(&line.key)).await;
+        deleted.map_err(|error| Trouble::of(&line.key, error))?;
+    }
+    test.restart_agents(&[]).await?; // they remember manifests
+    test.writer.go_on();
+    restore_without_the_first(test).await?;
+    test.check_command(0, "restore --undo --because regret", 0, ".requorum/old/inc-2-").await?;
+    test.restored().await?;
+    test.check_writes(Loss::Nothing).await
+}
+
+/// The only machine with the last writes is off while the others are restored without it.
+async fn restore_without_the_first(test: &mut TestCluster) -> Result<(), Trouble> {
     test.load(LOAD).await?;
     test.settle().await?;
     let (others, last) = ((1..test.cluster.hosts.len()).collect::<Vec<_>>(), 0);
@@ -161,13 +192,7 @@ pub(super) async fn from_old_member(test: &mut TestCluster) -> Result<(), Troubl
     test.restored().await?;
     let lost = lost_writes(test).await?;
     test.checks.note("the restore loses what only etcd1 has", lost >= LOAD, format!("{lost} lost"));
-    test.check_command(1, "restore --undo --because regret", 12, "run this command there").await?;
-    test.all_show("status", &["etcd1 keeps 1 old member", "removed in 6d23h"]).await?;
-    test.print("an operator undoes the restore on etcd1");
-    test.check_command(last, "restore --undo --because regret", 0, ".requorum/old/inc-1-").await?;
-    test.restored().await?;
-    test.check_writes(Loss::Nothing).await?;
-    removal(test).await
+    Ok(())
 }
 
 /// Of the two old members of one node, one can't be opened.
@@ -200,11 +225,7 @@ async fn removal(test: &mut TestCluster) -> Result<(), Trouble> {
     let listed = document(&test.cluster.hosts[1], "snapshot ls --all").await?;
     let stored: Vec<_> =
         items(&listed["snapshots"]).iter().filter(|it| it["old_member"] == true).collect();
-    // The undo has adopted a salvage of the same member by its hash. Now and then this one has the same bytes.
-    let is_adopted =
-        |it: &serde_json::Value| it["adopted"]["because"] == "to undo a restore: regret";
-    let is_apart =
-        matches!(stored[..], [one] if one["inc"] == 1 && one["trusted"] == is_adopted(one));
+    let is_apart = matches!(stored[..], [one] if one["inc"] == 1 && one["trusted"] == false);
     test.checks.note(
         "its last state is in the bucket, and no restore chooses it",
         is_apart,
