@@ -88,7 +88,7 @@ pub(super) async fn old_password(test: &mut TestCluster) -> Result<(), Trouble> 
 
     test.lose_disks(&(0..test.cluster.hosts.len()).collect::<Vec<_>>(), Wipe::Data)?;
     etcdctl(test, "--user root:old get health", "").await?;
-    test.all_show("history", &["compared offline"]).await?;
+    test.all_show("history --all", &["compared offline"]).await?;
     etcdctl(test, "--user root:old auth disable", "").await?;
     test.restored().await?;
     test.check_writes(Loss::Nothing).await
