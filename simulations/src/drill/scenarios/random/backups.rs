@@ -7,7 +7,11 @@ use crate::drill::{
     trouble::Trouble,
 };
 use agent::ports::object_store::ObjectStore as _;
-use protocol::{manifest::Manifest, plan::Plan, wire::parse_plan};
+use protocol::{
+    manifest::{Manifest, SnapshotTrigger},
+    plan::Plan,
+    wire::parse_plan,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) struct Backups {
@@ -55,13 +59,23 @@ impl Backups {
         self.plans.values().max_by_key(|plan| (plan.inc, plan.attempt, plan.epoch))
     }
 
-    /// The revision that the last plan restored. An undo keeps at least that.
+    /// The revision that an undo keeps at least: the one that the last plan restored. If that plan was an undo
+    /// itself, the restore before it is in force again.
     pub(super) fn restored_revision(&self) -> u64 {
-        self.plan().map_or(0, |plan| plan.source.revision)
+        let mut plans: Vec<&Plan> = self.plans.values().collect();
+        plans.sort_by_key(|plan| (plan.inc, plan.attempt, plan.epoch));
+        let is_undo =
+            |plan| self.source_of(plan).is_some_and(|it| it.reason == SnapshotTrigger::Adopted);
+        let undone = plans.iter().rposition(|plan| !is_undo(plan)).unwrap_or(0);
+        plans[undone..].iter().map(|plan| plan.source.revision).min().unwrap_or(0)
     }
 
     fn source(&self) -> Option<&Manifest> {
-        let object = self.plan()?.source.object.as_ref()?;
+        self.source_of(self.plan()?)
+    }
+
+    fn source_of(&self, plan: &Plan) -> Option<&Manifest> {
+        let object = plan.source.object.as_ref()?;
         self.manifests.values().find(|it| it.data == object.key)
     }
 
