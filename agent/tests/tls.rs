@@ -222,7 +222,7 @@ async fn a_certificate_names_its_user_if_authentication_is_enabled() {
     assert!(etcd(&nobody).live_keys(&endpoint, status.revision).await.is_err());
 
     let file = member.dir().join("snapshot.db");
-    std::fs::write(&file, bytes).expect("a snapshot file");
+    fs::write(&file, bytes).expect("a snapshot file");
     assert_eq!(client.refusal_after_restore(&file).await, Ok(None));
     let refusal = etcd(&nobody).refusal_after_restore(&file).await.expect("it is read");
     assert!(refusal.is_some_and(|why| why.contains("no user nobody")));
