@@ -8,7 +8,7 @@ use crate::{
     cluster::SeatId,
     coordinator::{ClusterState, ClusterStatus},
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    registry::{Phase, RestoreSource},
+    registry::{ClusterRecord, Phase, RestoreSource, adoption},
 };
 
 /// What the manifest of an old member's state has in the place of etcd's version.
@@ -44,4 +44,25 @@ pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest
     let is_source = |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.key == it.data);
     let found = catalogue.iter().find(is_source);
     found.is_none_or(|it| it.reason != SnapshotTrigger::Adopted) && revision <= source.revision
+}
+
+/// Whether going back to this revision of incarnation `inc` gains nothing. A stuck restore may need the same state from
+/// another file, but never an older one. That holds too if an earlier undo adopted its source from another node.
+pub fn is_undo_useless(
+    ctrl: &ClusterRecord,
+    inc: u64,
+    revision: u64,
+    catalogue: &[Manifest],
+) -> bool {
+    let Some(source @ RestoreSource { object: Some(object), .. }) = &ctrl.source else {
+        return true;
+    };
+    let is_kept =
+        Manifest::inc_of(&object.key) == Some(inc) && was_restored(revision, source, catalogue);
+    if ctrl.opened {
+        return is_kept;
+    }
+    let is_replacement =
+        adoption::find(&ctrl.adopted, &object.sha256).is_some_and(|it| it.inc > inc);
+    (is_kept || is_replacement) && revision < source.revision
 }

@@ -113,10 +113,9 @@ pub fn lineage(ctrl: &ClusterRecord) -> u64 {
     }
 }
 
-/// Replaces a source that can't be read, after the restore was committed. It is the newest snapshot of the
-/// same incarnation that is not newer than the old source (S12), because newer ones were rejected before the
-/// commit. A survivor's salvage may be newer, and so may a snapshot that an operator adopted after the commit. A
-/// foreign one is chosen only in this case. The keys are those of the next ones.
+/// Replaces a source that can't be read, after the restore was committed: by the newest snapshot of the same
+/// incarnation (S12). If an operator may have named the source, newer ones were rejected and are left out. Such a one,
+/// or a foreign one, is chosen only if an operator adopted it after the commit. The keys are those of the next ones.
 pub fn next_older<'a>(
     ctrl: &ClusterRecord,
     old: &RestoreSource,
@@ -124,13 +123,12 @@ pub fn next_older<'a>(
     bad: &[crate::cluster::Digest],
 ) -> Option<(&'a Manifest, Vec<String>)> {
     let mut usable = of_lineage(ctrl, catalogue, bad);
-    let salvages = ctrl.predecessor().is_some_and(|it| !it.survivors.is_empty());
+    let was_newest = ctrl.predecessor().is_some_and(|it| !it.is_named);
     usable.retain(|manifest| {
         let word = adoption::find(&ctrl.adopted, &manifest.sha256);
         let since = word.is_some_and(|word| word.inc == ctrl.inc);
-        let older =
-            manifest.revision <= old.revision && manifest.reason != SnapshotTrigger::Adopted;
-        since || older || (salvages && manifest.reason == SnapshotTrigger::Salvage)
+        let is_wanted = was_newest || manifest.revision <= old.revision;
+        since || (is_wanted && manifest.reason != SnapshotTrigger::Adopted)
     });
     let (next, rest) = usable.split_first()?;
     Some((next, keys(rest)))

@@ -3,7 +3,8 @@
 use protocol::{
     cluster::{ClusterId, Digest, SeatId},
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    old_members::{OLD_MEMBER, last_state, removal_time, was_restored},
+    old_members::{OLD_MEMBER, is_undo_useless, last_state, removal_time, was_restored},
+    registry::{Adoption, ClusterRecord},
     source,
 };
 
@@ -66,4 +67,22 @@ fn no_old_member_goes_early_and_no_two_seats_at_once() {
     let week = 7 * 86_400;
     let times = [0, 1, 2].map(|seat| removal_time(1000, week, SeatId(seat)) - 1000);
     assert_eq!(times, [week, week + 3600, week + 7200]);
+}
+
+#[test]
+fn the_undo_of_a_stuck_restore_never_goes_further_back() {
+    let oldest_undo = |from: Manifest, adopted_in| {
+        let (sha256, by, because) = (from.sha256, String::new(), String::new());
+        let ctrl = ClusterRecord {
+            inc: 3,
+            source: Some(source::from_manifest(&from, 0)),
+            adopted: vec![Adoption { sha256, inc: adopted_in, by, because, unix_time: None }],
+            ..ClusterRecord::new("u".into(), Vec::new())
+        };
+        let all = [from];
+        (1..100).find(|revision| !is_undo_useless(&ctrl, 1, *revision, &all))
+    };
+    assert_eq!(oldest_undo(snapshot(2, 50), 1), Some(50));
+    assert_eq!(oldest_undo(adopted(snapshot(0, 50)), 2), Some(50), "an undo on another node");
+    assert_eq!(oldest_undo(adopted(snapshot(0, 50)), 1), Some(1), "a rollback to a foreign file");
 }

@@ -272,6 +272,11 @@ impl<'a> ClusterView<'a> {
         ))
     }
 
+    /// Whether the last read of a seat's vote failed, so that it may say anything.
+    pub(crate) fn is_vote_unread(&self, seat_id: SeatId) -> bool {
+        self.core.known.failed_votes.iter().any(|(of, _)| *of == seat_id)
+    }
+
     /// Whether the records list a member as a voter.
     pub(crate) fn is_recorded_voter(&self, id: MemberId) -> bool {
         self.ctrl.members.iter().any(|member| member.id == id)

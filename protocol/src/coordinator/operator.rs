@@ -360,8 +360,9 @@ impl ClusterView<'_> {
             return refuse(ReasonCode::SeatTaken, text);
         }
         if !self.is_silent(seat_id, machine) {
-            let is_unread = self.core.known.failed_votes.iter().any(|(of, _)| *of == seat_id);
-            if let Some(why) = self.unreadable_vote(seat_id).filter(|_| is_unread) {
+            if let Some(why) =
+                self.unreadable_vote(seat_id).filter(|_| self.is_vote_unread(seat_id))
+            {
                 return refuse(ReasonCode::StoreUnreachable, why);
             }
             let text = alloc::format!(

@@ -366,6 +366,9 @@ impl ClusterView<'_> {
             return (NextStep::AwaitOperator, None);
         }
         if self.needs_more_fences(&standing) {
+            if self.replaces_a_restore() && self.in_phase() >= timers.fence {
+                return (NextStep::AwaitOperator, None);
+            }
             let due = left(timers.fence, self.in_phase());
             return (NextStep::AwaitFences(names(&standing.missing)), due);
         }

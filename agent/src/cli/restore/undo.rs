@@ -21,7 +21,7 @@ use protocol::{
     event::FailureKind,
     limits::BECAUSE_MAX,
     manifest::Manifest,
-    old_members::{last_state, was_restored},
+    old_members::{is_undo_useless, last_state},
     source::lineage,
     time::Span,
 };
@@ -57,9 +57,7 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
                 continue; // it has no write of its own, only a copy of the source
             }
         }
-        // A stuck restore may need the same state from another file, but never an older one.
-        let is_repeated = !ctrl.opened && revision == source.revision;
-        if inc == oldest && was_restored(revision, source, &catalogue) && !is_repeated {
+        if is_undo_useless(ctrl, inc, revision, &catalogue) {
             let text = format!(
                 "there is nothing to undo: the last restore kept the newest state that is known here, revision {revision}"
             );

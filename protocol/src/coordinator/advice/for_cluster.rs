@@ -36,6 +36,7 @@ impl ClusterView<'_> {
             self.for_blocked_attempt(reports),
             self.for_lost_quorum(),
             self.for_stuck_restore(),
+            self.for_overdue_salvage(),
         ];
         let mut actions: Vec<_> = single.into_iter().flatten().collect();
         if self.ctrl.opened && self.quorum_is_proven() {
@@ -100,6 +101,9 @@ impl ClusterView<'_> {
                 .any(ReasonCode::EtcdTooOld)
                 .or_else(|| named.and_then(|_| reports.any(ReasonCode::EtcdRefuses)))
                 .or_else(|| named.and_then(|_| reports.any(ReasonCode::NoSnapshot)))
+                .or_else(|| {
+                    reports.any(ReasonCode::MinMembers).filter(|_| self.replaces_a_restore())
+                })
                 .or_else(|| doubt.filter(|it| named.is_some_and(|key| it.text.contains(key))))
                 .filter(|_| {
                     self.ctrl.opened || request.attempt.is_none() || self.ctrl.parked.is_some()
@@ -152,15 +156,25 @@ impl ClusterView<'_> {
         let is_late = ctrl.phase != Phase::Fencing && self.in_phase() >= self.timers().restore;
         if is_repeated && is_late && ctrl.predecessor().is_some_and(|it| it.is_named) {
             let text = "the requested restore is stuck again; go back to the state before it";
-            let argv = ["requorum", "restore", "--undo", "--because", "the restore is stuck"];
-            return Some(
-                OperatorAction::new(ReasonCode::Restoring, text, &argv).losing(UNSAVED, None),
-            );
+            return Some(undo(text));
         }
         let text = "a restore did not complete, and was started over; find out why";
         is_repeated.then(|| {
             OperatorAction::new(ReasonCode::Restoring, text, &["requorum", "history", "--last"])
         })
+    }
+
+    /// Released agents never save a survivor a second time.
+    fn for_overdue_salvage(&self) -> Option<OperatorAction> {
+        let is_overdue =
+            self.in_phase() >= self.timers().restore && self.next().0 == NextStep::Commit;
+        let seat_id =
+            self.unsaved_survivor().filter(|id| is_overdue && self.vote(*id).is_some())?;
+        let name = self.name(seat_id);
+        let text = format!(
+            "{name} has not saved its data again; upgrade its agent if it is older, or restore that data yourself"
+        );
+        Some(undo(&text).on(&name))
     }
 
     fn for_snapshots(&self, reports: &AgentReports) -> impl Iterator<Item = OperatorAction> {
@@ -245,4 +259,9 @@ impl ClusterView<'_> {
         let argv = [&["etcdctl"], words, &["--endpoints", &seat.client_url]].concat();
         Some(OperatorAction::new(code, text, &argv).on(&seat.name))
     }
+}
+
+fn undo(text: &str) -> OperatorAction {
+    let argv = ["requorum", "restore", "--undo", "--because", "the restore is stuck"];
+    OperatorAction::new(ReasonCode::Restoring, text, &argv).losing(UNSAVED, None)
 }

@@ -63,7 +63,8 @@ impl ClusterView<'_> {
         // `attest` is refused after a shorter silence; without an agent the command itself waits
         let is_silent =
             self.core.observes || self.core.known.votes.unchanged_for(seat.id) >= self.timers().lin;
-        if is_silent && (self.ctrl.is_member(seat.id) || self.is_joining(seat.id)) {
+        let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
+        if is_silent && (self.ctrl.is_member(seat.id) || is_awaited) {
             actions.extend(self.attest_action(seat, code, format!("or continue without {name}")));
         }
         actions

@@ -149,6 +149,10 @@ impl ClusterView<'_> {
             (ApprovalReason::Ask, "REQUORUM_MODE requires approval")
         } else if self.policy().max_loss.is_some_and(|limit| proposal.loss > limit) {
             (ApprovalReason::Loss, "the loss exceeds REQUORUM_MAX_LOSS")
+        } else if self.policy().max_loss.is_some()
+            && self.ctrl.members.iter().any(|it| self.is_vote_unread(it.seat_id))
+        {
+            (ApprovalReason::Loss, "a vote can't be read, so the loss may exceed REQUORUM_MAX_LOSS")
         } else {
             return None;
         };

@@ -403,7 +403,7 @@ impl ClusterView<'_> {
             "a restore needs more fences: {}",
             self.missing_evidence(standing).join("; ")
         );
-        if lasted >= self.timers().fence {
+        if lasted >= self.timers().fence && !self.replaces_a_restore() {
             return self.abort_attempt(ReasonCode::EvidenceMissing, &text);
         }
         Step::wait(ReasonCode::EvidenceMissing, text)
@@ -512,9 +512,10 @@ impl ClusterView<'_> {
         standing: &'s FenceStatus,
     ) -> impl Iterator<Item = SeatId> + 's {
         let has_data = |seat_id: &SeatId| {
-            self.vote(*seat_id).is_some_and(|vote| {
-                !matches!(vote.health, Health::DataLost | Health::NeverRan | Health::Unmounted)
-            })
+            self.is_vote_unread(*seat_id)
+                || self.vote(*seat_id).is_some_and(|vote| {
+                    !matches!(vote.health, Health::DataLost | Health::NeverRan | Health::Unmounted)
+                })
         };
         let unknown = standing.survivors.is_empty() && !mutant::is(Mutant::LastLogUnawaited);
         standing.missing.iter().copied().filter(move |seat_id| unknown && has_data(seat_id))

@@ -22,7 +22,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::LogSummary,
     reason::ReasonCode,
-    registry::{RestoreSource, Salvage, Survivor},
+    registry::{Phase, RestoreSource, Salvage, Survivor},
     source,
     time::Moment,
     vote::Vote,
@@ -180,7 +180,7 @@ impl ClusterView<'_> {
         // Its key was asked for too, so a manifest that is not in the catalogue is missing or damaged.
         let salvaged = catalogue.iter().find(|manifest| manifest.key() == key);
         let readable = salvaged.is_some_and(|found| !self.bad_snapshots().contains(&found.sha256));
-        if readable || self.is_approved_without(seat_id) || mutant::is(Mutant::BadForEver) {
+        if readable || mutant::is(Mutant::BadForEver) {
             return None;
         }
         let why =
@@ -206,6 +206,13 @@ impl ClusterView<'_> {
     /// that none of the logs has.
     fn best_survivor(&self, standing: &FenceStatus) -> Option<(SeatId, Cow<'_, LogSummary>)> {
         self.best_among(standing, |seat_id| !self.is_given_up(*seat_id))
+    }
+
+    /// The survivor of the predecessor that this attempt has not saved again.
+    pub(crate) fn unsaved_survivor(&self) -> Option<SeatId> {
+        self.committed_source().filter(|_| self.ctrl.phase == Phase::Fencing)?;
+        let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
+        self.salvage_of(seat_id).is_none().then_some(seat_id)
     }
 
     /// The member whose data an attempt asks an operator about: its machine has recorded in this attempt that
@@ -297,15 +304,16 @@ impl ClusterView<'_> {
         let still_votes = |vote: &Vote| Some(&vote.instance) == fenced;
         // A restarted agent votes again within seconds, and goes on saving a log. So only a long silence counts.
         let unheard = self.core.known.votes.unchanged_for(seat_id) >= self.timers().fence;
-        let is_unread = self.core.known.failed_votes.iter().any(|(of, _)| *of == seat_id);
-        let is_silent = if database && !is_unread {
+
+        let is_silent = if database && !self.is_vote_unread(seat_id) {
             !self.vote(seat_id).is_some_and(still_votes)
         } else {
             unheard
         };
         let silent = is_silent && self.in_phase() >= self.timers().fence;
         // A lost member's database is saved only if possible, so no approval is needed to go on without it.
-        (refused && (database || self.is_approved_without(seat_id)))
+        (refused && database)
+            || (self.salvage_of(seat_id).is_some() && self.is_approved_without(seat_id))
             || (silent && !self.ends_an_intact_quorum() && self.salvage_of(seat_id).is_none())
     }
 

@@ -27,6 +27,11 @@ impl<'a> ClusterView<'a> {
         object.filter(|object| self.bad_snapshots().contains(&object.sha256))
     }
 
+    /// Whether an operator has rejected that restore. An abort would resume it, so only an operator aborts then.
+    pub(crate) fn replaces_a_restore(&self) -> bool {
+        !self.ctrl.opened && self.ctrl.named_source().is_some()
+    }
+
     /// What the commit of `plan` records for a later attempt.
     pub(crate) fn predecessor_of(
         &self,

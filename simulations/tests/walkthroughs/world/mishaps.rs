@@ -26,8 +26,8 @@ impl World {
         self.bucket.manifests(inc, self.now, &[])
     }
 
-    /// Damages the data of the newest snapshot (`snapshot`) or of all snapshots (`snapshots`), deletes all
-    /// plans (`plan`) or everything in the bucket (`bucket`), puts other files in the place of votes
+    /// Damages the data of the newest snapshot (`snapshot`), of the committed one (`source`) or of all (`snapshots`),
+    /// deletes all plans (`plan`) or everything in the bucket (`bucket`), puts other files in the place of votes
     /// (`votes`), or makes etcd refuse copies of members (`logs`).
     pub(super) fn damage(&mut self, what: &str) {
         match what {
@@ -38,6 +38,12 @@ impl World {
                 let sha256 = newest.expect("a snapshot was taken").sha256;
                 let content = self.bucket.contents.get_mut(&sha256);
                 content.expect("data of a manifest").sound = false;
+            }
+            "source" => {
+                let source =
+                    self.records().ctrl.as_ref().and_then(|ctrl| ctrl.source.clone()?.object);
+                let content = self.bucket.contents.get_mut(&source.expect("a restore").sha256);
+                content.expect("data of a source").sound = false;
             }
             "manifest" => self.bucket.delete_newest_manifest(),
             "snapshots" => self.bucket.contents.values_mut().for_each(|it| it.sound = false),
