@@ -5,7 +5,11 @@
 
 use super::perform::{EffectContext, perform};
 use crate::driver::executor::{Executor, NodeConfig, Ports};
-use protocol::{cluster::SeatId, effect::Effect, event::Outcome};
+use protocol::{
+    cluster::SeatId,
+    effect::{DataEffect, Effect},
+    event::Outcome,
+};
 
 /// Performs effects for one seat of one cluster.
 pub struct EffectRunner {
@@ -22,6 +26,13 @@ impl EffectRunner {
 
     /// Performs one effect within the time limit of its lane.
     pub async fn perform(&self, effect: &Effect) -> Outcome {
-        perform(&self.executor, &self.context, effect).await
+        // Callers compare with `Outcome::Ok`. Only a coordinator needs the digest and the refusal.
+        match (effect, perform(&self.executor, &self.context, effect).await) {
+            (Effect::Data(DataEffect::Restore(..)), Outcome::Prepared { .. }) => Outcome::Ok,
+            (_, Outcome::LoginRefused { min_etcd, .. }) => {
+                min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd)
+            }
+            (_, outcome) => outcome,
+        }
     }
 }
