@@ -21,6 +21,7 @@ struct Precondition {
     kind: String,
     member: Option<String>,
     revisions: Option<u64>,
+    text: String,
 }
 
 #[derive(Default)]
@@ -99,7 +100,12 @@ fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Troubl
     let Some(precondition) = &action.precondition else { return Ok(true) };
     let member = precondition.member.as_deref().map(|name| machine(round, name)).transpose()?;
     Ok(match precondition.kind.as_str() {
-        "machine-gone" | "volume-gone" => member.is_some_and(|at| round.destroyed.contains(&at)),
+        "machine-gone" | "volume-gone" => member.is_some_and(|at| {
+            // The successor may have the seat by now, and be silent for a moment.
+            let successor = &round.cluster.hosts[at].env()["REQUORUM_INSTANCE"];
+            round.destroyed.contains(&at)
+                && !precondition.text.split(' ').any(|word| word == successor)
+        }),
         "cause-fixed" => round.outages.is_empty(),
         // The load never deletes or overwrites a key.
         "data-correct" => true,
