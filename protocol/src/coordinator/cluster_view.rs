@@ -210,9 +210,11 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether this process wrote `ran` itself and has not started the member since. Only then may etcd start
-    /// on an empty data dir; otherwise the member had a log once, with its Raft votes in it.
+    /// on an empty data dir; otherwise the member had a log once, with its Raft votes in it. A member that was
+    /// restored from a snapshot has a log before its first start, so without one it has lost its data.
     pub(crate) fn never_started(&self) -> bool {
         let unstarted = self.core.known.unstarted.as_ref();
+        let unstarted = unstarted.filter(|ran| ran.plan.is_empty() || self.ctrl.began_empty());
         unstarted.is_some() && unstarted == self.mine.ran.as_ref()
     }
 

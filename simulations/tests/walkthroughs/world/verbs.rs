@@ -323,6 +323,10 @@ impl World {
                 let ran = records.seat(seat.id).ran.as_ref().map(|ran| ran.member_id);
                 ran.is_some() && ran == ctrl.op.as_ref().and_then(|op| op.added)
             }
+            Some(("ran", name)) => {
+                let seat = ctrl.seat_named(name).expect("a seat");
+                records.seat(seat.id).ran.as_ref().is_some_and(|ran| ran.inc == ctrl.inc)
+            }
             Some(("salvaged", name)) => {
                 let seat = ctrl.seats.iter().find(|seat| seat.name == name).expect("a seat");
                 let salvage = records.seat(seat.id).salvage.as_ref();
