@@ -30,7 +30,7 @@ pub enum Code {
     Foreign = 17,
     /// No agent answers at the local socket.
     NoAgent = 18,
-    /// There is a quorum, but not every member is healthy, or etcd takes no writes because of an alarm.
+    /// There is a quorum, but not every member is healthy, or etcd rejects writes because of an alarm.
     Degraded = 20,
     /// There is no proof of a quorum.
     QuorumLost = 21,

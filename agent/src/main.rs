@@ -62,7 +62,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Runtime::new() {
         Ok(runtime) => runtime,
         Err(why) => {
-            let problem = Problem::new(Code::Failed, format!("no thread can be started: {why}"));
+            let problem = Problem::new(Code::Failed, format!("cannot start threads: {why}"));
             render::problem(&problem, OutputFormat::Table);
             return ExitCode::from(problem.code as u8);
         }
@@ -372,7 +372,7 @@ async fn proven_ports(
     ports.snapshots.tools().await.map_err(|error| cli::agent::no_tools(&error))?;
     factory.unit(settings).await.map_err(|error| cli::agent::not_owned(settings, &error))?;
     if let Err(error) = ports.snapshots.clear_scratch().await {
-        tracing::warn!(%error, "temporary files of an earlier agent in the data directory can't be removed");
+        tracing::warn!(%error, "cannot remove a previous agent's temporary files from the data directory");
     }
     if create_table {
         cli::lock::create_table_if_needed(&ports.registry).await?;

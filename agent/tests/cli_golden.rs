@@ -94,7 +94,7 @@ fn output_that_can_not_be_written_causes_no_panic() {
     };
     let full = fs::File::options().write(true).open("/dev/full").expect("Linux has it");
     let (code, said) = ended(full.into());
-    assert!(code == Some(1) && said.contains("could not be written"), "{code:?}: {said}");
+    assert!(code == Some(1) && said.contains("cannot write the output"), "{code:?}: {said}");
     let (reader, writer) = std::io::pipe().expect("a pipe");
     drop(reader); // as `head` does after the lines that it wants
     assert_eq!(ended(writer.into()), (Some(141), String::new()));
@@ -284,7 +284,7 @@ fn a_policy_names_this_nodes_bucket_and_table() {
         assert!(text.contains("[exit 0]") && !text.contains("${"), "{text}");
     }
     let none = policy("agent-kms", "us-east-1", &node("s3://bucket/a", &[]));
-    assert!(none.contains("[exit 2]") && none.contains("names no key"), "{none}");
+    assert!(none.contains("[exit 2]") && none.contains("KMS_KEY_ID is not set"), "{none}");
     assert!(none.contains("default KMS key") && none.contains("--kms-key"), "{none}");
     let words = [
         "generate",

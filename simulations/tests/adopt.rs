@@ -90,7 +90,7 @@ async fn foreign_snapshot_stays_in_place_until_it_is_adopted_or_refused() {
 
         let (code, text) = run(host, &adopt).await;
         assert_eq!(code == 0, is_sound, "{code}: {text}");
-        assert_eq!(text.contains("came without a digest"), is_sound, "{text}");
+        assert_eq!(text.contains("it has no digest"), is_sound, "{text}");
         if let Some((_, key)) = text.split_once("adopted as ") {
             let key = key.split(':').next().unwrap_or_default();
             let (code, text) = run(host, &["snapshot", "rehearse", key]).await;

@@ -102,7 +102,7 @@ async fn doctor_reports_each_fault() {
         ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "s3://another/drill", "bucket", "does not exist"),
         ("AWS_SECRET_ACCESS_KEY", "wrong", "listing", "s3:ListBucket"),
         ("AWS_REGION", "", "aws", "AWS_REGION"),
-        ("REQUORUM_ETCD_DIR", "/nonexistent", "tools", "3.5.10"),
+        ("REQUORUM_ETCD_DIR", "/nonexistent", "tools", "3.5.13"),
         ("REQUORUM_TABEL", "x", "settings", "REQUORUM_TABLE"),
     ] {
         // a role for one table and one bucket gets the same error whether others exist or not
@@ -258,7 +258,7 @@ async fn lifecycle_rules_are_named_and_a_global_table_is_refused() {
     host.set("AWS_ENDPOINT_URL_DYNAMODB", &tables.url);
     assert_eq!(code(&host, "create-table").await, Some(0));
     let (_, findings) = run_doctor(&host).await;
-    assert!(findings["agent"].1.contains("no agent runs"), "{findings:#?}");
+    assert!(findings["agent"].1.contains("no agent is running"), "{findings:#?}");
     for what in ["agent", "transfers", "lifecycle", "table"] {
         let (outcome, text) = &findings[what];
         assert!(outcome == "ok" && !text.contains("not checked"), "{findings:#?}");

@@ -48,8 +48,11 @@ pub fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
     let file = File::create(dir.join("lock")).map_err(cannot)?;
     rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive).map_err(
         |_| {
-            Problem::new(Code::Held, format!("another agent already runs with {}", dir.display()))
-                .next("requorum status")
+            Problem::new(
+                Code::Held,
+                format!("another agent is already running with {}", dir.display()),
+            )
+            .next("requorum status")
         },
     )?;
     Ok(file)
@@ -76,7 +79,7 @@ pub fn store_problem(what: &str, error: &StoreError) -> Problem {
 pub fn no_tools(error: &SnapshotError) -> Problem {
     Problem::new(Code::Usage, "etcd's tools on this machine can't be used for a restore")
         .because(error)
-        .next("install etcd, etcdctl and etcdutl 3.5.10 or newer, or set REQUORUM_ETCD_DIR")
+        .next("install etcd, etcdctl and etcdutl 3.5.13 or newer, or set REQUORUM_ETCD_DIR")
 }
 
 pub(super) fn etcd_unit(settings: &Settings) -> Option<String> {
@@ -100,7 +103,7 @@ pub fn unproven(error: &ProbeError) -> Problem {
     match error {
         ProbeError::Unknown(error @ StoreError::Unsupported(_)) => {
             let text =
-                "this store cannot make conditional writes, and no agent can work without them";
+                "this store does not support conditional writes, which the agent requires";
             let next = "use a store with If-Match and If-None-Match: docs/other-stores.md#stores";
             Problem::new(Code::StoreUnconditional, text).because(error).next(next)
         }
@@ -112,7 +115,7 @@ pub fn unproven(error: &ProbeError) -> Problem {
         .because(error)
         .next("use another store, or DynamoDB: REQUORUM_LOCK=dynamodb for a new cluster, else see docs/lock.md#if-the-bucket-is-not-atomic"),
         ProbeError::Global { .. } => {
-            Problem::new(Code::StoreUnconditional, "no agent can work with a global table")
+            Problem::new(Code::StoreUnconditional, "global tables are not supported")
                 .because(error)
                 .next("delete the table's replicas, and set the same AWS_REGION on all nodes")
         }
@@ -123,7 +126,7 @@ pub fn unproven(error: &ProbeError) -> Problem {
                     "use DynamoDB, or a server that honours ConditionExpression in transactions too"
                 }
             };
-            let text = "no agent can work with a store that ignores conditions";
+            let text = "the agent can't use a store that ignores conditions";
             Problem::new(Code::StoreUnconditional, text).because(error).next(next)
         }
     }
@@ -163,7 +166,7 @@ pub async fn run(
         // fails only if the agent has ended already
         stop.send(()).ok();
     });
-    tracing::info!(name = settings.name, instance = %settings.instance, "agent starts");
+    tracing::info!(name = settings.name, instance = %settings.instance, "agent starting");
     let policy = policy(settings, bootstrap, proven);
     let agent = Agent::new(policy, identity(settings), ports, node_config)
         .with_watchdog(watchdog)
@@ -173,18 +176,18 @@ pub async fn run(
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;
     drop(std::fs::remove_file(&socket));
-    tracing::info!("agent ends; etcd keeps running");
+    tracing::info!("agent stopped; etcd keeps running");
     Ok(())
 }
 
-/// A port that is taken, or an address that the machine does not have yet, must not keep the agent from its work.
+/// A port that is taken, or an address that the machine does not have yet, must not block the agent.
 async fn listen(address: String, pages: StatusPages) {
     let mut has_warned = false;
     loop {
         match TcpListener::bind(&address).await {
             Ok(listener) => return pages.serve(listener).await,
             Err(error) if !std::mem::replace(&mut has_warned, true) => {
-                tracing::warn!(address, %error, "/metrics can't be served at REQUORUM_LISTEN; the agent tries again");
+                tracing::warn!(address, %error, "cannot serve /metrics at REQUORUM_LISTEN; retrying");
             }
             Err(_) => {}
         }

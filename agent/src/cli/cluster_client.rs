@@ -23,7 +23,7 @@ use serde::de::DeserializeOwned;
 use std::{path::PathBuf, time::Duration};
 use tokio::sync::{mpsc, oneshot};
 
-/// How many voting periods an observer watches. Within two of them the vote of a running agent rises.
+/// How many voting periods an observer watches. A running agent votes within two.
 const PERIODS: u64 = 3;
 
 /// How long an observer watches the votes before it answers.
@@ -77,7 +77,7 @@ impl ClusterClient {
         };
         let watch = Duration::from_millis(watch.0);
         let line = format!(
-            "no agent runs on this machine; reading what the other agents report, for {:.1} s",
+            "no agent is running on this machine; reading what the other agents report, for {:.1} s",
             watch.as_secs_f64()
         );
         render::notice(&line, context.output);
@@ -99,7 +99,10 @@ impl ClusterClient {
         let view = ask_loop(&observer.messages, AgentMessage::Status).await;
         let Some(status) = view.and_then(|view| view.status.ok()) else { return };
         if let Err(error) = observer.executor.write_events(&status.uid).await {
-            render::notice(&format!("the command is not in the history: {error}"), context.output);
+            render::notice(
+                &format!("the command was not recorded in the history: {error}"),
+                context.output,
+            );
         }
     }
 

@@ -23,7 +23,7 @@ fn own_url<'a>(context: &'a Context<'_>) -> Result<&'a str, Problem> {
 }
 
 fn call_failed(error: EtcdError) -> Problem {
-    Problem::new(Code::Failed, "etcd refused or did not answer")
+    Problem::new(Code::Failed, "etcd refused the request or did not respond")
         .because(error)
         .next("requorum check")
 }
@@ -44,12 +44,12 @@ pub(super) fn not_allowed(url: &str, why: &str) -> Problem {
     Problem::new(Code::Failed, format!("etcd at {url} refuses this node's requests"))
         .because(why)
         .next(
-            "correct that; if etcd requires a user, log in as root: by a certificate in \
-         ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY, or by its password in ETCDCTL_USER",
+            "fix the cause; if etcd requires authentication, log in as root with a \
+         certificate (ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY) or a password (ETCDCTL_USER)",
         )
 }
 
-/// If no linearizable read succeeded, but a member refuses our requests, there may be a quorum all the same.
+/// If no linearizable read succeeded, but a member refuses our requests, there may still be a quorum.
 fn refused_by_a_member(check: &CheckDocument) -> Option<Problem> {
     let member = check.members.iter().find(|member| member.refused.is_some())?;
     Some(not_allowed(&member.client_url, member.refused.as_deref()?))
@@ -72,7 +72,7 @@ pub(super) async fn check_members(context: &Context<'_>) -> Result<CheckDocument
 
 /// etcd has a quorum but accepts no writes, because of an alarm.
 pub(super) fn alarm_problem(alarm: &AlarmDocument) -> Problem {
-    let text = format!("etcd takes no writes: {}", alarm.says);
+    let text = format!("etcd rejects writes: {}", alarm.says);
     Problem::new(Code::Degraded, text).next(alarm.cure.clone())
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn member_is_leader(context: &Context<'_>) -> Result<(), Proble
 pub(super) async fn compact(context: &Context<'_>) -> Result<(), Problem> {
     let endpoint = MemberEndpoint::Client(own_url(context)?.to_owned());
     let revision = context.etcd.compact(&endpoint, 0).await.map_err(call_failed)?;
-    render::message(&format!("history up to revision {revision} is compacted"), context.output);
+    render::message(&format!("compacted the history up to revision {revision}"), context.output);
     Ok(())
 }
 
@@ -131,6 +131,6 @@ pub(super) async fn defrag(context: &Context<'_>) -> Result<(), Problem> {
     // a defragmentation may take minutes, so find out first whether etcd answers at all
     expect_status(context.etcd.probe(&endpoint).await, &url)?;
     context.etcd.defragment(&endpoint).await.map_err(call_failed)?;
-    render::message("this node's member is defragmented", context.output);
+    render::message("defragmented this node's member", context.output);
     Ok(())
 }

@@ -20,7 +20,7 @@ pub struct ParsedCommandLine {
 /// Parses a command line that begins with the program's name.
 ///
 /// # Errors
-/// The message of clap. `--help` and `--version` end so too.
+/// The message of clap. `--help` and `--version` are returned as errors too.
 pub fn parse(arguments: impl Iterator<Item = OsString>) -> Result<ParsedCommandLine, clap::Error> {
     let mut arguments: Vec<OsString> = arguments.collect();
     let program = arguments.first().and_then(|argument| Path::new(argument).file_name());

@@ -2,7 +2,7 @@
 //! before each start with `requorum reconfigure --gate`, which also prepares etcd's arguments, and after each
 //! stop it reports with `--stopped`.
 //!
-//! The answer rests on this machine's data and stored state, the agent's permit and, if it answers, the lock
+//! The decision is based on this machine's data and stored state, the agent's permit and, if it answers, the lock
 //! table. It waits for no other machine and no running agent (`docs/protocol.md#boot-rule`).
 //! [`protocol::boot`] decides.
 
@@ -103,7 +103,7 @@ async fn decide(
     unless_outdated(decision, data, state, &records)
 }
 
-/// If an operator has restored this member by hand, records that its log begins anew. An agent does that too,
+/// If an operator has restored this member by hand, records that its log was reset. An agent does that too,
 /// but perhaps none runs. Without the record the member counts as an older copy after its next stop.
 async fn forget_progress(
     context: &Context<'_>,
@@ -136,7 +136,7 @@ async fn forget_progress(
     };
     tracing::warn!(
         %why,
-        "etcd's log begins anew, which could not be recorded: let an agent run here before etcd stops again"
+        "could not record that etcd's log was reset; run the agent on this node before etcd stops again"
     );
 }
 
@@ -145,9 +145,9 @@ pub(super) async fn record_stop(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
     let permits = permits(context, settings)?;
     let by_operator = permits.record_unit_stop().await.map_err(|error| {
-        Problem::new(Code::Failed, "whether an operator stopped etcd could not be recorded")
+        Problem::new(Code::Failed, "could not record whether an operator stopped etcd")
             .because(error)
-            .next("requorum pause --because TEXT, if etcd is to stay stopped")
+            .next("requorum pause --because TEXT, to keep etcd stopped")
     })?;
     let text = if by_operator {
         let rule = match settings.restart_means {
@@ -156,7 +156,7 @@ pub(super) async fn record_stop(context: &Context<'_>) -> Result<(), Problem> {
         };
         format!("an operator stopped etcd, so the agent does not start it; {rule}")
     } else {
-        "no operator stopped etcd, so the agent may start it again".into()
+        "etcd was not stopped by an operator, so the agent may restart it".into()
     };
     render::message(&text, context.output);
     Ok(())
@@ -214,7 +214,7 @@ fn report_decision(
                 .next("requorum explain"))
         }
         StartDecision::Unknown(why) => {
-            Err(Problem::new(if_unknown, "it is not known whether etcd may start")
+            Err(Problem::new(if_unknown, "cannot determine whether etcd may start")
                 .because(why)
                 .next("requorum doctor"))
         }

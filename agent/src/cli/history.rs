@@ -35,7 +35,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &HistoryFlags) -> Result<(
             let problem = Problem::new(Code::StoreUnreachable, "the history can't be read");
             return problem
                 .because(error)
-                .next("run it again in five minutes: the agents replace a damaged one");
+                .next("retry in five minutes: the agents replace a damaged history");
         }
         store_problem("the bucket", &error)
     })?;

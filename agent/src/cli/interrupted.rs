@@ -16,8 +16,9 @@ pub(super) async fn unless_interrupted(
     done: &str,
 ) -> Result<(), Problem> {
     let handle = |kind| {
-        signal(kind)
-            .map_err(|error| Problem::new(Code::Failed, "signals can't be handled").because(error))
+        signal(kind).map_err(|error| {
+            Problem::new(Code::Failed, "cannot install signal handlers").because(error)
+        })
     };
     let (mut int, mut term) = (handle(SignalKind::interrupt())?, handle(SignalKind::terminate())?);
     let signal_name = tokio::select! {

@@ -28,7 +28,7 @@ use protocol::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// For how many voting periods an agent is waited for. Within two of them its vote rises.
+/// How many voting periods to wait for an agent. A running agent votes within two.
 const PERIODS: u64 = 5;
 
 pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
@@ -38,7 +38,7 @@ pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
         refuse_global(locks.table(LockKind::DynamoDb)).await.map_err(|error| unproven(&error))?;
         format!("the lock table {} exists", settings.table)
     } else {
-        "no table is needed, because the bucket holds the lock table; `--lock dynamodb` creates one all the same".to_owned()
+        "no table is needed, because the bucket holds the lock table; `--lock dynamodb` creates one anyway".to_owned()
     };
     render::message(&text, context.output);
     Ok(())
@@ -49,7 +49,7 @@ pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
 /// # Errors
 /// A store can't be used.
 pub async fn create_table_if_needed(locks: &Locks) -> Result<bool, Problem> {
-    // an agent must start while the bucket is away
+    // an agent must be able to start while the bucket is unavailable
     let in_use = async || locks.in_use().await.unwrap_or_else(|_| locks.last_in_use());
     if locks.configured() == LockKind::S3 && in_use().await == LockKind::S3 {
         return Ok(false);
@@ -72,7 +72,7 @@ pub(super) async fn move_lock(context: &Context<'_>, to: LockKind) -> Result<(),
     let records = read_records(&executor, uid.clone()).await?;
     let ctrl = records.ctrl.as_ref().ok_or_else(|| registry_lost(&executor, settings, &uid))?;
     let text = if locks.address(&uid).kind == to {
-        format!("the lock table is in {place} already")
+        format!("the lock table is already in {place}")
     } else if to == LockKind::S3 && settings.allows_not_atomic {
         let text =
             "with REQUORUM_LOCK_NOT_ATOMIC=allow the bucket is not tested, so nothing was moved";
@@ -92,14 +92,14 @@ pub(super) async fn move_lock(context: &Context<'_>, to: LockKind) -> Result<(),
         let ctrl = when_movable(&executor, settings, &uid, memory.reached()).await?;
         move_now(locks, &ctrl, to).await?;
         format!(
-            "the lock table is now in {place}; the old one is closed, and the agents follow by themselves"
+            "the lock table is now in {place}; the old one is closed, and the agents switch automatically"
         )
     };
     _ = discover(&executor).await; // it writes the new address to cluster.json
     let file = locks.read_cluster_json().await.ok().flatten();
     if file.is_none_or(|file| file.lock != locks.address(&uid)) {
         let text = format!(
-            "the lock table is in {place}, but cluster.json does not say so yet: keep the old one"
+            "the lock table is in {place}, but cluster.json has not been updated yet: keep the old table"
         );
         return Err(Problem::new(Code::StoreUnreachable, text).next(again(to)));
     }
@@ -109,7 +109,7 @@ pub(super) async fn move_lock(context: &Context<'_>, to: LockKind) -> Result<(),
 
 async fn move_now(locks: &Locks, ctrl: &ClusterRecord, to: LockKind) -> Result<(), Problem> {
     let failed = |error| {
-        let text = "the move failed: either nothing has changed, or the agents finish it";
+        let text = "the move failed: either nothing has changed, or the agents will complete it";
         Problem::new(Code::StoreUnreachable, text).because(error).next(again(to))
     };
     // another operator may have moved it meanwhile
@@ -120,7 +120,7 @@ async fn move_now(locks: &Locks, ctrl: &ClusterRecord, to: LockKind) -> Result<(
     if locks.address(&ctrl.uid).kind == to {
         return Ok(());
     }
-    let text = "the cluster record changed meanwhile, so nothing was moved";
+    let text = "the cluster record changed during the move, so nothing was moved";
     Err(Problem::new(Code::Refused, text).next(again(to)))
 }
 
@@ -179,7 +179,7 @@ async fn all_reach_dynamodb(
         while sign(instance).await? == before {
             if Instant::now() > end {
                 let text = format!(
-                    "the agent of {name} does not reach the table in DynamoDB, so nothing was moved"
+                    "the agent of {name} cannot reach the table in DynamoDB, so nothing was moved"
                 );
                 return Err(Problem::new(Code::Refused, text)
                     .next("set REQUORUM_LOCK=dynamodb there, run `requorum doctor`, and restart its agent"));
@@ -200,7 +200,7 @@ fn refused(refusal: &MoveRefusal) -> Problem {
             (format!("the agent of {name} does not answer"), "requorum status")
         }
         MoveRefusal::AgentTooOld(name) => (
-            format!("the agent of {name} is too old to follow the lock table"),
+            format!("the agent of {name} is too old to switch to a moved lock table"),
             "upgrade requorum there, and restart its agent",
         ),
     };

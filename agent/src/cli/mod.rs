@@ -55,16 +55,16 @@ use std::{path::PathBuf, sync::Arc};
 #[command(
     name = "requorum",
     version,
-    after_help = "Settings come from flags, the environment and files such as /etc/requorum/environment.\n--help lists the flags, docs/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 wrong usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference.md explains them."
+    after_help = "Settings come from flags, the environment and files such as /etc/requorum/environment.\n--help lists the flags, docs/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 invalid usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference.md explains them."
 )]
 pub struct Cli {
     /// The verb.
     #[command(subcommand)]
     pub verb: Verb,
-    /// Format of answers (stdout) and errors (stderr)
+    /// Format of output (stdout) and errors (stderr)
     #[arg(short, long, value_enum, default_value = "table", global = true)]
     pub output: OutputFormat,
-    /// Format of log lines (stderr); REQUORUM_LOG=debug writes more of them
+    /// Format of log lines (stderr); set REQUORUM_LOG=debug for more detail
     #[arg(long, value_enum, default_value = "text", global = true)]
     pub log: LogFormat,
     /// Settings that are given as flags.
@@ -77,7 +77,7 @@ pub struct Cli {
 pub enum LogFormat {
     /// Plain text
     Text,
-    /// One JSON object a line
+    /// One JSON object per line
     Json,
 }
 
@@ -96,60 +96,59 @@ pub enum Verb {
         #[arg(long, value_name = "ADDRESS")]
         listen: Option<String>,
     },
-    /// Show what is wrong, what the agents do next and when, and what is asked of you
+    /// Show what is wrong, what the agents do next and when, and whether action is required
     Status {
-        /// Exit 20 if degraded, 21 without a proven quorum, or with the code of what keeps the agent from
-        /// acting
+        /// Exit 20 if degraded, 21 without a proven quorum, or with the code of the problem that blocks the agent
         #[arg(long)]
         exit_code: bool,
-        /// Show each agent's requests to the stores in an hour instead, and their price
+        /// Show each agent's store requests per hour and their cost instead
         #[arg(long, conflicts_with = "exit_code")]
         cost: bool,
         /// How often to repeat it.
         #[command(flatten)]
         watch: WatchFlag,
     },
-    /// Show the reasons of all agents, and the evidence that they have or lack
+    /// Show why each agent is acting or waiting, and which evidence is present or missing
     Explain(WatchFlag),
     /// Show what happened to this cluster: failures, restores, operators' commands
     History(history::HistoryFlags),
     /// Print the status as Prometheus text, for node_exporter's textfile collector
     Metrics,
-    /// Save a verified snapshot now, and renew the plain snapshot.db
+    /// Save a verified snapshot now, and update the plain snapshot.db
     Save {
-        /// Do nothing if an agent runs on this machine, because it saves regularly
+        /// Do nothing if an agent is running on this machine, because it saves on its own schedule
         #[arg(long)]
         timer: bool,
     },
     /// List, inspect, verify, get, adopt, prune and rehearse snapshots
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
-    /// Ask the agents to restore the cluster from a snapshot, try that first, or undo it
+    /// Restore the cluster from a snapshot, preview a restore, or undo the last one
     Restore(restore::RestoreFlags),
     /// Replace one member while etcd has a quorum
     Replace {
         /// Name of the member; default: this node's member
         name: Option<String>,
-        /// Your reason, which is stored
+        /// Reason to record with the command
         #[arg(long, value_parser = reason(), default_value = "asked for by an operator")]
         because: String,
     },
     /// Record that this node's ETCD_NAME has changed
     Rename {
-        /// The name on record
+        /// The currently registered name
         old: String,
         /// This node's ETCD_NAME
         new: String,
     },
-    /// State that the machine of a member is gone for good and will never run it again
+    /// Confirm that a member's machine is permanently gone and will never run the member again
     Attest {
         /// Name of the member
         name: String,
-        /// How you know it, which is stored
+        /// Evidence to record with the attestation
         #[arg(long, value_parser = reason())]
         because: String,
     },
-    /// Approve the restore that waits for an operator
+    /// Approve a restore that is waiting for an operator
     Approve {
         /// Number of the attempt, as `status` shows it
         attempt: u64,
@@ -157,20 +156,20 @@ pub enum Verb {
         #[arg(long, value_name = "ID")]
         question: Option<String>,
     },
-    /// Abort an attempt to restore, a request for one, or the replacement of a member
+    /// Abort a restore attempt, a restore request or a member replacement
     Abort,
-    /// Keep the agents from beginning any restore or replacement until `resume`
+    /// Prevent the agents from starting any restore or replacement until `resume`
     Pause {
-        /// Your reason, which is stored
+        /// Reason to record with the command
         #[arg(long, value_parser = reason())]
         because: String,
-        /// End the pause by itself after this time, such as 2h or 1h30m
+        /// Resume automatically after this time, such as 2h or 1h30m
         #[arg(long = "for", value_name = "TIME", value_parser = pause_time)]
         seconds: Option<u64>,
     },
-    /// End a pause of the agents
+    /// Resume automation after `pause`
     Resume,
-    /// Ask each member of etcd once: exit 0 if all are healthy, 20 if some are not, 21 without a quorum
+    /// Check each etcd member once: exit 0 if all are healthy, 20 if some are not, 21 without a quorum
     Check,
     /// Exit 0 if a linearizable read succeeds through any member
     #[command(alias = "cluster_is_healthy")]
@@ -193,7 +192,7 @@ pub enum Verb {
     RepairTable,
     /// Move the lock table from DynamoDB into the bucket, or back; etcd and the agents keep running
     MoveLock {
-        /// The store that is to hold it
+        /// The destination store
         #[arg(value_name = "STORE", ignore_case = true, value_parser = lock_kind())]
         to: LockKind,
     },
@@ -202,7 +201,7 @@ pub enum Verb {
         after_help = "Settings such as --snapshots and --table are added to /etc/requorum/environment:\n  requorum setup --snapshots s3://BUCKET/PREFIX --region eu-central-1"
     )]
     Setup(setup::SetupFlags),
-    /// Check whether an agent can work on this node, and show how to fix what is wrong; it writes only test objects
+    /// Check that this node is ready for the agent, and show how to fix problems; writes only test objects
     Doctor,
     /// Show this node's settings
     #[command(subcommand)]
@@ -210,7 +209,7 @@ pub enum Verb {
     /// Write the manual, shell completions, systemd units or IAM policies
     #[command(subcommand)]
     Generate(generating::Generate),
-    /// Do nothing: the agent finds out by itself that etcd has started
+    /// Do nothing: the agent detects that etcd has started
     #[command(alias = "member_status_set_started", hide = true)]
     MemberStatusSetStarted,
     /// Compact etcd's history up to the current revision
@@ -222,7 +221,7 @@ pub enum Verb {
 /// Repeats a verb.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct WatchFlag {
-    /// Repeat this every 2 seconds, or every so many, until interrupted
+    /// Refresh every SECONDS (default: 2) until interrupted
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     watch: Option<u64>,
@@ -231,9 +230,9 @@ pub struct WatchFlag {
 /// What to do with the settings.
 #[derive(Debug, Subcommand)]
 pub enum Config {
-    /// Check the settings and show the values in force
+    /// Validate the settings and show their effective values
     Show {
-        /// Also show where each value was set: by a flag, the environment or a file; `-`: it is the default
+        /// Also show the source of each value: a flag, the environment, a file, or `-` for the default
         #[arg(long)]
         origin: bool,
     },
@@ -247,7 +246,7 @@ fn reason() -> NonEmptyStringValueParser {
 fn pause_time(text: &str) -> Result<u64, &'static str> {
     let seconds = crate::config::snapshots::seconds(text)
         .filter(|seconds| (1..=365 * 86_400).contains(seconds));
-    seconds.ok_or("it must be a time such as `90s`, `1h30m` or `2d`, at most a year")
+    seconds.ok_or("expected a duration such as `90s`, `1h30m` or `2d`, at most a year")
 }
 
 fn lock_kind() -> impl TypedValueParser<Value = LockKind> {
@@ -302,7 +301,7 @@ pub struct Context<'a> {
     pub etcd: Arc<dyn Etcd>,
     /// Makes the other ports.
     pub factory: &'a dyn PortFactory,
-    /// How far the verb's long work has come.
+    /// Progress of the verb's long-running work.
     pub progress: ProgressMeter,
 }
 

@@ -163,7 +163,7 @@ pub(super) async fn command(
     Err(refusal(reply))
 }
 
-/// A command that rests on silence wakes slow agents, and is refused until they are fast. Nothing is recorded then, so
+/// A command that depends on missing votes wakes slow agents, and is refused until they are fast. Nothing is recorded then, so
 /// it can be given again.
 async fn ask_when_awake(
     context: &Context<'_>,
@@ -174,7 +174,7 @@ async fn ask_when_awake(
     let is_early = |reply: &ReplyDocument| reply.code == "PACE";
     if is_early(&reply) {
         render::notice(
-            "waking the agents from their slow pace, which takes about a minute",
+            "switching the agents to the fast pace; this takes about a minute",
             context.output,
         );
     }

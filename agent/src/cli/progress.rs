@@ -1,4 +1,4 @@
-//! Shows on stderr how far a verb's long work has come.
+//! Shows the progress of a long-running verb on stderr.
 
 use crate::{
     render::{self, OutputFormat},
@@ -6,7 +6,7 @@ use crate::{
 };
 use std::time::Duration;
 
-/// How often the progress is read. Work that takes less shows none.
+/// How often the progress is read. Faster work shows no progress.
 const EVERY: Duration = Duration::from_millis(500);
 
 /// Does `work`, and meanwhile shows what `read` returns.

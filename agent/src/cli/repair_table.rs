@@ -75,7 +75,7 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
             repair_change(&facts, uuid::Uuid::new_v4().to_string()).map_err(refused)?
         else {
             let text = format!(
-                "the lock table is up to date: nothing was found that is later than {}. If an agent says \
+                "the lock table is up to date: found nothing newer than {}. If an agent reports \
                  REGISTRY_OUTDATED, run this on its node",
                 facts.reached()
             );
@@ -93,10 +93,10 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
         .await;
         if written == Outcome::Written(WriteOutcome::Applied) {
             let next = if unproven {
-                "etcd has no quorum: if the agents can't bring it back, run `requorum restore --because TEXT` to ask \
-                 for a restore"
+                "etcd has no quorum: if the agents can't bring it back, run `requorum restore --because TEXT` to \
+                 request a restore"
             } else {
-                "the agents continue; `requorum status` shows what they do"
+                "the agents will resume; `requorum status` shows their progress"
             };
             render::message(&format!("the lock table is repaired; {next}"), context.output);
             return Ok(());
@@ -202,7 +202,7 @@ pub(super) async fn plans(
         };
         let key = keys.strip(&full).unwrap_or(&full).to_owned();
         let plan = parse_plan(&object.bytes).map_err(|error| {
-            let text = format!("the plan {key}: {error}; if this object is no plan, delete it");
+            let text = format!("the plan {key}: {error}; if this object is not a plan, delete it");
             failed(Failure { kind: FailureKind::Bad, text }, "reading the plans")
         })?;
         plans.push((ObjectRef { key, sha256: Digest::of(&object.bytes) }, plan));

@@ -49,7 +49,7 @@ pub(super) async fn record_stop(context: &Context<'_>, settings: &Settings) -> S
         Err(_) => "the lock table does not answer".into(),
     };
     format!(
-        "the stop is not in the lock table, and until it is, {}: {why}",
+        "the stop was not recorded in the lock table; until it is, {}: {why}",
         RestartMeans::Resume.rule()
     )
 }
@@ -179,7 +179,7 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     /// A lock table that does not answer some writes. The list has one value for each, the last first;
-    /// `true`: the write is applied all the same.
+    /// `true`: the write is still applied.
     struct Lossy(Mutex<(wire::InMemoryTable, Vec<bool>)>);
 
     impl Lossy {

@@ -61,9 +61,9 @@ pub async fn run(
             ask(output)?;
         }
         installer.write(&unit, &document.files).await.map_err(|why| {
-            Problem::new(Code::Failed, format!("the setup of {} was not finished", unit.name))
+            Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))
                 .because(why)
-                .next("as root: systemctl daemon-reload, then this command again; it adds what is missing")
+                .next("as root: systemctl daemon-reload, then rerun this command; it adds what is missing")
         })?;
         document.written = true;
         "written; etcd was not restarted, and its next start passes the gate\n  next: requorum doctor"
@@ -78,8 +78,7 @@ pub async fn run(
 
 fn ask(output: OutputFormat) -> Result<(), Problem> {
     if output == OutputFormat::Json || !io::stdin().is_terminal() {
-        let sentence =
-            "nothing was written: without a terminal, or with `-o json`, nobody can be asked";
+        let sentence = "nothing was written: cannot prompt for confirmation without a terminal or with `-o json`";
         return Err(Problem::new(Code::Usage, sentence).next("add --yes, or --dry-run"));
     }
     render::notice("write these lines? [y/N]", output);
@@ -99,8 +98,7 @@ async fn plan(
     if given.env_file.is_some() || wanted.iter().any(|(name, _)| name.starts_with("ETCD_")) {
         let sentence =
             format!("`setup` reads etcd's own settings from its unit and from {OWN_FILE} only");
-        let next =
-            "leave out --env-file, --etcd-name, --initial-cluster, --data-dir and --client-url";
+        let next = "omit --env-file, --etcd-name, --initial-cluster, --data-dir and --client-url";
         return Err(Problem::new(Code::Usage, sentence).next(next));
     }
     let stored = config::stored_values()?;
@@ -116,7 +114,7 @@ async fn plan(
         let code = if matches!(why, NotOwned::Unfit(_)) { Code::Refused } else { Code::Failed };
         Problem::new(code, format!("{name} can't be set up, and nothing was written"))
             .because(why)
-            .next("correct that, and run this command again")
+            .next("fix the cause and run this command again")
     };
     let plan = installer.plan(&unit).await.map_err(refused)?;
     if let Some(dir) = plan.etcd_dir.as_ref().filter(|_| !values.contains_key(ETCD_DIR)) {
@@ -154,10 +152,10 @@ async fn unit_name(
     })?;
     let sentence = match found.as_slice() {
         [only] => return Ok(only.clone()),
-        [] => "no unit was found that runs etcd".to_owned(),
+        [] => "found no unit that runs etcd".to_owned(),
         several => format!("several units run etcd: {}", several.join(", ")),
     };
-    Err(Problem::new(Code::Usage, sentence).next("name etcd's unit with --unit NAME"))
+    Err(Problem::new(Code::Usage, sentence).next("specify etcd's unit with --unit NAME"))
 }
 
 /// The lines for those of the settings that no file has yet.
@@ -177,7 +175,7 @@ fn missing_lines(
                     set.value
                 );
                 return Err(Problem::new(Code::Refused, sentence)
-                    .next("if that line is wrong, change it yourself"));
+                    .next("if that line is wrong, edit it manually"));
             }
         }
     }
@@ -188,7 +186,7 @@ fn line(name: &str, value: &str) -> Result<String, Problem> {
     if value.trim().is_empty() || value.contains(|c: char| c.is_control() || c == '\'') {
         let sentence = format!("{name} can't be {value:?}");
         return Err(
-            Problem::new(Code::Usage, sentence).next("give a value of one line, without quotes")
+            Problem::new(Code::Usage, sentence).next("use a single-line value without quotes")
         );
     }
     let is_plain = value.chars().all(|c| c.is_ascii_alphanumeric() || "/:.,=@_-".contains(c));
@@ -212,7 +210,7 @@ fn settings(mut values: SourcedValues, unit: &str, plan: &UnitPlan) -> Result<Se
         let place = match values.get(name) {
             Some(set) if set.origin == unit => plan.places.get(name).cloned(),
             Some(set) if set.origin.starts_with('/') => Some(set.place()),
-            Some(_) => Some("a flag of this command".to_owned()),
+            Some(_) => Some("a command-line flag".to_owned()),
             None => None,
         };
         let Some(place) = place else { return problem };

@@ -1,4 +1,4 @@
-//! Brings the agents to the fast pace for a command that goes by their votes and runs without an agent
+//! Brings the agents to the fast pace for a command that depends on their votes and runs without an agent
 //! (docs/protocol.md#pace).
 
 use super::Context;
@@ -29,7 +29,7 @@ pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> R
         if seen.is_none() {
             let seconds = ctrl.pace.time_to_wake(timers).0.div_ceil(1000);
             render::notice(
-                &format!("waking the agents from their slow pace, which takes up to {seconds} s"),
+                &format!("switching the agents to the fast pace; this takes up to {seconds} s"),
                 context.output,
             );
         }

@@ -39,7 +39,10 @@ use std::sync::Arc;
 /// anything while an agent runs, because the agent saves regularly.
 pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Problem> {
     if timer && is_served(&context.socket()).await? {
-        render::message("an agent runs here and saves by its own clock", context.output);
+        render::message(
+            "skipped: an agent is running here and saves on its own schedule",
+            context.output,
+        );
         return Ok(());
     }
     let socket = context.socket();
@@ -78,7 +81,7 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
     unless_interrupted(work, done).await
 }
 
-/// Whether a save failed because the bucket can't be used. The agent's reply does not tell that from a failure of etcd.
+/// Whether a save failed because the bucket can't be used. The agent's reply does not distinguish that from an etcd failure.
 async fn is_bucket_silent(context: &Context<'_>, problem: &Problem) -> bool {
     let Some(settings) = context.settings().ok().filter(|_| problem.code == Code::Failed) else {
         return false;
@@ -261,7 +264,7 @@ pub(super) fn not_founded(settings: &Settings, known: Option<&str>) -> Problem {
         }
         None => Problem::new(Code::Failed, format!("there is no cluster under {place}")).next(
             "check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI; if it is right, `requorum agent` on every node adopts a running \
-             etcd, and `requorum agent --bootstrap` begins a new, empty cluster",
+             etcd, and `requorum agent --bootstrap` creates a new, empty cluster",
         ),
     }
 }
@@ -275,7 +278,7 @@ pub(super) fn registry_lost(executor: &Executor, settings: &Settings, uid: &str)
         let text =
             format!("the lock table of cluster {uid} is missing: s3://{}/{key}", settings.bucket);
         return Problem::new(Code::StoreUnreachable, text)
-            .next("put its last version back, from the bucket's old versions or a backup");
+            .next("restore its latest version from the bucket's old versions or a backup");
     }
     Problem::new(
         Code::StoreUnreachable,
@@ -288,7 +291,7 @@ pub(super) fn registry_lost(executor: &Executor, settings: &Settings, uid: &str)
 }
 
 fn unexpected(outcome: &Outcome) -> Problem {
-    Problem::new(Code::Failed, "internal error: an effect returned the outcome of another one")
+    Problem::new(Code::Failed, "internal error: an effect returned an unexpected outcome")
         .because(format!("{outcome:?}"))
 }
 

@@ -48,19 +48,17 @@ fn word(env: &Environment, name: &str) -> Result<Option<String>, Problem> {
     if text.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok(Some(text.to_owned()));
     }
-    let text = format!("{name} contains a blank, a line break or a character that is not ASCII");
-    Err(Problem::new(Code::Usage, text).next("write it on one line, without a comment behind it"))
+    let text = format!("{name} contains a space, a line break or a non-ASCII character");
+    Err(Problem::new(Code::Usage, text).next("write it on one line, without a trailing comment"))
 }
 
-/// A value that can't be used is no error, because it may be meant for other programs.
+/// An unusable value is not an error, because it may be meant for other programs.
 pub(super) fn proxy(env: &Environment) -> Option<Proxy> {
     let first = |names: &[&str]| names.iter().find_map(|name| Some(env.get(*name)?.trim()));
     let (urls, exceptions) = OF_PROXY.split_at(3);
     let proxy = Proxy::new(first(urls)?, first(exceptions).unwrap_or_default());
     if proxy.is_none() {
-        tracing::warn!(
-            "REQUORUM_HTTPS_PROXY or HTTPS_PROXY is ignored: it is not like http://HOST:PORT"
-        );
+        tracing::warn!("REQUORUM_HTTPS_PROXY or HTTPS_PROXY is ignored: expected http://HOST:PORT");
     }
     proxy
 }

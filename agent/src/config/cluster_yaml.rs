@@ -61,7 +61,7 @@ pub(crate) fn settings(file: &Path, text: &str) -> Result<Vec<(String, String)>,
             .next(format!("correct {}, then start the agent again", file.display()))
     };
     yaml_size::check(text).map_err(at)?;
-    let documents = Yaml::load_from_str(text).map_err(|why| at(format!("no YAML: {why}")))?;
+    let documents = Yaml::load_from_str(text).map_err(|why| at(format!("invalid YAML: {why}")))?;
     entries(&documents).and_then(|entries| to_variables(&entries)).map_err(at)
 }
 
@@ -76,7 +76,7 @@ fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
     let mut full = documents.iter().filter(|document| !is_nothing(document));
     let Some(root) = full.next() else { return Ok(Vec::new()) };
     if full.next().is_some() {
-        return Err("it holds several documents (`---`), but may only hold one".into());
+        return Err("it contains several documents (`---`); only one is allowed".into());
     }
     let root = keys(root, "the file")?;
     let etcd = root.get("etcd").map(|etcd| keys(etcd, "etcd")).transpose()?.unwrap_or_default();
@@ -87,7 +87,7 @@ fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
     };
     if let Some(wrong) = root.keys().find(is_misplaced) {
         return Err(format!(
-            "{wrong} is no setting; did you mean {RECOVERY}, indented below `etcd:`?"
+            "unknown setting {wrong}; did you mean {RECOVERY}, indented below `etcd:`?"
         ));
     }
     let mut entries = Vec::new();
@@ -98,7 +98,7 @@ fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
                 || key.eq_ignore_ascii_case(name)
         };
         if let Some(wrong) = etcd.keys().filter(is_near).find(|key| *key != name) {
-            return Err(format!("etcd.{wrong} is no setting; did you mean {branch}?"));
+            return Err(format!("unknown setting etcd.{wrong}; did you mean {branch}?"));
         }
         let Some(node) = etcd.get(name) else { continue };
         for (key, value) in keys(node, branch)?.iter().filter(|(_, value)| !is_nothing(value)) {
@@ -154,11 +154,11 @@ fn keys<'a>(node: &'a Yaml<'a>, place: &str) -> Result<Keys<'a>, String> {
         | Yaml::Representation(..)
         | Yaml::Sequence(_)
         | Yaml::Alias(_)
-        | Yaml::BadValue => return Err(format!("{place} has no keys below it")),
+        | Yaml::BadValue => return Err(format!("{place} must be a mapping")),
     };
     let (mut all, mut others) = (Keys::new(), [].as_slice());
     for (key, value) in pairs {
-        let key = scalar(key).ok_or_else(|| format!("a key below {place} is not a single word"))?;
+        let key = scalar(key).ok_or_else(|| format!("a key in {place} is not a scalar"))?;
         if key != "<<" {
             all.insert(key, value);
         } else if let Yaml::Sequence(several) = value {
@@ -185,9 +185,9 @@ fn read(branch: &'static str, text: &str, value: &Yaml<'_>) -> Result<Entry, Str
     let Some((_, key, name)) = own().find(|(_, known, _)| *known == text) else {
         let known: Vec<&str> = own().map(|(_, known, _)| *known).collect();
         let near = nearest(&known, text);
-        return Err(format!("{branch}.{text} is no setting; did you mean {branch}.{near}?"));
+        return Err(format!("unknown setting {branch}.{text}; did you mean {branch}.{near}?"));
     };
-    let value = scalar(value).ok_or_else(|| format!("{branch}.{key} is no single value"))?;
+    let value = scalar(value).ok_or_else(|| format!("{branch}.{key} must be a single value"))?;
     Ok(Entry { branch, key, name, value })
 }
 
@@ -312,22 +312,22 @@ mod tests {
                 "etcd: {snapshot: {automated: false}, disasterRecovery: {automated: true}}",
                 "nothing to restore",
             ),
-            ("etcd: {snapshot: [1]}", "no keys"),
-            ("etcd: {snapshot: {interval: [1]}}", "no single value"),
-            ("etcd: {snapshot: {", "no YAML"),
+            ("etcd: {snapshot: [1]}", "must be a mapping"),
+            ("etcd: {snapshot: {interval: [1]}}", "must be a single value"),
+            ("etcd: {snapshot: {", "invalid YAML"),
             ("etcd: {snapshot: {automated: true, interval: 0d}}", "contradict"),
             ("etcd: {snapshot: {automated: true, interval: 00h}}", "contradict"),
             ("etcd: !x {disasterRecovery: {mode: off}}", "the tag `!x`"),
             ("etcd: {disasterRecovery: !x {mode: off}}", "the tag `!x`"),
-            ("etcd: {disasterRecovery: {mode: !x off}}", "disasterRecovery.mode is no single"),
-            ("etcd: {disasterRecovery: {mode: [off]}}", "disasterRecovery.mode is no single"),
+            ("etcd: {disasterRecovery: {mode: !x off}}", "disasterRecovery.mode must be a single"),
+            ("etcd: {disasterRecovery: {mode: [off]}}", "disasterRecovery.mode must be a single"),
             ("!x\netcd: {disasterRecovery: {mode: off}}", "the tag `!x`"),
             ("etcd: {disasterRecovery: {mode: off, mode: ask}}", "duplicated key"),
             ("etcd: {disasterRecovery: {mode: off}}\netcd: {count: 3}", "duplicated key"),
             ("a: 1\n---\netcd: {disasterRecovery: {mode: off}}", "several documents"),
-            ("etcd: [disasterRecovery]", "etcd has no keys"),
-            ("off", "the file has no keys"),
-            ("a: &a off\netcd: {<<: *a}", "`<<` in etcd has no keys"),
+            ("etcd: [disasterRecovery]", "etcd must be a mapping"),
+            ("off", "the file must be a mapping"),
+            ("a: &a off\netcd: {<<: *a}", "`<<` in etcd must be a mapping"),
             ("etcd: {disasterRecovry: {mode: off}}", "did you mean etcd.disasterRecovery?"),
             ("etcd: {Snapshot: {automated: false}}", "did you mean etcd.snapshot?"),
             ("etcd: {snapshots: {automated: false}}", "did you mean etcd.snapshot?"),

@@ -26,11 +26,7 @@ pub(super) fn encryption(env: &Environment) -> Result<Encryption, Problem> {
     match (&encryption, key) {
         (Encryption::OfBucket | Encryption::S3, Some(key)) => {
             let method = if method.is_empty() { "not set" } else { method };
-            Err(wrong(
-                KEY,
-                &key,
-                &format!("left out while {METHOD} is {method}: only KMS uses a key"),
-            ))
+            Err(wrong(KEY, &key, &format!("unset while {METHOD} is {method}: only KMS uses a key")))
         }
         (Encryption::OfBucket | Encryption::S3, None) | (Encryption::Kms { .. }, _) => {
             Ok(encryption)

@@ -8,7 +8,7 @@
 //!
 //! There are three differences: a quote that is never closed is an error, where systemd hides the mistake.
 //! `export` before a name is accepted, because shells read the file too. So is a byte order mark, which some
-//! editors write. [`assignments`] also tells what systemd reads in another way than people mean it.
+//! editors write. [`assignments`] also reports lines that systemd reads differently than intended.
 
 use crate::limits;
 use std::{collections::BTreeMap, path::Path};

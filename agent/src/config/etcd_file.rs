@@ -1,7 +1,7 @@
 //! etcd's own configuration file: `--config-file`, or `ETCD_CONFIG_FILE`.
 //!
 //! If etcd has one, it ignores all its other flags and variables ([SRC] server/etcdmain/config.go, `parse`). So the
-//! agent reads its settings from there too. An etcd that must start in another way than the file says gets a
+//! agent reads its settings from there too. An etcd that must start with different settings gets a
 //! copy with a few lines changed; all others keep their spelling, because etcd reads YAML 1.1, where `yes` is
 //! true.
 
@@ -18,7 +18,7 @@ const FOR_AGENT: [&str; 5] =
 /// Flags that etcd has in a block of the file. Outside it has no such prefix for clients, and `peer-` for peers.
 const BLOCKS: [(&str, &str); 2] =
     [("client-transport-security", ""), ("peer-transport-security", "peer-")];
-/// What etcd goes by if the file does not say it ([SRC] server/embed/config.go, `NewConfig`).
+/// etcd's defaults for keys that the file omits ([SRC] server/embed/config.go, `NewConfig`).
 const DEFAULTS: [(&str, &str); 3] = [
     ("name", "default"),
     ("listen-peer-urls", "http://localhost:2380"),
@@ -33,7 +33,7 @@ pub(super) fn is_for_agent(name: &str) -> bool {
 /// The settings in the file by the names of their flags. Lists are joined by commas, as in flags.
 ///
 /// # Errors
-/// It is no YAML, or too large. One sentence.
+/// The text is invalid YAML or too large.
 pub(crate) fn settings(text: &str) -> Result<Vec<(String, String)>, String> {
     let mut found: Vec<(String, String)> = Vec::new();
     for (key, value) in &root(text)? {
@@ -80,7 +80,7 @@ pub(crate) fn changed(
     let mut text = String::new();
     let mut emitter = YamlEmitter::new(&mut text);
     emitter.quoted_value(true);
-    emitter.dump(&Yaml::Mapping(out)).map_err(|why| format!("it can't be written again: {why}"))?;
+    emitter.dump(&Yaml::Mapping(out)).map_err(|why| format!("cannot rewrite it: {why}"))?;
     Ok(text + "\n")
 }
 
@@ -92,7 +92,7 @@ fn root(text: &str) -> Result<Mapping<'_>, String> {
     loader.allow_duplicate_keys(true); // as etcd, which takes the last one
     let read = Parser::new_from_str(text.trim_start_matches('\u{feff}')).load(&mut loader, false);
     if let Some(why) = read.err().or_else(|| loader.error().cloned()) {
-        return Err(format!("no YAML: {why}"));
+        return Err(format!("invalid YAML: {why}"));
     }
     match loader.into_documents().into_iter().next() {
         None => Ok(Mapping::new()),

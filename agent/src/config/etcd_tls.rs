@@ -79,8 +79,8 @@ pub(super) fn user(env: &Environment) -> Result<Option<User>, Problem> {
         (Some(password), _) => (value.as_str(), password.as_str()),
         (None, Some(both)) => both,
         (None, None) => {
-            return Err(Problem::new(Code::Usage, format!("{USER} is set, but no password"))
-                .next(format!("set {PASSWORD}=..., in a file that only root reads")));
+            return Err(Problem::new(Code::Usage, format!("{USER} is set without a password"))
+                .next(format!("set {PASSWORD}=..., in a file readable only by root")));
         }
     };
     Ok(Some(User { name: name.to_owned(), password: password.to_owned() }))

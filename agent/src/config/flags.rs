@@ -4,9 +4,7 @@ use std::path::PathBuf;
 
 /// The flags for settings. The help of each names its variable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args)]
-#[command(
-    next_help_heading = "Settings (flags win over the environment, and the environment over files)"
-)]
+#[command(next_help_heading = "Settings (flags override the environment, which overrides files)")]
 pub struct Flags {
     /// Read settings from this file, which has the syntax of systemd's EnvironmentFile [REQUORUM_ENV_FILE;
     /// default: /etc/requorum/environment, then kube-aws's files]
@@ -51,11 +49,11 @@ pub struct Flags {
         hide_short_help = true
     )]
     pub etcd_dir: Option<String>,
-    /// Set the id of this machine, which no other machine ever had [REQUORUM_INSTANCE; default: the EC2
+    /// Set the id of this machine; it must never have been used by another [REQUORUM_INSTANCE; default: the EC2
     /// instance id, else /etc/machine-id]
     #[arg(long, value_name = "ID", global = true, hide_short_help = true)]
     pub instance: Option<String>,
-    /// Set how repairs begin: automatic, ask (an operator approves each restore) or off (only on request)
+    /// Set how repairs start: automatic, ask (an operator approves each restore) or off (only on request)
     /// [REQUORUM_MODE; default: automatic]
     #[arg(long, value_name = "MODE", global = true, hide_short_help = true)]
     pub mode: Option<String>,

@@ -32,7 +32,9 @@ pub(super) fn instance(env: &Environment) -> Result<Instance, Problem> {
             Code::Usage,
             "this machine has no id: /etc/machine-id is empty or does not exist",
         );
-        return Err(problem.next("set REQUORUM_INSTANCE to a name that no other machine ever had"));
+        return Err(
+            problem.next("set REQUORUM_INSTANCE to a name that no other machine has ever used")
+        );
     }
     Ok(Instance(id))
 }
@@ -67,7 +69,7 @@ pub(super) const fn cloud_name(cloud: CloudTrust) -> &'static str {
 /// machine is terminated if EC2 says so.
 ///
 /// # Errors
-/// [`Code::Usage`]: this machine is no EC2 instance, so EC2 can't be used.
+/// [`Code::Usage`]: this machine is not an EC2 instance, so EC2 can't be used.
 pub(super) fn cloud(env: &Environment, instance: &Instance) -> Result<CloudTrust, Problem> {
     let key = "REQUORUM_CLOUD";
     let known = is_instance_id(&instance.0);

@@ -1,6 +1,6 @@
 //! Reads and checks the settings of one node. `docs/configuration.md` lists them for users.
 //!
-//! The input are environment variables, those of kube-aws and etcd (`ETCD_*`, `ETCDADM_*`) and `REQUORUM_*`.
+//! The input is environment variables, those of kube-aws and etcd (`ETCD_*`, `ETCDADM_*`) and `REQUORUM_*`.
 //! The result is [`Settings`], or an error that names the variable. Unknown `REQUORUM_*` and `ETCDADM_*`
 //! names are refused, so that a misspelt name can't disable a protection unnoticed. Values that contradict
 //! each other are refused too.
@@ -71,7 +71,7 @@ pub fn settings_for(
     settings_of(&values)
 }
 
-/// Reads and checks the settings of all sources. An error says where the setting stands.
+/// Reads and checks the settings of all sources. An error says where the setting is defined.
 ///
 /// # Errors
 /// As [`parse_settings`], and for a line that would be misread.
@@ -86,9 +86,9 @@ pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
             || rest.starts_with("contains");
         let next = match values.get(name).filter(|_| is_wrong) {
             None => return problem,
-            Some(set) if set.origin == "flag" => "correct that flag of this command".into(),
+            Some(set) if set.origin == "flag" => "correct that command-line flag".into(),
             Some(set) if set.origin == "environment" => {
-                "correct that variable of this process; a unit takes it from its EnvironmentFile="
+                "correct that environment variable; a unit reads it from its EnvironmentFile="
                     .into()
             }
             Some(set) => format!("correct it in {}, then start the agent again", set.place()),
@@ -97,20 +97,20 @@ pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
     })
 }
 
-/// Refuses lines that mean something else than they seem to.
+/// Rejects lines that would be misread.
 pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
     for (name, set) in values {
         let (sentence, next) = match set.flaw {
             Some(Flaw::Comment) if spelling::refuses_comments(name) => (
                 format!(
-                    "{name} has a `#` in its value ({}): a comment behind a value would be a part of it",
+                    "{name} has a `#` in its value ({}): a trailing comment would become part of the value",
                     set.place()
                 ),
-                "put the comment on a line of its own. But if the `#` belongs to the value, or the cluster already runs with it, write the whole value in quotes into the settings file",
+                "move the comment to its own line. If the `#` is part of the value, or the cluster already runs with it, quote the whole value in the settings file",
             ),
             Some(Flaw::Ignored) => (
                 format!("{} looks like a setting, but sets nothing", set.place()),
-                "write NAME=value, with the name in capitals, or begin the line with `#`",
+                "write NAME=value, with the name in upper case, or begin the line with `#`",
             ),
             Some(Flaw::Comment) | None => continue,
         };
@@ -157,7 +157,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         bucket,
         prefix,
         encryption: encryption::encryption(env)?,
-        // if the gate can't reach the bucket, it goes by what this machine has on record
+        // if the gate can't reach the bucket, it uses this machine's stored state
         s3: if calls_etcd { access::s3(env)? } else { access::s3(env).unwrap_or_default() },
         proxy: access::proxy(env),
         table: optional("REQUORUM_TABLE", "requorum"),

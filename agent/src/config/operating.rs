@@ -24,7 +24,7 @@ pub struct WebhookSettings {
     pub url: String,
     /// The body.
     pub template: BodyTemplate,
-    /// Why the default is used instead of the template's file. That must not keep an agent from its work.
+    /// Why the default is used instead of the template's file. A bad template must not block the agent.
     pub flaw: Option<String>,
 }
 
@@ -53,7 +53,7 @@ pub(super) fn listen(env: &Environment) -> Result<Option<String>, Problem> {
 pub(super) fn webhook(env: &Environment) -> Result<Option<WebhookSettings>, Problem> {
     let Some(url) = env.get(WEBHOOK_URL) else {
         let alone = |file: &String| {
-            Err(wrong(TEMPLATE, file, &format!("left out while {WEBHOOK_URL} is not set")))
+            Err(wrong(TEMPLATE, file, &format!("unset while {WEBHOOK_URL} is not set")))
         };
         return env.get(TEMPLATE).map_or(Ok(None), alone);
     };
@@ -76,7 +76,7 @@ pub(super) fn webhook(env: &Environment) -> Result<Option<WebhookSettings>, Prob
     let flaw = template.as_ref().err().map(|why| {
         let file = file.map_or("", String::as_str);
         format!(
-            "the webhook gets the default body, because its template {file} can't be used: {why}"
+            "the webhook uses the default body, because its template {file} can't be used: {why}"
         )
     });
     Ok(Some(WebhookSettings { url: url.clone(), template: template.unwrap_or_default(), flaw }))
@@ -89,6 +89,6 @@ pub(super) fn keep_old(env: &Environment) -> Result<Option<u64>, Problem> {
         time => seconds(time)
             .filter(|seconds| *seconds > 0)
             .map(Some)
-            .ok_or_else(|| wrong(KEEP_OLD, time, "a time such as `7d` or `36h`, or `forever`")),
+            .ok_or_else(|| wrong(KEEP_OLD, time, "a duration such as `7d` or `36h`, or `forever`")),
     }
 }

@@ -86,12 +86,12 @@ pub(super) fn check(env: &Environment, seats: &[Seat]) -> Result<(), Problem> {
     for (key, url) in peers.chain(seats.iter().map(|seat| (clients, &seat.client_url))) {
         let value = env.get(key).map(String::as_str).unwrap_or_default();
         if !is_plain(url, needs_port(key)) {
-            let wanted = "made of http(s)://host:port without a path, with a comma between two";
+            let wanted = "a comma-separated list of http(s)://host:port without paths";
             return Err(wrong(key, value, wanted));
         }
         if !seen.insert(url) {
             let wanted = format!(
-                "a list with a different URL for each member, but {url} is there twice; client URLs can be set by \
+                "a list with a different URL for each member, but {url} appears twice; set client URLs with \
                  REQUORUM_CLIENT_URLS=name=url,..."
             );
             return Err(wrong(key, value, &wanted));
@@ -119,13 +119,13 @@ fn check_count_and_index(env: &Environment, name: &str, peers: &Pairs) -> Result
     let all = peers.len() as u64;
     let (count, index) = ("ETCDADM_MEMBER_COUNT", "ETCDADM_MEMBER_INDEX");
     if let Some(value) = number(env, count, 1..=SLOTS_MAX as u64)?.filter(|value| *value != all) {
-        let wanted = format!("{all}, as many as ETCD_INITIAL_CLUSTER names");
+        let wanted = format!("{all}, the number of members in ETCD_INITIAL_CLUSTER");
         return Err(wrong(count, &value.to_string(), &wanted));
     }
     let Some(value) = number(env, index, 0..=all - 1)? else { return Ok(()) };
     match peers.iter().position(|(at, _)| at == name) {
         Some(place) if place as u64 != value => {
-            let wanted = format!("{place}, the place of {name} in ETCD_INITIAL_CLUSTER");
+            let wanted = format!("{place}, the position of {name} in ETCD_INITIAL_CLUSTER");
             Err(wrong(index, &value.to_string(), &wanted))
         }
         Some(_) | None => Ok(()), // if the name is not in the list, ETCD_NAME is refused later
@@ -225,7 +225,7 @@ mod tests {
     fn contradictions_to_the_list_of_members_are_refused_by_name() {
         for (key, value, named) in [
             ("ETCDADM_MEMBER_COUNT", "5", "must be 3"),
-            ("ETCDADM_MEMBER_INDEX", "1", "must be 0, the place of b"),
+            ("ETCDADM_MEMBER_INDEX", "1", "must be 0, the position of b"),
             ("ETCDADM_MEMBER_INDEX", "3", "from 0 to 2"),
             ("ETCD_ENDPOINTS", "https://b:2379,https://a:2379", "one http(s)://host:port for each"),
             ("ETCD_ENDPOINTS", "b:2379,a:2379,c:2379", "one http(s)://host:port for each"),

@@ -106,7 +106,7 @@ fn duration(env: &Environment, key: &str) -> Result<Option<Span>, Problem> {
     let Some(text) = env.get(key) else { return Ok(None) };
     let span = seconds(text).filter(|seconds| *seconds <= WEEK).map(Span::seconds);
     span.map(Some)
-        .ok_or_else(|| wrong(key, text, "a time such as `90s`, `15m` or `1h`, at most a week"))
+        .ok_or_else(|| wrong(key, text, "a duration such as `90s`, `15m` or `1h`, at most a week"))
 }
 
 #[cfg(test)]

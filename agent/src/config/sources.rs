@@ -73,10 +73,10 @@ pub struct SourcedValue {
     pub(super) flaw: Option<Flaw>,
 }
 
-/// What makes a line of an environment file mean something else than it seems to.
+/// Why a line of an environment file would be misread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
-    /// A comment behind the value is a part of it.
+    /// A trailing comment becomes part of the value.
     Comment,
     /// It looks like a setting, and sets nothing.
     Ignored,
@@ -116,7 +116,7 @@ pub fn environment(
 }
 
 /// Merges the settings of all sources. If `strict` is false, a wrong `cluster.yaml` or configuration file of
-/// etcd is ignored: the gate asks so, because such a file must not keep etcd down.
+/// etcd is ignored: the gate needs this, because such a file must not keep etcd down.
 ///
 /// # Errors
 /// [`Code::Usage`]: a setting is not UTF-8, a file that the user named does not exist, or a file can't be
@@ -252,14 +252,14 @@ fn add_etcd_file(all: &mut SourcedValues) -> Result<(), Problem> {
     let text = text_of(path, true, "ETCD_CONFIG_FILE=FILE")?.unwrap_or_default();
     let wrong = |what: String, next: String| Problem::new(Code::Usage, what).next(next);
     let found = etcd_file::settings(&text).map_err(|why| {
-        wrong(format!("{file}, which etcd reads, is damaged: {why}"), format!("correct {file}"))
+        wrong(format!("{file}, which etcd reads, is invalid: {why}"), format!("correct {file}"))
     })?;
     let data_dir = found.iter().find(|(name, _)| name == "data-dir").map(|(_, dir)| dir.as_str());
     let Some(data_dir) = data_dir else {
         let what = format!("{file}, which etcd reads, has no `data-dir`");
         return Err(wrong(what, format!("add etcd's data directory to {file}")));
     };
-    // an agent that looks at another directory than etcd would take the member for lost
+    // an agent that checks a different directory than etcd uses would consider the member lost
     let other = all.get("ETCD_DATA_DIR").map(|set| set.value.clone());
     if let Some(other) = other.filter(|other| !etcd_flags::is_data_dir(data_dir, Path::new(other)))
     {
@@ -424,9 +424,9 @@ fn read(path: &Path, must: bool) -> Result<BTreeMap<String, Assignment>, Problem
         let file = path.display();
         let next = match error {
             EnvFileError::OpenQuote(_) => format!("close the quotes in {file}"),
-            EnvFileError::NotUtf8(line) => format!("write line {line} of {file} again, in UTF-8"),
+            EnvFileError::NotUtf8(line) => format!("rewrite line {line} of {file} in UTF-8"),
         };
-        Problem::new(Code::Usage, format!("{file} is damaged")).because(error).next(next)
+        Problem::new(Code::Usage, format!("{file} is malformed")).because(error).next(next)
     })
 }
 
@@ -439,9 +439,11 @@ fn text_of(path: &Path, must: bool, setting: &str) -> Result<Option<String>, Pro
         Err(error) => error,
     };
     let next = if error.kind() == ErrorKind::FileTooLarge {
-        format!("keep settings only in that file, or name the right one with {setting}")
+        format!(
+            "remove everything but settings from that file, or specify the correct file with {setting}"
+        )
     } else {
-        format!("run it as root, or name a readable file with {setting}")
+        format!("run it as root, or specify a readable file with {setting}")
     };
     let text = format!("{} can't be read", path.display());
     Err(Problem::new(Code::Usage, text).because(error).next(next))

@@ -67,7 +67,7 @@ fn with_lower_scheme(url: &str) -> String {
 }
 
 /// Whether a `#` in the value of this setting is more likely a comment than a part of it. A password may have one, and
-/// what only etcd reads is etcd's matter.
+/// what only etcd reads is left to etcd.
 pub(super) fn refuses_comments(name: &str) -> bool {
     let of_etcd =
         ["_NAME", "_DIR", "_FILE", "_LIMIT"].iter().any(|end| name.ends_with(end)) || is_list(name);

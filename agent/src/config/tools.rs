@@ -1,6 +1,6 @@
 //! Finds the directory of etcd, etcdctl and etcdutl.
 //!
-//! If it finds none, that is no error here, because the gate of etcd's unit must answer all the same. An
+//! Finding none is not an error here, because the gate of etcd's unit must still answer. An
 //! agent checks the versions of the tools before it starts.
 
 use crate::config::variables::Environment;

@@ -22,7 +22,7 @@ pub(super) fn wrong(key: &str, value: &str, wanted: &str) -> Problem {
 pub(super) fn required(env: &Environment, key: &str, what: &str) -> Result<String, Problem> {
     env.get(key).filter(|value| !value.is_empty()).cloned().ok_or_else(|| {
         let file = env.get(FILE_VARIABLE).map_or(OWN_FILE, String::as_str);
-        Problem::new(Code::Usage, format!("{key} is not set; it is {what}"))
+        Problem::new(Code::Usage, format!("{key} is not set; expected {what}"))
             .next(format!("set it in {file}; docs/configuration.md explains all settings"))
     })
 }

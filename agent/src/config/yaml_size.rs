@@ -50,7 +50,7 @@ pub(super) fn check(text: &str) -> Result<(), String> {
         }
         if scan.copied > YAML_COPIES_MAX {
             let most = YAML_COPIES_MAX >> 20;
-            return Err(format!("its aliases (`*name`) stand for more than {most} MiB"));
+            return Err(format!("its aliases (`*name`) expand to more than {most} MiB"));
         }
     }
     Ok(())

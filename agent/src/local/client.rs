@@ -1,6 +1,6 @@
 //! Sends a request to the agent at its socket and waits a limited time for the answer.
 //!
-//! "No agent runs" is told apart from "the socket may not be opened" and from "no answer came". Only if no
+//! "No agent runs" is distinguished from "the socket may not be opened" and from "no answer came". Only if no
 //! agent runs may a verb go on without it.
 
 use super::{AgentRequest, ReplyDocument, SignedRequest, server::SAVE_TIMEOUT};
@@ -29,8 +29,8 @@ pub async fn ask<T: DeserializeOwned>(socket: &Path, request: &AgentRequest) -> 
 
 /// The problem that no agent runs.
 pub fn no_agent(socket: &Path) -> Problem {
-    Problem::new(Code::NoAgent, "no agent runs on this machine")
-        .because(format!("no process listens at {}", socket.display()))
+    Problem::new(Code::NoAgent, "no agent is running on this machine")
+        .because(format!("no process is listening on {}", socket.display()))
         .next("systemctl start requorum.service, or `requorum agent` in the foreground")
 }
 
@@ -101,7 +101,8 @@ fn invalid_answer(answer: &[u8], error: &serde_json::Error) -> Problem {
     match serde_json::from_slice::<ReplyDocument>(answer) {
         Ok(reply) => Problem::new(Code::Failed, reply.sentence).because(reply.code),
         Err(_) => {
-            let sentence = "the agent's answer can't be read; the agent may be another version than this program";
+            let sentence =
+                "invalid response from the agent; its version may differ from this program's";
             Problem::new(Code::Failed, sentence).because(error).next("requorum --version")
         }
     }

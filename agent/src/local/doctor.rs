@@ -18,7 +18,7 @@ pub struct DoctorDocument {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum CheckOutcome {
-    /// All is right.
+    /// The check passed.
     Ok,
     /// An agent can work, but something should be changed.
     Warning,

@@ -63,16 +63,16 @@ pub struct StatusDocument {
     pub waiting: String,
     /// All reasons of this node's agent, the most important first.
     pub reasons: Vec<ReasonDocument>,
-    /// When the pause ends by itself, in seconds since 1970, or null.
+    /// When the pause expires, in seconds since 1970, or null.
     #[serde(default)]
     pub paused_until: Option<u64>,
     /// `fast`, `slow` or `waking`: how often the agents ask the stores; null until the records were read.
     #[serde(default)]
     pub pace: Option<String>,
-    /// When snapshots were last pruned, or else when the history was begun; null if it was not read.
+    /// When snapshots were last pruned, or else when the history started; null if it was not read.
     #[serde(default)]
     pub unpruned_since: Option<u64>,
-    /// Since when there are writes that no snapshot holds, or null.
+    /// The time of the oldest write that is not in a snapshot, or null.
     #[serde(default)]
     pub unsaved_since: Option<u64>,
     /// The cluster at a glance, the same on every node; null from an agent of the first release.
@@ -98,7 +98,7 @@ pub struct RestoreRequestDocument {
 pub struct AlarmDocument {
     /// `no-space` or `corrupt`.
     pub alarm: String,
-    /// Name of the member that raised it; null if it names none, or one that is no voter now or did not
+    /// Name of the member that raised it; null if it names none, or one that is no longer a voter or did not
     /// answer.
     pub member: Option<String>,
     /// That member's id in etcd, or null.
@@ -187,7 +187,7 @@ pub fn status(view: &AgentView) -> StatusDocument {
             };
         }
     };
-    // who only waits for the leader has nothing to tell
+    // an agent that is only waiting for the leader has no useful reason of its own
     let is_own = |first: &&ReasonDocument| first.code != ReasonCode::LeaseHeld.name();
     let shared = overview.iter().flat_map(|overview| &overview.reasons).map(|it| &it.reason).next();
     let first = reasons.first().filter(is_own).or(shared).or_else(|| reasons.first());

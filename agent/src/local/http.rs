@@ -70,7 +70,7 @@ impl StatusPages {
 
     async fn page(&self, method: &Method, path: &str) -> (StatusCode, String) {
         if !matches!(path, "/metrics" | "/healthz") {
-            return (StatusCode::NOT_FOUND, "there are only /metrics and /healthz".into());
+            return (StatusCode::NOT_FOUND, "not found; use /metrics or /healthz".into());
         }
         if !matches!(*method, Method::GET | Method::HEAD) {
             return (StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are served".into());
@@ -79,7 +79,7 @@ impl StatusPages {
             Ok(Some(status)) if path == "/metrics" => (StatusCode::OK, (self.metrics)(&status)),
             Ok(Some(_)) => (StatusCode::OK, "ok".into()),
             Ok(None) | Err(_) => {
-                (StatusCode::SERVICE_UNAVAILABLE, "the agent's loop does not answer".into())
+                (StatusCode::SERVICE_UNAVAILABLE, "the agent's main loop is not responding".into())
             }
         }
     }

@@ -67,7 +67,7 @@ pub enum AgentRequest {
     },
     /// Records a member's new name.
     Rename {
-        /// The name on record.
+        /// The currently registered name.
         old: String,
         /// The new one.
         new: String,
@@ -102,7 +102,7 @@ pub enum AgentRequest {
     },
     /// Ends the pause.
     Resume,
-    /// Asks what would become of a request for a restore.
+    /// Previews a restore request.
     Preview {
         /// Whether to restore although etcd has a quorum.
         rollback: bool,
@@ -123,7 +123,7 @@ pub(crate) struct SignedRequest {
 }
 
 impl SignedRequest {
-    /// The request in the name of who runs this process.
+    /// The request, attributed to the user who runs this process.
     pub(crate) fn new(request: &AgentRequest) -> Self {
         Self { request: request.clone(), operator: Some(operator_name()) }
     }
@@ -175,7 +175,7 @@ impl AgentRequest {
         };
         let long = texts.into_iter().find(|(_, text)| text.len() > TEXT_MAX);
         long.map_or(Ok(()), |(what, text)| {
-            Err(format!("{what} has {} bytes; the limit is {TEXT_MAX} bytes", text.len()))
+            Err(format!("{what} is {} bytes long; the limit is {TEXT_MAX} bytes", text.len()))
         })
     }
 }

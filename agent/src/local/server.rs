@@ -105,7 +105,7 @@ async fn answer(
             read?;
             reply(&line, &messages, state_dir).await
         }
-        Err(_) => refused("BAD_REQUEST", "the request did not end within 5 s"),
+        Err(_) => refused("BAD_REQUEST", "the request was not received in full within 5 s"),
     };
     let mut bytes = reply.to_string().into_bytes();
     bytes.push(b'\n');
@@ -137,12 +137,12 @@ async fn reply(
     if !line.ends_with(b"\n") {
         return refused(
             "BAD_REQUEST",
-            format!("the request is cut off, or longer than {} KiB", REQUEST_MAX >> 10),
+            format!("the request is truncated or longer than {} KiB", REQUEST_MAX >> 10),
         );
     }
     let request = match serde_json::from_slice::<SignedRequest>(line) {
         Ok(request) => request,
-        Err(error) => return refused("BAD_REQUEST", format!("the request can't be read: {error}")),
+        Err(error) => return refused("BAD_REQUEST", format!("invalid request: {error}")),
     };
     let bound = if request.request == AgentRequest::Save { SAVE_TIMEOUT } else { ANSWER_TIMEOUT };
     timeout(bound, ask(request, messages, state_dir)).await.unwrap_or_else(|_| {
@@ -158,7 +158,7 @@ fn refused(code: &str, sentence: impl Into<String>) -> serde_json::Value {
     serde_json::json!(ReplyDocument::new(false, code, sentence))
 }
 
-/// The status document; `None` if the agent is ending.
+/// The status document; `None` if the agent is shutting down.
 pub(crate) async fn status(
     messages: &mpsc::Sender<AgentMessage>,
     state_dir: &Path,
@@ -176,7 +176,7 @@ pub(crate) async fn ask(
     messages: &mpsc::Sender<AgentMessage>,
     state_dir: &Path,
 ) -> serde_json::Value {
-    let ending = || refused("ENDING", "the agent is ending");
+    let ending = || refused("ENDING", "the agent is shutting down");
     if request == AgentRequest::Status {
         return status(messages, state_dir)
             .await
@@ -264,7 +264,7 @@ fn command(request: AgentRequest, seats: &[core::MemberStatus], now: u64) -> Opt
         AgentRequest::Rename { old, new } => Command::Rename { old, new },
         AgentRequest::Save => Command::Save,
         AgentRequest::Adopt { sha256, inc, by, because, said } => {
-            tracing::info!(sha256, by, because, "an operator adopts a snapshot");
+            tracing::info!(sha256, by, because, "an operator requested adoption of a snapshot");
             Command::Adopt { sha256: Digest::parse(&sha256)?, inc, by, because, unix_time: said }
         }
         AgentRequest::Pause { because } => Command::Pause { because, until: None },

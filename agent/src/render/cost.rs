@@ -36,13 +36,13 @@ pub fn cost_text(cost: &CostDocument) -> String {
         ("COUNTED FOR", Align::Right),
     ];
     let unknown = if cost.members.iter().any(|member| member.per_hour.is_none()) {
-        "\nAn agent with dashes is left out: it does not run, or its version counts no requests."
+        "\nAgents shown with dashes are excluded: they are not running, or their version does not count requests."
     } else {
         ""
     };
     format!(
-        "The agents' requests cost about {:.2} USD a month. In an hour they make:\n\n{}\n\n\
-         These are list prices of us-east-1, without storage and transfer.{unknown}",
+        "The agents' requests cost about {:.2} USD a month. Requests per hour:\n\n{}\n\n\
+         Based on us-east-1 list prices, excluding storage and transfer.{unknown}",
         cost.usd_per_month,
         table(head, cost.members.iter().map(row).collect())
     )

@@ -59,13 +59,13 @@ pub fn metrics_text(status: &StatusDocument) -> String {
         "Whether an operator paused automation.",
         known.then_some(status.paused.is_some().into()),
     );
-    page.gauge("parked", "Whether an attempt waits; the label tells for what.");
+    page.gauge("parked", "Whether an attempt is parked; the label says what it is waiting for.");
     let parked = status.parked.as_deref();
     page.sample("parked", &[("for", parked.unwrap_or(""))], u64::from(parked.is_some()));
     if !status.alarms.is_empty() {
         page.gauge(
             "etcd_alarm",
-            "An alarm of etcd, which accepts no writes until it ends; `requorum explain` tells what to do.",
+            "An active etcd alarm. etcd rejects writes until it is cleared; see `requorum explain`.",
         );
     }
     for alarm in &status.alarms {
@@ -108,7 +108,7 @@ fn cluster(page: &mut Page, status: &StatusDocument, overview: &OverviewDocument
     if let Some(protection) = &overview.protection {
         let help = "Whether the agents would restore a lost quorum from a recent snapshot.";
         page.one("protected", help, Some(protection.protected.into()));
-        let help = "The age of the oldest write that is in no snapshot; 0: there is none.";
+        let help = "The age of the oldest write that is not in a snapshot; 0 if there is none.";
         page.one("unsaved_seconds", help, protection.unsaved_seconds);
         page.gauge("unprotected_reason", "Why the cluster is not protected.");
         for reason in &protection.reasons {
@@ -117,23 +117,23 @@ fn cluster(page: &mut Page, status: &StatusDocument, overview: &OverviewDocument
     }
     page.one(
         "operator_needed",
-        "Whether `requorum status` asks anything of an operator.",
+        "Whether operator action is required; see `requorum status`.",
         Some((!overview.asked.is_empty()).into()),
     );
     page.one(
         "next_step_timestamp_seconds",
-        "When the agents take their next step, if a timer decides that.",
+        "When the agents take their next step, if it depends on a timer.",
         overview.next.due,
     );
-    page.one("pause_end_timestamp_seconds", "When the pause ends by itself.", status.paused_until);
+    page.one("pause_end_timestamp_seconds", "When the pause expires.", status.paused_until);
     page.one(
         "unsaved_since_timestamp_seconds",
-        "Since when there are writes that no snapshot holds.",
+        "The time of the oldest write that is not in a snapshot.",
         status.unsaved_since,
     );
     page.one(
         "unpruned_since_timestamp_seconds",
-        "When snapshots were last pruned; if never, when the history was begun.",
+        "When snapshots were last pruned; if never, when the history started.",
         status.unpruned_since,
     );
 }
@@ -149,14 +149,14 @@ fn nodes(page: &mut Page, overview: &OverviewDocument) {
     for (name, disk) in disks() {
         page.sample("old_members_bytes", &[("member", name)], disk.old_bytes);
     }
-    page.gauge("free_bytes", "The free space beside a member's data.");
+    page.gauge("free_bytes", "The free space on a member's data volume.");
     for (name, free) in disks().filter_map(|(name, disk)| Some((name, disk.free?))) {
         page.sample("free_bytes", &[("member", name)], free);
     }
 }
 
 fn members(page: &mut Page, members: &[MemberDocument]) {
-    page.gauge("member_vote", "The last vote of a member; 0: it is too old to count.");
+    page.gauge("member_vote", "The last vote of a member; 0 if the vote is stale.");
     for member in members {
         if let Some(vote) = &member.vote {
             page.sample(
@@ -181,7 +181,7 @@ fn snapshots(page: &mut Page, status: &StatusDocument) {
     );
     page.one(
         "newest_snapshot_timestamp_seconds",
-        "When that snapshot was saved, in seconds since 1970.",
+        "When this agent saved its newest snapshot, in Unix time.",
         newest.and_then(|newest| newest.taken),
     );
     let rehearsed = status.rehearsed.as_ref();
@@ -192,12 +192,12 @@ fn snapshots(page: &mut Page, status: &StatusDocument) {
     );
     page.one(
         "rehearsal_revision",
-        "Revision of the snapshot in that rehearsal.",
+        "Revision of the snapshot in the last rehearsal.",
         rehearsed.map(|rehearsed| rehearsed.revision),
     );
     page.one(
         "rehearsal_timestamp_seconds",
-        "When that rehearsal was made, in seconds since 1970.",
+        "When the last rehearsal ran, in Unix time.",
         rehearsed.map(|rehearsed| rehearsed.when),
     );
 }

@@ -61,7 +61,7 @@ pub fn raw(text: &str) {
     if why.kind() == io::ErrorKind::BrokenPipe {
         process::exit(UNREAD);
     }
-    print_error(format!("requorum: the answer could not be written: {why}"));
+    print_error(format!("requorum: cannot write the output: {why}"));
     process::exit(i32::from(Code::Failed as u8));
 }
 
@@ -69,7 +69,7 @@ fn print(text: impl Display) {
     raw(&format!("{text}\n"));
 }
 
-/// Writes a line to stderr. It is no error if stderr is closed.
+/// Writes a line to stderr. A closed stderr is ignored.
 fn print_error(text: impl Display) {
     terminal::end_progress();
     let _ = writeln!(io::stderr(), "{text}");
@@ -130,8 +130,8 @@ pub fn saved_text(saved: &SavedDocument) -> String {
     if let Some(doubt) = &saved.doubt {
         let _ = write!(
             text,
-            "\n  it is doubtful ({doubt}): no restore uses it by itself, and snapshot.db was not renewed; \
-             if you know that it is right: requorum snapshot adopt {key} --force {doubt} --because TEXT"
+            "\n  it is doubtful ({doubt}): it will not be restored automatically, and snapshot.db was not updated; \
+             if you are sure that it is correct: requorum snapshot adopt {key} --force {doubt} --because TEXT"
         );
     }
     text
@@ -185,7 +185,7 @@ pub fn next_round(is_first: bool, output: OutputFormat) {
     }
 }
 
-/// Shows how far long work has come, on stderr. `round` counts the calls.
+/// Shows progress on stderr. `round` counts the calls.
 pub fn progress(progress: &ProgressDocument, round: u64, output: OutputFormat) {
     if output == OutputFormat::Table {
         terminal::show_progress(&progress.to_string(), round);
@@ -265,7 +265,7 @@ pub fn check_text(check: &CheckDocument) -> String {
     };
     let rows = check.members.iter().map(row).collect();
     let meaning =
-        if check.verdict == "no-quorum-proven" { ": no member answers with a quorum" } else { "" };
+        if check.verdict == "no-quorum-proven" { ": no member reports a quorum" } else { "" };
     let mut text = format!("{}{meaning}\n\n{}", check.verdict, table(head, rows));
     for alarm in &check.alarms {
         let _ = write!(text, "\n\n{}: {}", alarm.says, alarm.cure);

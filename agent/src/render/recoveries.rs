@@ -15,8 +15,8 @@ use crate::{
 /// `history` as a table, the oldest event first. `is_recovery`: times are counted from the first event.
 pub(super) fn history_text(history: &HistoryDocument, is_recovery: bool) -> String {
     let Some(first) = history.events.first() else {
-        let what = if is_recovery { "no restore, restart or replacement" } else { "nothing" };
-        return format!("{what} is on record since {}", moment(history.began));
+        let what = if is_recovery { "no restore, restart or replacement" } else { "no events" };
+        return format!("{what} recorded since {}", moment(history.began));
     };
     let head = [
         (if is_recovery { "AFTER" } else { "TIME" }, Align::Left),
@@ -58,7 +58,7 @@ pub(super) fn dry_run_text(dry_run: &DryRunDocument) -> String {
     ];
     lines.extend(dry_run.estimate.zip(dry_run.measured_ms).map(|(estimate, measured)| {
         let text = format!(
-            "about {} without clients; this node has just read and checked the snapshot in {:.1}s",
+            "about {} of downtime; this node read and verified the snapshot in {:.1}s",
             duration(estimate),
             measured as f64 / 1000.0
         );
@@ -71,12 +71,12 @@ pub(super) fn dry_run_text(dry_run: &DryRunDocument) -> String {
     let obstacles: Vec<_> =
         dry_run.obstacles.iter().map(|it| (it.code.as_str(), it.text.clone())).collect();
     let end = if obstacles.is_empty() {
-        "Nothing prevents it. To do it, replace --dry-run with --because TEXT.".into()
+        "Nothing blocks this restore. To run it, replace --dry-run with --because TEXT.".into()
     } else {
-        format!("This prevents it:\n{}", labelled(&obstacles))
+        format!("Blocked by:\n{}", labelled(&obstacles))
     };
     format!(
-        "A dry run; nothing was changed.\n\n{}\n\n{}\n\n{end}",
+        "Dry run; nothing was changed.\n\n{}\n\n{}\n\n{end}",
         labelled(&lines),
         labelled(&nodes.collect::<Vec<_>>())
     )

@@ -115,7 +115,7 @@ pub fn pruned_text(pruned: &PruneDocument) -> String {
     let kept = pruned.snapshots.iter().filter(|verdict| verdict.kept).count();
     let mut text = table(head, rows.collect());
     for key in &pruned.garbage {
-        let _ = write!(text, "\n  data that no snapshot needs, {gone}: {key}");
+        let _ = write!(text, "\n  unreferenced data, {gone}: {key}");
     }
     for refused in &pruned.refused {
         let _ = write!(text, "\n  could not be deleted: {}: {}", refused.key, refused.because);

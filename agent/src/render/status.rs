@@ -1,7 +1,6 @@
 //! `status` and `explain` as text.
 //!
-//! Both begin with the same three answers: what is wrong, what the agents do next and when, and what is asked of the
-//! reader. `status` adds a table of the members, and `explain` all reasons and evidence.
+//! Both begin with the same three answers: what is wrong, what the agents do next and when, and whether action is required. `status` adds a table of the members, and `explain` all reasons and evidence.
 
 use super::{
     snapshots::adopted_text,
@@ -18,7 +17,7 @@ use crate::{
 };
 use protocol::reason::ReasonCode;
 
-/// Reasons that need no operator, and that `status` shows all the same.
+/// Reasons that need no operator, but that `status` still shows.
 const NOTED: [ReasonCode; 7] = [
     ReasonCode::Retrying,
     ReasonCode::Unable,
@@ -63,7 +62,8 @@ pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
     if status.pace.as_deref() == Some("slow") {
         facts.push((
             "pace",
-            "slow, because all is well: what other nodes report may be minutes old".into(),
+            "slow, because the cluster is healthy: reports from other nodes may be minutes old"
+                .into(),
         ));
     }
     facts.push(("cluster", cluster(status)));
@@ -80,7 +80,7 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
         overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
     if !reasons.is_empty() {
         parts.push(format!(
-            "What the agents say (docs/troubleshooting.md has each code):\n{}",
+            "Reasons reported by the agents (see docs/troubleshooting.md for each code):\n{}",
             labelled(&reasons)
         ));
     }
@@ -91,7 +91,7 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
         .map(|(member, seen)| (member.name.as_str(), evidence(member, seen, overview.now)))
         .collect();
     if !votes.is_empty() {
-        parts.push(format!("What is known of the members:\n{}", labelled(&votes)));
+        parts.push(format!("Members:\n{}", labelled(&votes)));
     }
     let mut facts = records(status);
     facts.extend(
@@ -130,7 +130,7 @@ fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) 
             || "until `requorum resume`".into(),
             |until| format!("for another {}", duration(until.saturating_sub(overview.now))),
         );
-        ("paused", format!("no restore or replacement begins {end}: {because}"))
+        ("paused", format!("no restore or replacement will start {end}: {because}"))
     }));
     lines.extend(overview.asked.iter().map(|text| ("you", text.clone())));
     if overview.asked.is_empty() {
@@ -140,7 +140,7 @@ fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) 
     format!("{state}: {}\n\n{}", one_line(&overview.summary), labelled(&lines))
 }
 
-/// What an operator may do all the same.
+/// An optional action for the operator.
 fn hint(overview: &OverviewDocument) -> &'static str {
     let waits = overview.reasons.iter().any(|it| it.reason.code == ReasonCode::ReplaceWaits.name());
     match overview.next.step.as_str() {
@@ -173,7 +173,7 @@ fn members(status: &StatusDocument, overview: &OverviewDocument, colours: Colour
     ];
     let row = |(member, seen): (&MemberDocument, &MemberOverview)| {
         let is_lost = member.vote.as_deref() == Some("data-lost");
-        // a short save is no news
+        // a short save is not worth showing
         let progress =
             seen.progress.as_ref().filter(|it| it.elapsed_ms >= 1000).map(ToString::to_string);
         [
@@ -207,7 +207,7 @@ fn evidence(member: &MemberDocument, seen: &MemberOverview, now: u64) -> String 
         Some(&seen.detail).filter(|detail| !detail.is_empty()).map(|detail| format!(": {detail}"));
     let vote = match &member.vote {
         Some(vote) if member.fresh => format!("it reports `{vote}`"),
-        Some(vote) => format!("its last report was `{vote}`, and is too old to count"),
+        Some(vote) => format!("its last report, `{vote}`, is stale"),
         None => "it has never reported".into(),
     };
     let fence = member.fence.as_ref().map(|fence| format!(", fence `{fence}`"));
@@ -235,7 +235,7 @@ fn snapshots(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
         format!("revision {}{}", snapshot.revision, taken.unwrap_or_default())
     });
     let none = status.uid.as_ref().map(|_| {
-        "no running agent has saved one; `requorum snapshot ls` looks into the bucket".into()
+        "no running agent has saved one; `requorum snapshot ls` lists those in the bucket".into()
     });
     let rehearsals = overview.members.iter().filter_map(|member| {
         let disk = member.disk.as_ref()?;
@@ -251,7 +251,7 @@ fn snapshots(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
 fn old_data(member: &MemberOverview, now: u64) -> Option<String> {
     let disk = member.disk.as_ref().filter(|disk| disk.old_members > 0)?;
     let fate = match (&disk.old_kept, disk.old_due) {
-        (Some(why), _) => format!("; one stays until you delete it, {why}"),
+        (Some(why), _) => format!("; one is kept until you delete it, {why}"),
         (None, Some(due)) => format!("; removed in {}", duration(due.saturating_sub(now))),
         (None, None) => String::new(),
     };
@@ -288,7 +288,7 @@ fn cluster(status: &StatusDocument) -> String {
     )
 }
 
-/// What an agent of the first release tells, until it is restarted after an upgrade.
+/// The status from an agent of the first release, until it is restarted after an upgrade.
 fn of_earlier_agent(status: &StatusDocument) -> String {
     let vote = |member: &MemberDocument| match &member.vote {
         Some(vote) if member.fresh => vote.clone(),

@@ -5,7 +5,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-/// Whether the cursor stands behind a line of progress.
+/// Whether the cursor is at the end of a progress line.
 static SHOWS_PROGRESS: AtomicBool = AtomicBool::new(false);
 
 /// Whether words are coloured. A colour only repeats what the word says.

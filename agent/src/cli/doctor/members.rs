@@ -28,7 +28,7 @@ fn compare_record(settings: &Settings, ctrl: &ClusterRecord, held: Option<SeatId
     if let Some(Seat { name: old, .. }) =
         held.and_then(|held| ctrl.seat(held)).filter(|seat| seat.name != *name)
     {
-        let says = format!("this machine is on record as {old}, but ETCD_NAME says {name}");
+        let says = format!("this machine is registered as {old}, but ETCD_NAME is {name}");
         return Finding::new("record", CheckOutcome::Failure, says).next(format!(
             "correct ETCD_NAME, or if the node was renamed: requorum rename {old} {name}"
         ));
@@ -36,7 +36,7 @@ fn compare_record(settings: &Settings, ctrl: &ClusterRecord, held: Option<SeatId
     let pairs = |seats: &[Seat]| {
         seats.iter().map(|seat| format!("{}={}", seat.name, seat.peer_url)).collect()
     };
-    let next = "correct ETCD_INITIAL_CLUSTER if it is out of date; `requorum explain` shows whether more is to do";
+    let next = "correct ETCD_INITIAL_CLUSTER if it is out of date; `requorum explain` shows whether further action is required";
     compare(("record", "the cluster record"), &pairs(&settings.seats), &pairs(&ctrl.seats), next)
 }
 
@@ -67,7 +67,7 @@ fn compare(
         return Finding::new(
             what,
             CheckOutcome::Ok,
-            format!("ETCD_INITIAL_CLUSTER agrees with {other}"),
+            format!("ETCD_INITIAL_CLUSTER matches {other}"),
         );
     }
     Finding::new(what, CheckOutcome::Warning, differences.join("; ")).next(next)

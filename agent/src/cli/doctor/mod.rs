@@ -23,7 +23,7 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
     let findings = match &context.settings {
         Ok(settings) => check_all(context, settings).await,
         Err(problem) => {
-            let rest = "nothing else was checked, because that needs valid settings";
+            let rest = "skipped: the other checks require valid settings";
             vec![
                 Finding::of("settings", CheckOutcome::Failure, problem.clone()),
                 Finding::new("the rest", CheckOutcome::Unknown, rest),
@@ -70,7 +70,7 @@ fn settings_finding(context: &Context<'_>, settings: &Settings) -> Finding {
     let rows = shown(settings, &context.values);
     let origins: BTreeSet<String> = rows.into_iter().filter_map(|row| row.origin).collect();
     let origins = origins.into_iter().collect::<Vec<_>>().join(", ");
-    Finding::new("settings", CheckOutcome::Ok, format!("valid; they come from: {origins}"))
+    Finding::new("settings", CheckOutcome::Ok, format!("valid; read from: {origins}"))
 }
 
 fn conclude(document: &DoctorDocument) -> Result<(), Problem> {
@@ -78,17 +78,18 @@ fn conclude(document: &DoctorDocument) -> Result<(), Problem> {
     let (code, sentence) = match document.verdict {
         CheckOutcome::Ok => return Ok(()),
         CheckOutcome::Warning => {
-            (Code::Warned, format!("an agent can work here; warnings: {count}"))
+            (Code::Warned, format!("this node is ready for the agent; warnings: {count}"))
         }
         CheckOutcome::Unknown => (
             Code::Unseen,
             format!(
-                "it is not known whether an agent can work here; checks without a result: {count}"
+                "cannot determine whether this node is ready for the agent; inconclusive checks: {count}"
             ),
         ),
         CheckOutcome::Failure => {
-            (Code::Unfit, format!("an agent can't do all of its work here; failures: {count}"))
+            (Code::Unfit, format!("this node is not ready for the agent; failures: {count}"))
         }
     };
-    Err(Problem::new(code, sentence).next("fix that, then run requorum doctor again"))
+    Err(Problem::new(code, sentence)
+        .next("fix the reported problems, then run requorum doctor again"))
 }

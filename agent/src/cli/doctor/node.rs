@@ -34,7 +34,7 @@ pub(super) async fn tools(context: &Context<'_>, settings: &Settings) -> Finding
 /// Checks that etcd's unit has the gate.
 pub(super) async fn unit(context: &Context<'_>, settings: &Settings) -> Finding {
     let EtcdOwner::Systemd(unit) = &settings.owner else {
-        let says = "none: the agent starts etcd itself; if systemd is to start it, set REQUORUM_SERVICE=systemd";
+        let says = "none: the agent starts etcd itself; to have systemd start it, set REQUORUM_SERVICE=systemd";
         return Finding::new("unit", CheckOutcome::Ok, says);
     };
     match context.factory.unit(settings).await {
@@ -43,8 +43,8 @@ pub(super) async fn unit(context: &Context<'_>, settings: &Settings) -> Finding 
         }
         Ok(bound) => {
             let says = format!(
-                "{} and {} are bound to one another, as in kube-aws's units: if the gate leaves a start to the agent, \
-                 systemctl ends with \"job canceled\", but etcd starts all the same",
+                "{} and {} are bound to each other, as in kube-aws's units: when the gate defers a start to the agent, \
+                 systemctl reports \"job canceled\", but etcd still starts",
                 unit.name,
                 bound.join(", ")
             );
@@ -56,8 +56,7 @@ pub(super) async fn unit(context: &Context<'_>, settings: &Settings) -> Finding 
             Finding::new("unit", CheckOutcome::Warning, says).next(cure)
         }
         Err(NotOwned::Unknown(error)) => {
-            let says =
-                format!("it could not be checked whether {} has the gate: {error}", unit.name);
+            let says = format!("could not check whether {} has the gate: {error}", unit.name);
             Finding::new("unit", CheckOutcome::Unknown, says).next("systemctl is-system-running")
         }
         Err(error @ NotOwned::Unfit(_)) => {
@@ -70,12 +69,12 @@ pub(super) async fn unit(context: &Context<'_>, settings: &Settings) -> Finding 
 pub(super) async fn start(context: &Context<'_>, settings: &Settings) -> Finding {
     match context.factory.conflict(settings).await {
         None if context.factory.unit(settings).await.is_err() => {
-            let says = "etcd's flags can only be checked once its unit is right";
+            let says = "etcd's flags can only be checked once its unit is fixed";
             Finding::new("start", CheckOutcome::Unknown, says)
         }
-        None => Finding::new("start", CheckOutcome::Ok, "no flag of etcd prevents a restore"),
+        None => Finding::new("start", CheckOutcome::Ok, "no etcd flag prevents a restore"),
         Some(conflict) => {
-            let says = format!("no restore can use this node: {conflict}");
+            let says = format!("this node can't take part in a restore: {conflict}");
             Finding::new("start", CheckOutcome::Failure, says)
         }
     }
@@ -90,7 +89,7 @@ pub(super) fn disks(context: &Context<'_>, settings: &Settings) -> Vec<Finding> 
         }
         Err(error) => {
             let says = format!(
-                "the directories of etcd's data and of the agent's state can't be checked: {error}"
+                "cannot check etcd's data directory and the agent's state directory: {error}"
             );
             vec![Finding::new("disks", CheckOutcome::Unknown, says).next("run it as root")]
         }
@@ -103,25 +102,26 @@ fn data_dir(dir: &Path, disks: &DiskFacts) -> Finding {
     let finding = |outcome, says: String| Finding::new("data dir", outcome, says);
     let dir = dir.display();
     let Some(owner) = disks.owner else {
-        let says = format!("{dir} does not exist, which is right only if this node never ran etcd");
+        let says =
+            format!("{dir} does not exist, which is expected only if this node has never run etcd");
         return finding(CheckOutcome::Warning, says).next("mount its volume, if it has one");
     };
     match (disks.member_owner, disks.writable) {
         (Some(member), _) if member != owner && member != 0 => {
             let says = format!(
-                "{dir} belongs to uid {owner}, but etcd's data in it to uid {member}, which could not read restored \
-                 data"
+                "{dir} is owned by uid {owner}, but etcd's data in it is owned by uid {member}, which would be unable \
+                 to read restored data"
             );
             finding(CheckOutcome::Failure, says).next(format!("chown {member} {dir}"))
         }
-        (_, Some(true)) => finding(CheckOutcome::Ok, format!("{dir} belongs to uid {owner}")),
+        (_, Some(true)) => finding(CheckOutcome::Ok, format!("{dir} is owned by uid {owner}")),
         (_, Some(false)) => {
             let says =
                 format!("{dir} or the agent's state directory is on a read-only file system");
             finding(CheckOutcome::Failure, says).next(format!("findmnt --target {dir}"))
         }
         (_, None) => {
-            let says = format!("this user can't find out whether {dir} can be written to");
+            let says = format!("cannot check as this user whether {dir} is writable");
             finding(CheckOutcome::Unknown, says).next("run it as root")
         }
     }
@@ -131,7 +131,7 @@ fn data_dir(dir: &Path, disks: &DiskFacts) -> Finding {
 fn free_space(dir: &Path, disks: &DiskFacts) -> Finding {
     let needed = space::needed_to_restore(disks.database);
     let says = format!(
-        "a restore needs space beside etcd's data: {}",
+        "a restore needs free space on etcd's data volume: {}",
         space::free_and_needed(disks.free, needed)
     );
     if disks.free >= needed {
@@ -152,7 +152,7 @@ fn state_dir(dir: &Path, disks: &DiskFacts) -> Finding {
     let says = format!(
         "{dir} and etcd's data are on the same file system: if it is lost, the agent's stored state is lost too"
     );
-    let cure = "put etcd's data on a volume of its own, or REQUORUM_STATE_DIR on another disk";
+    let cure = "put etcd's data on a dedicated volume, or REQUORUM_STATE_DIR on another disk";
     Finding::new("memory", CheckOutcome::Warning, says).next(cure)
 }
 
@@ -173,11 +173,11 @@ pub(super) async fn etcd(context: &Context<'_>, settings: &Settings) -> Finding 
         Err(problem) => Finding::of("etcd", outcome, problem),
         Ok(_) if holds_no_member(context, settings) => {
             let dir = settings.data_dir.display();
-            let says = format!("etcd answers at {url}, but {dir} holds no data of etcd");
+            let says = format!("etcd answers at {url}, but {dir} contains no etcd data");
             Finding::new("etcd", CheckOutcome::Failure, says)
                 .next(
-                    "set ETCD_DATA_DIR to the directory that etcd uses (`ps -o args -C etcd`). If that is the one, its \
-                     data was deleted: run `requorum save`, and do not stop etcd before",
+                    "set ETCD_DATA_DIR to the directory that etcd uses (`ps -o args -C etcd`). If it is already correct, \
+                     the data was deleted: run `requorum save` before you stop etcd",
                 )
         }
         Ok(status) => running(&status.version, status.linearizable, &status.alarms, &url),
@@ -190,13 +190,12 @@ fn running(version: &str, has_quorum: bool, alarms: &[Alarm], url: &str) -> Find
     let finding = |outcome, rest: &str| {
         Finding::new("etcd", outcome, format!("etcd {version} answers at {url}{rest}"))
     };
-    let upgrade = "upgrade etcd, one member after the other";
+    let upgrade = "upgrade etcd, one member at a time";
     if !supports_restore(version) {
-        let rest = ", but only data of 3.5.10 or newer can be restored safely";
+        let rest = ", but its data can't be restored safely: 3.5.13 or newer is required";
         finding(CheckOutcome::Failure, rest).next(upgrade)
     } else if !supports_quarantine(version) {
-        let rest =
-            ", but a restored member needs 3.5.13 or newer; snapshots are taken all the same";
+        let rest = ", but a restored member needs 3.5.13 or newer; snapshots are still taken";
         finding(CheckOutcome::Failure, rest).next(upgrade)
     } else if !has_quorum {
         finding(CheckOutcome::Warning, " but has no quorum").next("requorum check")
@@ -207,7 +206,7 @@ fn running(version: &str, has_quorum: bool, alarms: &[Alarm], url: &str) -> Find
         };
         finding(CheckOutcome::Warning, rest).next(kind.cure())
     } else if !keeps_promotions(version) {
-        let rest = "; before 3.5.26 an upgrade to 3.6 makes promoted members learners again";
+        let rest = "; before 3.5.26 an upgrade to 3.6 turns promoted members back into learners";
         finding(CheckOutcome::Warning, rest)
             .next("upgrade all members to 3.5.26 or newer before 3.6")
     } else {
@@ -249,7 +248,7 @@ mod tests {
     #[test]
     fn an_old_etcd_is_told_what_it_lacks() {
         for (version, outcome, named) in [
-            ("3.5.9", CheckOutcome::Failure, "3.5.10"),
+            ("3.5.9", CheckOutcome::Failure, "restored safely: 3.5.13"),
             ("3.5.12", CheckOutcome::Failure, "3.5.13"),
             ("3.5.25", CheckOutcome::Warning, "3.5.26"),
             ("3.5.26", CheckOutcome::Ok, "has a quorum"),

@@ -36,7 +36,7 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
     let (ports, bucket) = match opened.await {
         Ok(both) => both,
         Err(problem) => {
-            let asked = "not checked, because that needs the settings for AWS";
+            let asked = "not checked: valid AWS settings are required";
             return vec![
                 Finding::of("aws", CheckOutcome::Failure, problem),
                 Finding::new("stores", CheckOutcome::Unknown, asked),
@@ -69,7 +69,7 @@ async fn check_cloud(cloud: Option<&dyn Cloud>, settings: &Settings) -> Option<F
     Some(match cloud?.instance_states(&settings.instance, &[]).await {
         Ok(_) => Finding::new("cloud", CheckOutcome::Ok, "EC2 shows this machine as running"),
         Err(error) => {
-            let says = format!("EC2 can't be asked about machines: {error}");
+            let says = format!("cannot query EC2 for instance states: {error}");
             let cure = "allow ec2:DescribeInstances, or set REQUORUM_CLOUD=off";
             Finding::new("cloud", CheckOutcome::Unknown, says).next(cure)
         }
@@ -111,7 +111,7 @@ async fn check_bucket(
         finding(
             "listing",
             listed,
-            "objects can be listed, so a missing object is told from a forbidden one",
+            "objects can be listed, so a missing object can be distinguished from denied access",
             "allow s3:ListBucket on the bucket itself, without a condition",
         ),
         finding(
@@ -144,12 +144,14 @@ async fn check_lifecycle(bucket: &dyn BucketChecks, settings: &Settings) -> Find
         Ok(rules) if rules.is_empty() => fine("no rule deletes or archives the cluster's objects"),
         Ok(rules) => {
             let rules = rules.iter().map(described).collect::<Vec<_>>().join("; ");
-            let says = format!("{rules}: a restore may need a snapshot or a plan that is older");
-            let next = format!("exclude {folder} there, and use `requorum snapshot prune` instead");
+            let says = format!("{rules}: a restore may need an older snapshot or plan");
+            let next = format!(
+                "exclude {folder} from the rule, and use `requorum snapshot prune` instead"
+            );
             Finding::new("lifecycle", CheckOutcome::Warning, says).next(next)
         }
         Err(StoreError::Forbidden(_)) => fine(unchecked)
-            .next("allow s3:GetLifecycleConfiguration on the bucket, if you want that"),
+            .next("allow s3:GetLifecycleConfiguration on the bucket to enable this check"),
         Err(error) => Finding { because: Some(error.to_string()), ..fine(unchecked) },
     }
 }
@@ -185,11 +187,10 @@ async fn check_versions(
             "the bucket keeps old versions of its objects",
         ),
         Ok(false) => {
-            let says =
-                "the bucket keeps no old versions: what is overwritten or deleted is gone at once";
+            let says = "the bucket keeps no old versions: overwritten or deleted objects can't be recovered";
             let cure = format!(
                 "aws s3api put-bucket-versioning --bucket {} --versioning-configuration Status=Enabled, and add \
-                 the lifecycle rules of docs/aws.md",
+                 the lifecycle rules from docs/aws.md",
                 settings.bucket
             );
             Finding::new("versions", CheckOutcome::Warning, says).next(cure)
@@ -226,7 +227,8 @@ async fn check_table(ports: &Ports, kind: LockKind, settings: &Settings) -> Find
         }
         LockKind::S3 if settings.allows_not_atomic => "the bucket holds the lock table".to_owned(),
         LockKind::S3 => {
-            "the bucket can hold the lock table: only one of several racing writers wins".to_owned()
+            "the bucket can hold the lock table: only one of several concurrent writes succeeds"
+                .to_owned()
         }
     };
     let locks = &ports.registry;
@@ -239,10 +241,10 @@ async fn check_table(ports: &Ports, kind: LockKind, settings: &Settings) -> Find
     match (probed, replicas) {
         (Err(error), _) => probe_finding("table", &error),
         (Ok(()), Ok(regions)) if regions.is_empty() => fine(says),
-        // the test waits less long for this answer
+        // the probe has a shorter timeout for this request
         (Ok(()), Ok(regions)) => probe_finding("table", &ProbeError::Global { regions }),
         (Ok(()), Err(StoreError::Forbidden(_))) => {
-            fine(unchecked).next("allow dynamodb:DescribeTable on the table, if you want that")
+            fine(unchecked).next("allow dynamodb:DescribeTable on the table to enable this check")
         }
         (Ok(()), Err(error)) => Finding { because: Some(error.to_string()), ..fine(unchecked) },
     }

@@ -47,10 +47,10 @@ pub(super) fn policy(
     let s3_region = settings.s3.region.as_deref().unwrap_or(region);
     let key = match (which, key) {
         (Policy::AgentKms, None) => {
-            let sentence = "REQUORUM_S3_SSE_KMS_KEY_ID names no key, but the agents also need this policy \
+            let sentence = "REQUORUM_S3_SSE_KMS_KEY_ID is not set, but the agents also need this policy \
                  if the bucket has a default KMS key";
             let next = format!(
-                "aws s3api get-bucket-encryption --bucket {}, and give its KMSMasterKeyID with --kms-key",
+                "aws s3api get-bucket-encryption --bucket {}, and pass its KMSMasterKeyID with --kms-key",
                 settings.bucket
             );
             return Err(Problem::new(Code::Usage, sentence).next(next));

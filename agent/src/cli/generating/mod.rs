@@ -79,8 +79,8 @@ pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem>
         Generate::Iam { policy, account, region, kms_key } => {
             let settings = context.settings()?;
             let region = region.as_ref().ok_or_else(|| {
-                Problem::new(Code::Usage, "the region of the bucket and the table is not known")
-                    .next("give it with --region, or set AWS_REGION")
+                Problem::new(Code::Usage, "the region of the bucket and the table is not set")
+                    .next("pass --region, or set AWS_REGION")
             })?;
             let configured =
                 context.values.get("REQUORUM_S3_SSE_KMS_KEY_ID").map(|key| key.value.as_str());

@@ -84,7 +84,7 @@ impl TriedSource {
             Some(key) => {
                 catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
             }
-            None => Err("the cluster has no snapshot; `requorum save` makes one".into()),
+            None => Err("the cluster has no snapshot; `requorum save` creates one".into()),
         };
         Self {
             name: key.map_or("none", String::as_str).into(),
@@ -125,7 +125,7 @@ pub(super) async fn try_out(
     Ok(source)
 }
 
-/// Asks the agent what would become of the request, and prints all.
+/// Asks the agent how it would handle the request, and prints the result.
 pub(super) async fn show(
     context: &Context<'_>,
     catalog: &SnapshotCatalog,
@@ -178,8 +178,10 @@ pub(super) async fn show(
     render::dry_run(&document, context.output);
     match document.obstacles.first() {
         None => Ok(()),
-        Some(first) => Err(Problem::new(Code::Refused, "this restore would not take place now")
-            .because(&first.code)),
+        Some(first) => {
+            Err(Problem::new(Code::Refused, "this restore is currently blocked")
+                .because(&first.code))
+        }
     }
 }
 
@@ -189,18 +191,16 @@ fn has_data(member: &MemberDocument) -> bool {
 }
 
 fn loses(behind: Option<u64>, age: Option<u64>, survivors: Option<&[&MemberDocument]>) -> String {
-    let since = age.map(|age| format!(" of the last {}", duration(age))).unwrap_or_default();
+    let since = age.map(|age| format!(" from the last {}", duration(age))).unwrap_or_default();
     match (survivors, behind) {
         (Some(survivors), _) => format!(
-            "no write that is on {}: the restore reaches revision {}, because newer data than the snapshot's is saved first",
+            "no write that is on {}: the restore reaches revision {}, because data newer than the snapshot is saved first",
             survivors.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" or "),
             survivors.iter().map(|it| it.revision).max().unwrap_or(0)
         ),
-        (None, Some(0)) => format!("any writes{since}; none is known"),
+        (None, Some(0)) => format!("any writes{since}; none are known"),
         (None, Some(behind)) => format!("the writes{since}: at least {behind} revisions"),
-        (None, None) => {
-            "all that the cluster holds now is replaced by this state, and put aside".into()
-        }
+        (None, None) => "all current data, which is set aside and replaced by this state".into(),
     }
 }
 

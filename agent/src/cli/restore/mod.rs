@@ -23,16 +23,16 @@ pub struct RestoreFlags {
     /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, or a key
     #[arg(long, value_name = "SNAPSHOT")]
     pub from: Option<String>,
-    /// Restore although etcd has a quorum; writes since the snapshot are lost
+    /// Restore even if etcd has a quorum; writes since the snapshot are lost
     #[arg(long)]
     pub rollback: bool,
-    /// Go back to the state that the last restore put aside; writes since that restore are lost
+    /// Go back to the state that the last restore set aside; writes since that restore are lost
     #[arg(long, conflicts_with = "from")]
     pub undo: bool,
     /// Only show what would happen, what would be lost, and what would prevent it
     #[arg(long)]
     pub dry_run: bool,
-    /// Your reason, which is stored
+    /// Reason to record with the command
     #[arg(long, value_parser = super::reason(), required_unless_present = "dry_run")]
     pub because: Option<String>,
 }
@@ -87,6 +87,6 @@ fn refuse_ended(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Pr
     if manifest.inc == source::lineage(&catalog.ctrl) {
         return Ok(());
     }
-    Err(Problem::new(Code::NoSnapshot, format!("{} is from before a restore", manifest.key()))
+    Err(Problem::new(Code::NoSnapshot, format!("{} predates a restore", manifest.key()))
         .next("requorum restore --undo --dry-run, or see docs/snapshots.md#adopt-another-file"))
 }

@@ -59,7 +59,7 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
         }
         if is_undo_useless(ctrl, inc, revision, &catalogue) {
             let text = format!(
-                "there is nothing to undo: the last restore kept the newest state that is known here, revision {revision}"
+                "there is nothing to undo: the last restore kept the newest state known to this node, revision {revision}"
             );
             return Err(
                 refused(&text).next("if another node had newer data, run this command there")
@@ -69,7 +69,7 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
     }
     Err(Problem::new(
         Code::NoSnapshot,
-        "the state before the last restore is kept neither in the bucket nor on this node",
+        "the state before the last restore was not found in the bucket or on this node",
     )
     .next("run this command on a node that has old members; `requorum status` shows them"))
 }

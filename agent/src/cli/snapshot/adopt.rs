@@ -37,7 +37,7 @@ pub(crate) async fn adopt(
 ) -> Result<(), Problem> {
     if !adoption::is_short(&because) {
         let length = because.len();
-        let text = format!("the reason has {length} bytes; the limit is {BECAUSE_MAX} bytes");
+        let text = format!("the reason is {length} bytes long; the limit is {BECAUSE_MAX} bytes");
         return Err(Problem::new(Code::Usage, text).next("shorten it and run the command again"));
     }
     let catalog = SnapshotCatalog::open(context).await?;
@@ -73,8 +73,8 @@ fn check_doubt(
 ) -> Result<(), Problem> {
     let key = manifest.key();
     if adopting::is_free(&catalog.ctrl, manifest) {
-        return Err(Problem::new(Code::Refused, format!("{key} does not have to be adopted"))
-            .because("restores may use it already")
+        return Err(Problem::new(Code::Refused, format!("{key} does not need to be adopted"))
+            .because("restores can already use it")
             .next("requorum snapshot ls"));
     }
     let Some(doubt) = manifest.doubt else { return Ok(()) };
@@ -83,7 +83,7 @@ fn check_doubt(
     }
     let text = format!("{key} is doubtful: {} ({})", doubt.sentence(), doubt.name());
     Err(Problem::new(Code::Refused, text).next(format!(
-        "requorum snapshot adopt {key} --force {} --because TEXT, if you know that it is right",
+        "requorum snapshot adopt {key} --force {} --because TEXT, if you are sure that it is correct",
         doubt.name()
     )))
 }
@@ -122,7 +122,7 @@ pub(in crate::cli) async fn publish(
     let origin = SnapshotOrigin {
         inc,
         revision: copied.revision,
-        last: EntryId::default(), // its log was another one
+        last: EntryId::default(), // it comes from a different Raft log
         committed: true,
         cluster_id: catalog
             .ctrl
@@ -170,10 +170,7 @@ async fn refuse_own(
     Err(match aside.as_slice() {
         [] => refused.next("requorum snapshot ls"),
         [one, others @ ..] => refused
-            .because(format!(
-                "the file that was at snapshot.db before is kept as {}",
-                aside.join(", ")
-            ))
+            .because(format!("the previous snapshot.db is kept as {}", aside.join(", ")))
             .next(match others {
                 [] => format!("requorum snapshot adopt {one} --because TEXT"),
                 [..] => "requorum snapshot adopt KEY --because TEXT, with one of these".into(),
@@ -187,7 +184,7 @@ fn not_copied(failure: Failure, from: &str) -> Problem {
     let next = if failure.text.ends_with(UNPACK) {
         "unpack it, upload the result, and adopt that"
     } else {
-        "use a file that `etcdctl snapshot save` wrote"
+        "use a file written by `etcdctl snapshot save`"
     };
     let problem = failed(failure, &format!("checking and copying {from}"));
     if is_bad { problem.next(next) } else { problem }
@@ -210,7 +207,7 @@ async fn adopt_foreign(
     if catalog.executor.ports.store.tail(from, 1).await == Ok(None) {
         let text = format!("there is no object {from} in the bucket {}", settings.bucket);
         return Err(Problem::new(Code::NoSnapshot, text)
-            .next("upload the file to that bucket, and give its key"));
+            .next("upload the file to that bucket, and pass its key"));
     }
     render::notice(&format!("downloading and checking {from}"), context.output);
     let refused = |failure| not_copied(failure, from);
@@ -230,7 +227,7 @@ async fn adopt_foreign(
     );
     if !copied.had_digest {
         text = format!(
-            "{text}; it came without a digest: etcd's tools can open it, but nothing else proves its content"
+            "{text}; it has no digest: etcd's tools can open it, but its integrity can't be verified further"
         );
     }
     if inc == catalog.ctrl.inc {
@@ -249,7 +246,7 @@ mod tests {
     #[test]
     fn another_file_is_advised_only_if_this_one_is_wrong() {
         for (kind, next) in [
-            (FailureKind::Bad, "use a file that `etcdctl snapshot save` wrote"),
+            (FailureKind::Bad, "use a file written by `etcdctl snapshot save`"),
             (FailureKind::NoSpace, "requorum doctor"),
             (FailureKind::Unavailable, "requorum doctor"),
         ] {

@@ -13,12 +13,12 @@ use tokio::{fs::File, io::BufReader};
 /// The file appears only when it is complete, and never replaces another.
 pub(super) async fn get(context: &Context<'_>, name: &str, to: &Path) -> Result<(), Problem> {
     if to.symlink_metadata().is_ok() {
-        let text = format!("{} exists already, and is not replaced", to.display());
-        return Err(Problem::new(Code::Usage, text).next("name a file that does not exist"));
+        let text = format!("{} already exists and will not be overwritten", to.display());
+        return Err(Problem::new(Code::Usage, text).next("specify a file that does not exist"));
     }
     let unwritable = |why: io::Error| {
         let problem = Problem::new(Code::Failed, format!("{} can't be written", to.display()));
-        problem.because(why).next("name a file in a directory that exists and has room")
+        problem.because(why).next("specify a file in an existing directory with enough free space")
     };
     let partial =
         TemporaryFile(to.with_extension(format!("{}.part", uuid::Uuid::new_v4().simple())));

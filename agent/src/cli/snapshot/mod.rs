@@ -53,13 +53,13 @@ pub struct PruneOptions {
     /// Keep at least this many of the newest, however old they are
     #[arg(long, value_name = "N", default_value_t = RetentionPolicy::DEFAULT.least)]
     pub(super) least: usize,
-    /// Keep at most this many, as far as the other rules allow
+    /// Keep at most this many, where the other rules allow it
     #[arg(long, value_name = "N")]
     pub(super) most: Option<usize>,
 }
 
 fn time(text: &str) -> Result<u64, String> {
-    seconds(text).ok_or_else(|| "it must be a time such as `90s`, `12h` or `30d`".into())
+    seconds(text).ok_or_else(|| "expected a duration such as `90s`, `12h` or `30d`".into())
 }
 
 /// The verbs for snapshots.
@@ -71,35 +71,35 @@ pub enum SnapshotVerb {
         /// Also list those of earlier incarnations, from before the last restore
         #[arg(long)]
         all: bool,
-        /// List only the newest N, which is fast however many there are
+        /// List only the newest N; fast regardless of the number of snapshots
         #[arg(long, value_name = "N")]
         limit: Option<NonZeroUsize>,
     },
     /// Show one snapshot and the objects that it consists of
     Inspect {
-        /// An id or a key as `ls` shows them, an age such as 2h, or latest, which is the default
+        /// An id or key from `ls`, an age such as 2h, or latest (the default)
         key: Option<String>,
     },
     /// Download a snapshot and check that it is complete and matches its manifest
     Verify {
-        /// An id or a key as `ls` shows them, an age such as 2h, or latest, which is the default
+        /// An id or key from `ls`, an age such as 2h, or latest (the default)
         key: Option<String>,
     },
     /// Write a snapshot as one plain file, which etcdutl and other tools can read
     Get {
-        /// An id or a key as `ls` shows them, an age such as 2h, or latest
+        /// An id or key from `ls`, an age such as 2h, or latest
         key: String,
         /// The file to write; it must not exist
         file: PathBuf,
     },
-    /// Permit restores to use a snapshot that is doubtful, or that this cluster did not make
+    /// Allow restores to use a doubtful snapshot, or one that this cluster did not create
     Adopt {
-        /// An id or a key as `ls` shows them, or the key of any object in the bucket, such as an old snapshot.db
+        /// An id or key from `ls`, or the key of any object in the bucket, such as an old snapshot.db
         key: String,
-        /// How you know that the snapshot is right, which is stored
+        /// Why you trust the snapshot; recorded with the adoption
         #[arg(long, value_parser = super::reason())]
         because: String,
-        /// The doubt that you overrule, as `ls` shows it
+        /// The doubt to override, as shown by `ls`
         #[arg(long, value_name = "DOUBT")]
         force: Option<String>,
     },
@@ -107,7 +107,7 @@ pub enum SnapshotVerb {
     Prune(PruneOptions),
     /// Test a snapshot: restore a copy beside the running member and start etcd with it
     Rehearse {
-        /// An id or a key as `ls` shows them, an age such as 2h, or latest, which is the default
+        /// An id or key from `ls`, an age such as 2h, or latest (the default)
         key: Option<String>,
     },
 }
@@ -117,7 +117,7 @@ pub enum SnapshotVerb {
 pub(super) async fn run(context: &Context<'_>, what: SnapshotVerb) -> Result<(), Problem> {
     let done = match &what {
         SnapshotVerb::Prune(_) => {
-            "what was deleted stays deleted; `requorum snapshot ls` shows what is left"
+            "some objects may already be deleted; `requorum snapshot ls` shows what is left"
         }
         SnapshotVerb::Adopt { .. } => {
             "the downloaded file is removed; `requorum snapshot ls` shows whether the snapshot was adopted"
@@ -259,7 +259,7 @@ impl SnapshotCatalog {
         self.verify_source(source::from_manifest(manifest, 0), &manifest.key()).await
     }
 
-    /// The same for a snapshot of which no manifest is at hand.
+    /// The same for a snapshot whose manifest is not available.
     pub(super) async fn verify_source(
         &self,
         source: RestoreSource,
@@ -297,7 +297,7 @@ impl SnapshotCatalog {
     async fn newest(&self) -> Result<Manifest, Problem> {
         self.chosen().await?.ok_or_else(|| {
             let inc = source::lineage(&self.ctrl);
-            let text = format!("incarnation {inc} has no snapshot that may be restored");
+            let text = format!("incarnation {inc} has no restorable snapshot");
             Problem::new(Code::NoSnapshot, text).next("requorum snapshot ls --all")
         })
     }

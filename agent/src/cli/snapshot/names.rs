@@ -1,4 +1,4 @@
-//! The names by which an operator means a snapshot: `latest`, an age such as `2h`, the beginning of its digest such as
+//! The ways to specify a snapshot: `latest`, an age such as `2h`, the beginning of its digest such as
 //! `a1b2`, or the key of its manifest.
 
 use crate::{
@@ -15,7 +15,7 @@ const ID_MIN: usize = 4;
 pub(crate) enum SnapshotName {
     /// The one that a restore would choose.
     Latest,
-    /// The newest one that is at least so many seconds old.
+    /// The newest one that is at least this many seconds old.
     Age(u64),
     /// The beginning of its digest.
     Id(String),
@@ -81,9 +81,9 @@ pub(crate) fn key_with_id<'a>(
     }
 }
 
-/// No snapshot is so old.
+/// The error for an age that no snapshot has reached.
 pub(crate) fn none_so_old(age: u64, listed: &[(String, Option<u64>)]) -> Problem {
-    let text = format!("no snapshot that may be restored is {} old", duration(age));
+    let text = format!("no restorable snapshot is at least {} old", duration(age));
     let problem = Problem::new(Code::NoSnapshot, text).next("requorum snapshot ls --all");
     match listed.iter().filter_map(|(_, age)| *age).max() {
         Some(oldest) => problem

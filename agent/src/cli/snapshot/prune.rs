@@ -56,7 +56,7 @@ pub(crate) async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<
         return Err(Problem::new(Code::Refused, text).next("requorum status"));
     }
     if catalog.ctrl.reached().is_behind(catalog.records.reached()) {
-        let text = "nothing is deleted, because the lock table was put back to an older copy";
+        let text = "nothing is deleted, because the lock table was restored from an older copy";
         return Err(Problem::new(Code::Refused, text).next("requorum repair-table"));
     }
     let protected = protected(&catalog, &manifests).await?;
@@ -89,7 +89,7 @@ pub(crate) async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<
             catalog.executor.change_history(&catalog.uid, |history| history.pruned = Some(now));
         if let Err(error) = noted.await {
             render::notice(
-                &format!("this run is not on record, so an alert may stay: {error}"),
+                &format!("this run was not recorded, so an alert may keep firing: {error}"),
                 context.output,
             );
         }
@@ -129,7 +129,7 @@ impl Deletion<'_> {
     /// meanwhile may need them. It waits for all answers, so that a failure reports all that was deleted.
     async fn take_at_once(&mut self, keys: &[String]) -> Result<(), Problem> {
         if self.catalog.has_changed().await? {
-            let text = "the cluster's record changed while snapshots were being deleted, so the others are kept";
+            let text = "the cluster's record changed while snapshots were being deleted, so the remaining snapshots were kept";
             return Err(Problem::new(Code::Refused, text).next("requorum status, then prune again"));
         }
         let answers = join_all(keys.iter().map(|key| delete(self.catalog, key))).await;
@@ -180,7 +180,7 @@ fn refusal(error: StoreError) -> Result<String, StoreError> {
 fn undeleted(refused: &[RefusedDeletion]) -> Option<Problem> {
     let first = refused.first()?;
     let number = refused.len();
-    let text = format!("{number} of the objects that are no longer needed could not be deleted");
+    let text = format!("{number} of the obsolete objects could not be deleted");
     let next = "allow this role s3:DeleteObject below the prefix, or remove the policy that denies it; \
                 then run requorum snapshot prune again";
     Some(Problem::new(Code::Undeleted, text).because(&first.because).next(next))

@@ -257,7 +257,7 @@ impl HostCluster {
 
     /// What `setup` needs to be told before it writes.
     async fn questions(&mut self) -> Result<(), Trouble> {
-        self.check_unwritten(&setup("--yes"), 2, "no unit was found").await?;
+        self.check_unwritten(&setup("--yes"), 2, "found no unit").await?;
         for layout in [layouts::DEBIAN, layouts::PATRONI_FLAGS] {
             self.hosts.nodes[0].lay_out(layout, 1).await?;
         }

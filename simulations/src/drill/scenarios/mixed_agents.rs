@@ -93,7 +93,8 @@ async fn follow_lock(
 async fn move_lock(test: &mut TestCluster, released: &Path) -> Result<(), Trouble> {
     let is_released = |host: &Host| host.binary() == released;
     let new = test.cluster.hosts.iter().position(|host| !is_released(host)).unwrap_or_default();
-    test.check_command(new, "move-lock s3", 12, "is too old to follow the lock table").await?;
+    test.check_command(new, "move-lock s3", 12, "is too old to switch to a moved lock table")
+        .await?;
     let binary = test.cluster.hosts[new].binary().to_owned();
     for index in 0..test.cluster.hosts.len() {
         restart_with(&mut test.cluster.hosts[index], &binary)?;

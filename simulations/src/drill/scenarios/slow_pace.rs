@@ -42,7 +42,7 @@ pub(super) async fn quorum_lost(test: &mut TestCluster) -> Result<(), Trouble> {
     test.cluster.until("another snapshot is saved", is_saved).await?;
     test.checks.equal("a save lists nothing", &listings(test), &listed);
     check_all_fresh(test).await?;
-    test.check_command(0, "status", 0, "slow, because all is well").await?;
+    test.check_command(0, "status", 0, "slow, because the cluster is healthy").await?;
     check_without_an_agent(test).await?;
 
     test.load(LOAD).await?;

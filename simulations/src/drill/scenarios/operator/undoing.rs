@@ -34,7 +34,7 @@ pub(super) async fn after_rollback(test: &mut TestCluster) -> Result<(), Trouble
     let tried = format!("restore --dry-run --rollback --from {id}");
     test.all_show(
         &tried,
-        &["Nothing prevents it", "at least", "download and restore", "without clients"],
+        &["Nothing blocks this restore", "at least", "download and restore", "of downtime"],
     )
     .await?;
     let estimate = document(&test.cluster.hosts[1], &tried).await?["estimate"].clone();
@@ -51,7 +51,7 @@ pub(super) async fn after_rollback(test: &mut TestCluster) -> Result<(), Trouble
     test.restored().await?;
     let lost = lost_writes(test).await?;
     test.checks.note("the rollback loses the later writes", lost >= LOAD, format!("{lost} lost"));
-    test.check_command(2, "restore --undo --dry-run", 0, "Nothing prevents it").await?;
+    test.check_command(2, "restore --undo --dry-run", 0, "Nothing blocks this restore").await?;
     test.print("the operator undoes the rollback");
     test.check_command(2, "restore --undo --because regret", 0, "requested").await?;
     test.cut();
@@ -79,7 +79,7 @@ async fn names_and_files(
     let get = format!("snapshot get {id} {}", file.display());
     interrupt_a_download(test).await?;
     test.check_command(1, &get, 0, &format!("revision {revision}")).await?;
-    test.check_command(1, &get, 2, "exists already").await?;
+    test.check_command(1, &get, 2, "already exists").await?;
     let etcdutl = Path::new(&test.cluster.hosts[0].env()["REQUORUM_ETCD_DIR"]).join("etcdutl");
     let mut restore = tokio::process::Command::new(etcdutl);
     restore
@@ -217,7 +217,7 @@ async fn removal(test: &mut TestCluster) -> Result<(), Trouble> {
     test.print("etcd1 keeps old members for a second");
     test.all_show(
         "status",
-        &["etcd1 keeps 1 old member", "stays until you delete it", "etcd2 keeps 1 old member"],
+        &["etcd1 keeps 1 old member", "is kept until you delete it", "etcd2 keeps 1 old member"],
     )
     .await?;
     test.checks.equal("the one that can't be stored stays", &dirs(), &vec![damaged]);
