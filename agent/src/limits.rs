@@ -30,8 +30,7 @@ pub(crate) fn read(path: &Path, most: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(most as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > most {
-        let text =
-            format!("it is longer than {} MiB, which is the limit for such a file", most >> 20);
+        let text = format!("it exceeds the size limit of {} MiB", most >> 20);
         return Err(io::Error::new(ErrorKind::FileTooLarge, text));
     }
     Ok(bytes)

@@ -312,7 +312,7 @@ async fn a_corrupt_alarm_stays_until_all_members_hold_the_same_data() {
     let alarm = Alarm { kind: AlarmKind::Corrupt, member: Some(bad) };
     let failure =
         disarm(&adapter(), &endpoints[0], &[alarm], &others).await.expect_err("they differ");
-    assert!(failure.text.contains("holds something else"), "{}", failure.text);
+    assert!(failure.text.contains("differs from this member's"), "{}", failure.text);
     assert_eq!(status(&endpoints[0]).await.alarms, [alarm]);
     client.put("a", "b", None).await.expect_err("no client can write");
     assert!(status(&endpoints[0]).await.linearizable, "a linearizable read still succeeds");

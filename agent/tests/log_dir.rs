@@ -278,7 +278,7 @@ async fn old_members_on_another_disk_are_a_conflict() {
     fs::remove_dir(own.join("old")).expect("moved");
     symlink(&other, own.join("old")).expect("a link");
     let conflict = Exec::new(dirs.exec_config()).conflict().await;
-    assert!(conflict.is_some_and(|text| text.contains("on another disk")));
+    assert!(conflict.is_some_and(|text| text.contains("on different disks")));
 }
 
 #[tokio::test]

@@ -116,7 +116,7 @@ async fn a_snapshot_tells_who_could_log_in_after_its_restore() {
     snapshot_to(&file, &root, &endpoint).await;
     assert_eq!(root.refusal_after_restore(&file).await, Ok(None));
     let others = [
-        (client_for("root", "changed"), "another password"),
+        (client_for("root", "changed"), "a different password"),
         (client_for("reader", "secret"), "no user reader with the role root"),
         (client_for("later", "secret"), "no user later"),
         (client_for("", "").with_user(None), "authentication enabled"),

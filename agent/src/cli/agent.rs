@@ -315,9 +315,9 @@ mod tests {
         };
         refused(&mine, "No such file");
         std::fs::write(&file, "# nothing\n").expect("a file");
-        refused(&mine, "holds no identity");
+        refused(&mine, "contains no identity");
         std::fs::write(&file, mine.to_string().expose_secret()).expect("a file");
-        refused(&other, "none of its identities opens");
+        refused(&other, "none of its identities can decrypt");
         assert!(node_config_with_keys(&settings(&mine.to_public().to_string(), path)).is_ok());
     }
 }

@@ -26,7 +26,7 @@ pub async fn disarm(
             let other = etcd.hash_kv(&MemberEndpoint::Client(url.clone()), mine.0).await;
             if other.map_err(unavailable)? != mine {
                 let text = format!(
-                    "the member at {url} holds something else than this one at revision {}, so the alarm stays raised",
+                    "the data of the member at {url} differs from this member's at revision {}, so the alarm stays raised",
                     mine.0
                 );
                 return Err(bad(text));

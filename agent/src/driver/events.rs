@@ -101,13 +101,13 @@ pub(super) fn of_command(command: &Command, status: &ClusterStatus) -> Option<(E
     let text = match command {
         Command::Save => return None,
         Command::EndPause { .. } => {
-            return Some((EventKind::Expiry, "ends the pause, because its time is over".into()));
+            return Some((EventKind::Expiry, "ends the pause because it has expired".into()));
         }
         Command::Restore(request) => {
             let what = if request.rollback { "a rollback" } else { "a restore" };
             let source =
                 request.source.as_ref().map(|key| format!(" to {key}")).unwrap_or_default();
-            format!("asks for {what}{source}: {}", request.because)
+            format!("requests {what}{source}: {}", request.because)
         }
         Command::Attest { seat_id, because, .. } => {
             format!("attests that the machine of {} is gone: {because}", name(*seat_id))

@@ -41,7 +41,7 @@ impl Executor {
         let any: serde_json::Value = serde_json::from_slice(&object.bytes).unwrap_or_default();
         let schema = any["schema"].as_str().filter(|it| it.starts_with("requorum.history/"));
         if let Some(later) = schema.filter(|schema| *schema != SCHEMA) {
-            let text = format!("{key} has the format {later}: upgrade requorum on this node");
+            let text = format!("{key} has format {later}: upgrade requorum on this node");
             return Err(StoreError::Unsupported(text));
         }
         let history = serde_json::from_value(any).map_err(|why| format!("{key} is damaged: {why}"));
@@ -59,7 +59,7 @@ impl Executor {
         for tried in 1..=TRIES {
             let StoredHistory { history: before, etag } = self.stored_history(uid).await?;
             let mut history = before.clone().unwrap_or_else(|why| {
-                tracing::warn!(why, "the history is begun anew");
+                tracing::warn!(why, "starting a new history");
                 HistoryDocument::new(self.ports.clock.unix())
             });
             change(&mut history);

@@ -85,9 +85,8 @@ impl Executor {
     /// Reads one vote, and keeps the report in it. `None` if there is no object.
     async fn read_vote(&self, keys: &Keys, seat_id: SeatId) -> Result<Option<Vote>, VoteError> {
         let key = keys.vote(seat_id);
-        let late = |_| {
-            VoteError::Failed(StoreError::Unavailable(format!("reading {key}: no answer in time")))
-        };
+        let late =
+            |_| VoteError::Failed(StoreError::Unavailable(format!("reading {key}: timed out")));
         let object = timeout(VOTE_TIMEOUT, self.poll_vote(&key)).await.map_err(late)??;
         let reports = &mut self.reports.lock().read;
         match object.as_ref().and_then(|object| node::detach(&object.bytes)) {
@@ -176,7 +175,7 @@ impl Executor {
         let object = object.ok_or_else(|| bad(format!("the plan {full} is not in the bucket")))?;
         if Digest::of(&object.bytes) != object_ref.sha256 {
             return Err(bad(format!(
-                "the plan {full} has another sha256 than the cluster record names"
+                "the sha256 of the plan {full} does not match the cluster record"
             )));
         }
         Ok(Outcome::Plan(parse_plan(&object.bytes).map_err(bad)?))

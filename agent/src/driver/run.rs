@@ -394,7 +394,7 @@ impl Agent {
                 return;
             }
             if let Err(error) = std::fs::write(&file, format!("hold {point}\n")) {
-                tracing::error!(%error, "the file `hold`, by which a drill sees that the agent stopped, can't be written");
+                tracing::error!(%error, "can't write the file `hold`, which tells a drill that the agent has stopped");
             }
             tracing::warn!(point, "the agent stops in this phase, because REQUORUM_HOLD is set");
             while !is_released() {

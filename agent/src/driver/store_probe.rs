@@ -42,7 +42,7 @@ const CHECKED: &str = "probe#checked";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {
     /// A store did not answer, so the test has no result. Try again.
-    #[error("it could not be tested whether conditional writes are honoured: {0}")]
+    #[error("could not test whether conditional writes are honoured: {0}")]
     Unknown(#[from] StoreError),
     /// A store does not honour conditions, and safety depends on them.
     #[error(
@@ -56,7 +56,8 @@ pub enum ProbeError {
     },
     /// The bucket honours conditions only if writes come one after the other.
     #[error(
-        "of several racing writes with the same condition the bucket accepted more than one, so it can hold snapshots but no lock table. This result is stored in {marker}"
+        "the bucket accepted more than one of several racing writes with the same condition, so it can hold \
+         snapshots but not the lock table. This result is stored in {marker}"
     )]
     NotAtomic {
         /// The key of the object that records it.
@@ -186,7 +187,8 @@ async fn race_in_bucket(
     if has_passed {
         return Ok(());
     }
-    Err(StoreError::Unavailable(format!("{key} was rewritten by others {RACES} times")).into())
+    Err(StoreError::Unavailable(format!("{key} was overwritten by other processes {RACES} times"))
+        .into())
 }
 
 /// Lets writers race for the test's row. None wins if another agent's test was faster.
@@ -229,7 +231,8 @@ pub async fn probe_store(store: &dyn ObjectStore, key: &str) -> Result<(), Probe
         }
         return Ok(());
     }
-    Err(StoreError::Unavailable(format!("{key} was rewritten by others {TRIES} times")).into())
+    Err(StoreError::Unavailable(format!("{key} was overwritten by other processes {TRIES} times"))
+        .into())
 }
 
 /// The object's ETag. Only one byte is read, because the object that is there may be large.
@@ -237,7 +240,7 @@ async fn version(store: &dyn ObjectStore, key: &str) -> Result<String, ProbeErro
     let object = store.tail(key, 1).await?;
     object.map(|object| object.etag).ok_or(ProbeError::Broken {
         by: ProbedStore::ObjectStore,
-        what: "an object that was just written is not there",
+        what: "an object that was just written is missing",
     })
 }
 
@@ -247,7 +250,7 @@ pub async fn probe_registry(registry: &dyn Registry, uid: &str) -> Result<(), Pr
     make_probe_row(registry, uid).await?;
     let refused = [
         (never_met(), "a write was applied although the guarded value differs"),
-        (Guard::Absent(TOKEN), "a write was applied although the attribute is there"),
+        (Guard::Absent(TOKEN), "a write was applied although the attribute exists"),
     ];
     for (guard, what) in refused {
         if registry.write(uid, &write(guard, Vec::new())).await? != WriteOutcome::Refused {
@@ -287,7 +290,7 @@ async fn make_probe_row(registry: &dyn Registry, uid: &str) -> Result<(), ProbeE
             });
         }
     }
-    let what = format!("the row {PROBE_ROW} was rewritten by others {TRIES} times");
+    let what = format!("the row {PROBE_ROW} was overwritten by other processes {TRIES} times");
     Err(StoreError::Unavailable(what).into())
 }
 

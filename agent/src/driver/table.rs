@@ -77,14 +77,14 @@ impl Executor {
     }
 
     /// If the settings name DynamoDB while the bucket holds the lock table, the agent shows that it could follow
-    /// a move. It does not wait for that, because DynamoDB may be away.
+    /// a move. It does not wait for that, because DynamoDB may be unavailable.
     fn prepare_move(&self, in_use: LockKind) {
         let (locks, config) = (self.ports.registry.clone(), self.config.clone());
         if self.records_table_state && in_use == LockKind::S3 && locks.configured() != in_use {
             tokio::spawn(async move {
                 let table = locks.table(LockKind::DynamoDb);
                 if let Err(error) = store_probe::leave_sign(table, &config.instance).await {
-                    tracing::debug!(%error, "the lock table could not be moved to DynamoDB now");
+                    tracing::debug!(%error, "the lock table could not be moved to DynamoDB yet");
                 }
             });
         }
@@ -123,8 +123,9 @@ impl Executor {
             PutOutcome::Conflict => {
                 let object =
                     self.ports.store.get(&key, CLUSTER_BYTES).await.map_err(store_failed)?;
-                let object = object
-                    .ok_or_else(|| unavailable("cluster.json was deleted while it was read"))?;
+                let object = object.ok_or_else(|| {
+                    unavailable("cluster.json was deleted while it was being read")
+                })?;
                 let first = parse_cluster(&object.bytes).map_err(bad)?;
                 self.ports.registry.learn(&first.uid, &first.lock);
                 Ok(Outcome::ClusterCreated { uid: first.uid })

@@ -132,7 +132,7 @@ pub enum StoreError {
 /// The error for an object that is too large to be read. `doing` begins the sentence and names the object.
 pub fn too_large(doing: &str, size: impl std::fmt::Display, most: usize) -> StoreError {
     StoreError::Bad(format!(
-        "{doing}: it has {size} bytes, and no object of its kind has above {most}"
+        "{doing}: its size of {size} bytes exceeds the limit of {most} for this kind of object"
     ))
 }
 

@@ -169,7 +169,7 @@ pub trait Snapshots: Send + Sync {
         cluster_id: ClusterId,
         _file: &Path,
     ) -> Result<SalvagedData, SnapshotError> {
-        Err(SnapshotError::Bad(format!("this node keeps no member of etcd cluster {cluster_id}")))
+        Err(SnapshotError::Bad(format!("this node has no member of etcd cluster {cluster_id}")))
     }
     /// Makes a snapshot from the database of a member without a log and writes it to `file`, below
     /// [`Snapshots::scratch`]. It contains the log up to entry `last`.

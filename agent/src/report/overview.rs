@@ -135,7 +135,7 @@ impl OverviewDocument {
             reasons.retain(|reason| reason.code != ReasonCode::StoresUnproven.name());
         }
         let action =
-            "this node's agent keeps trying, and meanwhile saves and repairs nothing".into();
+            "this node's agent keeps retrying; until it succeeds, it takes no snapshots and makes no repairs".into();
         Self {
             now: own.written,
             state: ClusterState::Unknown.name().into(),

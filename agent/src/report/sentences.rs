@@ -54,12 +54,12 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
             listed(&named(MemberState::Stopped))
         ),
         ClusterState::QuorumLost if unseen.len() > all / 2 => format!(
-            "no member that reports reaches a quorum; {} may be down, or may still serve clients behind a network failure",
+            "no reporting member has quorum; {} may be down, or may still serve clients behind a network failure",
             listed(&unseen)
         ),
-        ClusterState::QuorumLost => "etcd accepts no writes: no member reaches a quorum".into(),
+        ClusterState::QuorumLost => "etcd accepts no writes: no member has quorum".into(),
         ClusterState::Restoring => {
-            "the cluster is being restored from a snapshot; clients are let in afterwards".into()
+            "the cluster is being restored from a snapshot; it will accept clients afterwards".into()
         }
         ClusterState::Unknown if matches!(outlook.next, NextStep::Unknown(_)) => {
             "this node can't read what the agents report; etcd may be fine, and `requorum check` asks it directly".into()
@@ -139,23 +139,23 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         NextStep::BeginRestore { quorum, asks } => {
             let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };
             let condition = format!("unless {quorum} members answer{asks}");
-            timed("begin-restore", "begin to restore the cluster from its newest data", &condition)
+            timed("begin-restore", "start restoring the cluster from its newest data", &condition)
         }
         NextStep::BeginRequested => {
             plain("begin-requested", "test the snapshot, then begin the requested restore")
         }
         NextStep::AwaitFences(names) => {
-            let condition = format!("unless etcd is proven to be stopped on {}", listed(names));
-            timed("await-fences", "call this attempt off", &condition)
+            let condition = format!("unless etcd is confirmed stopped on {}", listed(names));
+            timed("await-fences", "abort this attempt", &condition)
         }
         NextStep::AwaitLate(names) => {
             let condition = format!("or as soon as they know the data of {}", listed(names));
-            timed("await-late", "go on with the restore", &condition)
+            timed("await-late", "continue the restore", &condition)
         }
         NextStep::Commit => plain("commit", "choose and test the snapshot, then restore it"),
         NextStep::FinishRestore => {
             let revision = status.source.as_ref().map_or(0, |source| source.revision);
-            let action = format!("restore revision {revision}, compare, and let clients in");
+            let action = format!("restore revision {revision}, compare, and accept clients");
             let retry =
                 if outlook.due.is_some() { "; without progress they start over" } else { "" };
             plain("finish-restore", &(action + retry))
@@ -183,7 +183,7 @@ const fn why_nothing(state: ClusterState) -> &'static str {
         | ClusterState::QuorumLost
         | ClusterState::Restoring
         | ClusterState::Unknown => {
-            "the agents restore only once it is proven that too few members are left"
+            "the agents restore only after confirming that too few members are left"
         }
     }
 }
@@ -196,5 +196,5 @@ fn asks(next: &NextStep) -> Option<String> {
         ));
     }
     (*next == NextStep::AwaitResume)
-        .then(|| "to let the repair begin sooner, run `requorum resume`; first ask whoever paused, as `requorum history` shows".into())
+        .then(|| "to start the repair sooner, run `requorum resume`; first check with whoever paused automation (see `requorum history`)".into())
 }

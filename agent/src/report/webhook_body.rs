@@ -40,7 +40,7 @@ impl BodyTemplate {
     pub fn parse(text: Option<&str>) -> Result<Self, String> {
         let Some(text) = text else { return Ok(Self::default()) };
         let template = serde_json::from_str(text)
-            .map_err(|why| format!("it is no JSON: {why}; placeholders stand inside quotes"))?;
+            .map_err(|why| format!("invalid JSON: {why}; put placeholders inside quotes"))?;
         filled(&template, &|name| NAMES.contains(&name).then(String::new))?;
         Ok(Self(template))
     }
@@ -83,8 +83,12 @@ fn filled(template: &Value, value: &dyn Fn(&str) -> Option<String>) -> Result<Va
             let (mut out, mut rest) = (String::new(), text.as_str());
             while let Some((before, after)) = rest.split_once("{{") {
                 let (name, after) = after.split_once("}}").unwrap_or((after, ""));
-                let unknown =
-                    || format!("`{name}` is no placeholder; there are {}", NAMES.join(", "));
+                let unknown = || {
+                    format!(
+                        "unknown placeholder `{name}`; valid placeholders: {}",
+                        NAMES.join(", ")
+                    )
+                };
                 out = out + before + &value(name.trim()).ok_or_else(unknown)?;
                 rest = after;
             }
@@ -215,9 +219,10 @@ mod tests {
 
     #[test]
     fn a_wrong_template_is_refused_with_the_cause() {
-        for (text, cause) in
-            [(r#"{"a":{{text}}}"#, "inside quotes"), (r#"["{{txt}}"]"#, "`txt` is no placeholder")]
-        {
+        for (text, cause) in [
+            (r#"{"a":{{text}}}"#, "inside quotes"),
+            (r#"["{{txt}}"]"#, "unknown placeholder `txt`"),
+        ] {
             assert!(
                 BodyTemplate::parse(Some(text)).is_err_and(|why| why.contains(cause)),
                 "{text}"

@@ -43,7 +43,7 @@ async fn a_restored_member_is_accepted_only_with_the_content_and_revisions_of_it
     };
     assert!(refusal(&with(revision - 1, 1_001)).await.contains("its manifest says"));
     assert!(refusal(&with(revision + 1, 999)).await.contains("its manifest says"));
-    assert!(refusal(&with(revision, 999)).await.contains("does not end with revision"));
+    assert!(refusal(&with(revision, 999)).await.contains("does not end at revision"));
 
     let database =
         dirs.data().join(".requorum/new").join(digest("s0").short()).join("member/snap/db");
@@ -55,5 +55,5 @@ async fn a_restored_member_is_accepted_only_with_the_content_and_revisions_of_it
         }
     }
     fs::write(&database, bytes).expect("written");
-    assert!(refusal(&right).await.contains("holds other data than the snapshot"));
+    assert!(refusal(&right).await.contains("does not match the snapshot"));
 }

@@ -146,7 +146,7 @@ async fn only_recipients_can_read_an_encrypted_chain() {
 
     let others = runner(&cluster, &bucket, &dirs, keys_for(&Identity::generate()));
     let none = runner(&cluster, &bucket, &dirs, SnapshotKeys::default());
-    for (runner, named) in [(&others, "does not hold"), (&none, "is not set")] {
+    for (runner, named) in [(&others, "is not in"), (&none, "is not set")] {
         let failure = verified(runner, &end).await.expect_err("another's key");
         assert_eq!(failure.kind, FailureKind::Unavailable, "the data may be good");
         assert!(failure.text.contains("REQUORUM_SNAPSHOT_IDENTITY_FILE"), "{}", failure.text);

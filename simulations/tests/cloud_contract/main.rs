@@ -156,47 +156,59 @@ fn bad_answers() -> Vec<(&'static str, Vec<Response>, &'static str)> {
     let long = correct.clone() + &" ".repeat(5 << 20);
     vec![
         ("this machine is missing", whole(&[gone, third]), "does not list this machine"),
-        ("this machine is stopping", whole(&[(ME, "stopping"), gone, third]), "which asks"),
-        ("this machine is terminated", whole(&[(ME, "terminated"), gone, third]), "which asks"),
+        ("this machine is stopping", whole(&[(ME, "stopping"), gone, third]), "is in state"),
+        ("this machine is terminated", whole(&[(ME, "terminated"), gone, third]), "is in state"),
         ("an empty list", whole(&[]), "does not list this machine"),
         (
             "a machine that was not asked about",
             whole(&[me, gone, third, (OLD, "running")]),
-            "not asked about",
+            "not requested",
         ),
         ("two states for one machine", whole(&[me, (GONE, "running"), gone, third]), "twice"),
-        ("there are more pages", vec![Response::whole(200, &page)], "a part"),
-        ("two sets", vec![Response::whole(200, &more)], "can't be read"),
-        ("half a document", vec![Response::whole(200, half)], "can't be read"),
-        ("half a document without a length", vec![until_closed(half)], "can't be read"),
-        ("all but its last bytes", vec![Response::cut(200, half, correct.len())], "broke off"),
+        ("there are more pages", vec![Response::whole(200, &page)], "incomplete list"),
+        ("two sets", vec![Response::whole(200, &more)], "invalid response"),
+        ("half a document", vec![Response::whole(200, half)], "invalid response"),
+        ("half a document without a length", vec![until_closed(half)], "invalid response"),
+        (
+            "all but its last bytes",
+            vec![Response::cut(200, half, correct.len())],
+            "was interrupted",
+        ),
         (
             "a login page",
             vec![Response::whole(200, "<html><body>terminated</body></html>")],
-            "read",
+            "invalid response",
         ),
-        ("an empty body", vec![Response::whole(200, "")], "can't be read"),
-        ("a very long body", vec![Response::whole(200, &long)], "longer than"),
-        ("no permission", vec![error_answer(403, "UnauthorizedOperation", "no")], "credentials"),
-        ("unknown credentials", vec![error_answer(401, "AuthFailure", "no")], "credentials"),
-        ("throttled", vec![error_answer(503, "RequestLimitExceeded", "later")], "not now"),
-        ("a status of 500 with a correct body", vec![Response::whole(500, &correct)], "not now"),
+        ("an empty body", vec![Response::whole(200, "")], "invalid response"),
+        ("a very long body", vec![Response::whole(200, &long)], "exceeds"),
+        ("no permission", vec![error_answer(403, "UnauthorizedOperation", "no")], "access denied"),
+        ("unknown credentials", vec![error_answer(401, "AuthFailure", "no")], "access denied"),
+        (
+            "throttled",
+            vec![error_answer(503, "RequestLimitExceeded", "later")],
+            "temporarily unavailable",
+        ),
+        (
+            "a status of 500 with a correct body",
+            vec![Response::whole(500, &correct)],
+            "temporarily unavailable",
+        ),
         ("a redirect with a correct body", vec![Response::whole(301, &correct)], "refused"),
         ("no answer", vec![Response::Bytes(Vec::new())], "can't be reached"),
         (
             "another region, which knows none of the machines",
             vec![not_found_answer(&[ME, GONE, THIRD])],
-            "its region",
+            "configured region",
         ),
         (
             "a machine is unknown that was not asked about",
             vec![not_found_answer(&[OLD])],
-            "its region",
+            "configured region",
         ),
         (
             "the same machine is unknown twice",
             vec![not_found_answer(&[GONE]), not_found_answer(&[GONE])],
-            "its region",
+            "configured region",
         ),
         ("an unknown machine without a name", vec![not_found_answer(&[])], "refused"),
         (
@@ -213,7 +225,7 @@ async fn bad_answers_prove_no_termination() {
         let (result, _) = query_fake(responses, TIMEOUT).await;
         let error = result.expect_err(case).to_string();
         assert!(
-            error.starts_with("asking EC2 for machines: ") && error.contains(word),
+            error.starts_with("describing EC2 instances: ") && error.contains(word),
             "{case}: {error}"
         );
     }
@@ -228,7 +240,7 @@ async fn missing_answers_prove_no_termination() {
         let (result, _) =
             query_fake(vec![Response::Hangs(begun)], Duration::from_millis(300)).await;
         let error = result.expect_err("no answer").to_string();
-        assert!(error.contains("no answer in time"), "{error}");
+        assert!(error.contains("timed out"), "{error}");
     }
 }
 
@@ -264,7 +276,7 @@ async fn moto_gives_the_same_states() {
     assert_eq!(query(&here, me, &[gone, there, GONE]).await, pairs(&wanted));
     let elsewhere = ec2(&url, "eu-west-1", TIMEOUT).await;
     let error = query(&elsewhere, me, &[gone]).await.expect_err("another region knows neither");
-    assert!(error.to_string().contains("its region"), "{error}");
+    assert!(error.to_string().contains("configured region"), "{error}");
 }
 
 #[tokio::test]

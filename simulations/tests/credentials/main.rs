@@ -334,7 +334,7 @@ async fn errors_name_what_is_missing() {
         ("no-region", instance_metadata(&silent).to_vec(), "set AWS_REGION"),
         ("switched-off", within(&off), "IMDS is disabled"),
         ("no-role", within(&roleless), "give the instance a role"),
-        ("no-policy", session("powerless", now + HOUR), "do not allow it (AccessDenied"),
+        ("no-policy", session("powerless", now + HOUR), "access denied (AccessDenied"),
         ("expired", session("metadata", now), "have expired"),
         ("no-profile", servers.profile("nobody"), "profile `nobody` was not defined"),
         ("no-trust", servers.profile("stranger"), "AccessDenied, not authorized: sts:AssumeRole"),

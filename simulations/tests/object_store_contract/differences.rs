@@ -215,7 +215,7 @@ async fn unimplemented_conditions_are_reported_at_once() {
         let put = other.store.put_if_absent("new", vec![1]).await;
         assert_eq!(other.front.count(|_| true), 1);
         for write in [put, other.store.copy(&other.from, "new", None).await] {
-            let cannot = matches!(&write, Err(StoreError::Unsupported(why)) if why.contains("this store cannot"));
+            let cannot = matches!(&write, Err(StoreError::Unsupported(why)) if why.contains("not supported by this store"));
             assert!(cannot, "{status}: {write:?}");
         }
     }
@@ -245,7 +245,7 @@ async fn cut_answer_without_a_length_is_no_damaged_object() {
     });
     for error in other.read_errors().await {
         assert!(
-            matches!(&error, StoreError::Unavailable(why) if why.contains("broke off")),
+            matches!(&error, StoreError::Unavailable(why) if why.contains("was interrupted")),
             "{error:?}"
         );
     }
@@ -293,7 +293,7 @@ async fn answer_beyond_the_range_is_not_read() {
     });
     let read = other.store.download("large", &other.scratch.path().join("file")).await;
     assert!(
-        matches!(&read, Err(StoreError::Unavailable(why)) if why.contains("more bytes")),
+        matches!(&read, Err(StoreError::Unavailable(why)) if why.contains("longer than the requested range")),
         "{read:?}"
     );
 }
@@ -324,7 +324,7 @@ async fn unusable_key_or_wrong_region_is_no_damaged_object() {
         (400, "KMS.DisabledException", "KMS key"),
         (400, "KMS.NotFoundException", "KMS key"),
         (400, "KMS.KMSInvalidStateException", "KMS key"),
-        (403, "AccessDenied", "do not allow"),
+        (403, "AccessDenied", "access denied"),
         (301, "PermanentRedirect", "REQUORUM_S3_REGION"),
     ] {
         other.front.answer_if(is_read, Message::error(status, code));

@@ -182,7 +182,7 @@ async fn a_deleted_table_does_not_come_back_from_the_closed_one() {
         .await
         .expect("written");
     assert!(
-        matches!(node.read("c").await, Err(StoreError::Bad(why)) if why.contains("middle of its move"))
+        matches!(node.read("c").await, Err(StoreError::Bad(why)) if why.contains("taken during a move"))
     );
     assert_eq!(read(&stores.node(DynamoDb), "c").await.1, [1, 0]);
 }

@@ -140,7 +140,7 @@ fn checked(found: Credentials) -> Result {
     ];
     if let Some((part, _)) = parts.into_iter().find(|(_, is_valid)| !is_valid) {
         return Err(CredentialsError::invalid_configuration(format!(
-            "the {part} contains a blank, a line break or a character that is not ASCII: write it on one line"
+            "the {part} contains a space, a line break or a non-ASCII character: write it on one line"
         )));
     }
     let given = (found.access_key_id(), found.secret_access_key(), found.session_token());
@@ -186,9 +186,9 @@ pub(crate) fn to_store_error(error: &CredentialsError, doing: &str) -> StoreErro
         ));
     }
     if matches!(error, CredentialsError::InvalidConfiguration(_)) {
-        return StoreError::Forbidden(sentence("the AWS credentials are configured wrongly"));
+        return StoreError::Forbidden(sentence("the AWS credentials are misconfigured"));
     }
-    StoreError::Unavailable(sentence("the AWS credentials can't be loaded now"))
+    StoreError::Unavailable(sentence("the AWS credentials are temporarily unavailable"))
 }
 
 /// The errors of the sources that are tried without being configured: the profile, and the instance's

@@ -43,7 +43,7 @@ use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 /// Longest answer that is read, in bytes. An instance takes about 10 KiB.
 const ANSWER_MAX: usize = 4 << 20;
-const DOING: &str = "asking EC2 for machines";
+const DOING: &str = "describing EC2 instances";
 
 /// EC2 of one account and region.
 #[derive(Debug)]
@@ -118,7 +118,7 @@ impl Ec2 {
                 CallResult::States(states) => break states,
                 CallResult::Unlisted(ids) if ids.contains(&me.0) || !ids.is_subset(&known) => {
                     return Err(cloud_error(format_args!(
-                        "EC2 does not know {ids:?}; is its region configured?"
+                        "EC2 can't find {ids:?}; check the configured region"
                     )));
                 }
                 CallResult::Unlisted(ids) => known.retain(|id| !ids.contains(id)),
@@ -128,12 +128,12 @@ impl Ec2 {
             Some("running") => {}
             None => {
                 return Err(cloud_error(format_args!(
-                    "the answer does not list this machine, {me}"
+                    "the response does not list this machine, {me}"
                 )));
             }
             Some(state) => {
                 return Err(cloud_error(format_args!(
-                    "{}, the machine which asks, is in state {state:?}",
+                    "this machine, {}, is in state {state:?}",
                     me.0
                 )));
             }
@@ -183,7 +183,7 @@ impl Cloud for Ec2 {
         machines: &[Instance],
     ) -> Result<Vec<(Instance, InstanceState)>, CloudError> {
         let observed = tokio::time::timeout(self.limit, self.states_of(me, machines)).await;
-        observed.unwrap_or_else(|_| Err(cloud_error("no answer in time")))
+        observed.unwrap_or_else(|_| Err(cloud_error("timed out")))
     }
 }
 
@@ -195,14 +195,14 @@ fn cloud_error(why: impl Display) -> CloudError {
 async fn read(body: SdkBody) -> Result<String, CloudError> {
     let (mut body, mut bytes) = (ByteStream::new(body), Vec::new());
     while let Some(chunk) = body.next().await {
-        let chunk =
-            chunk.map_err(|why| cloud_error(format_args!("the answer broke off ({why})")))?;
+        let chunk = chunk
+            .map_err(|why| cloud_error(format_args!("the response was interrupted ({why})")))?;
         bytes.extend_from_slice(&chunk);
         if bytes.len() > ANSWER_MAX {
-            return Err(cloud_error(format_args!("the answer is longer than {ANSWER_MAX} bytes")));
+            return Err(cloud_error(format_args!("the response exceeds {ANSWER_MAX} bytes")));
         }
     }
-    String::from_utf8(bytes).map_err(|_| cloud_error("the answer is not UTF-8 text"))
+    String::from_utf8(bytes).map_err(|_| cloud_error("the response is not valid UTF-8"))
 }
 
 /// EC2's Query protocol: a form that is posted to the endpoint itself.
@@ -216,7 +216,7 @@ fn request(form: String) -> Result<HttpRequest, BoxError> {
 /// What the SDK's own clients take from its configuration: transport, clock, credentials, and how requests
 /// are signed.
 fn signed(sdk: &SdkConfig) -> StaticRuntimePlugin {
-    let mut signing = Layer::new("signing for EC2");
+    let mut signing = Layer::new("signing the EC2 request");
     signing.store_put(AuthSchemeOptionResolverParams::new(()));
     signing.store_put(SigV4OperationSigningConfig {
         region: sdk.region().cloned().map(SigningRegion::from),

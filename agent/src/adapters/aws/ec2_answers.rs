@@ -78,17 +78,17 @@ pub(crate) fn is_instance_id(text: &str) -> bool {
 /// The answer is invalid or incomplete, or belongs to another request.
 pub(crate) fn states(body: &str, requested: &BTreeSet<String>) -> Result<InstanceStates, String> {
     let described: Described =
-        quick_xml::de::from_str(body).map_err(|why| format!("the answer can't be read ({why})"))?;
+        quick_xml::de::from_str(body).map_err(|why| format!("invalid response ({why})"))?;
     if described.more.is_some_and(|token| !token.is_empty()) {
-        return Err("the answer is only a part of the list".into());
+        return Err("the response is an incomplete list".into());
     }
     let mut states = InstanceStates::new();
     for machine in described.reservations.items.into_iter().flat_map(|one| one.instances.items) {
         if !requested.contains(&machine.id) {
-            return Err(format!("the answer lists {}, which was not asked about", machine.id));
+            return Err(format!("the response lists {}, which was not requested", machine.id));
         }
         if states.contains_key(&machine.id) {
-            return Err(format!("the answer tells of {} twice", machine.id));
+            return Err(format!("the response lists {} twice", machine.id));
         }
         states.insert(machine.id, machine.state.name);
     }

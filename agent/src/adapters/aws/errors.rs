@@ -99,12 +99,12 @@ where
             let (status, code) = status_and_code(error);
             of_answer(status, code, service.err().message().unwrap_or(""), doing)
         }
-        SdkError::TimeoutError(_) => StoreError::Unavailable(format!("{doing}: no answer in time")),
+        SdkError::TimeoutError(_) => StoreError::Unavailable(format!("{doing}: timed out")),
         SdkError::ConstructionFailure(_) | SdkError::DispatchFailure(_) => {
             of_dispatch(error, doing)
         }
         SdkError::ResponseError(_) => StoreError::Unavailable(format!(
-            "{doing}: the answer broke off or can't be read ({})",
+            "{doing}: the response was interrupted or is invalid ({})",
             root(error)
         )),
         error => StoreError::Unavailable(format!("{doing}: {}", DisplayErrorContext(error))),
@@ -120,36 +120,34 @@ pub(crate) fn of_answer(status: u16, code: &str, message: &str, doing: &str) -> 
     };
     if SKEWED.contains(&code) || SKEWED_MESSAGES.iter().any(|begin| message.starts_with(begin)) {
         return StoreError::Unavailable(format!(
-            "{doing}: refused because this machine's clock is off; set it right: {CURE} ({detail})"
+            "{doing}: refused because this machine's clock is off; correct it: {CURE} ({detail})"
         ));
     }
     if EXPIRED.contains(&code) {
         return StoreError::Forbidden(format!(
-            "{doing}: the AWS credentials have expired; renew them where they come from, and restart an agent that has \
-             them from its environment ({detail})"
+            "{doing}: the AWS credentials have expired; renew them, and restart the agent if it reads them from its \
+             environment ({detail})"
         ));
     }
     if FORBIDDEN.contains(&code) || matches!(status, 401 | 403) {
-        return StoreError::Forbidden(format!(
-            "{doing}: the credentials in use do not allow it ({detail})"
-        ));
+        return StoreError::Forbidden(format!("{doing}: access denied ({detail})"));
     }
     if MISSING.contains(&code) {
         return StoreError::Missing(format!("{doing}: it does not exist ({detail})"));
     }
     if status == 404 && matches!(code, "" | "NotFound") {
         return StoreError::Unavailable(format!(
-            "{doing}: HTTP 404 without an error code, so it is not the store's own answer; check its endpoint, and any \
-             proxy in front of it"
+            "{doing}: HTTP 404 without an error code, so the response is not from the store; check its endpoint, and \
+             any proxy in front of it"
         ));
     }
     // Alibaba OSS also sends the code with status 400
     if code == "NotImplemented" || matches!(status, 405 | 501) {
-        return StoreError::Unsupported(format!("{doing}: this store cannot do that ({detail})"));
+        return StoreError::Unsupported(format!("{doing}: not supported by this store ({detail})"));
     }
     let is_temporary = TEMPORARY.contains(&code.trim_start_matches("KMS."));
     if is_temporary || status >= 500 || matches!(status, 200 | 408 | 409 | 429) {
-        return StoreError::Unavailable(format!("{doing}: not now ({detail})"));
+        return StoreError::Unavailable(format!("{doing}: temporarily unavailable ({detail})"));
     }
     // `Bad` would make a snapshot count as damaged. AWS has codes such as KMS.DisabledException; other stores
     // name KMS only in the message.
@@ -161,7 +159,7 @@ pub(crate) fn of_answer(status: u16, code: &str, message: &str, doing: &str) -> 
     }
     if OTHER_REGION.contains(&code) {
         return StoreError::Forbidden(format!(
-            "{doing}: the request is signed for another region than the bucket's; set REQUORUM_S3_REGION ({detail})"
+            "{doing}: the request is signed for the wrong region; set REQUORUM_S3_REGION to the bucket's region ({detail})"
         ));
     }
     StoreError::Bad(format!("{doing}: refused ({detail})"))
@@ -175,7 +173,7 @@ fn of_dispatch(error: &(dyn Error + 'static), doing: &str) -> StoreError {
         || {
             let why = root(error);
             let hint = if why.contains("certificate") {
-                "; AWS_CA_BUNDLE names the certificate authorities to trust"
+                "; set AWS_CA_BUNDLE to the certificate authorities to trust"
             } else {
                 ""
             };

@@ -127,11 +127,12 @@ pub struct AwsClients {
 pub enum NoClients {
     /// No region is configured.
     #[error(
-        "no AWS region is configured, and the instance metadata names none: set AWS_REGION (a store with an endpoint of its own accepts any name)"
+        "no AWS region is configured or found in the instance metadata: set AWS_REGION (a store with a custom \
+         endpoint accepts any name)"
     )]
     NoRegion,
     /// The region can't be a part of a signature.
-    #[error("the AWS region {0:?} contains a blank, a line break or a character that is not ASCII")]
+    #[error("the AWS region {0:?} contains a space, a line break or a non-ASCII character")]
     BadRegion(String),
     /// `AWS_CA_BUNDLE` can't be used.
     #[error(transparent)]

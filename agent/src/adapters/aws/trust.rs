@@ -45,7 +45,7 @@ fn checked(file: &Path) -> Result<Vec<u8>, BadBundle> {
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let certificates = certificates.map_err(|why| bad(why.to_string()))?;
     if certificates.is_empty() {
-        return Err(bad("it holds no certificate in PEM".into()));
+        return Err(bad("it contains no PEM certificate".into()));
     }
     let mut roots = RootCertStore::empty();
     for certificate in certificates {
@@ -69,7 +69,7 @@ mod tests {
         };
         refused("No such file");
         std::fs::write(&file, "no certificate").expect("written");
-        refused("no certificate");
+        refused("no PEM certificate");
         let pem = |body: &str| {
             format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n")
         };

@@ -124,7 +124,7 @@ impl FileWriter {
 
     /// Takes the next chunk. If the file can't be written, [`Self::finish`] returns the reason.
     pub(crate) async fn take(&mut self, chunk: Bytes) -> Result<(), StoreError> {
-        let stopped = || StoreError::Local("the file is not written any more".to_owned());
+        let stopped = || StoreError::Local("the file is no longer being written".to_owned());
         self.to.send(chunk).await.map_err(|_| stopped())
     }
 
@@ -171,8 +171,7 @@ fn write_chunks(
         drop(to);
         let running_hash = hashing.join();
         written.and_then(|()| {
-            running_hash
-                .map_err(|_| StoreError::Local("the thread that hashes the file ended".into()))
+            running_hash.map_err(|_| StoreError::Local("the hashing thread exited".into()))
         })
     })?;
     if let Some((file, path)) = &file {
@@ -191,7 +190,7 @@ fn preallocate(file: &File, size: u64) -> io::Result<()> {
 }
 
 fn ended(error: &JoinError) -> StoreError {
-    StoreError::Local(format!("the thread that writes the file ended: {error}"))
+    StoreError::Local(format!("the writer thread exited: {error}"))
 }
 
 /// What a failure of the local disk means.

@@ -106,14 +106,13 @@ impl LogDir {
                 if dir == seen.dir && !is_same(&dir, set) && is_held(set) =>
             {
                 format!(
-                    "etcd wrote its log to {} last, and {}, its --wal-dir here, holds one too: move the older one away",
+                    "etcd last wrote its log to {}, but its --wal-dir, {}, also contains a log: move the older one away",
                     dir.display(),
                     set.display()
                 )
             }
             (None, _, Some(seen)) if self.is_away(&seen) => format!(
-                "etcd's log was in {}, and the disk that it was on is not mounted there: mount it, or delete {} if it \
-                 is lost",
+                "etcd's log was in {}, but its disk is not mounted there: mount it, or delete {} if it is lost",
                 seen.dir.display(),
                 self.note().display()
             ),
@@ -171,7 +170,7 @@ impl LogDir {
             Ok(_) | Err(_) => memory_file::write(&self.note(), &now),
         };
         if let Err(why) = noted {
-            tracing::debug!(%why, "the directory of etcd's log can't be recorded");
+            tracing::debug!(%why, "can't record etcd's log directory");
         }
     }
 
@@ -189,8 +188,8 @@ impl LogDir {
         }
         if let Some(dir) = self.own_dir_elsewhere() {
             return Some(format!(
-                "{} is on another disk than {}, and members can't be renamed from one to the other: make it a plain \
-                 directory there; what is in it may move anywhere",
+                "{} and {} are on different disks, so members can't be renamed between them: make the former a plain \
+                 directory; its contents can be moved anywhere",
                 dir.display(),
                 self.data_dir.display()
             ));
@@ -199,8 +198,8 @@ impl LogDir {
         let is_writable = access(nearest(&dir)?, Access::WRITE_OK).is_ok();
         (!is_writable).then(|| {
             format!(
-                "the agent can't write to {}, where etcd's log is: add the directory above it to ReadWritePaths= of the \
-                 agent's unit, and restart the agent",
+                "the agent can't write to etcd's log directory {}: add its parent directory to ReadWritePaths= of \
+                 the agent's unit, and restart the agent",
                 dir.display()
             )
         })

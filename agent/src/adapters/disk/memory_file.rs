@@ -209,7 +209,7 @@ impl MemoryFiles {
             Err(why) if adds && durable::takes_no_writes(&why) => {
                 tracing::warn!(
                     %why, path = %path.display(),
-                    "the fence marker is on the root disk only: the volume takes no writes"
+                    "the fence marker is on the root disk only: the volume is not writable"
                 );
                 Ok(())
             }
@@ -247,13 +247,13 @@ impl MemoryFiles {
 
     fn ran(&self, ran: RanFile) -> Result<MemberHost, MachineError> {
         let id = u64::from_str_radix(&ran.member_id, 16)
-            .map_err(|_| corrupt(&self.root, "its member id is no hexadecimal number"))?;
+            .map_err(|_| corrupt(&self.root, "its member id is not a hexadecimal number"))?;
         let (instance, member_id) = (Instance(ran.instance), MemberId(id));
         Ok(MemberHost { inc: ran.inc, instance, member_id, plan: ran.plan, fs: ran.fs })
     }
 }
 
-/// Reads a versioned document; `None`: there is none.
+/// Reads a versioned document; `None` if it does not exist.
 pub(crate) fn read<T: DeserializeOwned>(
     path: &Path,
     version: impl Fn(&T) -> u32,
@@ -288,7 +288,7 @@ pub(crate) fn failed(path: &Path, why: &io::Error) -> MachineError {
 
 fn corrupt(path: &Path, why: &str) -> MachineError {
     MachineError::Failed(format!(
-        "{} can't be parsed ({why}); etcd does not start until the file is repaired, or this machine is attested to be gone",
+        "{} can't be parsed ({why}); etcd will not start until the file is repaired or this machine is attested as gone",
         path.display()
     ))
 }

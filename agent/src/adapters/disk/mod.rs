@@ -191,7 +191,7 @@ impl Disk {
 
     fn log_dir(&self) -> Result<PathBuf, WalError> {
         let found = self.log.find().map_err(|why| WalError::Unread(why.to_string()))?;
-        let none = || format!("{} holds no log of etcd", self.data_dir.display());
+        let none = || format!("{} contains no etcd log", self.data_dir.display());
         found.ok_or_else(|| WalError::Unread(none()))
     }
 
@@ -225,7 +225,7 @@ impl Disk {
     ) -> Result<T, MachineError> {
         let own = self.clone();
         tokio::task::spawn_blocking(move || work(&own)).await.unwrap_or_else(|why| {
-            Err(MachineError::Failed(format!("the disk thread ended: {why}")))
+            Err(MachineError::Failed(format!("the disk thread exited: {why}")))
         })
     }
 }

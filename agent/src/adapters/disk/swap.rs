@@ -363,7 +363,7 @@ impl Swap {
             (true, false, true) => Ok(Some(SwapStep::Note)),
             (false, true | false, _) | (true, false, false) => {
                 let dir = self.new_dir();
-                let text = format!("{} holds no completely restored member", dir.display());
+                let text = format!("{} contains no fully restored member", dir.display());
                 Err(MachineError::Failed(text))
             }
         }

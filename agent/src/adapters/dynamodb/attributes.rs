@@ -65,7 +65,7 @@ fn number(digits: &str) -> Result<Number, String> {
         return Ok(whole.into());
     }
     let float = digits.parse::<f64>().ok().and_then(Number::from_f64);
-    float.ok_or_else(|| format!("the number {digits} can't be read"))
+    float.ok_or_else(|| format!("invalid number {digits}"))
 }
 
 #[cfg(test)]

@@ -162,13 +162,11 @@ impl DynamoTable {
         let temporary = ["TransactionConflict", "ThrottlingError", "ProvisionedThroughputExceeded"];
         if codes.iter().any(|code| temporary.contains(code)) {
             return Ok(Outcome::Concurrent(StoreError::Unavailable(format!(
-                "{doing}: not now ({listed})"
+                "{doing}: temporarily unavailable ({listed})"
             ))));
         }
         if codes.contains(&"AccessDenied") {
-            return Err(StoreError::Forbidden(format!(
-                "{doing}: the credentials in use do not allow it ({listed})"
-            )));
+            return Err(StoreError::Forbidden(format!("{doing}: access denied ({listed})")));
         }
         let why =
             reasons.iter().filter_map(CancellationReason::message).collect::<Vec<_>>().join("; ");
@@ -379,7 +377,7 @@ impl Registry for DynamoTable {
         };
         tokio::time::timeout(CREATION, waited).await.unwrap_or_else(|_| {
             Err(StoreError::Unavailable(format!(
-                "DynamoDB table {} is not active after {} s; look at its status in the console and try again",
+                "DynamoDB table {} is not active after {} s; check its status in the console and try again",
                 self.table,
                 CREATION.as_secs()
             )))

@@ -241,7 +241,8 @@ impl Database {
     /// Writes a value over one that is at least as long. Only meta pages have a checksum, so nothing else changes.
     fn overwrite(&self, element: &Element, value: &[u8]) -> io::Result<()> {
         let length = u32::try_from(value.len()).ok().filter(|_| value.len() <= element.value.len());
-        let length = length.ok_or_else(|| io::Error::other("a value has no room in its place"))?;
+        let length = length
+            .ok_or_else(|| io::Error::other("the new value is longer than the one it replaces"))?;
         let file = File::options().write(true).open(&self.path)?;
         file.write_all_at(value, element.value_at)?;
         file.write_all_at(&length.to_le_bytes(), element.length_at)
@@ -389,7 +390,7 @@ pub(crate) fn read_member(path: &Path) -> io::Result<MemberDatabase> {
     let database = Database::open(path)?;
     let last = database
         .last_entry()?
-        .ok_or_else(|| damaged(path, "it does not name its last log entry"))?;
+        .ok_or_else(|| damaged(path, "it does not record its last log entry"))?;
     Ok(MemberDatabase { members: database.members()?, last })
 }
 

@@ -72,7 +72,7 @@ impl Drop for ChildProcess {
         let Some(id) = self.id else { return };
         match process_table::kill(id, KILL_TIMEOUT) {
             Ok(true) => _ = self.child.try_wait(), // reaps it
-            Ok(false) => tracing::warn!(pid = id.pid, "a killed process does not end"),
+            Ok(false) => tracing::warn!(pid = id.pid, "a killed process has not exited"),
             Err(why) => tracing::warn!(%why, pid = id.pid, "a process could not be killed"),
         }
     }

@@ -105,7 +105,7 @@ impl Etcdutl {
     /// The files of the stopped member. If its log is missing, a test of etcd on a copy would prove nothing
     /// about the member.
     fn member(&self) -> Result<StoppedMember, SnapshotError> {
-        let none = || format!("{} holds no log of etcd", self.data_dir.display());
+        let none = || format!("{} contains no etcd log", self.data_dir.display());
         let found = self.log.find().map_err(|why| SnapshotError::Failed(why.to_string()))?;
         let log = found.ok_or_else(|| SnapshotError::Failed(none()))?;
         Ok(StoppedMember { snap: self.paths.member().join("snap"), log })
@@ -127,9 +127,9 @@ impl Etcdutl {
         }
         let path = path.display();
         Err(SnapshotError::Failed(if version.is_empty() {
-            format!("{path} reports no version; 3.5.10 is the least")
+            format!("{path} reports no version; Requorum requires 3.5.10 or later")
         } else {
-            format!("{path} is {version}, and 3.5.10 is the least")
+            format!("{path} is {version}; Requorum requires 3.5.10 or later")
         }))
     }
 
@@ -278,7 +278,7 @@ impl Snapshots for Etcdutl {
     fn scratch(&self) -> PathBuf {
         let dir = self.paths.own().join("scratch");
         if let Err(why) = durable::make_dirs(&dir) {
-            tracing::warn!(%why, dir = %dir.display(), "the scratch directory can't be made");
+            tracing::warn!(%why, dir = %dir.display(), "can't create the scratch directory");
         }
         dir
     }
@@ -286,7 +286,7 @@ impl Snapshots for Etcdutl {
     async fn clear_scratch(&self) -> Result<(), SnapshotError> {
         let dir = self.paths.own().join("scratch");
         if let Err(why) = self.paths.delete_incomplete() {
-            tracing::warn!("what an interrupted restore left can't be deleted: {why}");
+            tracing::warn!("can't delete the files of an interrupted restore: {why}");
         }
         blocking(move || clear_scratch(&dir)).await
     }

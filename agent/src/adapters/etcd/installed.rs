@@ -101,8 +101,8 @@ impl InstalledEtcd {
         if let Some(version) = stdout.lines().find_map(|line| line.strip_prefix("etcd Version: ")) {
             let conflict = (!supports_quarantine(version)).then(|| {
                 format!(
-                    "{program} is {version}, and a restored member needs 3.5.13 or newer, because it first listens on a \
-                     socket only: upgrade etcd. Snapshots are taken as before"
+                    "{program} is {version}, but a restored member requires 3.5.13 or later, because it first \
+                     listens only on a socket: upgrade etcd. Snapshots are not affected"
                 )
             });
             return Some(conflict);

@@ -50,23 +50,20 @@ pub(super) fn compare(
     let (before, after) = thread::scope(|scope| {
         let before = scope.spawn(|| read(&snapshot, source.revision, caller));
         let after = Database::open(restored).and_then(|it| read(&it, source.revision, caller));
-        (before.join().unwrap_or_else(|_| Err(io::Error::other("the disk thread ended"))), after)
+        (before.join().unwrap_or_else(|_| Err(io::Error::other("the disk thread exited"))), after)
     });
     let ([saved, later], [kept, added]) = (before?, after?);
     let raised = source.revision + source.bump;
     let why = if saved.revision != source.revision || later.count > 0 {
         format!(
-            "the snapshot holds revision {}, its manifest says {}",
+            "the snapshot is at revision {}, but its manifest says {}",
             saved.revision.max(later.revision),
             source.revision
         )
     } else if kept != saved {
-        format!(
-            "{} holds other data than the snapshot that it was restored from",
-            restored.display()
-        )
+        format!("{} does not match the snapshot it was restored from", restored.display())
     } else if (added.count, added.revision) != (1, raised) {
-        format!("{} does not end with revision {raised}", restored.display())
+        format!("{} does not end at revision {raised}", restored.display())
     } else {
         let content = Digest::of(format!("{} {} {raised}", kept.count, kept.sum).as_bytes());
         return Ok(RestoredMember { content, min_etcd: snapshot.versions()?.min_etcd() });

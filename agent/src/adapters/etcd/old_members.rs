@@ -90,7 +90,7 @@ impl OldMembers for OldMemberDirs {
                 let path = entry?.path();
                 if !own.iter().any(|own| path.ends_with(own)) {
                     return Err(io::Error::other(format!(
-                        "no snapshot would hold {}",
+                        "no snapshot would contain {}",
                         path.display()
                     )));
                 }

@@ -68,8 +68,8 @@ pub(crate) async fn check_starts(
     if is_due_to_version {
         let version = written_by.as_deref().unwrap_or("another version");
         return Err(SnapshotError::Failed(format!(
-            "etcd {installed}, which is installed here, refuses the data of a cluster of {version}: install the version \
-             that ran here before ({why})"
+            "the installed etcd {installed} refuses data from a cluster of {version}: install the version that ran \
+             here before ({why})"
         )));
     }
     let empty = ScratchDir::make(scratch, PREFIX)?;

@@ -88,7 +88,8 @@ impl RehearsalRun<'_> {
         let mut etcd = ScratchMember::start(self.etcd_dir, &place, &data, DATA_NAME, &[])?;
         let compared = match etcd.answers().await? {
             FirstRead::UserRequired => Ok(Comparison::Unknown(
-                "etcd requires a user with this snapshot, so its content can't be read".to_owned(),
+                "this snapshot requires user authentication, so its content can't be read"
+                    .to_owned(),
             )),
             FirstRead::Revision(shown) => {
                 let head = match how {
@@ -132,7 +133,7 @@ impl RehearsalRun<'_> {
             return Ok(Comparison::Unknown("no HashKV was recorded".to_owned()));
         };
         let Some(compact) = self.expected.compact else {
-            let why = "the compact revision that the recorded HashKV goes with is not known";
+            let why = "the compact revision of the recorded HashKV is unknown";
             return Ok(Comparison::Unknown(why.to_owned()));
         };
         let revision = check.revision.to_string();
@@ -153,7 +154,8 @@ impl RehearsalRun<'_> {
         let compacted = u64::try_from(hashed.compact_revision).unwrap_or(0);
         if compacted != compact {
             return Ok(Comparison::Unknown(format!(
-                "{DATA_NAME} is compacted to revision {compacted}, but HashKV was recorded when {compact} was the compact revision: the two can't be compared"
+                "{DATA_NAME} is compacted to revision {compacted}, but HashKV was recorded at compact revision \
+                 {compact}: the two can't be compared"
             )));
         }
         if hashed.hash != check.hash_kv {
@@ -190,7 +192,8 @@ impl RehearsalRun<'_> {
 fn check_revision(shown: u64, head: u64) -> Result<(), SnapshotError> {
     if shown > head {
         return Err(SnapshotError::Failed(format!(
-            "{DATA_NAME} is at revision {shown} and not at {head}, probably because a lease expired before the first read; rehearse it again"
+            "{DATA_NAME} is at revision {shown} instead of {head}, probably because a lease expired before the first \
+             read; rehearse it again"
         )));
     }
     if shown < head {
@@ -200,7 +203,7 @@ fn check_revision(shown: u64, head: u64) -> Result<(), SnapshotError> {
 }
 
 fn differs<T: std::fmt::Display>(what: &str, who: &str, found: T, expected: T) -> SnapshotError {
-    SnapshotError::Bad(format!("the {what} differs: {who} {found}, and {expected} was expected"))
+    SnapshotError::Bad(format!("the {what} differs: {who} {found}, expected {expected}"))
 }
 
 fn hashed(out: &Output) -> Result<HashKv, SnapshotError> {

@@ -113,7 +113,7 @@ impl StoppedMember {
                 return Ok(Self { snap, log });
             }
         }
-        let why = format!("{} holds no log of etcd cluster {cluster_id}", old.display());
+        let why = format!("{} contains no log of etcd cluster {cluster_id}", old.display());
         Err(io::Error::new(io::ErrorKind::InvalidData, why))
     }
 
@@ -151,7 +151,8 @@ async fn copy(files: &[PathBuf], to: &Path) -> Result<(), SnapshotError> {
         if sizes_and_times(files)? == before {
             return Ok(());
         }
-        let text = format!("{} changed while it was copied: is etcd running?", first.display());
+        let text =
+            format!("{} changed while it was being copied: is etcd running?", first.display());
         return Err(SnapshotError::Failed(text));
     }
     let printed = String::from_utf8_lossy(&out.stderr);
@@ -177,7 +178,7 @@ fn append_checksum(path: &Path, last: u64) -> io::Result<()> {
     let database = Database::open(path)?;
     let ends = database.last_entry()?.map_or(0, |entry| entry.index);
     if ends < last {
-        let why = format!("etcd ended before it had written entry {last}; the copy ends at {ends}");
+        let why = format!("etcd exited before writing entry {last}; the copy ends at {ends}");
         return Err(io::Error::other(why));
     }
     let file = File::options().read(true).write(true).open(path)?;

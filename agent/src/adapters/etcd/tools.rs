@@ -49,7 +49,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
 ) -> Result<T, SnapshotError> {
     let done = tokio::task::spawn_blocking(work)
         .await
-        .unwrap_or_else(|why| Err(io::Error::other(format!("the disk thread ended: {why}"))));
+        .unwrap_or_else(|why| Err(io::Error::other(format!("the disk thread exited: {why}"))));
     done.map_err(|why| classify(why.to_string(), &why))
 }
 

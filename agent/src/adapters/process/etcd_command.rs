@@ -82,7 +82,7 @@ impl ExecConfig {
         let length = socket.as_os_str().len();
         if length > SOCKET_PATH_MAX {
             return Err(io::Error::other(format!(
-                "{} has {length} bytes and a socket's path at most {SOCKET_PATH_MAX}; choose a shorter directory",
+                "{} is {length} bytes long, but a socket path is limited to {SOCKET_PATH_MAX}; choose a shorter directory",
                 socket.display()
             )));
         }

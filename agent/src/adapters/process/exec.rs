@@ -99,7 +99,7 @@ impl Exec {
         let inner = Arc::clone(&self.inner);
         tokio::task::spawn_blocking(move || work(&inner))
             .await
-            .unwrap_or_else(|why| Err(ServiceError(format!("the process thread ended: {why}"))))
+            .unwrap_or_else(|why| Err(ServiceError(format!("the process thread exited: {why}"))))
     }
 
     /// Kills etcd until no process is left and all signs show that it has stopped.

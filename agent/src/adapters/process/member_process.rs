@@ -99,7 +99,7 @@ impl MemberPaths<'_> {
         }
         if let Some(pid) = unclear {
             return MemberProcess::Unknown(format!(
-                "etcd (pid {pid}) does not show its data dir; run the agent as root"
+                "can't determine the data dir of etcd (pid {pid}); run the agent as root"
             ));
         }
         self.sign_of_running().map_or(MemberProcess::Stopped, MemberProcess::Unknown)
@@ -128,10 +128,13 @@ impl MemberPaths<'_> {
         match observed {
             MemberProcess::Stopped => {}
             MemberProcess::Running(found, _) => {
-                return Err(ServiceError(format!("etcd already runs as pid {}", found[0].id.pid)));
+                return Err(ServiceError(format!(
+                    "etcd is already running as pid {}",
+                    found[0].id.pid
+                )));
             }
             MemberProcess::Unknown(why) => {
-                return Err(ServiceError(format!("etcd may still run: {why}")));
+                return Err(ServiceError(format!("etcd may still be running: {why}")));
             }
         }
         let failed = |why: &dyn fmt::Display| ServiceError(why.to_string());
@@ -165,10 +168,10 @@ pub(crate) fn kill_all(found: &[EtcdProcess]) -> Result<(), ServiceError> {
 pub(crate) fn not_stopped(observed: &MemberProcess) -> ServiceError {
     let why = match observed {
         MemberProcess::Stopped => "its unit is still active".to_owned(),
-        MemberProcess::Running(found, _) => format!("process {} does not end", found[0].id.pid),
+        MemberProcess::Running(found, _) => format!("process {} has not exited", found[0].id.pid),
         MemberProcess::Unknown(why) => why.clone(),
     };
-    ServiceError(format!("etcd can't be proven stopped: {why}"))
+    ServiceError(format!("can't confirm that etcd is stopped: {why}"))
 }
 
 /// The id of this boot.
@@ -209,9 +212,9 @@ fn sign_of_open_port(url: &str) -> Option<String> {
     };
     resolved.into_iter().find_map(|address| {
         match TcpStream::connect_timeout(&address, CONNECT_TIMEOUT) {
-            Ok(_) => Some(format!("something still listens at {url}")),
+            Ok(_) => Some(format!("a process is still listening at {url}")),
             Err(why) if why.kind() == io::ErrorKind::ConnectionRefused => None,
-            Err(why) => Some(format!("it is not known whether {url} is closed: {why}")),
+            Err(why) => Some(format!("can't determine whether {url} is closed: {why}")),
         }
     })
 }

@@ -73,7 +73,7 @@ impl TargetObject<'_> {
             return Ok(());
         }
         Err(StoreError::Unavailable(format!(
-            "{}: {} was replaced while it was copied; copy again",
+            "{}: {} was replaced during the copy; copy again",
             self.doing("copying to"),
             from.key
         )))
@@ -137,7 +137,7 @@ impl TargetObject<'_> {
             let answer = answer.map_err(|error| match status_and_code(&error) {
                 (404, "NoSuchBucket" | "NoSuchUpload") => meaning(&error, &doing),
                 (404 | 412, _) => StoreError::Unavailable(format!(
-                    "{doing}: {from} was replaced or deleted while it was copied; copy again"
+                    "{doing}: {from} was replaced or deleted during the copy; copy again"
                 )),
                 _ => meaning(&error, &doing),
             })?;

@@ -186,7 +186,7 @@ impl ObjectStore for S3Store {
         let absent = || StoreError::Bad(format!("{doing}: there is no object at {}", from.key));
         let (size, etag) = self.version(&from.key).await?.ok_or_else(absent)?;
         if !is_same_etag(&etag, &from.etag) {
-            let text = format!("{doing}: it was replaced meanwhile; copy again");
+            let text = format!("{doing}: the object was replaced concurrently; copy again");
             return Err(StoreError::Unavailable(text));
         }
         let condition = over.map_or(WriteCondition::Absent, WriteCondition::Match);
@@ -273,10 +273,10 @@ async fn read_small(
     let etag = answer.e_tag.ok_or_else(|| StoreError::Bad(format!("{doing}: no ETag")))?;
     let body = timeout(super::aws::BULK_ATTEMPT, collect(answer.body, most, doing)).await;
     let bytes = body.unwrap_or_else(|_| {
-        Err(StoreError::Unavailable(format!("{doing}: the answer did not end in time")))
+        Err(StoreError::Unavailable(format!("{doing}: timed out reading the response")))
     })?;
     if size.is_some_and(|size| size != bytes.len()) {
-        return Err(StoreError::Unavailable(format!("{doing}: the answer broke off")));
+        return Err(StoreError::Unavailable(format!("{doing}: the response was interrupted")));
     }
     Ok(Object { bytes, etag })
 }
@@ -291,7 +291,9 @@ pub(super) async fn read(
     let announced = answer.content_length().and_then(|size| u64::try_from(size).ok());
     let (mut body, mut size) = (answer.body, 0);
     let broke_off = |size, why: &dyn std::fmt::Display| {
-        StoreError::Unavailable(format!("{doing}: the answer broke off after {size} bytes ({why})"))
+        StoreError::Unavailable(format!(
+            "{doing}: the response was interrupted after {size} bytes ({why})"
+        ))
     };
     while let Some(chunk) = body.next().await {
         let chunk = chunk.map_err(|error| broke_off(size, &error))?;
@@ -317,7 +319,7 @@ async fn collect(mut body: ByteStream, most: usize, doing: &str) -> Result<Vec<u
     let mut bytes = Vec::new();
     while let Some(chunk) = body.next().await {
         let chunk = chunk.map_err(|error| {
-            StoreError::Unavailable(format!("{doing}: the answer broke off ({error})"))
+            StoreError::Unavailable(format!("{doing}: the response was interrupted ({error})"))
         })?;
         bytes.extend_from_slice(&chunk);
         if bytes.len() > most {

@@ -106,7 +106,7 @@ impl TargetObject<'_> {
             timeout(BULK_OPERATION, async { tokio::try_join!(feed(head, chunks, size, to), send) })
                 .await;
         let (sent, answer) =
-            both.map_err(|_| StoreError::Unavailable(format!("{doing}: it did not end in time")))??;
+            both.map_err(|_| StoreError::Unavailable(format!("{doing}: timed out")))??;
         let is_confirmed = sent.is_some() && answer.checksum_crc32 == sent;
         let unconfirmed =
             || StoreError::Bad(format!("{doing}: the store did not confirm the checksum"));
@@ -127,9 +127,7 @@ async fn feed(
         let has_ended = !chunks.next(&mut piece).await.map_err(StoreError::Source)?;
         let held = piece.len() as u64;
         if held > left || (has_ended && held < left) {
-            return Err(StoreError::Bad(format!(
-                "the data does not have the {size} bytes that were announced"
-            )));
+            return Err(StoreError::Bad(format!("the data is not the declared {size} bytes long")));
         }
         if has_ended || (piece.len() >= PIECE && held < left) {
             crc32.update(&piece);

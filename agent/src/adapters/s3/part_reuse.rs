@@ -120,7 +120,7 @@ impl TargetObject<'_> {
                         reuse.remember(number, hash, &part);
                         return Ok(part);
                     }
-                    Ok(_) => format!("its checksum is not that of the part in {}", at.key),
+                    Ok(_) => format!("its checksum does not match the part in {}", at.key),
                     Err(error) => error.to_string(),
                 };
                 reuse.is_refused.store(true, Ordering::Relaxed);
@@ -128,7 +128,7 @@ impl TargetObject<'_> {
                     key,
                     number,
                     why,
-                    "the server could not copy a part; this part and all later ones are sent"
+                    "the server could not copy a part; uploading this part and all later ones"
                 );
             }
             let part = target.send_part(&id, number, bytes).await?;

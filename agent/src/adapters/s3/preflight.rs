@@ -82,7 +82,7 @@ impl S3Store {
         let target = self.target(key);
         if target.read_range(2..5, etag, PartBuffers::default()).await? != [2, 3, 4][..] {
             let doing = target.doing("reading a range of");
-            return Err(StoreError::Bad(format!("{doing}: the answer has other bytes")));
+            return Err(StoreError::Bad(format!("{doing}: the response contains the wrong bytes")));
         }
         let begun = target.begin(None).await?;
         let range = CopySource::new(target.bucket, key, etag, 1..SIZE as u64);
@@ -96,7 +96,7 @@ fn written(outcome: PutOutcome, key: &str) -> Result<String, StoreError> {
     match outcome {
         PutOutcome::Done { etag } => Ok(etag),
         PutOutcome::Conflict => Err(StoreError::Unavailable(format!(
-            "writing {key}: the condition was refused; does another `requorum doctor` run on this machine?"
+            "writing {key}: the condition was refused; is another `requorum doctor` running on this machine?"
         ))),
     }
 }

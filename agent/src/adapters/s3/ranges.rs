@@ -83,7 +83,7 @@ impl TargetObject<'_> {
                 let answer = call.clone().customize().config_override(bulk()).send().await;
                 let replaced = || {
                     StoreError::Unavailable(format!(
-                        "{doing}: the object was replaced while it was read; read it again"
+                        "{doing}: the object was replaced during the read; read it again"
                     ))
                 };
                 let answer = answer.map_err(|error| match status_and_code(&error) {
@@ -111,14 +111,15 @@ async fn receive(
     let broke_off = |why: &str| StoreError::Unavailable(format!("{doing}: {why}"));
     let mut bytes = buffers.take();
     while let Some(chunk) = body.next().await {
-        let chunk = chunk.map_err(|error| broke_off(&format!("the answer broke off ({error})")))?;
+        let chunk =
+            chunk.map_err(|error| broke_off(&format!("the response was interrupted ({error})")))?;
         if (bytes.len() + chunk.len()) as u64 > size {
-            return Err(broke_off("the answer has more bytes than were asked for"));
+            return Err(broke_off("the response is longer than the requested range"));
         }
         bytes.extend_from_slice(&chunk);
     }
     if bytes.len() as u64 != size {
-        return Err(broke_off(&format!("the answer has {} bytes", bytes.len())));
+        return Err(broke_off(&format!("the response has {} bytes", bytes.len())));
     }
     Ok(buffers.lend(bytes))
 }

@@ -47,8 +47,8 @@ impl S3Store {
             }
             let Some(pause) = pauses.next() else {
                 return Err(StoreError::Unavailable(format!(
-                    "{}: the store lists it but answers 404, as S3 may for 15 minutes after versioning was \
-                     switched on; try again later",
+                    "{}: the store lists it but returns 404, as S3 may for 15 minutes after versioning is enabled; \
+                     try again later",
                     self.doing("reading", key)
                 )));
             };
@@ -131,7 +131,7 @@ impl S3Store {
             }
             Err(error) => return Err(meaning(&error, &doing)),
         };
-        let no_size = |_| StoreError::Bad(format!("{doing}: the answer has no size"));
+        let no_size = |_| StoreError::Bad(format!("{doing}: the response has no size"));
         let size = match answer.content_range().and_then(|range| range.rsplit_once('/')) {
             Some((_, size)) => Some(size.parse::<u64>().map_err(no_size)?),
             // the answer is the whole object
@@ -142,7 +142,9 @@ impl S3Store {
         received(bytes.and_then(|bytes| {
             let size = size.unwrap_or(bytes.len() as u64);
             if bytes.len() as u64 != size.min(most) {
-                return Err(StoreError::Unavailable(format!("{doing}: the answer broke off")));
+                return Err(StoreError::Unavailable(format!(
+                    "{doing}: the response was interrupted"
+                )));
             }
             Ok(Some(ObjectTail { size, etag, bytes }))
         }))

@@ -144,7 +144,7 @@ impl OpenUploads {
     /// bucket, as after a SIGKILL; the stack in `deploy` has this rule.
     pub async fn wait_until_done(&self) {
         if timeout(ABORT_TIMEOUT, self.0.write()).await.is_err() {
-            tracing::warn!("parts of an upload were left behind: the store did not answer in time");
+            tracing::warn!("parts of an upload were left behind: the request timed out");
         }
     }
 }

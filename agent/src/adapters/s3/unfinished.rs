@@ -40,11 +40,11 @@ impl TargetObject<'_> {
             .set_checksum_algorithm(checksum)
             .set_server_side_encryption(self.encryption.algorithm())
             .set_ssekms_key_id(self.encryption.key());
-        let doing = self.doing("beginning the upload to");
+        let doing = self.doing("starting the upload to");
         let answer = call.send().await.map_err(|error| meaning(&error, &doing))?;
         let id = answer.upload_id.filter(|id| !id.is_empty());
         let id =
-            id.ok_or_else(|| StoreError::Bad(format!("{doing}: the answer has no upload id")))?;
+            id.ok_or_else(|| StoreError::Bad(format!("{doing}: the response has no upload id")))?;
         let (bucket, key) = (self.bucket.to_owned(), self.key.to_owned());
         Ok(OpenUpload { client: self.client.clone(), bucket, key, id, in_progress })
     }

@@ -80,11 +80,11 @@ impl S3Store {
         match stored.await? {
             Some(stored) if stored == moved => Ok(()),
             Some(_) => Err(StoreError::Bad(format!(
-                "{}: another object is there already, and keys are never reused",
+                "{}: a different object already exists, and keys are never reused",
                 self.doing("uploading to", key)
             ))),
             None => Err(StoreError::Unavailable(format!(
-                "{}: the store refused to complete it and holds no object there; upload again",
+                "{}: the store refused to complete the upload, and the object does not exist; upload again",
                 self.doing("uploading to", key)
             ))),
         }

@@ -62,7 +62,7 @@ impl S3Store {
             // the test at an agent's start reports such a store
             Attempt::WronglyRefused => TryResult::Done(PutOutcome::Conflict),
             Attempt::Concurrent => TryResult::Again(StoreError::Unavailable(format!(
-                "{}: other writes to this key were in progress at each try",
+                "{}: every attempt conflicted with another write to this key",
                 self.doing("writing", key)
             ))),
         })
@@ -86,7 +86,7 @@ impl S3Store {
         let call = if large { call.customize().config_override(bulk()) } else { call.customize() };
         let error = match call.send().await {
             Ok(answer) => {
-                let no_etag = || StoreError::Bad(format!("{doing}: the answer has no ETag"));
+                let no_etag = || StoreError::Bad(format!("{doing}: the response has no ETag"));
                 let etag = answer.e_tag.ok_or_else(no_etag)?;
                 return Ok(Attempt::Decided(PutOutcome::Done { etag }));
             }

@@ -109,7 +109,7 @@ impl Container {
     fn other_runtime(&self) -> Option<String> {
         let runtime = &self.runtime;
         let why = if self.is_remote {
-            format!("belongs to the daemon behind {runtime}, so it would outlive its unit")
+            format!("is managed by the {runtime} daemon, so it would outlive its unit")
         } else if runtime != "podman" {
             format!("is started by {runtime}, which is not known to pass the gate's variables on")
         } else if self.is_wrapped {
@@ -128,14 +128,14 @@ impl Container {
         if let Some(name) = ["-d", "--detach"].into_iter().find(|name| self.is(&[name], "true")) {
             return self.says(
                 name,
-                &format!("has {name}, so its unit would end at once: remove that option"),
+                &format!("has {name}, so its unit would exit immediately: remove that option"),
             );
         }
         let line = *unit.of("KillMode").first()?;
         let mode = line.value("KillMode").filter(|mode| mode == "none" || mode == "process")?;
         let place = line.place("KillMode");
         let what = format!(
-            "would outlive its unit because of KillMode={mode} ({place}): make that KillMode=mixed"
+            "would outlive its unit because of KillMode={mode} ({place}): set KillMode=mixed"
         );
         self.says("podman", &what)
     }
@@ -167,7 +167,7 @@ impl Container {
     fn unfit_options(&self, unit: &UnitLines) -> Option<String> {
         if !self.is(&["--net", "--network"], "host") {
             return self
-                .says("--network", "has other addresses than the host: give it --network=host");
+                .says("--network", "does not use the host's network: give it --network=host");
         }
         let is_removed =
             unit.of("ExecStartPre").iter().any(|line| line.text().contains("podman rm"));
@@ -284,17 +284,17 @@ KillMode=mixed
             ("--replace", "$MORE --restart=always", "unit:3) has --restart=always", true),
             ("podman run", "podman start", "unit:2) is defined elsewhere", true),
             ("podman run", "docker compose up", "unit:2) is defined elsewhere", true),
-            ("podman run", "docker run", "unit:2) belongs to the daemon", false),
-            ("podman run", "podman --remote run", "unit:2) belongs to the daemon", false),
+            ("podman run", "docker run", "unit:2) is managed by the", false),
+            ("podman run", "podman --remote run", "unit:2) is managed by the", false),
             ("podman run", "systemd-nspawn", "unit:2) is started by systemd-nspawn", false),
             ("podman run", "env -i podman run", "unit:2) is started through", false),
             ("disabled", "no-conmon", "unit:4) leaves the unit's cgroup", false),
             ("--rm", "-itd", "unit:2) has -d", false),
-            ("mixed", "none", "unit:10): make that KillMode=mixed", false),
+            ("mixed", "none", "unit:10): set KillMode=mixed", false),
             ("--env ETCD_*", "", "unit:2) does not get the gate's variables", false),
             ("--env ETCD_*", "--env-file /e", "unit:6) takes variables from /e", false),
             ("ETCD_*", "ETCD_* -e ETCD_NAME=a", "unit:6) sets ETCD_NAME", false),
-            ("host", "bridge", "unit:5) has other addresses", false),
+            ("host", "bridge", "unit:5) does not use the host's network", false),
             ("--replace", "", "unit:3) keeps its name", false),
             ("/data:/data", "/srv:/data", "unit:7) does not share /data", false),
             (":Z", ":O", "unit:7) does not share /data", false),

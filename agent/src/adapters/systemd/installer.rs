@@ -135,7 +135,7 @@ async fn planned(unit: &EtcdUnit) -> Result<(Vec<AddedLines>, UnitCommand), NotO
         let path = dir.join(name);
         if path.symlink_metadata().is_ok() {
             return unfit(format!(
-                "{} exists, but the unit lacks what belongs there: move that file away, then run `systemctl daemon-reload`",
+                "{} exists, but the unit lacks the settings it should provide: move that file away, then run `systemctl daemon-reload`",
                 path.display()
             ));
         }
@@ -160,7 +160,7 @@ async fn check_unit(
     let id = bus.id().await?;
     if id != name {
         return unfit(format!(
-            "{name} is an alias, and its drop-ins would go with it: use --unit {id}"
+            "{name} is an alias, and its drop-ins would be removed with it: use --unit {id}"
         ));
     }
     if bus.needs_reload().await? {
@@ -170,7 +170,7 @@ async fn check_unit(
     }
     if !Path::new(PROGRAM).is_file() {
         return unfit(format!(
-            "the gate runs {PROGRAM}, which does not exist: install the package, or put a link there"
+            "the gate runs {PROGRAM}, which does not exist: install the package, or create a link at that path"
         ));
     }
     command.container().and_then(|found| found.conflict(&unit.lines)).map_or(Ok(()), unfit)?;
@@ -178,7 +178,7 @@ async fn check_unit(
         if !bus.service_setting(key).await?.is_empty() {
             let place = unit.lines.place(key, key);
             return unfit(format!(
-                "{name} has {key}= ({place}), where the gate can't run: remove it"
+                "{name} has {key}= ({place}), which prevents the gate from running: remove it"
             ));
         }
     }
@@ -186,7 +186,7 @@ async fn check_unit(
     if kind == "forking" || kind == "oneshot" {
         let place = unit.lines.place("Type", "Type");
         return unfit(format!(
-            "{name} has Type={kind} ({place}), and the gate makes that Type=exec: run etcd in the foreground"
+            "{name} has Type={kind} ({place}), but the gate sets Type=exec: run etcd in the foreground"
         ));
     }
     Ok(())
@@ -198,8 +198,8 @@ fn add_gate(unit: &mut UnitDefinition) -> Result<(), NotOwned> {
     for key in ["ExecCondition", "EnvironmentFile"] {
         if let Some(line) = later(key).find(|line| line.value(key).as_deref() == Some("")) {
             return unfit(format!(
-                "the empty {key}= ({}) would undo the gate: give that file a name that comes before {GATE_FILE}, then \
-                 run `systemctl daemon-reload`",
+                "the empty {key}= ({}) would disable the gate: rename that file so that it sorts before {GATE_FILE}, \
+                 then run `systemctl daemon-reload`",
                 line.place(key)
             ));
         }
@@ -304,8 +304,8 @@ fn check_flags_of_script(
     let is_added = |name: &str| after.has_variable(name) && !before.has_variable(name);
     match flags(&arguments).iter().find(|flag| is_added(&variable(flag.name))) {
         Some(flag) => unfit(format!(
-            "etcd runs with --{}, and would not start again with {} beside it: put the variable into {unit} instead \
-             of the flag, and restart etcd first",
+            "etcd runs with --{}, and would not restart with {} also set: replace the flag with the variable in \
+             {unit}, and restart etcd first",
             flag.name,
             variable(flag.name)
         )),

@@ -140,7 +140,7 @@ impl Systemd {
         let observed =
             tokio::task::spawn_blocking(move || inner.member_paths().observe(None)).await;
         observed.unwrap_or_else(|why| {
-            MemberProcess::Unknown(format!("the process thread ended: {why}"))
+            MemberProcess::Unknown(format!("the process thread exited: {why}"))
         })
     }
 
@@ -252,13 +252,13 @@ impl Systemd {
     async fn stop_unit(&self) -> Result<(), ServiceError> {
         let state = self.inner.bus.state().await?;
         if let Err(why) = self.inner.stops.begin_own(&state.invocation) {
-            tracing::warn!(%why, "the agent's stop of etcd could not be noted, and will look like an operator's");
+            tracing::warn!(%why, "can't record that the agent stopped etcd; it will look like an operator's stop");
         }
         self.inner.bus.stop_and_kill().await?;
         // an automatic restart may have begun another invocation in between
         let after = self.inner.bus.state().await?;
         if let Err(why) = self.inner.stops.begin_own(&after.invocation) {
-            tracing::debug!(%why, "the second invocation could not be noted");
+            tracing::debug!(%why, "can't record the second invocation");
         }
         Ok(())
     }
@@ -272,7 +272,7 @@ impl Service for Systemd {
                 Process::StoppedByOperator
             }
             MemberProcess::Unknown(why) => {
-                tracing::debug!(why, "it is not known whether etcd runs");
+                tracing::debug!(why, "can't determine whether etcd is running");
                 Process::Unknown
             }
             seen @ (MemberProcess::Running(..) | MemberProcess::Stopped) => seen.process(),
@@ -303,7 +303,7 @@ impl Service for Systemd {
                     .or_else(|| inner.config.log_dir().conflict())
                     .or(refused);
             }
-            Err(why) => tracing::debug!(%why, "it can't be read how the unit starts etcd"),
+            Err(why) => tracing::debug!(%why, "can't determine how the unit starts etcd"),
         }
         seen.conflict.clone()
     }
@@ -336,7 +336,9 @@ impl Service for Systemd {
         let flag = command.flag_of(&inner.config.variables(Some(start)));
         if let Some(flag) = flag.filter(|_| !has_file) {
             let unit = &inner.unit;
-            let text = format!("{unit} has {flag}, with which no agent can start etcd: remove it");
+            let text = format!(
+                "{unit} has {flag}, which prevents the agent from starting etcd: remove it"
+            );
             return Err(ServiceError(text));
         }
         // before the unit is started: an operator's stop that comes later must be kept
@@ -401,7 +403,7 @@ impl Inner {
         };
         if state.filter(outside).is_some() {
             return MemberProcess::Unknown(format!(
-                "etcd (pid {}) is not a process of {}: an agent can't manage an etcd in a container by its unit",
+                "etcd (pid {}) is not a process of {}: the agent can't manage a containerized etcd through its unit",
                 found[0].id.pid, self.unit
             ));
         }
@@ -417,7 +419,7 @@ impl Inner {
     /// The conflict if the last etcd ran in a container that the unit's command does not explain.
     fn unknown_container(&self, command: &UnitCommand, seen: &SeenStarts) -> Option<String> {
         (seen.outside_unit || seen.in_container && command.is_script()).then(|| {
-            let how = if seen.outside_unit { "outside of its unit" } else { "whose options are not known" };
+            let how = if seen.outside_unit { "outside its unit" } else { "with unknown options" };
             format!(
                 "{} should start etcd, but etcd was seen in a container {how}, which could come back after it was \
                  fenced: remove that container, {USE_PODMAN}, then restart etcd and the agent",
@@ -441,7 +443,7 @@ impl Inner {
 
     fn no_gate(&self) -> String {
         format!(
-            "{} has no gate: etcd could be started in spite of a fence. Run `requorum setup`, which puts \
+            "{} has no gate: etcd could be started despite a fence. Run `requorum setup`, which puts \
              40-requorum.conf into /etc/systemd/system/{}.d, and check that no later file sets ExecCondition=",
             self.unit, self.unit
         )

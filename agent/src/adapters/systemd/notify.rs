@@ -16,7 +16,7 @@ impl Watchdog for Notify {
         let first = !self.is_ready.swap(true, Ordering::Relaxed);
         let both = [NotifyState::Watchdog, NotifyState::Ready];
         if let Err(why) = sd_notify::notify(if first { &both } else { &both[..1] }) {
-            tracing::warn!(%why, "systemd could not be notified that the agent runs");
+            tracing::warn!(%why, "can't notify systemd that the agent is running");
         }
     }
 }

@@ -81,8 +81,7 @@ impl PermitFiles {
 
     /// Called by the agent: permits this start.
     pub(crate) fn issue(&self, start: &StartEtcd) -> Result<(), ServiceError> {
-        let boot_id =
-            boot_id().ok_or_else(|| ServiceError("the id of this boot can't be read".into()))?;
+        let boot_id = boot_id().ok_or_else(|| ServiceError("can't read the boot id".into()))?;
         let join = start.join.as_ref().map(|join| Joining {
             initial_cluster: join.initial_cluster.clone(),
             token: join.token.clone(),
@@ -128,7 +127,7 @@ impl PermitFiles {
             return Ok(None);
         };
         command.as_file(&self.config).transpose().map_err(|why| {
-            ServiceError(format!("no agent can start {} because of {why}", self.unit))
+            ServiceError(format!("the agent can't start {} because of {why}", self.unit))
         })
     }
 

@@ -83,14 +83,14 @@ fn resolved(path: &Path) -> PathBuf {
     path.ancestors().find_map(real).unwrap_or_else(|| path.to_owned())
 }
 
-/// Why etcd would not go by `gate`, the file that the gate writes for each start.
+/// Why etcd would ignore `gate`, the file that the gate writes for each start.
 fn ignores_gate(gate: &Path, unit: &UnitDefinition) -> Option<String> {
     let UnitDefinition { files, unset, lines, .. } = unit;
     let gate_name = gate.display();
     let Some(at) = files.iter().rposition(|file| resolved(file) == resolved(gate)) else {
         return Some(format!(
-            "it has no line `EnvironmentFile=-{gate_name}`, by which an agent tells etcd how to start: copy the gate \
-             to the unit again, or set ETCDADM_MEMBER_ENV_FILE to the file that the unit reads"
+            "it has no line `EnvironmentFile=-{gate_name}`, which the agent uses to pass settings to etcd: copy the \
+             gate to the unit again, or set ETCDADM_MEMBER_ENV_FILE to the file that the unit reads"
         ));
     };
     if let Some(name) = unset.iter().find(|name| flags::is_decided_variable(name)) {
@@ -103,7 +103,7 @@ fn ignores_gate(gate: &Path, unit: &UnitDefinition) -> Option<String> {
         let found = read_variables(file).unwrap_or_default();
         let (name, _) = found.iter().find(|(name, _)| flags::is_decided_variable(name))?;
         Some(format!(
-            "{} sets {name}, and is read after {gate_name}, by which an agent tells etcd how to start: move its \
+            "{} sets {name}, and is read after {gate_name}, which the agent uses to pass settings to etcd: move its \
              `EnvironmentFile=` from the drop-in ({}) to the unit itself",
             env_file::place(file, name), lines.place("EnvironmentFile", &file.to_string_lossy())
         ))
@@ -204,8 +204,8 @@ impl UnitCommand {
         if let Some(flag) = self.set_twice().filter(|_| !has_file) {
             let name = variable(flag.name);
             return Some(format!(
-                "{} has the flag --{} beside the variable {name} ({}), and etcd refuses to start with both: remove \
-                 the flag from the unit, then run `systemctl daemon-reload`",
+                "{} has the flag --{} as well as the variable {name} ({}), and etcd refuses to start with both: \
+                 remove the flag from the unit, then run `systemctl daemon-reload`",
                 self.place_of(&flag, unit),
                 flag.name,
                 self.origin(&name)
@@ -243,8 +243,8 @@ impl UnitCommand {
         let is_in_script = !self.is_direct() && !found.is_empty();
         is_in_script.then(|| {
             format!(
-                "what {unit} runs starts etcd with {}, and {must}: correct that script, set it as an ETCD_ variable of \
-                 the unit if it is needed, then restart etcd and the agent",
+                "the script that {unit} runs starts etcd with {}, and {must}: correct that script, set it as an \
+                 ETCD_ variable of the unit if it is needed, then restart etcd and the agent",
                 flags::listed(&found)
             )
         })
@@ -509,7 +509,7 @@ mod tests {
                 "/opt/run-etcd".into(),
                 vec![],
                 vec!["etcd", flag],
-                "what etcd.service runs starts etcd with",
+                "the script that etcd.service runs starts etcd with",
             ),
         ];
         for (line, environment, ran_with, setting) in cases {

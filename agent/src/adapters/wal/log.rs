@@ -78,7 +78,7 @@ pub(crate) fn check_owner(dir: &Path, expected: &ExpectedMember) -> Result<(), S
             let (dir, wanted) = (dir.display(), expected.member_id);
             let found = format!("member {member_id} of cluster {cluster_id}");
             Err(format!(
-                "{dir} holds {found} and not member {wanted}: is the right volume mounted?"
+                "{dir} holds {found} instead of member {wanted}: is the right volume mounted?"
             ))
         }
         Ok(_) | Err(_) => Ok(()),
@@ -109,7 +109,7 @@ pub(crate) fn summary_in(dir: &Path, snap: &Path) -> Result<LogSummary, WalError
         )));
     }
     let unreal =
-        || damaged("it lists more members or membership changes than a cluster has".into());
+        || damaged("it lists an implausible number of members or membership changes".into());
     let active = members::may_be_active(&log.changes, &state, base.index, log.state.commit)
         .ok_or_else(unreal)?;
     let in_force = members::in_force(&log.changes, &state, base.index, log.state.commit);
@@ -176,7 +176,7 @@ pub(crate) fn last_index_in(dir: &Path) -> Result<Option<u64>, WalError> {
 }
 
 fn without_owner(dir: &Path) -> WalError {
-    WalError::Damaged(format!("{}: the log ends before it names its member", dir.display()))
+    WalError::Damaged(format!("{}: the log ends before its member id", dir.display()))
 }
 
 fn malformed(what: &str, why: Malformed) -> WalError {
@@ -276,7 +276,7 @@ impl ReadLog {
                 let head = metadata(data).map_err(|why| malformed("metadata", why))?;
                 if self.head.is_some_and(|before| before != head) {
                     return Err(WalError::Damaged(
-                        "the log's files are of different members".to_owned(),
+                        "the log's files belong to different members".to_owned(),
                     ));
                 }
                 self.head = Some(head);

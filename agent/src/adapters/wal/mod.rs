@@ -184,8 +184,7 @@ pub(super) fn read(
             } else if frames.is_torn(&body)? {
                 break;
             } else {
-                let why =
-                    if record.is_some() { "its checksum is wrong" } else { "it can't be parsed" };
+                let why = if record.is_some() { "checksum mismatch" } else { "it can't be parsed" };
                 return Err(frames.damage(why));
             }
         }
@@ -293,7 +292,7 @@ impl<'a> Frames<'a> {
         self.stated_length = field & ((1 << 56) - 1);
         let padding = padding(field)
             .filter(|_| self.stated_length <= RECORD_MAX)
-            .ok_or_else(|| self.damage("its length is not valid"))?;
+            .ok_or_else(|| self.damage("invalid length"))?;
         self.is_cut = self.left < self.stated_length + padding;
         body.clear();
         body.resize(bounded(self.stated_length.min(self.left)), 0);
@@ -312,7 +311,7 @@ impl<'a> Frames<'a> {
         let mut sector = [0; SECTOR];
         let sector = &mut sector[..bounded(rest.min(self.left))];
         self.fill(sector)?;
-        if is_zero(sector) { Ok(false) } else { Err(self.damage("there is data after its end")) }
+        if is_zero(sector) { Ok(false) } else { Err(self.damage("unexpected trailing data")) }
     }
 
     fn fill(&mut self, into: &mut [u8]) -> Result<(), WalError> {

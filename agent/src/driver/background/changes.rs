@@ -144,7 +144,7 @@ impl ChangeWatcher {
         let (revision, lost) = (plan.source.revision, plan.loss);
         let loss = loss_text(lost);
         let text = format!(
-            "the cluster is restored from revision {revision}, and clients are let in; {loss} ({})",
+            "the cluster was restored from revision {revision} and accepts clients; {loss} ({})",
             plan.because
         );
         let event = event(status, EventKind::Restored, &self.name, text, overview.now);
@@ -159,7 +159,7 @@ impl ChangeWatcher {
             WaitingFor::Approval(ApprovalReason::NoSource) => EventKind::NoSnapshot,
             WaitingFor::Approval(_) | WaitingFor::MinMembers => EventKind::ApprovalNeeded,
         };
-        let text = format!("the restore waits for an operator: {}", overview.asked.join(". "));
+        let text = format!("the restore is waiting for an operator: {}", overview.asked.join(". "));
         let hold = if status.leading { self.timers.poll.half() } else { self.timers.lin };
         let key = format!("attempt-{}-{}", status.attempt, parked.name());
         Some(once(key, event(status, kind, &self.name, text, overview.now), hold))
@@ -187,7 +187,7 @@ impl ChangeWatcher {
         self.unsaved?;
         let hold = status.save_period.times(PERIODS_UNSAVED);
         let text = format!(
-            "no snapshot was saved for {}, although etcd was written to; `requorum explain` says why",
+            "no snapshot was saved for {} despite writes to etcd; `requorum explain` says why",
             duration(hold.0 / 1000)
         );
         let key = unsaved_id(status.inc, saved);

@@ -48,7 +48,7 @@ pub(super) async fn run(task: BackgroundTask) {
             }
             Err(error) => {
                 if !std::mem::replace(&mut has_warned, true) {
-                    tracing::warn!(%error, "the history can't be written; the agent tries again");
+                    tracing::warn!(%error, "can't write the history; retrying");
                 }
                 pause = timers.lin;
             }

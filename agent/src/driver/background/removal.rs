@@ -55,7 +55,7 @@ pub(super) async fn run(task: BackgroundTask) {
             continue;
         };
         if let Err(why) = remove(&task, status, seat_id, old).await {
-            tracing::warn!(dir = %old.dir.display(), why, "an old member stays; delete it yourself if nobody needs it");
+            tracing::warn!(dir = %old.dir.display(), why, "an old member was kept; delete it manually if it is no longer needed");
             let again = now + (task.settings.keep_old.unwrap_or(0) / 7).max(3600);
             failures.insert(old.dir.clone(), (why, again));
         }

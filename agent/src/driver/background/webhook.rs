@@ -78,14 +78,14 @@ async fn call_next(
     let status = match status {
         Ok(status) => status,
         Err(why) => {
-            tracing::warn!(why, "the webhook failed; an agent tries again in {lasts} s");
+            tracing::warn!(why, "the webhook failed; retrying in {lasts} s");
             return Ok(CallOutcome::Open);
         }
     };
     if status >= 300 {
         tracing::warn!(
             status,
-            "the webhook's receiver refuses the call: check REQUORUM_WEBHOOK_URL and its template"
+            "the webhook receiver rejected the request: check REQUORUM_WEBHOOK_URL and its template"
         );
     }
     record_answer(task, uid, event, &format!("HTTP {status}")).await

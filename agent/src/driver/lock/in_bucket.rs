@@ -56,7 +56,7 @@ impl BucketTable {
             Err(why) => why.to_string(),
         };
         Err(StoreError::Bad(format!(
-            "{key}: {why}; if somebody overwrote it, put its last good version back"
+            "{key}: {why}; if it was overwritten, restore its last good version"
         )))
     }
 
@@ -108,7 +108,9 @@ impl Registry for BucketTable {
         let doing = format!("writing {} in {}", write.row, Keys::lock(&self.prefix, uid));
         let op_id = write.set.get("op_id").and_then(Value::as_str);
         let Some(op_id) = op_id.filter(|_| !write.set.values().any(Value::is_null)) else {
-            return Err(StoreError::Bad(format!("{doing}: the write has no op_id, or a null")));
+            return Err(StoreError::Bad(format!(
+                "{doing}: the write has no op_id or contains a null"
+            )));
         };
         // the last write before this one's last try
         let mut tried_after: Option<String> = None;
@@ -131,7 +133,7 @@ impl Registry for BucketTable {
                 return Ok(WriteOutcome::Applied);
             }
         }
-        Err(StoreError::Unavailable(format!("{doing}: too many other writes came in between")))
+        Err(StoreError::Unavailable(format!("{doing}: too many concurrent writes")))
     }
 
     async fn create_table(&self) -> Result<(), StoreError> {

@@ -157,8 +157,8 @@ impl Locks {
         }
         if address.kind == LockKind::S3 && self.known().is_not_atomic {
             return Err(StoreError::Unsupported(format!(
-                "the lock table is not written, because {} says that the bucket lets several racing writers win: \
-                 see docs/lock.md#if-the-bucket-is-not-atomic",
+                "refusing to write the lock table, because {} records that the bucket accepts conflicting concurrent \
+                 writes: see docs/lock.md#if-the-bucket-is-not-atomic",
                 self.not_atomic
             )));
         }
@@ -193,7 +193,7 @@ impl Locks {
         if lock.moves > file.lock.moves {
             let bytes = encode_cluster(&ClusterFile { lock, ..file.clone() });
             if let Err(error) = self.store.put_if_match(&self.cluster_json, bytes, etag).await {
-                tracing::warn!(%error, "cluster.json still names the lock table before its move");
+                tracing::warn!(%error, "cluster.json still points to the lock table's previous location");
             }
         } else if lock.move_id != file.lock.move_id {
             // an older copy of the old table was moved once more; all nodes must choose the same
@@ -233,14 +233,14 @@ impl Locks {
         let mut rows = self.at(uid, &address).read().await?;
         while let Some(closed) = moving::closed(&rows)? {
             if closed.to.moves <= address.moves {
-                return Err(StoreError::Bad("a closed lock table names an earlier one".into()));
+                return Err(StoreError::Bad("a closed lock table points to an earlier one".into()));
             }
             rows = moving::finish(&self.at(uid, &address), &self.at(uid, &closed.to)).await?;
             address = closed.to;
             tracing::info!(to = address.kind.name(), "the lock table was moved");
         }
         if is_reserved(&rows) {
-            let text = "the lock table is a copy from the middle of its move: restore a later one";
+            let text = "the lock table is a copy taken during a move: restore a later one";
             return Err(StoreError::Bad(text.into()));
         }
         if has_cluster(&rows) {

@@ -54,7 +54,7 @@ pub(super) async fn begin(
     let size = serde_json::to_vec(&old.read().await?).map_or(0, |bytes| bytes.len());
     if size > MOVED_BYTES {
         return Err(StoreError::Bad(format!(
-            "the rows of the lock table have {size} bytes, and at most {MOVED_BYTES} can be moved"
+            "the rows of the lock table total {size} bytes, but at most {MOVED_BYTES} can be moved"
         )));
     }
     if new.table.write(&new.key, &lock_move::reserve(op_id)).await? != WriteOutcome::Applied {
@@ -100,9 +100,7 @@ async fn final_state(old: &Partition<'_>, to: &LockAddress) -> Result<Rows, Stor
         }
         old.write_all(&writes).await?;
     }
-    Err(StoreError::Unavailable(
-        "the lock table went back to an older state while it was moved".into(),
-    ))
+    Err(StoreError::Unavailable("the lock table reverted to an older state during the move".into()))
 }
 
 fn op_id() -> String {

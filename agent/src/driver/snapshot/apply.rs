@@ -41,5 +41,5 @@ pub(crate) fn apply_pack(
     if Digest(sha256.finalize().into()) == pack.blocks_sha256 {
         return Ok(());
     }
-    Err(BlockError::Damaged("their sha256 is another than the one in its index".into()))
+    Err(BlockError::Damaged("block sha256 does not match the index".into()))
 }

@@ -152,7 +152,7 @@ impl<'a> Search<'a> {
             }
             Ok(Some(_)) => {
                 self.executor.manifest_cache.lock().await.others.insert(key.clone(), *size);
-                format!("{key}: it is a manifest of another cluster or incarnation")
+                format!("{key}: the manifest belongs to another cluster or incarnation")
             }
             Ok(None) => return Ok(false),
             Err(Failure { kind: FailureKind::Bad, text }) => text,
@@ -177,7 +177,7 @@ impl Executor {
         if let (Some(first), number) = refused {
             tracing::warn!(
                 number,
-                "some objects are named like manifests and are none, so a restore ignores them; the first: {first}"
+                "some objects are named like manifests but are not valid manifests, so a restore ignores them; the first: {first}"
             );
         }
         let keys = self.keys(uid);
@@ -268,10 +268,7 @@ impl Executor {
         let is_put = put.map_err(store_failed)? != PutOutcome::Conflict;
         if is_put {
             self.manifest_cache.lock().await.others.remove(key);
-            tracing::warn!(
-                key,
-                "the object under the key of this manifest was no manifest; it is replaced"
-            );
+            tracing::warn!(key, "replacing an invalid object at this manifest's key");
         }
         Ok(is_put)
     }

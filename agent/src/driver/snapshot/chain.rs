@@ -74,7 +74,7 @@ impl Executor {
             let (pack, stored) = self.read_index(uid, &at.key).await?;
             if pack.sha256 != at.sha256 {
                 let text = format!(
-                    "the pack {} makes another file than expected: its sha256 differs",
+                    "applying the pack {} produced the wrong file: its sha256 differs",
                     at.key
                 );
                 return Err(bad(text));
@@ -149,8 +149,8 @@ impl Executor {
     /// bucket.
     pub(crate) async fn earlier_manifest(&self, uid: &str, key: &str) -> Result<Manifest, Failure> {
         let stored = self.manifest_at(key).await?;
-        let stored =
-            stored.ok_or_else(|| unavailable(format!("{key} was deleted while it was read")))?;
+        let stored = stored
+            .ok_or_else(|| unavailable(format!("{key} was deleted while it was being read")))?;
         if let Some(gone) = self.first_missing(uid, &stored.needs, &stored.data).await? {
             return Err(bad(format!(
                 "the snapshot {key} has the same content, but its object {gone} is missing: write a key to etcd \
@@ -159,7 +159,7 @@ impl Executor {
         }
         tracing::info!(
             key,
-            "a snapshot with the same content was published before; no other is written"
+            "a snapshot with the same content is already published; skipping this one"
         );
         Ok(stored)
     }
@@ -247,7 +247,7 @@ impl Executor {
         let given = packs.first().map_or(base_size, |newest| newest.pack.size);
         if given != size {
             return Err(bad(format!(
-                "the snapshot {} is damaged: its objects make a file of {given} bytes, expected {size}",
+                "the snapshot {} is damaged: its objects produce a file of {given} bytes, expected {size}",
                 object_ref.key
             )));
         }
@@ -303,7 +303,7 @@ impl Executor {
             }
             tracing::warn!(
                 key = object_ref.key,
-                "the verified snapshot file was changed on disk; it is downloaded again"
+                "the verified snapshot file changed on disk; downloading it again"
             );
         }
         self.fetch(uid, object_ref, size).await

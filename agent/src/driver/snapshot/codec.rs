@@ -204,7 +204,7 @@ impl BlockDecoder {
             Decoding::Encrypted(decoder) => decoder.read(&mut [0]),
         };
         if more.map_err(|error| self.decoding_error(error))? > 0 {
-            return Err(BlockError::Damaged("they are more than its index tells of".into()));
+            return Err(BlockError::Damaged("more blocks than the index lists".into()));
         }
         let rest = match &mut self.stream {
             Decoding::Plain(raw) => raw.fill_buf().map(<[u8]>::len),
@@ -212,7 +212,7 @@ impl BlockDecoder {
             Decoding::Encrypted(decoder) => decoder.get_mut().fill_buf().map(<[u8]>::len),
         };
         if rest.map_err(|error| self.decoding_error(error))? > 0 {
-            return Err(BlockError::Damaged("something that is no block follows them".into()));
+            return Err(BlockError::Damaged("unexpected data after the last block".into()));
         }
         // a flipped bit in a frame may leave the decoded bytes unchanged, so the stored bytes are checked too
         let found = Digest(self.read_state.sha256.take().finalize().into());
@@ -224,9 +224,9 @@ impl BlockDecoder {
             return BlockError::Disk(error);
         }
         if error.kind() == io::ErrorKind::UnexpectedEof {
-            return BlockError::Damaged("they end before all came that its index lists".into());
+            return BlockError::Damaged("fewer blocks than the index lists".into());
         }
-        BlockError::Damaged(format!("they can't be decoded: {error}"))
+        BlockError::Damaged(format!("decoding failed: {error}"))
     }
 }
 
@@ -235,15 +235,15 @@ fn why_not_opened(stored: impl Read, sha256: &Digest, keys: &SnapshotKeys) -> Bl
     match digest_of(stored) {
         Err(error) => BlockError::Disk(error),
         Ok(found) if found != *sha256 => other_digest(),
-        Ok(_) if keys.can_decrypt() => BlockError::NoKey(
-            "encrypted for a key that REQUORUM_SNAPSHOT_IDENTITY_FILE does not hold",
-        ),
+        Ok(_) if keys.can_decrypt() => {
+            BlockError::NoKey("encrypted for a key that is not in REQUORUM_SNAPSHOT_IDENTITY_FILE")
+        }
         Ok(_) => BlockError::NoKey("encrypted, and REQUORUM_SNAPSHOT_IDENTITY_FILE is not set"),
     }
 }
 
 fn other_digest() -> BlockError {
-    BlockError::Damaged("their digest is another than the one in its index".into())
+    BlockError::Damaged("block checksum does not match the index".into())
 }
 
 fn decoder<R: BufRead>(raw: R) -> Result<Decoder<'static, R>, BlockError> {

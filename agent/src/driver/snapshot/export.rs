@@ -50,8 +50,8 @@ impl Executor {
             match target.honours_if_match(manifest).await {
                 Ok(true) => {}
                 Ok(false) => tracing::warn!(
-                    "the bucket's store ignores If-Match when an upload is completed: if somebody else writes snapshot.db \
-                     in the moment of an export, that file is lost"
+                    "the bucket's store ignores If-Match when an upload is completed: a snapshot.db that another \
+                     process writes during an export will be lost"
                 ),
                 Err(error) => {
                     tracing::info!(%error, "it is unknown whether the store honours If-Match on copies")
@@ -80,11 +80,11 @@ impl Executor {
                 let streamed = snapshot.stream_facts();
                 return streamed
                     .map(|it| it.revision)
-                    .ok_or_else(|| unavailable("etcd's snapshot did not end"));
+                    .ok_or_else(|| unavailable("etcd's snapshot did not finish"));
             }
         }
         Err(unavailable(
-            "others wrote snapshot.db at the same time, at each try; export again later",
+            "every attempt conflicted with another write to snapshot.db; export again later",
         ))
     }
 }
@@ -119,12 +119,12 @@ impl ExportTarget<'_> {
                 PutOutcome::Conflict => {
                     tracing::info!(
                         key = to,
-                        "another process replaced the file meanwhile; the export is repeated"
+                        "another process replaced the file; retrying the export"
                     );
                 }
             }
         }
-        let text = format!("others replaced {to} {TRIES} times during an export");
+        let text = format!("other processes replaced {to} {TRIES} times during an export");
         Err(StoreError::Unavailable(format!("{text}; their file stays until the next export")))
     }
 
@@ -180,8 +180,8 @@ impl ExportTarget<'_> {
         if !is_recorded(&recorded, &there.etag, at) {
             if spares_foreign && !may_move_aside(&recorded, &there) {
                 return Err(StoreError::Unavailable(format!(
-                    "this cluster began empty and did not write {to}. To use the data in that file, run `requorum snapshot \
-                     adopt {to} --because TEXT`; else move the file away"
+                    "this cluster started empty and did not write {to}. To use the data in that file, run `requorum \
+                     snapshot adopt {to} --because TEXT`; otherwise move the file away"
                 )));
             }
             self.copy_aside(to, &there).await?;
@@ -213,7 +213,10 @@ impl ExportTarget<'_> {
             Err(StoreError::Bad(why)) => why,
             read => return read,
         };
-        tracing::warn!(why, "this object is no record of exports; the next export replaces it");
+        tracing::warn!(
+            why,
+            "this object is not a valid export record; the next export replaces it"
+        );
         let there = self.store.tail(&key, 1).await?;
         Ok(there.map(|there| Object { bytes: Vec::new(), etag: there.etag }))
     }
@@ -236,14 +239,14 @@ impl ExportTarget<'_> {
             let kept = self.store.tail(&aside, 1).await?;
             if kept.is_none_or(|kept| kept.size != there.size) {
                 let text = format!(
-                    "{key} is not this cluster's and could not be copied to {aside}, so it is not replaced"
+                    "{key} was not written by this cluster and could not be copied to {aside}, so it is not replaced"
                 );
                 return Err(StoreError::Unavailable(text));
             }
         }
         tracing::warn!(
             kept = aside,
-            "this cluster did not write the snapshot.db that was there; a copy of it is kept"
+            "this cluster did not write the existing snapshot.db; a copy of it is kept"
         );
         Ok(())
     }
@@ -267,7 +270,7 @@ impl ExportTarget<'_> {
         }
         tracing::info!(
             key,
-            "other agents record their exports at the same time; this export is not recorded"
+            "other agents are recording exports concurrently; this export is not recorded"
         );
         Ok(())
     }

@@ -56,7 +56,7 @@ impl Executor {
         let (revision, had_digest) = (inspected.revision, inspected.trailer_matches);
         if revision == 0 {
             return Err(bad(
-                "etcd's tools find no revision in the file, so it is no database of etcd",
+                "etcd's tools find no revision in the file, so it is not an etcd database",
             ));
         }
         if !had_digest {

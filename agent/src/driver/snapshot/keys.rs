@@ -53,17 +53,17 @@ impl SnapshotKeys {
     /// Adds the identities of an identity file as `age-keygen` writes it. `text` is the file's content.
     ///
     /// # Errors
-    /// One sentence that quotes nothing of the text, because it is secret.
+    /// One sentence that does not quote the text, because it is secret.
     pub fn with_identities(self, text: &str) -> Result<Self, String> {
         let lines = text.lines().map(str::trim).enumerate();
         let key_lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let identity = |(at, line): (usize, &str)| {
-            let wrong = |_| format!("its line {} is no identity (AGE-SECRET-KEY-1...)", at + 1);
+            let wrong = |_| format!("line {} is not an identity (AGE-SECRET-KEY-1...)", at + 1);
             line.parse::<Identity>().map_err(wrong)
         };
         let identities: Vec<Identity> = key_lines.map(identity).collect::<Result<_, _>>()?;
         if identities.is_empty() {
-            return Err("it holds no identity (AGE-SECRET-KEY-1...)".into());
+            return Err("it contains no identity (AGE-SECRET-KEY-1...)".into());
         }
         Ok(Self { identities: identities.into(), ..self })
     }
@@ -94,7 +94,7 @@ impl SnapshotKeys {
         let mut reader =
             self.decrypting_reader(sealed.as_slice()).map_err(|error| match error {
                 SnapshotDecryptError::NoKey => {
-                    "none of its identities opens what is encrypted for the configured recipients"
+                    "none of its identities can decrypt data encrypted for the configured recipients"
                         .into()
                 }
                 SnapshotDecryptError::Damaged(why) => why,
@@ -104,7 +104,7 @@ impl SnapshotKeys {
         if opened == PROBE {
             Ok(())
         } else {
-            Err("a decrypted test text differs from the original".into())
+            Err("the decrypted test data differs from the original".into())
         }
     }
 
@@ -126,9 +126,7 @@ impl SnapshotKeys {
             sealed.fill_buf().map_err(|error| SnapshotDecryptError::Damaged(error.to_string()))?;
         let head = &head[..head.len().min(HEADER_MAX)];
         if !head.windows(HEADER_ENDS.len()).any(|bytes| bytes == HEADER_ENDS) {
-            return Err(SnapshotDecryptError::Damaged(
-                "they don't begin as what is sealed does".into(),
-            ));
+            return Err(SnapshotDecryptError::Damaged("invalid encryption header".into()));
         }
         let decrypt_error =
             |error: DecryptError| match matches!(error, DecryptError::NoMatchingKeys) {

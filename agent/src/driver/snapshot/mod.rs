@@ -113,10 +113,10 @@ impl Executor {
             let Failure { kind, text } = again.into();
             Failure { kind, text: format!("{text} (first try, in one request: {})", failure.text) }
         })?;
-        // Not earlier: a store that was only away has refused nothing.
+        // Not earlier: a store that was only unavailable has not refused anything.
         *self.one_request_refused_at.lock().await = Some(self.ports.clock.now());
         tracing::info!(
-            "{}; the save was repeated, and full files are sent in parts for a day",
+            "{}; the save was retried, and full files will be uploaded in parts for a day",
             failure.text
         );
         Ok(saved)
@@ -140,7 +140,7 @@ impl Executor {
         let (data, step) =
             self.store_snapshot(uid, save, &mut snapshot, &mut chain, needs_parts).await?;
         let streamed = snapshot.stream_facts();
-        let streamed = streamed.ok_or_else(|| unavailable("etcd's snapshot did not end"))?;
+        let streamed = streamed.ok_or_else(|| unavailable("etcd's snapshot did not finish"))?;
         let origin = SnapshotOrigin {
             inc: save.inc,
             revision: streamed.revision,
@@ -223,7 +223,7 @@ impl Executor {
         let exported = self.export(uid, data, &saved.key(), spares_foreign).await;
         let Err(failure) = exported else { return Ok(()) };
         let text = format!(
-            "the snapshot {} is in the bucket, but snapshot.db could not be renewed: {}",
+            "the snapshot {} is in the bucket, but snapshot.db could not be updated: {}",
             saved.key(),
             failure.text
         );
@@ -292,7 +292,7 @@ impl Executor {
     /// Makes a snapshot from the database of a member without a log. All that a database holds was committed.
     async fn salvage_database(&self, file: &Path) -> Result<SalvagedData, Failure> {
         let Some(database) = self.ports.machine.database().await else {
-            return Err(unavailable("the database that is left of this member can't be read"));
+            return Err(unavailable("this member's remaining database can't be read"));
         };
         self.ports.snapshots.salvage_database(file, database.last.index).await?;
         Ok(SalvagedData { last: database.last, committed: true })
@@ -414,7 +414,7 @@ impl Executor {
     /// Makes room. If that fails, there may be enough without it.
     async fn delete_abandoned(&self, plan: Option<Digest>) {
         if let Err(why) = self.ports.machine.delete_abandoned(plan).await {
-            tracing::warn!("what earlier restores left can't be deleted: {why}");
+            tracing::warn!("can't delete the files of earlier restores: {why}");
         }
     }
 
@@ -432,7 +432,7 @@ impl Executor {
         let inspected = self.ports.snapshots.inspect(file.verified.path()).await?;
         if !inspected.trailer_matches || inspected.revision != source.revision {
             return Err(bad(format!(
-                "the snapshot {} holds revision {}, its manifest says {}",
+                "the snapshot {} is at revision {}, but its manifest says {}",
                 object_ref.key, inspected.revision, source.revision
             )));
         }

@@ -42,7 +42,7 @@ impl Topic {
     const fn resolution(self) -> (&'static str, &'static str) {
         match self {
             Self::Quorum => ("quorum-back", "the cluster has quorum again"),
-            Self::Approval => ("approval-over", "the restore no longer waits for an operator"),
+            Self::Approval => ("approval-over", "the restore is no longer waiting for an operator"),
             Self::Snapshots => ("snapshot-saved", "snapshots are being saved again"),
         }
     }

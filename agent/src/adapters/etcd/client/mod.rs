@@ -383,7 +383,7 @@ fn alarm_in(error: &str) -> Option<Alarm> {
 }
 
 fn empty(address: &MemberEndpoint, what: &str) -> EtcdError {
-    at(address, what, &"the answer lacks its header or body")
+    at(address, what, &"the response has no header or body")
 }
 
 /// etcd uses signed numbers; a negative one is an error.

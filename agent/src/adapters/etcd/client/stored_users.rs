@@ -31,15 +31,15 @@ pub(super) fn refusal(
         (Some(User { name, password }), _) => match root_password(&database, name)? {
             Some(hash) if bcrypt::verify(password, &hash).unwrap_or(false) => return Ok(None),
             Some(_) => format!(
-                "has another password for user {name}; set that password again first, in etcd and in ETCDCTL_USER"
+                "has a different password for user {name}; first restore that password in etcd and in ETCDCTL_USER"
             ),
             None => format!(
-                "has no user {name} with the role root; set ETCDCTL_USER to one that it has"
+                "has no user {name} with the role root; set ETCDCTL_USER to a root user in the snapshot"
             ),
         },
         (None, Some(name)) => {
             format!(
-                "has no user {name} with the role root; set ETCDCTL_CERT to a certificate of one that it has"
+                "has no user {name} with the role root; set ETCDCTL_CERT to the certificate of a root user in the snapshot"
             )
         }
         (None, None) => "has authentication enabled; set ETCDCTL_USER to its user root".into(),

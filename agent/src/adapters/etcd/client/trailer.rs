@@ -43,7 +43,9 @@ impl TrailerCheck {
     pub(crate) fn finish(&self) -> Result<(), String> {
         let size = self.size;
         if size <= TRAILER as u64 || size % PAGE != TRAILER as u64 {
-            return Err(format!("{size} bytes are not whole pages and a SHA-256"));
+            return Err(format!(
+                "its size, {size} bytes, is not a whole number of pages plus a SHA-256"
+            ));
         }
         if self.sha.clone().finalize().as_slice() != self.tail {
             return Err(format!("the SHA-256 at the end of its {size} bytes does not match"));

@@ -188,10 +188,8 @@ fn every_flipped_bit_and_every_truncation_is_detected() {
             assert!(!why_damaged(&pack, &stored[..at], &keys).is_empty(), "cut off at {at}");
         }
         let (plain, pack) = stored_plain(&packed(&[3; 5000], 1000, None, &keys), &keys);
-        assert!(why_damaged(&pack, &plain[..4999], &keys).contains("end before all came"));
-        assert!(
-            why_damaged(&pack, &[plain, vec![3]].concat(), &keys).contains("more than its index")
-        );
+        assert!(why_damaged(&pack, &plain[..4999], &keys).contains("fewer blocks than"));
+        assert!(why_damaged(&pack, &[plain, vec![3]].concat(), &keys).contains("more blocks than"));
     }
 }
 
@@ -201,7 +199,7 @@ fn a_decompression_bomb_is_refused_before_it_fills_the_disk() {
         let (stored, pack) = split(&packed(&vec![0; 64 << 20], 1 << 20, None, &keys));
         assert!(stored.len() < 64 << 10, "64 MiB in {} bytes", stored.len());
         let told = Pack { size: 4096, runs: vec![BlockRange { first: 0, count: 1 }], ..pack };
-        assert!(why_damaged(&told, &stored, &keys).contains("more than its index tells of"));
+        assert!(why_damaged(&told, &stored, &keys).contains("more blocks than the index lists"));
     }
 }
 
@@ -212,7 +210,7 @@ fn a_frame_that_asks_for_much_memory_is_refused() {
     encoder.window_log(25).expect("32 MiB");
     encoder.write_all(&vec![7; usize::try_from(pack.size).expect("it fits")]).expect("it encodes");
     let stored = encoder.finish().expect("it ends");
-    assert!(why_damaged(&pack, &stored, &SnapshotKeys::default()).contains("can't be decoded"));
+    assert!(why_damaged(&pack, &stored, &SnapshotKeys::default()).contains("decoding failed"));
 }
 
 #[test]
@@ -223,7 +221,9 @@ fn bytes_after_the_blocks_are_refused() {
         [b"x".as_slice(), &stored, &zstd::encode_all(b"".as_slice(), 1).expect("a frame")]
     {
         let longer = [&stored, garbage].concat();
-        assert!(why_damaged(&pack, &longer, &SnapshotKeys::default()).contains("no block follows"));
+        assert!(
+            why_damaged(&pack, &longer, &SnapshotKeys::default()).contains("after the last block")
+        );
         let mut writer = keys.encrypting_writer(Vec::new()).expect("a key");
         writer.write_all(&longer).expect("it encrypts");
         let sealed = writer.finish().expect("it ends");
@@ -232,15 +232,15 @@ fn bytes_after_the_blocks_are_refused() {
             stored_sha256: Digest::of(&sealed),
             ..pack.clone()
         };
-        assert!(why_damaged(&told, &sealed, &keys).contains("no block follows"));
+        assert!(why_damaged(&told, &sealed, &keys).contains("after the last block"));
         assert!(
             why_damaged(&told, &[sealed.as_slice(), b"x"].concat(), &keys)
-                .contains("can't be decoded")
+                .contains("decoding failed")
         );
     }
     assert!(
         why_damaged(&Pack { stored: BlockEncoding::SealedZstd, ..pack }, &stored, &keys)
-            .contains("sealed does")
+            .contains("invalid encryption header")
     );
 }
 
@@ -248,7 +248,7 @@ fn bytes_after_the_blocks_are_refused() {
 fn blocks_for_a_missing_key_do_not_count_as_damaged() {
     let (mine, other) = (fresh(), fresh());
     let (stored, pack) = sample(&other);
-    for (keys, named) in [(&mine, "does not hold"), (&SnapshotKeys::default(), "is not set")] {
+    for (keys, named) in [(&mine, "is not in"), (&SnapshotKeys::default(), "is not set")] {
         let lost = applied(&pack, &stored, b"", keys).expect_err("the key is missing");
         assert!(matches!(lost, BlockError::NoKey(why) if why.contains(named)), "{named}");
         let mut broken = stored.clone();
@@ -256,10 +256,10 @@ fn blocks_for_a_missing_key_do_not_count_as_damaged() {
             stored.windows(10).position(|bytes| bytes == b"-> X25519 ").expect("a recipient");
         broken[share + 12] = if broken[share + 12] == b'A' { b'B' } else { b'A' };
         assert!(
-            why_damaged(&pack, &broken, keys).contains("digest is another"),
+            why_damaged(&pack, &broken, keys).contains("checksum does not match"),
             "damaged, whichever key is configured"
         );
-        assert!(why_damaged(&pack, &broken, &other).contains("digest is another"));
+        assert!(why_damaged(&pack, &broken, &other).contains("checksum does not match"));
     }
 }
 

@@ -79,9 +79,9 @@ pub(super) async fn old_password(test: &mut TestCluster) -> Result<(), Trouble> 
     etcdctl(test, "--user root:old user passwd root --interactive=false", "new\n").await?;
     test.restart_agents(&[("ETCDCTL_USER", "root:new")]).await?;
     let rollback = format!("restore --rollback --from {key}");
-    test.check_command(0, &format!("{rollback} --dry-run"), 12, "another password").await?;
+    test.check_command(0, &format!("{rollback} --dry-run"), 12, "a different password").await?;
     test.check_command(0, &format!("{rollback} --because mistake"), 0, "requested").await?;
-    test.all_show("status", &["another password", "requorum abort"]).await?;
+    test.all_show("status", &["a different password", "requorum abort"]).await?;
     let attempt = document(&test.cluster.hosts[0], "status").await?["attempt"].as_u64();
     test.checks.equal("no attempt has begun", &attempt, &Some(0));
     test.check_command(0, "abort", 0, "withdrawn").await?;

@@ -49,7 +49,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
         &[
             "approves attempt 1",
             "commits restore attempt 1",
-            "clients are let in",
+            "and accepts clients",
             "clients with all",
         ],
     )
