@@ -54,7 +54,7 @@ impl ClusterView<'_> {
     pub(crate) fn disarm(&self) -> Option<Step> {
         let status = self.answer().filter(|status| status.linearizable && !status.learner)?;
         let rests = self.timers().reconcile;
-        let rested = self.core.known.disarmed.is_none_or(|at| self.now.since(at) >= rests);
+        let rested = self.core.known.etcd.disarmed.is_none_or(|at| self.now.since(at) >= rests);
         if !rested || mutant::is(Mutant::AlarmLeft) {
             return None;
         }

@@ -161,7 +161,7 @@ impl<'a> ClusterView<'a> {
 
     /// The highest fence marker of this machine, on disk or in memory.
     pub(crate) fn marker(&self) -> Option<AttemptId> {
-        self.observation.persistent_state.fence_marker.max(self.core.known.marker)
+        self.observation.persistent_state.fence_marker.max(self.core.known.fence.marker)
     }
 
     /// Whether a fence marker forbids this machine to run data of incarnation `inc`
@@ -170,7 +170,7 @@ impl<'a> ClusterView<'a> {
         if mutant::is(Mutant::BootIgnoresMarker) {
             return false;
         }
-        let retired = self.observation.persistent_state.retired.max(self.core.known.retired);
+        let retired = self.observation.persistent_state.retired.max(self.core.known.fence.retired);
         inc <= retired || self.marker().is_some_and(|marker| inc <= marker.inc)
     }
 
@@ -213,14 +213,14 @@ impl<'a> ClusterView<'a> {
     /// on an empty data dir; otherwise the member had a log once, with its Raft votes in it. A member that was
     /// restored from a snapshot has a log before its first start, so without one it has lost its data.
     pub(crate) fn never_started(&self) -> bool {
-        let unstarted = self.core.known.unstarted.as_ref();
+        let unstarted = self.core.known.etcd.unstarted.as_ref();
         let unstarted = unstarted.filter(|ran| ran.plan.is_empty() || self.ctrl.began_empty());
         unstarted.is_some() && unstarted == self.mine.ran.as_ref()
     }
 
     /// The plan on record for the present incarnation, if it was downloaded.
     pub(crate) fn plan(&self) -> Option<&'a Plan> {
-        let (pin, plan) = self.core.known.plan.as_ref()?;
+        let (pin, plan) = self.core.known.plans.fetched.as_ref()?;
         (Some(pin) == self.ctrl.plan.as_ref()).then_some(plan)
     }
 
@@ -246,7 +246,8 @@ impl<'a> ClusterView<'a> {
         }
         let (vote, read) = self.core.known.votes.calm(seat_id)?;
         let age = if self.core.observes {
-            let mut ages = self.core.known.vote_ages.iter().filter(|_| self.ctrl.pace.is_slow());
+            let mut ages =
+                self.core.known.exchange.ages.iter().filter(|_| self.ctrl.pace.is_slow());
             ages.find(|(of, _)| *of == seat_id)?.1
         } else {
             self.reaches_quorum().then(|| self.now.since(read))?
@@ -258,14 +259,16 @@ impl<'a> ClusterView<'a> {
     /// What an operator can do about a seat whose vote can't be read, because another
     /// object lies under its key or the store does not deliver it.
     pub(crate) fn unreadable_vote(&self, seat_id: SeatId) -> Option<String> {
-        if let Some((_, why)) = self.core.known.failed_votes.iter().find(|(of, _)| *of == seat_id) {
+        if let Some((_, why)) =
+            self.core.known.exchange.failed.iter().find(|(of, _)| *of == seat_id)
+        {
             return Some(alloc::format!(
                 "{}: could not read its vote, so its state is unknown ({why}); check the store and \
                  this node's access to that object",
                 self.name(seat_id)
             ));
         }
-        let mut unreadable = self.core.known.unreadable_votes.iter();
+        let mut unreadable = self.core.known.exchange.unreadable.iter();
         let (_, why) = unreadable.find(|(of, _)| *of == seat_id)?;
         Some(alloc::format!(
             "{}: its vote can't be read and counts as missing ({why}); start its agent, which \
@@ -276,7 +279,7 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the last read of a seat's vote failed, so that it may say anything.
     pub(crate) fn is_vote_unread(&self, seat_id: SeatId) -> bool {
-        self.core.known.failed_votes.iter().any(|(of, _)| *of == seat_id)
+        self.core.known.exchange.failed.iter().any(|(of, _)| *of == seat_id)
     }
 
     /// Whether the records list a member as a voter.

@@ -26,9 +26,9 @@ impl Coordinator {
     /// Writes `cluster.json` again if the bucket has lost it and the table still has the cluster. Otherwise
     /// an empty machine could create another cluster under this prefix.
     pub(crate) fn bucket_lost(&self) -> Option<Step> {
-        let (uid, records) = (self.known.uid.as_ref()?, self.known.records.as_ref()?);
+        let (uid, records) = (self.known.cluster.uid.as_ref()?, self.known.table.records.as_ref()?);
         let ctrl = records.1.ctrl.as_ref().filter(|ctrl| ctrl.inc > 0 && ctrl.uid == *uid)?;
-        match &self.known.discovered {
+        match &self.known.cluster.discovered {
             Some(None) => {}
             Some(Some(other)) if other != uid => {
                 let text = alloc::format!(
@@ -53,16 +53,16 @@ impl Coordinator {
 
     /// Finds the cluster of this agent, or creates one.
     pub(crate) fn before_founding(&self) -> Option<Step> {
-        if self.known.uid.is_some() {
+        if self.known.cluster.uid.is_some() {
             return None;
         }
-        let Some((_, observation)) = &self.known.observation else {
+        let Some((_, observation)) = &self.known.machine.observation else {
             return Step::wait(
                 ReasonCode::Blind,
                 "the agent decides nothing before it has read the state of this machine",
             );
         };
-        match &self.known.discovered {
+        match &self.known.cluster.discovered {
             None => Step::act(
                 TableEffect::Discover,
                 ReasonCode::Blind,
@@ -76,19 +76,22 @@ impl Coordinator {
 
     /// Sets the cluster id from the bucket or from this machine's disk, before each turn.
     pub(crate) fn settle_uid(&mut self) {
-        if self.known.uid.is_some() {
+        if self.known.cluster.uid.is_some() {
             return;
         }
         let remembered = self
             .known
+            .machine
             .observation
             .as_ref()
             .and_then(|(_, observation)| observation.persistent_state.uid.clone());
-        let named = self.known.discovered.clone().flatten();
-        let unreachable = self.known.discovered.is_none()
+        let named = self.known.cluster.discovered.clone().flatten();
+        let unreachable = self.known.cluster.discovered.is_none()
             && self.known.failures.contains_key(&crate::effect::Lane::LockTable);
-        self.known.uid = match (remembered, named) {
-            (Some(uid), None) if unreachable || self.known.discovered.is_some() => Some(uid),
+        self.known.cluster.uid = match (remembered, named) {
+            (Some(uid), None) if unreachable || self.known.cluster.discovered.is_some() => {
+                Some(uid)
+            }
             // The id in the bucket counts. If the disk has another one, no view is built and
             // the agent does nothing.
             (_, Some(uid)) => Some(uid),
@@ -129,7 +132,7 @@ impl Coordinator {
                         the other nodes, and the agents adopt the cluster";
             return Step::wait(ReasonCode::NotFounded, text);
         }
-        match &self.known.founding {
+        match &self.known.cluster.founding {
             Some((uid, true)) => {
                 let founding = NewCluster { uid: uid.clone(), seats: self.policy.seats.len() };
                 Step::act(
@@ -255,7 +258,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::NotFounded, text);
         }
         let plan = self.first_plan();
-        match &self.core.known.written_plan {
+        match &self.core.known.plans.written {
             Some((pin, written)) if written.uid == plan.uid && written.inc == plan.inc => {
                 let change = change::commit_first(self.ctrl, written, pin);
                 Step::act(
@@ -294,7 +297,8 @@ impl ClusterView<'_> {
             return self.report_etcd_refusal().or_else(|| Step::wait(ReasonCode::NotFounded, text));
         };
         let young = |asked: &Moment| self.now.since(*asked) <= self.timers().poll.times(2);
-        let Some((_, listed)) = self.core.known.listed.as_ref().filter(|(asked, _)| young(asked))
+        let Some((_, listed)) =
+            self.core.known.etcd.listed.as_ref().filter(|(asked, _)| young(asked))
         else {
             return Step::act(
                 EtcdEffect::ListMembers,

@@ -33,7 +33,7 @@ impl ClusterView<'_> {
     /// From when on failures count: this agent saw that the present incarnation is open to clients, and members that
     /// had not started by then have had some time for that.
     pub(crate) fn served(&self) -> Moment {
-        let since = self.core.known.opened_since.filter(|(inc, _)| *inc == self.ctrl.inc);
+        let since = self.core.known.since.opened.filter(|(inc, _)| *inc == self.ctrl.inc);
         let to_start = self.timers().confirm.times(self.was_opened_unstarted().into());
         since.map(|(_, at)| at + to_start).unwrap_or_default()
     }
@@ -74,7 +74,7 @@ impl ClusterView<'_> {
 
     /// Reports that another agent took the seat from this process.
     fn lost_seat(&self) -> Option<Step> {
-        let lost = self.core.known.owned_seat && self.mine.owner.is_some();
+        let lost = self.core.known.cluster.owned_seat && self.mine.owner.is_some();
         lost.then(|| Step::Wait(Reason::new(ReasonCode::SeatTaken, self.who_owns_seat())))
     }
 
@@ -192,7 +192,8 @@ impl ClusterView<'_> {
             return ran && !matches!(self.observation.etcd, ProbeResult::Status(_));
         }
         let asks_etcd = matches!(self.ctrl.phase, Phase::Idle | Phase::Open | Phase::Healing);
-        let reached = self.core.known.reached.filter(|(id, _)| Some(*id) == self.ctrl.cluster_id);
+        let reached =
+            self.core.known.etcd.reached.filter(|(id, _)| Some(*id) == self.ctrl.cluster_id);
         let lately = reached.is_some_and(|(_, at)| self.now.since(at) <= self.timers().lin);
         let fences = self.wants_fencing() && !self.request_cannot_begin();
         asks_etcd && !fences && !lately && self.quorum_is_proven()
@@ -311,7 +312,7 @@ impl ClusterView<'_> {
         }
         let doublings = aborts.min(ABORTS_PER_WINDOW + 1);
         let window = self.timers().recover.times(1 << (doublings - 1));
-        Some((self.core.known.phase_since.map(|(_, since)| since)?, window))
+        Some((self.core.known.since.phase.map(|(_, since)| since)?, window))
     }
 
     fn cool_down(&self) -> Option<Step> {
@@ -344,7 +345,7 @@ impl ClusterView<'_> {
         if let Some(step) = self.conflicts_prevent_a_restore().or_else(|| self.unconfirmed_move()) {
             return Some(step);
         }
-        self.requested_source_waits(self.core.known.request_since?)
+        self.requested_source_waits(self.core.known.since.request?)
     }
 
     /// Whether a requested restore is the only reason for an attempt and can't begin yet. Other

@@ -77,7 +77,7 @@ impl Coordinator {
 
     /// The id of the cluster whose records it reads and writes, as soon as it has read one.
     pub fn uid(&self) -> Option<&str> {
-        self.known.uid.as_deref()
+        self.known.cluster.uid.as_deref()
     }
 
     /// Takes one event at `now` and returns what to do.
@@ -112,9 +112,9 @@ impl Coordinator {
             {
                 self.lanes.forget_repeated_failures();
             }
-            let before = self.known.phase_since;
+            let before = self.known.since.phase;
             self.known.take_outcome(now, asked, effect, outcome, &self.policy.timers);
-            if self.known.phase_since != before {
+            if self.known.since.phase != before {
                 self.lanes.retry_data_now();
             }
         }
@@ -132,7 +132,7 @@ impl Coordinator {
         for step in steps {
             match step {
                 Step::Do(effect, _) if self.needs_newer_records(now, &effect) => {
-                    self.known.must_read = true
+                    self.known.table.must_read = true
                 }
                 Step::Do(effect, reason) => {
                     let failed = self.why_retried(&effect, &reason);
@@ -173,6 +173,7 @@ impl Coordinator {
 
     fn has_old_records(&self, now: Moment) -> bool {
         self.known
+            .table
             .records
             .as_ref()
             .is_some_and(|(asked, _)| now.since(*asked) > self.policy.timers.gap)
@@ -281,16 +282,17 @@ impl Coordinator {
         };
         let known = &self.known;
         let gap = self.policy.timers.gap;
-        if !(self.policy.proven || known.proven) {
+        if !(self.policy.proven || known.cluster.proven) {
             return Err(self.unproven());
         }
-        if known.must_read || (self.has_old_records(now) && self.slow_poll(now).is_none()) {
+        if known.table.must_read || (self.has_old_records(now) && self.slow_poll(now).is_none()) {
             return Err(blind(
                 "the lock table has changed since it was read, or was read too long ago",
             ));
         }
-        if known.must_observe
+        if known.machine.must_observe
             || known
+                .machine
                 .observation
                 .as_ref()
                 .is_some_and(|(observed_at, _)| now.since(*observed_at) > gap)
@@ -307,18 +309,18 @@ impl Coordinator {
     fn last_view(&self, now: Moment) -> Result<ClusterView<'_>, Reason> {
         let blind = |what: &'static str| Reason::new(ReasonCode::Blind, what);
         let known = &self.known;
-        if known.uid.is_none() && known.discovered == Some(None) {
+        if known.cluster.uid.is_none() && known.cluster.discovered == Some(None) {
             let text = "there is no cluster.json under this prefix: either no cluster was created \
                         here yet, or ETCDADM_CLUSTER_SNAPSHOTS_S3_URI is wrong";
             return Err(Reason::new(ReasonCode::NotFounded, text));
         }
-        let (_, records) = known.records.as_ref().ok_or_else(|| {
+        let (_, records) = known.table.records.as_ref().ok_or_else(|| {
             let text = "the agent decides nothing before it has read the lock table";
             let trouble = known
                 .trouble(Lane::LockTable, "the agent decides nothing until that store answers");
             trouble.unwrap_or_else(|| blind(text))
         })?;
-        let (observed_at, observation) = known.observation.as_ref().ok_or_else(|| {
+        let (observed_at, observation) = known.machine.observation.as_ref().ok_or_else(|| {
             blind("the agent decides nothing before it has read the state of this machine")
         })?;
         let ctrl = records.ctrl.as_ref().ok_or_else(|| self.registry_lost())?;
@@ -369,55 +371,58 @@ impl Coordinator {
         let due = |last: Option<Moment>, period| last.is_none_or(|last| now.since(last) >= period);
         // A view is expensive, so it is built only if the lane is free.
         let observes_now =
-            self.known.must_observe || due(self.known.observe_asked, periods.observe);
+            self.known.machine.must_observe || due(self.known.asked.observation, periods.observe);
         if observes_now && self.lanes.is_free(Lane::Observe, now) {
             let check_at = self.view(now).ok().and_then(|view| view.check_at());
             if self.begin(now, Effect::Observe { check_at }, None, turn) {
-                self.known.observe_asked = Some(now);
+                self.known.asked.observation = Some(now);
             }
         }
-        let reads = self.known.uid.is_some();
+        let reads = self.known.cluster.uid.is_some();
         let is_for_vote = self.slow_poll(now).is_some()
             && self.has_old_records(now)
-            && due(self.known.votes_asked, periods.vote);
+            && due(self.known.asked.votes, periods.vote);
         if reads
-            && (self.known.must_read || is_for_vote || due(self.known.read_asked, periods.read))
+            && (self.known.table.must_read
+                || is_for_vote
+                || due(self.known.asked.records, periods.read))
             && self.begin(now, Effect::Table(TableEffect::ReadRecords), None, turn)
         {
-            self.known.read_asked = Some(now);
+            self.known.asked.records = Some(now);
         }
         // Another agent may create or adopt the cluster that this one found no trace of.
-        let is_missing = !reads && self.known.discovered == Some(None);
+        let is_missing = !reads && self.known.cluster.discovered == Some(None);
         let period = if is_missing { timers.vote } else { periods.discover };
-        if is_missing && self.known.discover_asked.is_none() {
-            self.known.discover_asked = Some(now);
+        if is_missing && self.known.asked.discovery.is_none() {
+            self.known.asked.discovery = Some(now);
         }
         if (reads || is_missing)
-            && due(self.known.discover_asked, period)
+            && due(self.known.asked.discovery, period)
             && self.begin(now, Effect::Table(TableEffect::Discover), None, turn)
         {
-            self.known.discover_asked = Some(now);
+            self.known.asked.discovery = Some(now);
         }
     }
 
     /// Begins the regular exchange of votes.
     fn begin_exchange(&mut self, now: Moment, periods: Periods, turn: &mut Turn) {
-        let is_due = self.known.votes_asked.is_none_or(|last| now.since(last) >= periods.vote);
-        if self.known.uid.is_none() || !is_due || !self.lanes.is_free(Lane::Votes, now) {
+        let is_due = self.known.asked.votes.is_none_or(|last| now.since(last) >= periods.vote);
+        if self.known.cluster.uid.is_none() || !is_due || !self.lanes.is_free(Lane::Votes, now) {
             return;
         }
         let view = self.view(now).ok().filter(|_| !self.has_old_records(now));
         // Without a view no vote is written. At the slow pace the next chance would be minutes away.
-        let is_reading = self.lanes.running(Lane::LockTable).is_some() || self.known.must_observe;
+        let is_reading =
+            self.lanes.running(Lane::LockTable).is_some() || self.known.machine.must_observe;
         if view.is_none() && is_reading && self.known.pace.recorded.0.is_slow() {
             return;
         }
         let vote = view.and_then(|view| view.my_vote()).map(Box::new);
         if let Some(vote) = &vote {
-            self.known.seq += 1;
+            self.known.exchange.seq += 1;
             self.known.pace.sent = vote.calm.map(|_| vote.clone());
         }
-        self.known.votes_asked = Some(now);
+        self.known.asked.votes = Some(now);
         self.begin(now, Effect::ExchangeVotes(vote), None, turn);
     }
 
@@ -425,9 +430,9 @@ impl Coordinator {
         let timers = self.policy.timers;
         let next = |last: Option<Moment>, period| last.map_or(now, |last: Moment| last + period);
         let dues = [
-            next(self.known.observe_asked, periods.observe),
-            next(self.known.read_asked, periods.read),
-            next(self.known.votes_asked, periods.vote),
+            next(self.known.asked.observation, periods.observe),
+            next(self.known.asked.records, periods.read),
+            next(self.known.asked.votes, periods.vote),
         ];
         let due = dues.into_iter().filter(|moment| *moment > now).min();
         due.into_iter().chain(self.lanes.next_try(now)).min().unwrap_or(now + timers.poll)

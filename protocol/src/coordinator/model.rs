@@ -9,7 +9,11 @@
 //! than real clocks allow.
 
 use crate::{
-    coordinator::{state::Coordinator, turn::Turn},
+    coordinator::{
+        known::{machine::FenceProgress, stores::Discovery},
+        state::Coordinator,
+        turn::Turn,
+    },
     effect::{Effect, Lane, TableEffect},
     event::{Command, Event, Outcome, Ticket},
     lease::LeaseWatch,
@@ -84,8 +88,8 @@ impl Coordinator {
             let votes: alloc::vec::Vec<_> = votes.collect();
             known.votes.record(at, &votes, &self.policy.timers);
         }
-        known.votes_asked = Some(NOW);
-        known.discover_asked = Some(NOW);
+        known.asked.votes = Some(NOW);
+        known.asked.discovery = Some(NOW);
         known.pace.begin_turn(occasion.timers == HASTY);
         if let Some(lease) = occasion.expired_lease {
             known.watch.record(Moment(0), Some(lease), &self.policy.timers);
@@ -103,8 +107,8 @@ impl Coordinator {
         if let Some(command) = command {
             self.commands.add(NOW, Ticket(0), command);
         }
-        self.known.read_asked = Some(NOW);
-        self.known.observe_asked = Some(NOW);
+        self.known.asked.records = Some(NOW);
+        self.known.asked.observation = Some(NOW);
         let lane = Lane::Observe;
         self.lanes.begin(&Effect::Table(TableEffect::ReadRecords));
         self.take_outcome(NOW, Lane::LockTable, NOW, table);
@@ -125,25 +129,25 @@ impl Coordinator {
     /// and everything is kept.
     fn forget_what_is_over(&mut self) {
         let known = &mut self.known;
-        let Some((_, records)) = &known.records else { return };
+        let Some((_, records)) = &known.table.records else { return };
         let Some(ctrl) = &records.ctrl else { return };
         let seat = ctrl.seat_named(&self.me.name);
         let mine = seat.map(|seat| records.seat(seat.id));
         let now = AttemptId { inc: ctrl.inc, attempt: ctrl.attempt };
         let open = ctrl.phase == Phase::Fencing;
         // The snapshot before a stop is taken in FENCING, before the fence marker is written.
-        let marked = known.marker >= Some(now);
-        known.final_snapshot =
-            known.final_snapshot.filter(|of| open && *of == now.attempt && !marked);
-        known.bad.retain(|(of, _)| *of == now.attempt);
+        let marked = known.fence.marker >= Some(now);
+        known.fence.final_snapshot =
+            known.fence.final_snapshot.filter(|of| open && *of == now.attempt && !marked);
+        known.snapshots.bad.retain(|(of, _)| *of == now.attempt);
         // The log is read only for a fence, and an attempt keeps the first fence of a seat.
         let fence = mine.and_then(|mine| mine.fence.as_ref());
         let fenced = fence.is_some_and(|fence| fence.attempt >= now.attempt);
-        known.log.take_if(|(of, _)| !open || *of != now.attempt || fenced);
+        known.fence.log.take_if(|(of, _)| !open || *of != now.attempt || fenced);
         // Whether etcd opens the data matters only before a fence, because the model damages no data.
-        known.opened_data.take_if(|_| !open || fenced);
+        known.machine.opened_data.take_if(|_| !open || fenced);
         let ran = mine.and_then(|mine| mine.ran.as_ref());
-        known.unstarted.take_if(|unstarted| ran != Some(unstarted));
+        known.etcd.unstarted.take_if(|unstarted| ran != Some(unstarted));
         // A lease that was released or taken by another agent returns only with a higher epoch.
         let lease = ctrl.lease.as_ref().filter(|lease| !lease.released);
         let epoch = lease.filter(|lease| lease.nonce == self.me.nonce).map(|lease| lease.epoch);
@@ -158,30 +162,21 @@ impl Coordinator {
         self.counter = 0;
         self.lanes.forget_failures();
         self.forget_what_is_over();
-        let known = core::mem::take(&mut self.known);
-        self.known = crate::coordinator::known::volatile_state::VolatileState {
-            uid: known.uid,
-            proven: known.proven,
-            discovered: known.discovered,
-            owned_seat: known.owned_seat,
-            must_read: true,
-            must_observe: true,
-            marker: known.marker,
-            retired: known.retired,
-            marker_written: known.marker_written.map(|(marker, _)| (marker, NOW)),
-            unstarted: known.unstarted,
-            watch: known.watch.held_only(NOW),
-            log: known.log,
-            opened_data: known.opened_data,
-            final_snapshot: known.final_snapshot,
-            saved: known.saved.map(|(_, manifest)| (NOW, manifest)),
-            save_asked: known.save_asked,
-            bad: known.bad,
-            unable: known.unable,
-            preparation: known.preparation.timeless(),
-            instance_history: known.instance_history.timeless(),
-            ..crate::coordinator::known::volatile_state::VolatileState::default()
-        };
+        let (before, known) = (core::mem::take(&mut self.known), &mut self.known);
+        known.cluster = Discovery { founding: None, ..before.cluster };
+        (known.table.must_read, known.machine.must_observe) = (true, true);
+        let marker_written = before.fence.marker_written.map(|(marker, _)| (marker, NOW));
+        known.fence =
+            FenceProgress { marker_written, marker_removed: None, copies: None, ..before.fence };
+        known.etcd.unstarted = before.etcd.unstarted;
+        known.watch = before.watch.held_only(NOW);
+        known.machine.opened_data = before.machine.opened_data;
+        known.saves.last = before.saves.last.map(|(_, manifest)| (NOW, manifest));
+        known.saves.requested = before.saves.requested;
+        known.snapshots.bad = before.snapshots.bad;
+        known.plans.unable = before.plans.unable;
+        known.preparation = before.preparation.timeless();
+        known.instance_history = before.instance_history.timeless();
     }
 }
 

@@ -85,7 +85,7 @@ impl Coordinator {
         };
         if pending.command == Command::Save {
             let refused = view.why_no_save();
-            self.known.save_asked = refused.is_none();
+            self.known.saves.requested = refused.is_none();
             pending.state = CommandState::Saving;
             return refused;
         }
@@ -391,7 +391,7 @@ impl ClusterView<'_> {
         let votes = &self.core.known.votes;
         let ran =
             self.records.seat(seat_id).ran.as_ref().is_some_and(|ran| ran.inc == self.ctrl.inc);
-        let seated = self.core.known.owner_since.get(&seat_id).map(|(_, since)| *since);
+        let seated = self.core.known.since.owner.get(&seat_id).map(|(_, since)| *since);
         if !ran && seated.is_none_or(|since| self.now.since(since) < self.timers().lin) {
             return false;
         }

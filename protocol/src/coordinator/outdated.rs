@@ -23,9 +23,13 @@ impl Coordinator {
     /// Why the agent must not follow the table, if it is an older copy. If the agent learned of a later state
     /// only after it had asked for the table, it reads the table again first.
     pub(crate) fn outdated(&self, ctrl: &ClusterRecord) -> Option<Reason> {
-        let (read_at, records) =
-            self.known.records.as_ref().filter(|_| !mutant::is(Mutant::OlderTableBelieved))?;
-        let Contradictions { reached, seats, voted } = &self.known.contradictions;
+        let (read_at, records) = self
+            .known
+            .table
+            .records
+            .as_ref()
+            .filter(|_| !mutant::is(Mutant::OlderTableBelieved))?;
+        let Contradictions { reached, seats, voted } = &self.known.table.contradictions;
         let own = ctrl.reached().is_behind(reached.0).then_some(*reached);
         let seats = seats.map(|since| (records.reached(), since));
         if let Some((later, since)) = own.or(seats) {

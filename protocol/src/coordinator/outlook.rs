@@ -339,7 +339,7 @@ impl ClusterView<'_> {
         let lost = self.voters().filter(|id| self.health_of(*id) == Some(Health::DataLost));
         let lost = lost.filter_map(|seat_id| {
             let failing = self.core.known.votes.failing_since(seat_id, self.now, self.timers())?;
-            let recorded = self.core.known.ran_since.get(&seat_id).map(|(_, since)| *since);
+            let recorded = self.core.known.since.ran.get(&seat_id).map(|(_, since)| *since);
             let since = failing.max(recorded.unwrap_or(failing));
             Some((self.left_of(self.timers().replace, since), seat_id))
         });
@@ -372,7 +372,7 @@ impl ClusterView<'_> {
             let due = left(timers.fence, self.in_phase());
             return (NextStep::AwaitFences(names(&standing.missing)), due);
         }
-        let waited = self.waited_since(self.core.known.blocking_since.map(|(_, since)| since));
+        let waited = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
         let may_recover =
             self.ctrl.is_guarded() && standing.may_recover && !standing.awaited.is_empty();
         let (late, window) = if may_recover {

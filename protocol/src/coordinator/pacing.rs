@@ -71,14 +71,14 @@ impl Coordinator {
     /// changed is read again when it becomes late, so that nobody is woken because two agents wrote at the same time.
     fn slow_vote_period(&self) -> Span {
         let (known, timers) = (&self.known, &self.policy.timers);
-        let asked = known.votes_asked.unwrap_or_default();
+        let asked = known.asked.votes.unwrap_or_default();
         let period = |seat: &Seat| match known.votes.calm(seat.id) {
             None => Some(timers.vote),
             Some((_, read)) => {
                 Some((read + timers.slow_vote_late()).since(asked)).filter(|left| left.0 > 0)
             }
         };
-        let ctrl = known.records.iter().flat_map(|(_, records)| &records.ctrl);
+        let ctrl = known.table.records.iter().flat_map(|(_, records)| &records.ctrl);
         ctrl.flat_map(|ctrl| &ctrl.seats).filter_map(period).fold(timers.slow_vote, Span::min)
     }
 
@@ -226,7 +226,7 @@ impl ClusterView<'_> {
     fn has_missed_a_read(&self) -> bool {
         let (known, gap) = (&self.core.known, self.timers().gap);
         let longest = self.core.slow_poll(self.now).map_or(gap, |poll| poll + gap);
-        known.records.as_ref().is_none_or(|(asked, _)| self.now.since(*asked) > longest)
+        known.table.records.as_ref().is_none_or(|(asked, _)| self.now.since(*asked) > longest)
             || self.now.since(self.observed_at) > gap
             || self.core.outdated(self.ctrl).is_some()
     }

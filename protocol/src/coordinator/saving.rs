@@ -30,7 +30,7 @@ impl ClusterView<'_> {
     pub(crate) fn saver_part(&self) -> Option<Step> {
         self.owner()?;
         self.answer().filter(|status| !status.learner)?;
-        if self.core.known.save_asked {
+        if self.core.known.saves.requested {
             let why = "saves a snapshot, because an operator asked for one";
             return Step::act(self.save(SnapshotTrigger::Hand, None), ReasonCode::Saving, why);
         }
@@ -58,8 +58,8 @@ impl ClusterView<'_> {
         };
         let regular = matches!(reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand);
         let by_clock =
-            reason == SnapshotTrigger::Timer && due(known.exported, self.timers().export);
-        let asks = regular && due(known.peers_asked, self.timers().peer_check);
+            reason == SnapshotTrigger::Timer && due(known.saves.exported, self.timers().export);
+        let asks = regular && due(known.saves.peers_asked, self.timers().peer_check);
         Effect::Data(DataEffect::Save(Box::new(SaveRequest {
             reason,
             inc: self.ctrl.inc,
@@ -98,7 +98,7 @@ impl ClusterView<'_> {
     /// The last snapshot of this agent. One whose last entries may never have been committed does not count,
     /// because the cluster may have gone on without them.
     pub(crate) fn last_saved(&self) -> Option<&(Moment, Manifest)> {
-        let saved = self.core.known.saved.as_ref();
+        let saved = self.core.known.saves.last.as_ref();
         saved.filter(|(_, manifest)| manifest.doubt != Some(Doubt::Uncommitted))
     }
 
@@ -139,9 +139,10 @@ impl ClusterView<'_> {
             return self.claim_next_save();
         }
         let is_due = known
-            .saved
+            .saves
+            .last
             .as_ref()
-            .is_none_or(|(ended, _)| self.now.since(*ended) + known.save_took >= period);
+            .is_none_or(|(ended, _)| self.now.since(*ended) + known.saves.took >= period);
         let effect = || self.save(SnapshotTrigger::Timer, Some(saver.chain.clone()));
         (is_due && !self.holds_nothing_new())
             .then(|| Step::act(effect(), ReasonCode::Saving, "saves the next regular snapshot"))?
@@ -163,9 +164,12 @@ impl ClusterView<'_> {
     /// The claim on record if it is this process's, and when it was written. A renewal may not have been read yet.
     fn own_claim(&self) -> Option<(&Saver, Moment)> {
         let known = &self.core.known;
-        let (rvn, claimed) = known.claimed.as_ref()?;
-        let saver =
-            self.records.save.as_ref().filter(|saver| saver.rvn == *rvn || known.must_read)?;
+        let (rvn, claimed) = known.saves.claimed.as_ref()?;
+        let saver = self
+            .records
+            .save
+            .as_ref()
+            .filter(|saver| saver.rvn == *rvn || known.table.must_read)?;
         Some((saver, *claimed))
     }
 
@@ -201,7 +205,7 @@ impl ClusterView<'_> {
         if let Some((key, doubt)) = voted {
             return Some((key.clone(), doubt?));
         }
-        let saved = self.core.known.saved.as_ref().map(|(_, manifest)| manifest);
+        let saved = self.core.known.saves.last.as_ref().map(|(_, manifest)| manifest);
         let mine = saved.filter(|manifest| manifest.inc == self.ctrl.inc)?;
         let doubt = mine.doubt?;
         Some((mine.key(), doubt))
@@ -209,15 +213,15 @@ impl ClusterView<'_> {
 
     /// The claim of this process, until it has saved something after it.
     fn unused_claim(&self) -> Option<&Saver> {
-        let (rvn, claimed) = self.core.known.claimed.as_ref()?;
+        let (rvn, claimed) = self.core.known.saves.claimed.as_ref()?;
         let saver = self.records.save.as_ref().filter(|saver| saver.rvn == *rvn)?;
-        let saved = self.core.known.saved.as_ref();
+        let saved = self.core.known.saves.last.as_ref();
         let used = saved.is_some_and(|(at, saved)| saved.inc == self.ctrl.inc && *at >= *claimed);
         (!used).then_some(saver)
     }
 
     fn claim_next_save(&self) -> Option<Step> {
-        let claimed = self.core.known.claimed.as_ref();
+        let claimed = self.core.known.saves.claimed.as_ref();
         let before = self.records.save.as_ref();
         let mine = |saver: &Saver| claimed.filter(|(rvn, _)| *rvn == saver.rvn);
         let (chain, passed) = match before.and_then(|saver| Some((saver, mine(saver)?))) {
@@ -243,7 +247,7 @@ impl ClusterView<'_> {
 
     /// The time between two regular saves, which is longer if a save takes long.
     fn save_period(&self) -> Span {
-        let share = self.core.known.save_took.times(SAVE_SHARE).min(SAVE_PERIOD_MAX);
+        let share = self.core.known.saves.took.times(SAVE_SHARE).min(SAVE_PERIOD_MAX);
         self.timers().snapshot.max(share)
     }
 
@@ -258,7 +262,7 @@ impl ClusterView<'_> {
         let Some(saver) = before else {
             return (self.next_saver(&[]) == Some(self.seat_id)).then(Vec::new);
         };
-        let still = self.core.known.saver_since.as_ref().map(|(_, since)| self.now.since(*since));
+        let still = self.core.known.since.saver.as_ref().map(|(_, since)| self.now.since(*since));
         let still = still.unwrap_or(Span(0));
         let rested = still >= self.timers().snapshot;
         let twice = saver.passed.contains(&saver.member);

@@ -135,7 +135,7 @@ impl Coordinator {
                 .map(|seat| view.member_status(seat.id, &seat.name))
                 .collect(),
             source: view.ctrl.source.clone(),
-            newest: self.known.saved.as_ref().map(|(_, manifest)| manifest.clone()),
+            newest: self.known.saves.last.as_ref().map(|(_, manifest)| manifest.clone()),
             adopted: view.ctrl.adopted.clone(),
             missing: if fencing || (idle && view.verdict() != QuorumState::QuorumAlive) {
                 view.missing_evidence(&standing)

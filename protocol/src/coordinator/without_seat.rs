@@ -47,7 +47,7 @@ impl Coordinator {
     /// The records, if they may be acted on, and a view lacks only this node's seat.
     pub(crate) fn records_without_seat(&self, now: Moment) -> Option<(&ClusterRecord, &Records)> {
         let is_current = self.view(now).is_err_and(|why| why.code == ReasonCode::NoSeat);
-        let (_, records) = self.known.records.as_ref().filter(|_| is_current)?;
+        let (_, records) = self.known.table.records.as_ref().filter(|_| is_current)?;
         Some((records.ctrl.as_ref()?, records))
     }
 
@@ -55,7 +55,7 @@ impl Coordinator {
     /// put it on record.
     pub(crate) fn add_own_seat(&self, now: Moment) -> Option<Step> {
         let (ctrl, records) = self.records_without_seat(now)?;
-        let (_, observation) = self.known.observation.as_ref()?;
+        let (_, observation) = self.known.machine.observation.as_ref()?;
         let (cluster_id, member_id) = observation.data.log.owner()?;
         let mut recorded = records.seats.iter().filter_map(|(_, record)| record.ran.as_ref());
         let has_seat = recorded
@@ -113,8 +113,12 @@ impl Coordinator {
         if ctrl.seat_named(new).is_some() {
             return refuse(ReasonCode::SeatTaken, format!("a seat is named {new} already"));
         }
-        let held =
-            self.known.observation.as_ref().and_then(|(_, seen)| seen.persistent_state.seat_id);
+        let held = self
+            .known
+            .machine
+            .observation
+            .as_ref()
+            .and_then(|(_, seen)| seen.persistent_state.seat_id);
         if let Some(other) = held.and_then(|held| ctrl.seat(held)).filter(|held| held.id != seat.id)
         {
             return refuse(

@@ -75,7 +75,7 @@ impl ClusterView<'_> {
         let known = &self.core.known;
         let votes = self.ctrl.seats.iter().filter_map(|seat| known.votes.last(seat.id));
         let voted = votes.filter_map(|vote| Some((vote.manifest.clone()?, vote.doubt)));
-        let own = known.saved.as_ref().map(|(_, manifest)| (manifest.key(), manifest.doubt));
+        let own = known.saves.last.as_ref().map(|(_, manifest)| (manifest.key(), manifest.doubt));
         let folder = Manifest::folder(self.ctrl.inc);
         let saved = voted
             .chain(own)
@@ -89,7 +89,8 @@ impl ClusterView<'_> {
         // an etcd that was never written to reports revision 1, and its snapshot has revision 0
         let highest = highest.max(1);
         // a snapshot has the revision of its newest key, which compaction may have removed
-        let is_trusted = known.saved.as_ref().is_some_and(|(_, manifest)| manifest.doubt.is_none());
+        let is_trusted =
+            known.saves.last.as_ref().is_some_and(|(_, manifest)| manifest.doubt.is_none());
         let current = self.answer().filter(|_| is_trusted && self.holds_nothing_new());
         Some(current.map_or(highest, |status| status.revision.max(highest)))
     }

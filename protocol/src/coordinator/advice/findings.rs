@@ -42,7 +42,7 @@ impl ClusterView<'_> {
         self.my_member().filter(|_| self.is_at_rest() && !is_replaced)?;
         let known = &self.core.known;
         let is_unable =
-            self.ctrl.plan.as_ref().is_some_and(|pin| known.unable.contains(&pin.sha256));
+            self.ctrl.plan.as_ref().is_some_and(|pin| known.plans.unable.contains(&pin.sha256));
         let text = if self.runs_without_a_log() {
             "its write-ahead log was deleted while etcd was running"
         } else if is_unable && self.nobody_ran() && known.shortage().is_none() {

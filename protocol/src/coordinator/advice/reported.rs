@@ -71,8 +71,12 @@ impl Coordinator {
                  (docs/operations.md#restore-the-lock-table)",
             ));
         }
-        let (_, observation) =
-            self.known.observation.as_ref().filter(|_| why.code == ReasonCode::NotFounded)?;
+        let (_, observation) = self
+            .known
+            .machine
+            .observation
+            .as_ref()
+            .filter(|_| why.code == ReasonCode::NotFounded)?;
         if observation.data.log == LogState::Missing {
             let condition = "you want a new, empty cluster and no agent is running there";
             let found = action(&["requorum", "agent", "--bootstrap"]);

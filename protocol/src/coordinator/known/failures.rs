@@ -58,7 +58,7 @@ impl VolatileState {
         if effect.lane() != Lane::Data {
             return;
         }
-        let ctrl = self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());
+        let ctrl = self.table.ctrl();
         let restores = ctrl.is_some_and(|ctrl| ctrl.phase != Phase::Idle || ctrl.request.is_some());
         if restores && !matches!(effect, Effect::Data(DataEffect::Restore(..))) {
             self.unfinished.retain(|(failed, _)| failed.name() != effect.name());
@@ -68,27 +68,27 @@ impl VolatileState {
     }
 
     fn copy_failed(&mut self, kind: FailureKind) {
-        let attempt = self.phase_since.map_or(0, |((_, attempt, _), _)| attempt);
-        let before = self.copies.filter(|(of, _)| *of == attempt).map(|(_, copies)| copies);
+        let attempt = self.since.phase.map_or(0, |((_, attempt, _), _)| attempt);
+        let before = self.fence.copies.filter(|(of, _)| *of == attempt).map(|(_, copies)| copies);
         let mut copies = before.unwrap_or_default();
         match kind {
             FailureKind::Bad => copies.refused += 1,
             FailureKind::Unavailable | FailureKind::NoSpace => copies.failed += 1,
         }
-        self.copies = Some((attempt, copies));
+        self.fence.copies = Some((attempt, copies));
     }
 
     /// Snapshots that this attempt could not use. One that could not be read in an earlier attempt, or before
     /// a salvage of perhaps the same data, is tested again before it is passed over (S12).
     pub(crate) fn bad_in(&self, attempt: u64) -> Vec<Digest> {
         let counts = |of: u64| of == attempt || mutant::is(Mutant::BadForEver);
-        self.bad.iter().filter(|(of, _)| counts(*of)).map(|(_, sha256)| *sha256).collect()
+        self.snapshots.bad.iter().filter(|(of, _)| counts(*of)).map(|(_, sha256)| *sha256).collect()
     }
 
     /// Notes that the snapshot before a stop was saved or tried. It happens once in an attempt, because a
     /// member that goes on applying entries would always have newer ones.
     pub(crate) fn final_snapshot_tried(&mut self) {
-        self.final_snapshot = self.phase_since.map(|((_, attempt, _), _)| attempt);
+        self.fence.final_snapshot = self.since.phase.map(|((_, attempt, _), _)| attempt);
     }
 
     /// Records a failure.
@@ -102,7 +102,7 @@ impl VolatileState {
                 return;
             }
             Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_)) => {
-                self.must_read = true;
+                self.table.must_read = true;
             }
             Effect::Table(_)
             | Effect::ExchangeVotes(_)
@@ -111,13 +111,13 @@ impl VolatileState {
             Effect::Machine(effect) => self.machine_failed(now, effect, failure.kind),
             Effect::Data(effect) => self.data_failed(effect, failure.kind),
             Effect::Etcd(EtcdEffect::ListMembers | EtcdEffect::Ping(_)) => {}
-            Effect::Etcd(EtcdEffect::Disarm { .. }) => self.disarmed = Some(now),
+            Effect::Etcd(EtcdEffect::Disarm { .. }) => self.etcd.disarmed = Some(now),
             // etcd may have changed its members, and only the answer was lost.
             Effect::Etcd(
                 EtcdEffect::RemoveMember(_)
                 | EtcdEffect::AddLearner { .. }
                 | EtcdEffect::Promote(_),
-            ) => self.listed = None,
+            ) => self.etcd.listed = None,
         }
         if effect.lane() == Lane::Data {
             self.unfinished.retain(|(failed, _)| failed.name() != effect.name());
@@ -129,26 +129,26 @@ impl VolatileState {
     fn machine_failed(&mut self, now: Moment, effect: &MachineEffect, kind: FailureKind) {
         match effect {
             MachineEffect::ReadLog if kind == FailureKind::Bad => {
-                self.log = self.marker.map(|marker| (marker.attempt, None));
+                self.fence.log = self.fence.marker.map(|marker| (marker.attempt, None));
             }
             MachineEffect::Start(_) => {
                 // etcd may have run for a moment, unless the start was refused.
-                self.unstarted.take_if(|_| kind != FailureKind::Bad);
-                self.mark_changed(now);
+                self.etcd.unstarted.take_if(|_| kind != FailureKind::Bad);
+                self.machine.mark_changed(now);
             }
             MachineEffect::RemoveFenceMarker(_) => {
-                self.marker = None; // the marker may be gone; the next observation shows it
-                self.mark_changed(now);
+                self.fence.marker = None; // the marker may be gone; the next observation shows it
+                self.machine.mark_changed(now);
             }
             MachineEffect::TakePrepared { .. } => {
                 self.preparation.prepared = None; // the snapshot is restored anew
-                self.mark_changed(now);
+                self.machine.mark_changed(now);
             }
             // The effect may be half done, so earlier observations no longer count.
             MachineEffect::WriteFenceMarker(_)
             | MachineEffect::Stop
             | MachineEffect::Swap { .. }
-            | MachineEffect::MoveAside { .. } => self.mark_changed(now),
+            | MachineEffect::MoveAside { .. } => self.machine.mark_changed(now),
             MachineEffect::ReadLog
             | MachineEffect::Retire(_)
             | MachineEffect::StoreOpened(_)
@@ -161,24 +161,24 @@ impl VolatileState {
         match effect {
             // The operator got the failure as a reply, and decides whether to repeat the save.
             DataEffect::Save(save) if save.reason == SnapshotTrigger::Hand => {
-                self.save_asked = false;
+                self.saves.requested = false;
             }
             DataEffect::Save(save) if is_final_snapshot(save.reason) => {
                 self.final_snapshot_tried(); // a failing store must not delay the fence
             }
             DataEffect::Verify(source) if kind == FailureKind::Bad => {
-                let attempt = self.phase_since.map_or(0, |((_, attempt, _), _)| attempt);
-                self.bad.extend(source.object.as_ref().map(|pin| (attempt, pin.sha256)));
+                let attempt = self.since.phase.map_or(0, |((_, attempt, _), _)| attempt);
+                self.snapshots.bad.extend(source.object.as_ref().map(|pin| (attempt, pin.sha256)));
             }
             DataEffect::Restore(_, digest)
             | DataEffect::FetchPlan(ObjectRef { sha256: digest, .. })
                 if kind != FailureKind::Unavailable =>
             {
-                self.unable.push(*digest);
+                self.plans.unable.push(*digest);
             }
             DataEffect::SalvageCopy { .. } => self.copy_failed(kind),
             DataEffect::OpenCopy if kind == FailureKind::Bad => {
-                self.tried_data(EtcdVerdict::Refused);
+                self.machine.tried_data(EtcdVerdict::Refused);
             }
             DataEffect::OpenCopy
             | DataEffect::SalvageRunning { .. }

@@ -2,6 +2,9 @@
 
 pub(crate) mod volatile_state;
 pub(crate) mod failures;
+pub(crate) mod stores;
+pub(crate) mod machine;
+pub(crate) mod snapshots;
 pub(crate) mod contradictions;
 pub(crate) mod instance_history;
 pub(crate) mod operator_stops;

@@ -19,13 +19,13 @@ impl ClusterView<'_> {
         let lately = |at| self.now.since(at) < self.timers().confirm;
         self.is_rollback()
             && !self.quorum_is_proven()
-            && self.core.known.stops.over.is_some_and(lately)
+            && self.core.known.machine.stops.over.is_some_and(lately)
     }
 
     /// Keeps the seat's record up to date. An observation that began before the record was read does not
     /// count, because the stop or start may have come since.
     pub(crate) fn record_stop(&self) -> Option<Step> {
-        let on_record = self.core.known.stops.on_record.get(&self.seat_id);
+        let on_record = self.core.known.machine.stops.on_record.get(&self.seat_id);
         let outdated = on_record.is_some_and(|(_, since)| self.observed_at < *since);
         if outdated || self.observation.process == Process::Unknown {
             return None;

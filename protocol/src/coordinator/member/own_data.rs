@@ -21,7 +21,7 @@ impl ClusterView<'_> {
     /// Whether etcd opened the data that is in place.
     fn opened(&self) -> EtcdVerdict {
         let in_place = self.data().log.owner().map(|(_, member_id)| member_id);
-        let opened = self.core.known.opened_data.filter(|(of, _)| *of == in_place);
+        let opened = self.core.known.machine.opened_data.filter(|(of, _)| *of == in_place);
         opened.map(|(_, opened)| opened).unwrap_or_default()
     }
 
@@ -48,7 +48,8 @@ impl ClusterView<'_> {
     /// Whether the file system of the data dir, and whether a log is there, have been the same for
     /// `timers.permanent`. Before that, another volume may still be mounted.
     pub(crate) fn is_data_unchanged_for_long(&self) -> bool {
-        let since = self.core.known.data_since.as_ref().map_or(self.now, |(_, since)| *since);
+        let since =
+            self.core.known.machine.data_since.as_ref().map_or(self.now, |(_, since)| *since);
         self.now.since(since) >= self.timers().permanent
     }
 
@@ -102,7 +103,7 @@ impl ClusterView<'_> {
 
     /// Whether etcd was started several times without ever answering.
     pub(crate) fn starts_in_vain(&self) -> bool {
-        self.core.known.starts >= STARTS_IN_VAIN
+        self.core.known.etcd.starts >= STARTS_IN_VAIN
     }
 
     /// Why etcd is not started although there is data.

@@ -14,7 +14,7 @@ impl ClusterView<'_> {
     /// Records the progress of this machine's member.
     pub(crate) fn record_progress(&self) -> Option<Step> {
         let ran = self.mine.ran.as_ref().filter(|_| self.ran_here())?;
-        let progress = &self.core.known.progress;
+        let progress = &self.core.known.etcd.progress;
         let reached = if self.was_restored_by_hand() {
             progress.on_disk.filter(|reached| reached.member_id == ran.member_id)?
         } else {

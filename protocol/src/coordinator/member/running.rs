@@ -146,7 +146,7 @@ impl ClusterView<'_> {
         if let Some(examined) = self.examine_data().filter(|_| self.starts_in_vain()) {
             return Some(examined);
         }
-        if self.core.known.waits_to_start(self.now, self.timers()) {
+        if self.core.known.etcd.waits_to_start(self.now, self.timers()) {
             return Step::wait(
                 ReasonCode::Restarting,
                 "etcd ended right after its start; the agent tries again in a moment",

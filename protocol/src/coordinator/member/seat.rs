@@ -256,7 +256,8 @@ impl ClusterView<'_> {
             // The owner may be an earlier process on this machine. If it still votes, it is another machine
             // with the same name. If another agent took the seat from this process, this one waits.
             Some(owner)
-                if owner.instance == self.core.me.instance && !self.core.known.owned_seat =>
+                if owner.instance == self.core.me.instance
+                    && !self.core.known.cluster.owned_seat =>
             {
                 self.votes_stand_still()
             }
@@ -287,7 +288,7 @@ impl ClusterView<'_> {
     fn waits_for_seat(&self) -> Option<Step> {
         let earlier = self.mine.owner.as_ref().map(|owner| &owner.instance);
         if earlier == Some(&self.core.me.instance)
-            && !self.core.known.owned_seat
+            && !self.core.known.cluster.owned_seat
             && !self.another_agent_votes()
         {
             return Step::wait(

@@ -53,7 +53,7 @@ impl ClusterView<'_> {
     pub(crate) fn ask_cloud(&self) -> Option<Step> {
         let known = &self.core.known;
         let again =
-            known.cloud_asked.is_none_or(|at| self.now.since(at) >= self.timers().reconcile);
+            known.asked.cloud.is_none_or(|at| self.now.since(at) >= self.timers().reconcile);
         if self.policy().cloud == CloudTrust::Off || self.owner().is_none() || !again {
             return None;
         }

@@ -28,17 +28,17 @@ impl ClusterView<'_> {
             seat_id: self.seat_id,
             instance: self.core.me.instance.clone(),
             nonce: self.core.me.nonce.clone(),
-            seq: known.seq + 1,
+            seq: known.exchange.seq + 1,
             inc: self.ctrl.inc,
             health: self.my_health(),
             quarantined: self.observation.process == Process::Running { quarantined: true },
-            revision: if known.revision.0 == self.ctrl.inc {
-                known.revision.1.max(voted)
+            revision: if known.etcd.revision.0 == self.ctrl.inc {
+                known.etcd.revision.1.max(voted)
             } else {
                 voted
             },
-            manifest: known.saved.as_ref().map(|(_, manifest)| manifest.key()),
-            doubt: known.saved.as_ref().and_then(|(_, manifest)| manifest.doubt),
+            manifest: known.saves.last.as_ref().map(|(_, manifest)| manifest.key()),
+            doubt: known.saves.last.as_ref().and_then(|(_, manifest)| manifest.doubt),
             conflict: self.observation.conflict.clone(),
             full: known.shortage().map(Into::into),
             versions: self.my_versions(),
@@ -72,7 +72,7 @@ impl ClusterView<'_> {
 
     /// Whether etcd is still reading its database, before which it answers nothing.
     pub(crate) fn is_starting(&self) -> bool {
-        let since = self.core.known.unanswered;
+        let since = self.core.known.etcd.unanswered;
         since.is_some_and(|since| self.now.since(since) < time_to_start(self.data().size))
     }
 
@@ -105,7 +105,8 @@ impl ClusterView<'_> {
 
     /// Whether the log could not be read for the open attempt. `stopped` would tell the leader that it can be now.
     fn log_is_refused(&self) -> bool {
-        let refused = matches!(self.core.known.log, Some((of, None)) if of == self.ctrl.attempt);
+        let refused =
+            matches!(self.core.known.fence.log, Some((of, None)) if of == self.ctrl.attempt);
         refused && self.ctrl.phase == Phase::Fencing
     }
 

@@ -18,7 +18,7 @@ impl Coordinator {
     /// Tests whether the stores honour conditional writes, unless that was done. Before that the agent writes
     /// nothing to them.
     pub(crate) fn prove_stores(&self) -> Option<Step> {
-        if self.policy.proven || self.known.proven {
+        if self.policy.proven || self.known.cluster.proven {
             return None;
         }
         Some(Step::Do(Effect::Table(TableEffect::ProbeStores), self.unproven()))
@@ -45,8 +45,10 @@ impl Coordinator {
                 | ReasonCode::RegistryOutdated
                 | ReasonCode::StoresUnproven
         );
-        let observation = self.known.observation.as_ref().filter(|(observed_at, _)| {
-            silent && !self.known.must_observe && now.since(*observed_at) <= self.policy.timers.gap
+        let observation = self.known.machine.observation.as_ref().filter(|(observed_at, _)| {
+            silent
+                && !self.known.machine.must_observe
+                && now.since(*observed_at) <= self.policy.timers.gap
         });
         let (_, observation) = observation?;
         let may = boot::may_start(
@@ -74,7 +76,9 @@ impl Coordinator {
 
     fn start_without_stores(&self, now: Moment, may: AllowedStart) -> Option<Step> {
         let tried = self.known.blind_since.map_or(Span(0), |since| now.since(since));
-        if tried < self.policy.timers.alone || self.known.waits_to_start(now, &self.policy.timers) {
+        if tried < self.policy.timers.alone
+            || self.known.etcd.waits_to_start(now, &self.policy.timers)
+        {
             return None;
         }
         let text = alloc::format!(
@@ -82,7 +86,7 @@ impl Coordinator {
              to run incarnation {}",
             may.inc
         );
-        let observation = &self.known.observation.as_ref()?.1;
+        let observation = &self.known.machine.observation.as_ref()?.1;
         if let Some(conflict) = observation.conflict.as_ref().filter(|_| may.quarantined) {
             return Step::wait(ReasonCode::SettingsConflict, conflict.clone());
         }
@@ -95,7 +99,7 @@ impl Coordinator {
 
     /// Whether the data in place is an older copy, according to the last read of the table.
     fn is_outdated(&self, observation: &NodeObservation) -> bool {
-        let Some((_, records)) = &self.known.records else { return false };
+        let Some((_, records)) = &self.known.table.records else { return false };
         let start = StartDecision::Start(alloc::string::String::new());
         boot::unless_outdated(
             start.clone(),
@@ -107,22 +111,22 @@ impl Coordinator {
 
     /// The cluster record that was read last, however long ago. Its decisions are final.
     fn last_read_cluster(&self) -> StoredCluster {
-        let ctrl = self.known.records.as_ref().and_then(|(_, records)| records.ctrl.clone());
+        let ctrl = self.known.table.records.as_ref().and_then(|(_, records)| records.ctrl.clone());
         ctrl.map_or(StoredCluster::Unread, StoredCluster::Read)
     }
 
     /// The highest fence marker and retired incarnation that the disk or this process has.
     fn remembered(&self, observation: &NodeObservation) -> PersistentState {
         PersistentState {
-            fence_marker: observation.persistent_state.fence_marker.max(self.known.marker),
-            retired: observation.persistent_state.retired.max(self.known.retired),
+            fence_marker: observation.persistent_state.fence_marker.max(self.known.fence.marker),
+            retired: observation.persistent_state.retired.max(self.known.fence.retired),
             ..(*observation.persistent_state).clone()
         }
     }
 
     /// The steps of a command on a machine without an agent: finds the cluster and reports its state.
     pub(crate) fn observer_steps(&self, now: Moment) -> alloc::vec::Vec<Step> {
-        let find = self.known.discovered.is_none().then(|| {
+        let find = self.known.cluster.discovered.is_none().then(|| {
             let text = "looks for a cluster under this prefix";
             Step::Do(Effect::Table(TableEffect::Discover), Reason::new(ReasonCode::Blind, text))
         });

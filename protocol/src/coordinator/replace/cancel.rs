@@ -34,7 +34,7 @@ impl ClusterView<'_> {
     /// `timers.replace`, or no etcd runs there for several times as long.
     pub(crate) fn give_way(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let (known, patience) = (&self.core.known, self.timers().replace);
-        let since = known.version_since.map(|(_, since)| since);
+        let since = known.since.version.map(|(_, since)| since);
         let stands_still =
             since.is_some_and(|since| self.now.since(since) >= patience.times(STANDSTILL));
         let late = match self.vote(op.seat_id) {

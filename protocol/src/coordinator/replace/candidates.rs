@@ -105,7 +105,7 @@ impl ClusterView<'_> {
     }
 
     fn is_long_ago(&self, seat_id: SeatId, since: Option<Moment>) -> bool {
-        let recorded = self.core.known.ran_since.get(&seat_id).map(|(_, since)| *since);
+        let recorded = self.core.known.since.ran.get(&seat_id).map(|(_, since)| *since);
         let since = since.map(|since| since.max(recorded.unwrap_or(since)));
         since.is_some_and(|since| self.now.since(since) >= self.timers().replace)
     }

@@ -63,8 +63,8 @@ impl ClusterView<'_> {
     /// fails if one has since.
     fn compared(&self) -> Option<ClusterRecord> {
         let known = &self.core.known;
-        let (asked, listed) = known.listed.as_ref()?;
-        let (_, since) = known.version_since?;
+        let (asked, listed) = known.etcd.listed.as_ref()?;
+        let (_, since) = known.since.version?;
         let young = self.now.since(*asked) < self.timers().reconcile;
         (young && *asked >= since).then(|| self.reconciled(listed))
     }

@@ -55,8 +55,8 @@ impl ClusterView<'_> {
     /// Adds another learner if somebody removed this one by hand.
     fn begin_after_removal(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let added = op.added.filter(|_| op.stage.may_start())?;
-        let (asked, _) = self.core.known.listed.as_ref()?;
-        let (_, since) = self.core.known.version_since?;
+        let (asked, _) = self.core.known.etcd.listed.as_ref()?;
+        let (_, since) = self.core.known.since.version?;
         let is_listed = listed.iter().any(|member| member.id == added);
         if is_listed || *asked < since {
             return None; // an older list may be from before the learner was added
@@ -115,8 +115,8 @@ impl ClusterView<'_> {
 
     /// etcd's members, if they were listed after the records were read or just before.
     fn listed(&self) -> Option<&[ListedMember]> {
-        let (asked, listed) = self.core.known.listed.as_ref()?;
-        let (read_at, _) = self.core.known.records.as_ref()?;
+        let (asked, listed) = self.core.known.etcd.listed.as_ref()?;
+        let (read_at, _) = self.core.known.table.records.as_ref()?;
         let young = self.now.since(*asked) <= self.timers().poll.times(2);
         (young || asked >= read_at).then_some(listed)
     }

@@ -30,7 +30,7 @@ impl ClusterView<'_> {
     /// that lists them.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn catalogue(&self) -> Result<&[Manifest], Step> {
-        let phase_since = self.core.known.phase_since.map(|(_, since)| since);
+        let phase_since = self.core.known.since.phase.map(|(_, since)| since);
         self.catalogue_of(source::lineage(self.ctrl), phase_since.unwrap_or_default())
     }
 
@@ -39,7 +39,8 @@ impl ClusterView<'_> {
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn catalogue_of(&self, inc: u64, since: Moment) -> Result<&[Manifest], Step> {
         let known = &self.core.known;
-        let read = if inc < self.ctrl.inc { &known.ended } else { &known.catalogue };
+        let read =
+            if inc < self.ctrl.inc { &known.snapshots.ended } else { &known.snapshots.catalogue };
         let read = read
             .as_ref()
             .filter(|read| read.inc == inc && read.asked >= since)
@@ -62,7 +63,8 @@ impl ClusterView<'_> {
     pub(crate) fn listed_at(&self) -> Option<Moment> {
         let known = &self.core.known;
         let has_ended = source::lineage(self.ctrl) < self.ctrl.inc;
-        Some(if has_ended { &known.ended } else { &known.catalogue }.as_ref()?.asked)
+        let read = if has_ended { &known.snapshots.ended } else { &known.snapshots.catalogue };
+        Some(read.as_ref()?.asked)
     }
 
     pub(crate) fn list_snapshots(&self) -> DataEffect {
@@ -84,7 +86,7 @@ impl ClusterView<'_> {
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn tested(&self, source: &RestoreSource, since: Moment) -> Result<(), Step> {
         let Some(pin) = &source.object else { return Ok(()) };
-        let mut verified = self.core.known.verified.iter();
+        let mut verified = self.core.known.snapshots.verified.iter();
         if verified.any(|(sha256, asked)| *sha256 == pin.sha256 && *asked >= since) {
             return Ok(());
         }
@@ -161,7 +163,7 @@ impl ClusterView<'_> {
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     fn choose(&self, catalogue: &[Manifest]) -> Result<(RestoreSource, Vec<String>), Step> {
         // A snapshot that was whole in an earlier attempt may be gone now.
-        let since = self.core.known.phase_since.map(|(_, since)| since).unwrap_or_default();
+        let since = self.core.known.since.phase.map(|(_, since)| since).unwrap_or_default();
         let Some((source, fallbacks)) = self.best_source(catalogue) else {
             return Err(self.await_source());
         };
@@ -261,7 +263,7 @@ impl ClusterView<'_> {
     /// agents can't protect.
     fn would_lock_out(&self, source: &RestoreSource) -> Option<Step> {
         self.ctrl.named_source().filter(|_| self.is_rollback())?;
-        let why = self.core.known.login_refused.get(&source.object.as_ref()?.sha256)?;
+        let why = self.core.known.snapshots.login_refused.get(&source.object.as_ref()?.sha256)?;
         let text = alloc::format!(
             "the requested rollback does not begin: {why}. Run `requorum abort` to withdraw it"
         );
@@ -382,7 +384,7 @@ impl ClusterView<'_> {
     ) -> Option<Step> {
         let (source, fallbacks) = chosen;
         let epoch = self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
-        let written = self.core.known.written_plan.as_ref().filter(|(_, plan)| {
+        let written = self.core.known.plans.written.as_ref().filter(|(_, plan)| {
             let same = (plan.attempt, plan.epoch, plan.inc)
                 == (self.ctrl.attempt, epoch, self.ctrl.inc + 1);
             same && plan.source == source && plan.seats == self.new_seats(source.min_etcd)
@@ -418,7 +420,7 @@ impl ClusterView<'_> {
     /// see why an older one was restored.
     fn passed_over(&self) -> String {
         let bad = self.bad_snapshots();
-        let read = [&self.core.known.catalogue, &self.core.known.ended];
+        let read = [&self.core.known.snapshots.catalogue, &self.core.known.snapshots.ended];
         let found = read.into_iter().flatten().flat_map(|read| &read.manifests);
         let keys = found.filter(|manifest| bad.contains(&manifest.sha256)).map(Manifest::key);
         let keys: BTreeSet<String> = keys.collect();

@@ -13,7 +13,7 @@ use crate::{
     cluster::{MemberId, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
-        known::volatile_state::CopyFailures,
+        known::machine::CopyFailures,
         member::takeover::THE_CLOUD,
     },
     effect::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
@@ -44,7 +44,8 @@ impl ClusterView<'_> {
             return self.owner().filter(|_| !self.ctrl.opened).and_then(|_| self.salvage());
         }
         let attempt = AttemptId { inc: self.ctrl.inc, attempt: self.ctrl.attempt };
-        let marked = self.core.known.marker_written.is_some_and(|(marker, _)| marker >= attempt);
+        let marked =
+            self.core.known.fence.marker_written.is_some_and(|(marker, _)| marker >= attempt);
         let has_marker = self.marker().is_some_and(|marker| marker >= attempt);
         let veto = self.quorum_is_proven() && !mutant::is(Mutant::HealthyConsents);
         if !has_marker && self.ctrl.is_guarded() && veto {
@@ -65,7 +66,7 @@ impl ClusterView<'_> {
         // Nor does it compare versions.
         if !has_marker
             && let Some((request, since)) =
-                self.ctrl.request.as_ref().zip(self.core.known.request_since)
+                self.ctrl.request.as_ref().zip(self.core.known.since.request)
             && let Some(step) = self
                 .check_rollback(request, since)
                 .or_else(|| self.check_rollback_file(request, since))
@@ -96,7 +97,7 @@ impl ClusterView<'_> {
         // An unopened incarnation has only a copy of its source, which would displace real snapshots in retention.
         if !self.ctrl.opened
             || self.answer().is_none()
-            || self.core.known.final_snapshot == Some(self.ctrl.attempt)
+            || self.core.known.fence.final_snapshot == Some(self.ctrl.attempt)
             || self.is_saved_lately()
             || self.is_salvaged_early()
         {
@@ -132,7 +133,7 @@ impl ClusterView<'_> {
     /// the snapshot is discarded with the rest.
     fn save_what_only_runs(&self) -> Option<Step> {
         let applied = self.answer().map_or(u64::MAX, |status| status.applied);
-        let began = self.core.known.phase_since.map(|(_, since)| since);
+        let began = self.core.known.since.phase.map(|(_, since)| since);
         let saved = self.last_saved().is_some_and(|(at, manifest)| {
             let suffices = !self.ctrl.is_guarded() && Some(*at) >= began;
             manifest.inc == self.ctrl.inc && (manifest.applied >= applied || suffices)
@@ -156,7 +157,7 @@ impl ClusterView<'_> {
 
     /// Whether this agent's last snapshot is trusted and holds all that the member has applied.
     fn is_saved_lately(&self) -> bool {
-        let saved = self.core.known.saved.as_ref();
+        let saved = self.core.known.saves.last.as_ref();
         let applied = self.answer().map_or(u64::MAX, |status| status.applied);
         saved.is_some_and(|(_, manifest)| {
             let of_it = manifest.inc == self.ctrl.inc && manifest.applied >= applied;
@@ -197,6 +198,7 @@ impl ClusterView<'_> {
         let seen_after = self
             .core
             .known
+            .fence
             .marker_written
             .is_some_and(|(_, marked_at)| self.observed_at >= marked_at);
         (!seen_after).then(|| {
@@ -234,7 +236,7 @@ impl ClusterView<'_> {
         let readable = matches!(self.data().log, LogState::Present { member_id, .. } if its_own(member_id))
             && self.data_inc() == Some(self.ctrl.inc);
         let read =
-            self.core.known.log.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
+            self.core.known.fence.log.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
         // If the disk stalls, the log is waited for during half of `timers.fence` only.
         let stalls = self.core.known.failures.contains_key(&Lane::Machine)
             && self.in_phase() >= self.timers().fence.half();
@@ -286,7 +288,8 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn copies(&self) -> CopyFailures {
-        let copies = self.core.known.copies.filter(|(attempt, _)| *attempt == self.ctrl.attempt);
+        let copies =
+            self.core.known.fence.copies.filter(|(attempt, _)| *attempt == self.ctrl.attempt);
         copies.map(|(_, copies)| copies).unwrap_or_default()
     }
 
@@ -471,7 +474,7 @@ impl ClusterView<'_> {
     /// The fences block every quorum already. The leader still waits for `timers.gather`, in case another
     /// member has newer data, and for `timers.permanent`, if a silent machine may make a restart enough.
     fn wait_to_gather(&self, standing: &FenceStatus) -> Option<Step> {
-        let blocking = self.waited_since(self.core.known.blocking_since.map(|(_, since)| since));
+        let blocking = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
         let may_recover = self.ctrl.is_guarded()
             && standing.may_recover
             && !standing.recoverable // they have moved
@@ -523,12 +526,13 @@ impl ClusterView<'_> {
 
     /// For how long this agent has seen the present phase, attempt and plan.
     pub(crate) fn in_phase(&self) -> Span {
-        self.waited_since(self.core.known.phase_since.map(|(_, since)| since))
+        self.waited_since(self.core.known.since.phase.map(|(_, since)| since))
     }
 
     /// The time since then, or since a pause ended in which no machine could fence.
     pub(crate) fn waited_since(&self, since: Option<Moment>) -> Span {
-        let since = since.map(|since| self.core.known.paused_at.map_or(since, |at| at.max(since)));
+        let since =
+            since.map(|since| self.core.known.since.paused_at.map_or(since, |at| at.max(since)));
         since.map_or(Span(0), |since| self.now.since(since))
     }
 }

@@ -18,7 +18,8 @@ impl ClusterView<'_> {
         let mine = self
             .core
             .known
-            .saved
+            .saves
+            .last
             .as_ref()
             .is_some_and(|(_, manifest)| manifest.inc == self.ctrl.inc);
         if has_snapshot || mine {
@@ -43,6 +44,7 @@ impl ClusterView<'_> {
     fn catalogue_since_open(&self) -> Option<usize> {
         self.core
             .known
+            .snapshots
             .catalogue
             .as_ref()
             .filter(|read| read.inc == self.ctrl.inc)

@@ -88,7 +88,7 @@ impl<'a> ClusterView<'a> {
     /// Whether that snapshot holds all that the member has applied.
     pub(crate) fn is_salvaged_early(&self) -> bool {
         let known = &self.core.known;
-        let saved = known.saved.as_ref().filter(|_| known.preparation.is_salvaged);
+        let saved = known.saves.last.as_ref().filter(|_| known.preparation.is_salvaged);
         saved.zip(self.answer()).is_some_and(|((_, saved), status)| {
             saved.inc == self.ctrl.inc && saved.applied >= status.applied
         })
@@ -117,7 +117,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let pointers = self.pointers();
-        let read = self.core.known.catalogue.as_ref();
+        let read = self.core.known.snapshots.catalogue.as_ref();
         let Some(read) = read.filter(|read| {
             read.inc == self.ctrl.inc && read.asked >= since && read.pointers == pointers
         }) else {

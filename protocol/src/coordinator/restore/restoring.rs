@@ -51,7 +51,8 @@ impl ClusterView<'_> {
     /// If the plan can't be read or its digest differs, this machine reports that, and the leader
     /// writes another plan.
     fn fetch_plan(&self, pin: &ObjectRef) -> Option<Step> {
-        if self.core.known.unable.contains(&pin.sha256) && self.ctrl.phase == Phase::Restoring {
+        if self.core.known.plans.unable.contains(&pin.sha256) && self.ctrl.phase == Phase::Restoring
+        {
             return self.report_failure(pin.sha256);
         }
         Step::act(
@@ -121,14 +122,14 @@ impl ClusterView<'_> {
         let has_failed = reported.is_some_and(|restored| restored.failed);
         // If the disk was full, somebody may have made space since.
         let again = has_failed && self.core.known.shortage().is_some();
-        let unable = restoring && !again && self.core.known.unable.contains(&digest);
+        let unable = restoring && !again && self.core.known.plans.unable.contains(&digest);
         if !empty && !ready && unable {
             return self.report_failure(digest);
         }
         if !empty && !ready {
             let known = &self.core.known;
             // Once clients are served, the plan stays, and the other members have all that the snapshot had.
-            let is_unreadable = known.unable.contains(&digest) && known.shortage().is_none();
+            let is_unreadable = known.plans.unable.contains(&digest) && known.shortage().is_none();
             let text = if is_unreadable && self.ctrl.phase == Phase::Healing {
                 alloc::format!(
                     "restores the plan's snapshot (if that is lost, run `requorum replace {}`)",
@@ -249,7 +250,7 @@ impl ClusterView<'_> {
     /// The digest of the key space that this process has restored for the plan.
     fn offline_content(&self) -> Option<Digest> {
         let plan = self.ctrl.plan.as_ref()?.sha256;
-        let restored = self.core.known.restored.filter(|(of, _)| *of == plan);
+        let restored = self.core.known.plans.restored.filter(|(of, _)| *of == plan);
         restored.map(|(_, content)| content).or_else(|| self.prepared_content(self.plan()?))
     }
 
@@ -332,7 +333,7 @@ impl ClusterView<'_> {
             return self.attempt_again(ReasonCode::Restoring, &trouble);
         }
         let source = self.as_tested(self.committed_source()?.clone());
-        if let Err(test) = self.proven(&source, self.core.known.phase_since?.1) {
+        if let Err(test) = self.proven(&source, self.core.known.since.phase?.1) {
             return Some(test);
         }
         let seats = self.new_seats(source.min_etcd);
@@ -344,7 +345,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::MinMembers, text);
         }
         let epoch = self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
-        let written = self.core.known.written_plan.as_ref().filter(|(pin, plan)| {
+        let written = self.core.known.plans.written.as_ref().filter(|(pin, plan)| {
             let same =
                 (plan.inc, plan.attempt, plan.epoch) == (self.ctrl.inc, self.ctrl.attempt, epoch);
             same && plan.source == source
@@ -443,7 +444,7 @@ impl ClusterView<'_> {
         if let Some(refused) = refused.or_else(|| self.conflicts_prevent_a_restore()) {
             return Some(refused);
         }
-        let refused_at = self.core.known.refused.filter(|_| self.ctrl.began_empty());
+        let refused_at = self.core.known.etcd.refused.filter(|_| self.ctrl.began_empty());
         let tried = refused_at
             .map_or_else(|| self.in_phase(), |at| self.in_phase().min(self.now.since(at)));
         if tried < self.timers().restore.times(2) {

@@ -12,7 +12,7 @@ use crate::{
     cluster::{ClusterId, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
-        known::volatile_state::Catalogue,
+        known::snapshots::Catalogue,
     },
     effect::{DataEffect, Effect, TableEffect},
     fence::{self, FenceStatus},
@@ -45,8 +45,8 @@ impl ClusterView<'_> {
         }
         let (inc, cluster_id) = self.served_last()?;
         // What was saved or tested before the last commit may be the very snapshot that can't be read.
-        let since = self.core.known.phase_since.filter(|_| !self.ctrl.opened).map(|(_, at)| at);
-        let salvaged = self.core.known.saved.as_ref().filter(|(at, manifest)| {
+        let since = self.core.known.since.phase.filter(|_| !self.ctrl.opened).map(|(_, at)| at);
+        let salvaged = self.core.known.saves.last.as_ref().filter(|(at, manifest)| {
             manifest.inc == inc && manifest.reason == SnapshotTrigger::Salvage && Some(*at) >= since
         });
         let is_whole =

@@ -27,8 +27,10 @@ impl ClusterView<'_> {
 
     /// The source with the version that its file names. Manifests of earlier agents name none.
     pub(crate) fn as_tested(&self, source: RestoreSource) -> RestoreSource {
-        let tested =
-            source.object.as_ref().and_then(|pin| self.core.known.min_etcd.get(&pin.sha256));
+        let tested = source
+            .object
+            .as_ref()
+            .and_then(|pin| self.core.known.snapshots.min_etcd.get(&pin.sha256));
         RestoreSource { min_etcd: tested.copied().or(source.min_etcd), ..source }
     }
 
@@ -52,7 +54,7 @@ impl ClusterView<'_> {
     pub(crate) fn check_rollback(&self, request: &RestoreRequest, since: Moment) -> Option<Step> {
         let is_ours = |key: &&String| request.rollback && Manifest::is_key(key, self.ctrl.inc);
         let key = request.source.as_ref().filter(is_ours)?;
-        let read = self.core.known.catalogue.as_ref();
+        let read = self.core.known.snapshots.catalogue.as_ref();
         let Some(read) = read.filter(|read| read.asked >= since && read.pointers.contains(key))
         else {
             let mut pointers = self.pointers();
@@ -76,7 +78,7 @@ impl ClusterView<'_> {
         since: Moment,
     ) -> Option<Step> {
         let key = request.source.as_ref().filter(|_| request.rollback)?;
-        let manifests = &self.core.known.catalogue.as_ref()?.manifests;
+        let manifests = &self.core.known.snapshots.catalogue.as_ref()?.manifests;
         let manifest = manifests.iter().find(|it| it.min_etcd.is_none() && it.key() == *key)?;
         let EtcdVersion(major, minor, _) = EtcdVersion::parse(&manifest.etcd_version)?;
         self.too_old(self.seat_id, Some(EtcdVersion(major, minor, 0)))?;

@@ -1,0 +1,107 @@
+//! Remembers what was observed on this machine, and what was done to it.
+
+use crate::{
+    cluster::{ClusterId, MemberId},
+    coordinator::known::{operator_stops::OperatorStops, progress::Progress},
+    effect::ListedMember,
+    limits::Timers,
+    member_data::EtcdVerdict,
+    observation::{AttemptId, LogState, LogSummary, MemberHost, NodeObservation},
+    time::Moment,
+};
+use alloc::{string::String, vec::Vec};
+
+/// This machine and its data dir as they were last observed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct MachineHistory {
+    pub(crate) observation: Option<(Moment, NodeObservation)>,
+    /// The machine has changed since the last observation.
+    pub(crate) must_observe: bool,
+    /// When the machine last changed. An observation that began earlier shows the state before.
+    pub(crate) changed: Option<Moment>,
+    pub(crate) stops: OperatorStops,
+    /// Whether etcd opened the data of which member; `None` inside: the log does not name its member.
+    pub(crate) opened_data: Option<(Option<MemberId>, EtcdVerdict)>,
+    /// The file system of the data dir and whether a log is there, and since when both are so.
+    pub(crate) data_since: Option<((Option<String>, bool), Moment)>,
+}
+
+impl MachineHistory {
+    pub(crate) fn found_data(&mut self, asked: Moment, observation: &NodeObservation) {
+        let found = (observation.data.fs.clone(), observation.data.log != LogState::Missing);
+        let same = self.data_since.take().filter(|(before, _)| *before == found);
+        self.data_since = same.or(Some((found, asked)));
+    }
+
+    /// Records whether etcd opened a copy of the data that was observed last.
+    pub(crate) fn tried_data(&mut self, opened: EtcdVerdict) {
+        let held =
+            self.observation.as_ref().and_then(|(_, observation)| observation.data.log.owner());
+        self.opened_data = Some((held.map(|(_, member_id)| member_id), opened));
+    }
+
+    /// Marks all earlier observations of this machine as out of date.
+    pub(crate) const fn mark_changed(&mut self, now: Moment) {
+        (self.must_observe, self.changed) = (true, Some(now));
+    }
+}
+
+/// The starts and answers of this machine's etcd.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct EtcdHistory {
+    /// How often etcd was started since it last answered, and when it was started last.
+    pub(crate) starts: u32,
+    pub(crate) started_at: Option<Moment>,
+    /// Since when etcd runs without having answered.
+    pub(crate) unanswered: Option<Moment>,
+    /// When this machine's member last proved a quorum, and of which cluster.
+    pub(crate) reached: Option<(ClusterId, Moment)>,
+    /// When this machine's etcd last refused the agent's requests.
+    pub(crate) refused: Option<Moment>,
+    /// `ran` as this process wrote it, until the member is started for the first time.
+    pub(crate) unstarted: Option<MemberHost>,
+    /// The highest revision of this machine's member, with its incarnation.
+    pub(crate) revision: (u64, u64),
+    pub(crate) progress: Progress,
+    pub(crate) listed: Option<(Moment, Vec<ListedMember>)>,
+    /// When this agent last disarmed alarms, or tried to.
+    pub(crate) disarmed: Option<Moment>,
+}
+
+impl EtcdHistory {
+    /// Whether etcd must wait before its next start. If it ends again and again, the pause
+    /// doubles, up to 32 polls.
+    pub(crate) fn waits_to_start(&self, now: Moment, timers: &Timers) -> bool {
+        let rest = timers.poll.times(1 << self.starts.min(5));
+        let again_at = self.started_at.filter(|_| self.starts > 0).map(|started| started + rest);
+        again_at.is_some_and(|moment| now < moment)
+    }
+}
+
+/// How far this machine is with fencing its member.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct FenceProgress {
+    /// The highest fence marker and the latest retired incarnation of this machine, also if its
+    /// disk was emptied since.
+    pub(crate) marker: Option<AttemptId>,
+    pub(crate) retired: u64,
+    /// The highest fence marker that this process wrote to both of its places, and when.
+    pub(crate) marker_written: Option<(AttemptId, Moment)>,
+    /// When a fence marker was last removed.
+    pub(crate) marker_removed: Option<Moment>,
+    /// The summary of the stopped member's log, with the attempt; `None` inside: the log could not be read.
+    pub(crate) log: Option<(u64, Option<LogSummary>)>,
+    /// The attempt for which a snapshot was taken, or tried, just before etcd is stopped.
+    pub(crate) final_snapshot: Option<u64>,
+    /// The attempt in which copies of this machine's data could not be used, and how often.
+    pub(crate) copies: Option<(u64, CopyFailures)>,
+}
+
+/// How often copies of a member's data could not be used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct CopyFailures {
+    /// etcd refused the data.
+    pub(crate) refused: u32,
+    /// The copy could not be tried, for example because the disk was full or the bucket did not answer.
+    pub(crate) failed: u32,
+}

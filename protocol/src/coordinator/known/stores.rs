@@ -1,0 +1,129 @@
+//! Remembers what was read from the lock table and the bucket, and when.
+
+use crate::{
+    cluster::{Digest, MemberId, Nonce, SeatId},
+    coordinator::known::contradictions::Contradictions,
+    fence::fence_status,
+    registry::{ClusterRecord, Phase, Records, SeatRecord},
+    time::{Moment, Span},
+};
+use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
+
+/// Which cluster the stores hold, and whether this process has joined it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Discovery {
+    pub(crate) uid: Option<String>,
+    /// Both stores were tested and honour conditional writes.
+    pub(crate) proven: bool,
+    /// The cluster id in `cluster.json`, once that was read; `None` inside: the file does not exist.
+    pub(crate) discovered: Option<Option<String>>,
+    /// The id under which this agent tries to create a cluster, and whether its cluster record is written.
+    pub(crate) founding: Option<(String, bool)>,
+    /// This process has owned its seat.
+    pub(crate) owned_seat: bool,
+}
+
+/// When each regular read last began.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct LastAsked {
+    pub(crate) records: Option<Moment>,
+    pub(crate) discovery: Option<Moment>,
+    pub(crate) observation: Option<Moment>,
+    pub(crate) votes: Option<Moment>,
+    pub(crate) cloud: Option<Moment>,
+}
+
+/// The last exchange of votes, apart from the votes themselves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct VoteExchange {
+    /// The seats whose votes could not be read the last time, and why.
+    pub(crate) unreadable: Vec<(SeatId, String)>,
+    /// The seats whose votes the store did not deliver the last time, and why.
+    pub(crate) failed: Vec<(SeatId, String)>,
+    /// How old the votes were when they were read last, by their dates.
+    pub(crate) ages: Vec<(SeatId, Span)>,
+    pub(crate) seq: u64,
+}
+
+/// The lock table as it was last read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct LastRead {
+    pub(crate) records: Option<(Moment, Arc<Records>)>,
+    /// A write has ended since the last read, so the table must be read before anything else is decided.
+    pub(crate) must_read: bool,
+    /// Signs that the lock table was restored from an older backup.
+    pub(crate) contradictions: Contradictions,
+}
+
+impl LastRead {
+    pub(crate) fn ctrl(&self) -> Option<&ClusterRecord> {
+        self.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref())
+    }
+}
+
+/// What a phase's timeouts are counted for: phase, attempt and plan. A new plan restarts them.
+type Standstill = (Phase, u64, Option<Digest>);
+
+/// Since when parts of the records are unchanged, by this agent's clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct RecordAges {
+    /// The version of the cluster record that was read last, and since when.
+    pub(crate) version: Option<(u64, Moment)>,
+    /// The latest incarnation that was open to clients, and since when.
+    pub(crate) opened: Option<(u64, Moment)>,
+    /// Since when an operator's request is on record.
+    pub(crate) request: Option<Moment>,
+    /// Since when phase, attempt and plan are unchanged.
+    pub(crate) phase: Option<(Standstill, Moment)>,
+    /// Since when each seat's last member is on record.
+    pub(crate) ran: BTreeMap<SeatId, (MemberId, Moment)>,
+    /// Since when each seat's owner is on record.
+    pub(crate) owner: BTreeMap<SeatId, (Nonce, Moment)>,
+    /// Since when the fences of this attempt block every quorum.
+    pub(crate) blocking: Option<(u64, Moment)>,
+    /// When an attempt was last seen paused. Machines do not fence meanwhile, so waiting for them begins anew.
+    pub(crate) paused_at: Option<Moment>,
+    /// The claim to save on record, and since when.
+    pub(crate) saver: Option<(String, Moment)>,
+}
+
+impl RecordAges {
+    pub(crate) fn read(&mut self, now: Moment, ctrl: &ClusterRecord, records: &Records) {
+        let stands = (ctrl.phase, ctrl.attempt, ctrl.plan.as_ref().map(|pin| pin.sha256));
+        if self.phase.is_none_or(|(stood, _)| stood != stands) {
+            self.phase = Some((stands, now));
+        }
+        if self.version.is_none_or(|(version, _)| version != ctrl.version) {
+            self.version = Some((ctrl.version, now));
+        }
+        if ctrl.opened && self.opened.is_none_or(|(inc, _)| inc != ctrl.inc) {
+            self.opened = Some((ctrl.inc, now));
+        }
+        let since = self.request.unwrap_or(now);
+        self.request = ctrl.request.as_ref().map(|_| since);
+        for (seat_id, record) in &records.seats {
+            self.track_owner(now, *seat_id, record);
+            let Some(ran) = &record.ran else { continue };
+            let since = self.ran.entry(*seat_id).or_insert((ran.member_id, now));
+            if since.0 != ran.member_id {
+                *since = (ran.member_id, now);
+            }
+        }
+        let is_fencing = ctrl.phase == Phase::Fencing;
+        if is_fencing && ctrl.paused.is_some() {
+            self.paused_at = Some(now);
+        }
+        let blocks = is_fencing && fence_status(ctrl, records).blocks;
+        self.blocking = match self.blocking {
+            Some((attempt, since)) if blocks && attempt == ctrl.attempt => Some((attempt, since)),
+            Some(_) | None => blocks.then_some((ctrl.attempt, now)),
+        };
+    }
+
+    fn track_owner(&mut self, now: Moment, seat_id: SeatId, record: &SeatRecord) {
+        let Some(owner) = &record.owner else { return };
+        if self.owner.get(&seat_id).is_none_or(|(nonce, _)| *nonce != owner.nonce) {
+            self.owner.insert(seat_id, (owner.nonce.clone(), now));
+        }
+    }
+}
