@@ -7,7 +7,7 @@
 //! One fault is not among them: a fence with evidence C or D that does not depend on which machine ran the
 //! member. It does harm only if that machine was fenced while its volume was not mounted, was terminated
 //! before its fence arrived, and another machine took the volume over within the same attempt. No search
-//! reaches that, so `tests/taken_over.rs` tests the write itself. Evidence N needs no such condition: before
+//! reaches that, so `tests/protocol/taken_over.rs` tests the write itself. Evidence N needs no such condition: before
 //! the first start on its seat it blocks that start, and after it it counts for no member.
 
 /// Declares the faults with their names and descriptions.

@@ -34,6 +34,27 @@ pub struct Policy {
     pub proven: bool,
 }
 
+impl Policy {
+    /// Default values for tests and simulations: fully automatic, without a cloud, and with stores that were tested.
+    pub const fn new(timers: Timers, seats: Vec<Seat>, bootstrap: bool) -> Self {
+        Self {
+            timers,
+            mode: Mode::Automatic,
+            threshold: Threshold::Quorum,
+            restart_means: RestartMeans::Resume,
+            min_members: None,
+            max_loss: None,
+            exports: true,
+            prepares: true,
+            slows: true,
+            cloud: CloudTrust::Off,
+            seats,
+            bootstrap,
+            proven: true,
+        }
+    }
+}
+
 /// What an agent may do without an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mode {

@@ -4,7 +4,7 @@
 //!
 //! # Compatibility
 //!
-//! - Every version reads what earlier released versions wrote (`tests/wire_golden.rs`).
+//! - Every version reads what earlier released versions wrote (`tests/protocol/wire_golden.rs`).
 //! - Unknown fields and rows are ignored, so a later version may add some. It must work correctly if an older
 //!   agent ignores the field, or loses it: an older agent that writes a map drops the fields in it that it
 //!   does not know.

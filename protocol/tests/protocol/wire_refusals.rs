@@ -1,8 +1,7 @@
 //! Checks that wrong records are refused with an error that names the field, and that no input makes a reader
 //! panic. Each record of `tests/golden/` is changed in every place.
 
-mod records;
-
+use crate::records;
 use fastrand::Rng;
 use protocol::{
     cluster::Digest,

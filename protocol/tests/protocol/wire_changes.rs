@@ -1,9 +1,7 @@
 //! Checks that a change writes only the attributes that differ, and that its conditions name attributes that
 //! exist.
 
-#[expect(dead_code, reason = "files are no rows: other tests read them")]
-mod records;
-
+use crate::records;
 use protocol::{
     change,
     cluster::{Instance, Nonce, SeatId},
@@ -220,7 +218,7 @@ fn the_conditions_in_change_rs_name_known_paths() {
         ("flag(\"", Some(Attribute::Flag)),
         ("Guard::Absent(\"", None),
     ];
-    let source = include_str!("../src/change.rs");
+    let source = include_str!("../../src/change.rs");
     let mut seen = 0;
     for (prefix, kind) in prefixes {
         for (at, _) in source.match_indices(prefix) {

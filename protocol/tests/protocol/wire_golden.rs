@@ -2,11 +2,10 @@
 //! all fields and with as few as possible. Each must parse to its record, and that record must encode to the
 //! same bytes.
 //!
-//! `REWRITE=1 cargo test -p protocol --test wire_golden` writes the files again. That is right only for a
+//! `REWRITE=1 cargo test -p protocol --test protocol wire_golden` writes the files again. That is right only for a
 //! version that was never released.
 
-mod records;
-
+use crate::records;
 use protocol::{
     cluster::{Digest, MemberId, SeatId},
     lock::{LockAddress, LockKind},
@@ -260,7 +259,7 @@ fn outdated_urls() {
 #[test]
 fn the_address_of_the_lock_table() {
     let founded = |kind| wire::ClusterFile { lock: LockAddress::first(kind), ..records::cluster() };
-    let released = include_bytes!("golden/cluster_v1.json");
+    let released = include_bytes!("../golden/cluster_v1.json");
     assert_eq!(wire::parse_cluster(released), Ok(founded(LockKind::DynamoDb)));
     for (name, cluster) in [
         ("cluster_v1_dynamodb.json", founded(LockKind::DynamoDb)),

@@ -1,8 +1,6 @@
 //! When the lock table may be moved.
 
-#[expect(dead_code, reason = "it uses a few of the records")]
-mod records;
-
+use crate::records;
 use protocol::{
     cluster::{Member, MemberId, Nonce},
     lock::{MoveFacts, MoveRefusal},

@@ -2,9 +2,7 @@
 //! few places with a fixed seed. `protocol/fuzz` sends arbitrary bytes to the same readers, but needs another
 //! compiler; this runs with all other tests.
 
-mod bent;
-
-use bent::{Dice, bent};
+use crate::bent::{Dice, bent};
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId},
     manifest::{Doubt, Manifest, SnapshotTrigger},

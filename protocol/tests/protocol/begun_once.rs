@@ -6,7 +6,7 @@
 use protocol::{
     cluster::{ClusterId, Instance, Member, MemberId, Nonce, Seat, SeatId},
     coordinator::{
-        CloudTrust, Coordinator, Mode, Policy, RequestedEffect, Threshold,
+        Coordinator, Policy, RequestedEffect,
         model::{HASTY, TurnInput},
     },
     effect::{Effect, Lane, TableEffect},
@@ -19,7 +19,6 @@ use protocol::{
         Change, ClusterRecord, Lease, Operation, Owner, Phase, Records, Row, SeatRecord, Stage,
         WriteOutcome,
     },
-    restart::RestartMeans,
     time::Moment,
     version::InstalledVersions,
 };
@@ -43,21 +42,7 @@ fn ran(member_id: u64) -> MemberHost {
 
 /// The agent of seat a, before it has read anything.
 fn new_agent(bootstrap: bool) -> Coordinator {
-    let policy = Policy {
-        timers: HASTY,
-        mode: Mode::Automatic,
-        threshold: Threshold::Quorum,
-        restart_means: RestartMeans::Resume,
-        min_members: None,
-        max_loss: None,
-        prepares: true,
-        slows: true,
-        exports: true,
-        seats: seats(),
-        cloud: CloudTrust::Off,
-        bootstrap,
-        proven: true,
-    };
+    let policy = Policy::new(HASTY, seats(), bootstrap);
     let (instance, nonce) = (Instance("a1".into()), Nonce("a1-1".into()));
     let me = Identity { instance, nonce, name: "a".into(), boot_id: "b1".into(), location: None };
     Coordinator::new(policy, me)

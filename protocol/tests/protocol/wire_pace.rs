@@ -1,8 +1,6 @@
 //! What the slow pace and prepared restores add to the stored formats.
 
-#[expect(dead_code, reason = "it uses a few of the records")]
-mod records;
-
+use crate::records;
 use protocol::{
     change,
     pace::AgentPace,

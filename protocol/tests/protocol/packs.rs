@@ -3,7 +3,6 @@
 //! proptest makes random files and saves, with a fixed seed. The results are compared with simple code that
 //! keeps whole files. The tests for damaged packs use fixed cases.
 
-#[path = "packs/index.rs"]
 mod index;
 
 use proptest::{
