@@ -21,9 +21,9 @@ pub fn refusal(ctrl: &ClusterRecord, inc: u64) -> Option<Reason> {
         return None;
     } else if inc < lineage {
         alloc::format!(
-            "incarnation {inc} is over, and its snapshots are no longer restored; to go back to one, adopt its \
-             file like that of another cluster: `requorum snapshot adopt OBJECT --because TEXT` with an \
-             object of a full snapshot, as `requorum snapshot inspect KEY` shows it"
+            "incarnation {inc} has ended, and its snapshots can no longer be restored directly; to go back to \
+             one, adopt its file like that of another cluster: `requorum snapshot adopt OBJECT --because \
+             TEXT` with an object of a full snapshot, as `requorum snapshot inspect KEY` shows it"
         )
     } else {
         alloc::format!(
@@ -49,8 +49,8 @@ pub fn accepted(ctrl: &ClusterRecord) -> Reason {
         None => Reason::new(ReasonCode::Requested, "recorded: this snapshot may be restored"),
         Some(source) => {
             let text = alloc::format!(
-                "recorded: incarnation {} is being restored from revision {} already; this snapshot may be used if \
-                 that one can't be read, after newer ones of this cluster that are not doubtful",
+                "recorded: incarnation {} is already being restored from revision {}; this snapshot may be \
+                 used if that one can't be read, after newer ones of this cluster that are not doubtful",
                 ctrl.inc,
                 source.revision
             );

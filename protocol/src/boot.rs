@@ -225,7 +225,8 @@ fn startable_incarnation(
 ) -> Result<u64, StartDecision> {
     let inc = incarnation(data, state).ok_or_else(|| {
         StartDecision::Pending(
-            "there is no record that this machine ever ran a member: its agent starts etcd as soon as it may run here"
+            "there is no record that this machine ever ran a member: its agent starts etcd as soon as that is \
+             allowed"
                 .into(),
         )
     })?;
@@ -306,8 +307,8 @@ fn fenced_by(inc: u64, state: &PersistentState) -> Option<String> {
     }
     if inc <= state.retired {
         return Some(format!(
-            "incarnation {} and older ones never start here again: a newer one replaced them, or an operator attested \
-             that this machine is gone",
+            "incarnation {} and older ones can never start here again: a newer one replaced them, or an \
+             operator attested that this machine is gone",
             state.retired
         ));
     }

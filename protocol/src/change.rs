@@ -24,6 +24,9 @@ use crate::{
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
 
+/// The name of the write that [`acquire`] makes.
+pub(crate) const ACQUIRE: &str = "acquire";
+
 fn number(path: &'static str, value: u64) -> Guard {
     Guard::Is(path, Scalar::Number(value))
 }
@@ -83,7 +86,7 @@ pub fn acquire(ctrl: &ClusterRecord, holder: SeatId, owner: &Owner, rvn: String)
     };
     let epoch = ctrl.lease.as_ref().map_or(0, |lease| lease.epoch) + 1;
     let lease = Lease { holder, nonce: owner.nonce.clone(), epoch, rvn, released: false };
-    lease_change("acquire", ctrl, guard, lease)
+    lease_change(ACQUIRE, ctrl, guard, lease)
 }
 
 /// Renews the lease.

@@ -100,15 +100,15 @@ impl Doubt {
     /// The reason in a clause, for operators.
     pub const fn sentence(self) -> &'static str {
         match self {
-            Self::Empty => "it holds no unleased keys, and the one before did",
-            Self::Shrunk => "more than half of the keys are gone since the one before",
-            Self::Rewound => "its revision is lower than that of the one before",
-            Self::Differs => "another member held other data at the same revision",
+            Self::Empty => "it holds no unleased keys, but the previous snapshot did",
+            Self::Shrunk => "more than half of the keys are gone since the previous snapshot",
+            Self::Rewound => "its revision is lower than that of the previous snapshot",
+            Self::Differs => "another member held different data at the same revision",
             Self::Corrupt => {
                 "etcd raised a CORRUPT alarm, which is part of this snapshot and may block all writes after a \
                  restore, until `etcdctl alarm disarm`"
             }
-            Self::Uncommitted => "its last writes were perhaps never committed",
+            Self::Uncommitted => "its last writes may never have been committed",
         }
     }
 }

@@ -183,12 +183,13 @@ impl AlarmKind {
     pub const fn cure(self) -> &'static str {
         match self {
             Self::NoSpace => {
-                "`requorum compact`, then `requorum defrag` on each node, or a higher --quota-backend-bytes; the agents \
-                 disarm it once a tenth of the quota is free, or you do: `etcdctl alarm disarm`"
+                "`requorum compact`, then `requorum defrag` on each node, or a higher --quota-backend-bytes; \
+                 the agents disarm it once a tenth of the quota is free, or run `etcdctl alarm disarm`"
             }
             Self::Corrupt => {
-                "`etcdctl endpoint hashkv --cluster` shows whose data differ: `requorum replace` that node; the agents \
-                 disarm it once all members hold the same, or you do: `etcdctl alarm disarm`"
+                "`etcdctl endpoint hashkv --cluster` shows which node's data differs: `requorum replace` that \
+                 node; the agents disarm it once all members hold the same data, or run `etcdctl alarm \
+                 disarm`"
             }
         }
     }

@@ -162,7 +162,7 @@ impl fmt::Display for IndexError {
             Self::Order(at) => {
                 write!(f, "holds a run at {at} that begins before the last one ends")
             }
-            Self::Beyond(at) => write!(f, "holds a run at {at} that ends behind the file"),
+            Self::Beyond(at) => write!(f, "holds a run at {at} that ends past the end of the file"),
             Self::Before => f.write_str("is missing"), // the caller writes the name of the field before this
         }
     }

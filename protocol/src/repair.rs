@@ -151,8 +151,8 @@ fn serving(
     plan.map(|plan| planned(ctrl, plan)).map_or_else(
         || {
             refuse(format!(
-                "the bucket has no plan that made etcd cluster {cluster}, which serves clients: restore the table \
-                 from a later backup"
+                "the bucket has no plan that created etcd cluster {cluster}, which serves clients: restore \
+                 the table from a later backup"
             ))
         },
         Ok,
@@ -170,15 +170,15 @@ fn latest_without_quorum(
                 too many lost their data, restore the table from a later backup";
     if let Some((plan_ref, plan)) = facts.plans.iter().find(|(_, plan)| plan.inc > latest.inc) {
         return refuse(format!(
-            "no quorum answers, and the bucket has a plan of incarnation {} ({}), which may or may not have been \
-             committed; {next}",
+            "no quorum is reachable, and the bucket has a plan of incarnation {} ({}), which may or may not \
+             have been committed; {next}",
             plan.inc, plan_ref.key
         ));
     }
     if facts.persistent_state.opened < latest.inc {
         return refuse(format!(
-            "no quorum answers, and this machine has no record that incarnation {} was opened to clients: run this \
-             command on another node; {next}",
+            "no quorum is reachable, and this machine has no record that incarnation {} was opened to \
+             clients: run this command on another node; {next}",
             latest.inc
         ));
     }
@@ -192,7 +192,8 @@ fn latest_without_quorum(
         Some(plan) if plan.1.inc == latest.inc => Ok(planned(ctrl, plan)),
         Some(_) | None if ctrl.inc == latest.inc => Ok(ctrl.clone()),
         Some(_) | None => refuse(format!(
-            "no quorum answers, and the bucket has no plan that the members of incarnation {} were made from; {next}",
+            "no quorum is reachable, and the bucket has no plan that the members of incarnation {} were made \
+             from; {next}",
             latest.inc
         )),
     }
@@ -262,9 +263,9 @@ fn recorded_members(records: &Records, ctrl: &ClusterRecord) -> Result<Vec<Membe
         return Ok(seated.chain(unattended.copied()).collect());
     }
     refuse(format!(
-        "no quorum answers, and the agents of {} have not put their members of incarnation {} on record again: start \
-         them, and run this command again in a moment; if their machines are gone, restore the table from a later \
-         backup",
+        "no quorum is reachable, and the agents of {} have not put their members of incarnation {} on record \
+         again: start them, and run this command again in a moment; if their machines are gone, restore the \
+         table from a later backup",
         silent.join(", "),
         ctrl.inc
     ))

@@ -138,13 +138,13 @@ fn unfinished(ctrl: &ClusterRecord) -> Option<String> {
         return Some(format!("an operator paused the agents: {because}"));
     }
     if ctrl.request.is_some() {
-        return Some("a restore has been requested already".into());
+        return Some("a restore has already been requested".into());
     }
     if ctrl.op.is_some() {
         return Some("a member is being replaced".into());
     }
     let drift = ctrl.drift.as_ref()?;
-    Some(format!("etcd's members are not the recorded ones: {drift}"))
+    Some(format!("etcd's members differ from the records: {drift}"))
 }
 
 /// The operator stops of all seats. A stop of an earlier incarnation does not count.

@@ -18,7 +18,7 @@ pub fn clock_error(ahead: i64) -> Option<String> {
 /// The same with the command that corrects it, as the agent reports it.
 pub fn clock_reason(ahead: i64) -> Option<Reason> {
     clock_error(ahead)
-        .map(|wrong| Reason::new(ReasonCode::ClockWrong, format!("{wrong}; set it right: {CURE}")))
+        .map(|wrong| Reason::new(ReasonCode::ClockWrong, format!("{wrong}; correct it: {CURE}")))
 }
 
 #[cfg(test)]

@@ -28,6 +28,9 @@ fn as_owner(before: &SeatRecord, me: &Owner) -> Vec<Guard> {
     vec![text("owner.nonce", &me.nonce.0), number("gen", before.gen_)]
 }
 
+/// The name of the write that records a new member before its first start.
+pub(crate) const FIRST_START: &str = "first start";
+
 /// Claims a seat that is free, or whose owner has not voted for long enough. `ran`: the member that ran here
 /// before Requorum was installed. It is recorded by the same write: a leader that sees all seats claimed and
 /// no such member creates an empty cluster.
@@ -83,7 +86,7 @@ pub fn first_start(
     // stays, so that a late fence of the same attempt can't be written.
     let after =
         SeatRecord { ran: Some(ran), stopped: None, fence: without_log(before), ..before.clone() };
-    slot_change("first start", seat_id, before, Guard::All(guards), after)
+    slot_change(FIRST_START, seat_id, before, Guard::All(guards), after)
 }
 
 /// The seat's fence record without the log, which belonged to an earlier member.

@@ -136,7 +136,7 @@ impl<'a> ClusterView<'a> {
             let (old, new) = (&self.ctrl.seat(seat_id)?.peer_url, &after.seat(seat_id)?.peer_url);
             if old != new {
                 return Some(format!(
-                    "etcd lists it at {new} instead of {old}, and the record follows"
+                    "etcd lists it at {new} instead of {old}, so the record is updated"
                 ));
             }
             let changed = self.ctrl.outdated_url(seat_id) != after.outdated_url(seat_id);
@@ -154,7 +154,7 @@ impl<'a> ClusterView<'a> {
             }
             if self.ctrl.knows_url(seat, configured) {
                 return Some(format!(
-                    "etcd and the agents use {recorded}: put that in the place of {configured} in its \
+                    "etcd and the agents use {recorded}: use it instead of {configured} in its \
                      ETCD_INITIAL_CLUSTER, and restart its agent"
                 ));
             }
@@ -166,12 +166,13 @@ impl<'a> ClusterView<'a> {
                     voter.id
                 ),
                 None if self.present_seats().contains(seat) => {
-                    "two nodes would have one URL: correct ETCD_INITIAL_CLUSTER and restart the agent on each".into()
+                    "two nodes would have the same URL: correct ETCD_INITIAL_CLUSTER and restart the agent on \
+                     each".into()
                 }
-None if self.ctrl.aborts > 0 => "if restarts bring no quorum, run `requorum restore --because TEXT`".into(),
+None if self.ctrl.aborts > 0 => "if restarts do not restore quorum, run `requorum restore --because TEXT`".into(),
                 None => "a restore or a replacement uses the new URL".into(),
             };
-            Some(format!("its settings moved from {recorded} to {configured}; {next}"))
+            Some(format!("its configured URL changed from {recorded} to {configured}; {next}"))
         })?;
         let needs_operator = self.has_moved_beside_a_quorum();
         Step::wait(

@@ -38,9 +38,9 @@ pub struct RaisedAlarm {
 }
 
 /// For a CORRUPT alarm that came with the snapshot.
-const CAME_WITH_SNAPSHOT: &str = "the alarm came with the snapshot that this incarnation was \
-                                  restored from, and members restored from one file always agree: \
-                                  check your data, then run `etcdctl alarm disarm`";
+const CAME_WITH_SNAPSHOT: &str = "the alarm was part of the snapshot that this incarnation was restored from, \
+                                  and members restored from one file always agree: check your data, then run \
+                                  `etcdctl alarm disarm`";
 
 /// For alarms of both kinds at once (see `disarm`).
 const BOTH: &str = "alarms of both kinds are raised, and no agent disarms only one kind: fix both \
@@ -67,7 +67,7 @@ impl ClusterView<'_> {
         let first = over.first()?;
         let compared = over.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
         let text = match first.kind {
-            AlarmKind::NoSpace if !compared => "disarms NOSPACE, because there is space again",
+            AlarmKind::NoSpace if !compared => "disarms NOSPACE, because space is available again",
             AlarmKind::NoSpace | AlarmKind::Corrupt => {
                 "disarms CORRUPT if all members have the same data"
             }

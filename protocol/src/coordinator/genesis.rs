@@ -32,8 +32,8 @@ impl Coordinator {
             Some(None) => {}
             Some(Some(other)) if other != uid => {
                 let text = alloc::format!(
-                    "cluster.json under this prefix names cluster {other} instead of {uid}: \
-                     somebody created another cluster here; give it a prefix of its own"
+                    "cluster.json under this prefix names cluster {other} instead of {uid}: another cluster \
+                     was created here; give it its own prefix"
                 );
                 return Step::wait(ReasonCode::BucketLost, text);
             }
@@ -59,7 +59,7 @@ impl Coordinator {
         let Some((_, observation)) = &self.known.machine.observation else {
             return Step::wait(
                 ReasonCode::Blind,
-                "the agent decides nothing before it has read the state of this machine",
+                "the agent takes no action until it has read the state of this machine",
             );
         };
         match &self.known.cluster.discovered {
@@ -231,9 +231,9 @@ impl ClusterView<'_> {
     /// is created or adopted.
     pub(crate) fn refuse_earlier_state(&self, inc: u64) -> Option<Step> {
         let text = alloc::format!(
-            "this machine's stored state is from an earlier cluster and forbids incarnation {inc}: if \
-             that cluster is gone for good, delete the directory `.requorum` in the data dir and \
-             memory.json in the state directory, then restart the agent"
+            "this machine's stored state is from an earlier cluster and forbids incarnation {inc}: if that \
+             cluster is permanently gone, delete the directory `.requorum` in the data dir and memory.json \
+             in the state directory, then restart the agent"
         );
         self.is_forbidden(inc).then(|| Step::Wait(Reason::new(ReasonCode::Foreign, text)))
     }
@@ -331,8 +331,8 @@ impl ClusterView<'_> {
             Some((member, seats.find(|seat| seat.peer_url == member.peer_url)?))
         })?;
         let text = alloc::format!(
-            "waits until the agent of {} has recorded etcd member {} at {}: start the agent there, \
-             or if that machine is gone for good, run `etcdctl member remove {}`",
+            "waits until the agent of {} has recorded etcd member {} at {}: start the agent there, or if that \
+             machine is permanently gone, run `etcdctl member remove {}`",
             seat.name,
             member.id,
             member.peer_url,

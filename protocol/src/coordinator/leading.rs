@@ -69,7 +69,10 @@ impl ClusterView<'_> {
         }
         let holder =
             self.ctrl.lease.as_ref().map_or_else(Default::default, |lease| self.name(lease.holder));
-        Step::wait(ReasonCode::LeaseHeld, alloc::format!("{holder} leads, so this agent waits"))
+        Step::wait(
+            ReasonCode::LeaseHeld,
+            alloc::format!("{holder} is the leader, so this agent waits"),
+        )
     }
 
     /// Reports that another agent took the seat from this process.
@@ -121,7 +124,7 @@ impl ClusterView<'_> {
         }
         let why = match (self.fails_repeatedly(), self.is_left_to_others()) {
             (true, _) => "its own calls keep failing, and another agent may succeed",
-            (false, true) => "the rest needs an agent whose etcd has a quorum",
+            (false, true) => "the remaining work needs an agent whose etcd has a quorum",
             (false, false) => "no work is left for a leader",
         };
         Step::act(
@@ -204,13 +207,13 @@ impl ClusterView<'_> {
             (Phase::Fencing | Phase::Aborted | Phase::Committed | Phase::Restoring, _) => {
                 "a restore attempt is unfinished"
             }
-            (_, Some(_)) => "an operator asks for a restore",
+            (_, Some(_)) => "an operator requested a restore",
             (_, None) if self.wants_fencing() => "etcd seems to have lost its quorum",
             (Phase::Idle, None) if self.is_above_threshold() => {
                 "more than 1/N of the members failed"
             }
             (Phase::Idle, None) => "a member needs to be replaced",
-            (_, None) => "the work of the last leader is unfinished",
+            (_, None) => "the previous leader left unfinished work",
         }
     }
 
@@ -374,7 +377,7 @@ impl ClusterView<'_> {
                 ),
             );
         }
-        let counts = "until the agents can exchange votes, no failure counts";
+        let counts = "failures are not counted until the agents can exchange votes";
         if let Some(reason) = self.core.known.trouble(Lane::Votes, counts) {
             return Some(Step::Wait(reason));
         }
@@ -404,7 +407,7 @@ impl ClusterView<'_> {
             }
             QuorumState::Pending | QuorumState::QuorumLost => {
                 let text = alloc::format!(
-                    "no member reports a quorum, and its loss is not confirmed yet; not healthy or silent: {}",
+                    "no member reports a quorum, and its loss is not confirmed yet; unhealthy or silent: {}",
                     failing.join(", ")
                 );
                 Step::wait(ReasonCode::EvidenceMissing, text)

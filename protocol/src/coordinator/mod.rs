@@ -47,6 +47,7 @@ pub use status::{ClusterStatus, MemberStatus};
 pub use turn::{RequestedEffect, Turn};
 
 use crate::{
+    change::ACQUIRE,
     cluster::Digest,
     effect::{Effect, EtcdEffect, Lane, TableEffect},
     event::{Event, Outcome},
@@ -86,7 +87,7 @@ impl Coordinator {
             Event::Tick => {}
             Event::Done { lane, asked, outcome } => self.take_outcome(now, lane, asked, outcome),
             Event::Operator(ticket, command) => {
-                self.known.pace.disturb("an operator has given a command");
+                self.known.pace.disturb("an operator ran a command");
                 self.known.pace.commanded = Some(now);
                 self.commands.add(now, ticket, command);
             }
@@ -108,7 +109,7 @@ impl Coordinator {
             self.lanes.succeeded(lane);
             let applied = outcome == Outcome::Written(WriteOutcome::Applied);
             if applied
-                && matches!(&effect, Effect::Table(TableEffect::Write(change)) if change.name == "acquire")
+                && matches!(&effect, Effect::Table(TableEffect::Write(change)) if change.name == ACQUIRE)
             {
                 self.lanes.forget_repeated_failures();
             }
@@ -187,11 +188,8 @@ impl Coordinator {
         let lane = effect.lane();
         let other = self.lanes.running(lane).is_some_and(|running| running != effect);
         let failure = self.known.why_failed(effect).filter(|_| lane == Lane::Data || !other)?;
-        let text = alloc::format!(
-            "{}; the last try failed, and the agent tries again: {}",
-            reason.text,
-            failure.text
-        );
+        let text =
+            alloc::format!("{}; the last try failed, retrying: {}", reason.text, failure.text);
         Some(Reason::new(ReasonCode::Retrying, text))
     }
 
@@ -273,11 +271,10 @@ impl Coordinator {
     /// The view, if everything in it was read and is recent enough to act on.
     fn view(&self, now: Moment) -> Result<ClusterView<'_>, Reason> {
         let blind = |what: &str| {
-            let text =
-                alloc::format!("{what}; the agent reads it again before it decides anything");
+            let text = alloc::format!("{what}; the agent reads it again before taking any action");
             let trouble = self
                 .known
-                .trouble(Lane::LockTable, "the agent decides nothing until that store answers");
+                .trouble(Lane::LockTable, "the agent takes no action until that store responds");
             trouble.unwrap_or_else(|| Reason::new(ReasonCode::Blind, text))
         };
         let known = &self.known;
@@ -297,8 +294,8 @@ impl Coordinator {
                 .as_ref()
                 .is_some_and(|(observed_at, _)| now.since(*observed_at) > gap)
         {
-            let text = "the state of this machine was read too long ago; the agent reads it again \
-                        before it decides anything";
+            let text = "the state of this machine was read too long ago; the agent reads it again before \
+                        taking any action";
             return Err(Reason::new(ReasonCode::Blind, text));
         }
         let view = self.last_view(now)?;
@@ -315,18 +312,18 @@ impl Coordinator {
             return Err(Reason::new(ReasonCode::NotFounded, text));
         }
         let (_, records) = known.table.records.as_ref().ok_or_else(|| {
-            let text = "the agent decides nothing before it has read the lock table";
+            let text = "the agent takes no action until it has read the lock table";
             let trouble = known
-                .trouble(Lane::LockTable, "the agent decides nothing until that store answers");
+                .trouble(Lane::LockTable, "the agent takes no action until that store responds");
             trouble.unwrap_or_else(|| blind(text))
         })?;
         let (observed_at, observation) = known.machine.observation.as_ref().ok_or_else(|| {
-            blind("the agent decides nothing before it has read the state of this machine")
+            blind("the agent takes no action until it has read the state of this machine")
         })?;
         let ctrl = records.ctrl.as_ref().ok_or_else(|| self.registry_lost())?;
         if observation.persistent_state.uid.as_ref().is_some_and(|uid| *uid != ctrl.uid) {
-            let text = "this machine belongs to another cluster than the one under this prefix, so \
-                        the agent changes nothing here: check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
+            let text = "this machine belongs to a different cluster than the one under this prefix, so the \
+                        agent changes nothing here: check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
             return Err(Reason::new(ReasonCode::Foreign, text));
         }
         let seat = self.own_seat(ctrl, observation)?;
@@ -358,9 +355,9 @@ impl Coordinator {
     fn registry_lost(&self) -> Reason {
         let uid = self.uid().unwrap_or_default();
         let text = alloc::format!(
-            "the bucket has the data of cluster {uid}, but the lock table has no record of it: \
-             restore the table from its backup; if it is in DynamoDB, check REQUORUM_TABLE and \
-             AWS_REGION first; until then the agent decides nothing"
+            "the bucket has the data of cluster {uid}, but the lock table has no record of it: restore the \
+             table from its backup; if it is in DynamoDB, check REQUORUM_TABLE and AWS_REGION first; until \
+             then the agent takes no action"
         );
         Reason::new(ReasonCode::RegistryLost, text)
     }

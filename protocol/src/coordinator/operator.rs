@@ -190,7 +190,7 @@ impl ClusterView<'_> {
             Command::EndPause { unix_time }
                 if self.ctrl.paused_until.is_none_or(|until| unix_time < until) =>
             {
-                refuse(ReasonCode::Paused, "no pause ends now")
+                refuse(ReasonCode::Paused, "no pause is due to end")
             }
             Command::Resume | Command::EndPause { .. } => {
                 let after = ClusterRecord { paused: None, paused_until: None, ..ctrl() };
@@ -254,8 +254,8 @@ impl ClusterView<'_> {
         };
         after.request =
             Some(RestoreRequest { scope: Vec::new(), attempt: Some(after.attempt), ..request });
-        let text = "the restore is requested, and replaces the one that has not let clients in; \
-                    `requorum status -w 2` shows its progress";
+        let text = "the restore is requested, and replaces the one that is not yet open to clients; `requorum \
+                    status -w 2` shows its progress";
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }
 
@@ -293,7 +293,7 @@ impl ClusterView<'_> {
         if self.ctrl.request.is_some() {
             return refuse(
                 ReasonCode::Requested,
-                "a restore was requested already; `requorum status` shows it",
+                "a restore has already been requested; `requorum status` shows it",
             );
         }
         if let Some(Step::Wait(reason)) =
@@ -333,9 +333,9 @@ impl ClusterView<'_> {
     fn decide_attest(&self, seat_id: SeatId, by: String, because: String) -> CommandResult {
         if self.ctrl.inc == 0 {
             let text = alloc::format!(
-                "no incarnation runs yet: bring {} back. To adopt a running etcd without that \
-                 machine, remove its member with `etcdctl member remove ID`; etcd refuses that \
-                 without a quorum, which you must then repair by hand first",
+                "no incarnation is running yet: bring {} back. To adopt a running etcd without that machine, \
+                 remove its member with `etcdctl member remove ID`; etcd refuses that without a quorum, \
+                 which you must then repair by hand first",
                 self.name(seat_id)
             );
             return refuse(ReasonCode::NoSeat, text);
@@ -343,8 +343,8 @@ impl ClusterView<'_> {
         let record = self.records.seat(seat_id);
         let Some(machine) = record.starter(self.ctrl.inc) else {
             let text = alloc::format!(
-                "no machine of {} ran a member of this incarnation, so there is none to attest; \
-                 `requorum explain` shows what is waited for",
+                "no machine of {} ran a member of this incarnation, so there is none to attest; `requorum \
+                 explain` shows what the agents are waiting for",
                 self.name(seat_id)
             );
             return refuse(ReasonCode::NoSeat, text);

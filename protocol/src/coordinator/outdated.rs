@@ -33,8 +33,7 @@ impl Coordinator {
         let own = ctrl.reached().is_behind(reached.0).then_some(*reached);
         let seats = seats.map(|since| (records.reached(), since));
         if let Some((later, since)) = own.or(seats) {
-            let text = "other records show a later state than the lock table did; the agent \
-                        reads the table again";
+            let text = "other records show a later state than the lock table; the agent reads the table again";
             return Some(match *read_at >= since {
                 true => outdated(ctrl, later),
                 false => Reason::new(ReasonCode::Blind, text),
@@ -48,9 +47,9 @@ impl Coordinator {
 
 fn outdated(ctrl: &ClusterRecord, later: TableState) -> Reason {
     let text = alloc::format!(
-        "the lock table says {}, but the cluster has reached {later}: the table was restored from \
-         an older backup. etcd keeps running, but agents decide nothing and take no snapshots \
-         until you run `requorum repair-table`",
+        "the lock table says {}, but the cluster has reached {later}: the table was restored from an older \
+         backup. etcd keeps running, but agents take no action and save no snapshots until you run `requorum \
+         repair-table`",
         ctrl.reached()
     );
     Reason::new(ReasonCode::RegistryOutdated, text)

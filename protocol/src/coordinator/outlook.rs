@@ -152,8 +152,8 @@ impl ClusterView<'_> {
             let is_rare = self.ctrl.pace.is_slow() && !known.failures.contains_key(&Lane::Votes);
             is_rare || self.now.since(at) <= self.timers().gap
         });
-        let so = "until the agents can exchange votes, no failure counts";
-        let unread = || Reason::new(ReasonCode::Blind, "the votes were not read yet");
+        let so = "failures are not counted until the agents can exchange votes";
+        let unread = || Reason::new(ReasonCode::Blind, "the votes have not been read yet");
         records
             .or_else(|| (!is_read).then(|| known.trouble(Lane::Votes, so).unwrap_or_else(unread)))
     }

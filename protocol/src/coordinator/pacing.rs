@@ -95,7 +95,8 @@ impl Coordinator {
         let seconds = (ctrl.pace.time_to_wake(timers) + timers.vote.times(2)).0.div_ceil(1000);
         let text = || {
             alloc::format!(
-                "the agents were at the slow pace, so silence proves nothing yet: run this again in {seconds} s"
+                "the agents were at the slow pace, so a missing vote is not yet conclusive: run this again in \
+                 {seconds} s"
             )
         };
         (ctrl.pace != AgentPace::Fast).then(|| Reason::new(ReasonCode::Pace, text()))
@@ -120,7 +121,7 @@ impl Coordinator {
         let next = next.or_else(|| ctrl.seats.iter().all(is_awake).then_some(AgentPace::Fast))?;
         let text = match known.pace.disturbance.filter(|_| ctrl.pace.is_slow()) {
             Some(why) => alloc::format!("wakes the other agents: {why}"),
-            None => "records that every agent that runs is at the fast pace".into(),
+            None => "records that all running agents are at the fast pace".into(),
         };
         Step::act(TableEffect::Write(change::pace(ctrl, next)), ReasonCode::Pace, text)
     }
@@ -165,7 +166,7 @@ impl ClusterView<'_> {
         Step::act(
             TableEffect::Write(change),
             ReasonCode::Pace,
-            "all is well, so the agents go to the slow pace",
+            "the cluster is healthy, so the agents switch to the slow pace",
         )
     }
 
@@ -177,7 +178,7 @@ impl ClusterView<'_> {
             Step::act(
                 EtcdEffect::Ping(self.peers()),
                 ReasonCode::AllWell,
-                "asks whether the other members answer",
+                "checks whether the other members respond",
             )
         })?
     }
@@ -205,7 +206,7 @@ impl ClusterView<'_> {
         } else if self.answer().is_some_and(|status| !status.alarms.is_empty()) {
             "etcd has an alarm"
         } else if is_busy() {
-            "the cluster record names work to do"
+            "the cluster record shows pending work"
         } else if self.has_missed_a_read() {
             "it has missed a read"
         } else if !ctrl

@@ -186,8 +186,8 @@ impl ClusterView<'_> {
         let doubt = Some(doubt).filter(|doubt| *doubt != Doubt::Uncommitted)?;
         let doubt = Some(doubt).filter(|_| !adoption::includes_key(&self.ctrl.adopted, &key))?;
         let text = alloc::format!(
-            "the latest snapshot is doubtful ({}), so no restore chooses it by itself: if its data \
-             is right, run `requorum snapshot adopt {key} --force {} --because TEXT`",
+            "the latest snapshot is doubtful ({}), so no restore chooses it automatically: if its data is \
+             correct, run `requorum snapshot adopt {key} --force {} --because TEXT`",
             doubt.name(),
             doubt.name()
         );
@@ -236,7 +236,7 @@ impl ClusterView<'_> {
         let next = Saver { member: self.seat_id, rvn, chain, period, passed };
         let text = if period > self.timers().snapshot {
             alloc::format!(
-                "claims the next save; a save takes so long that one is made only every {} s",
+                "claims the next save; saves are slow, so one is made only every {} s",
                 period.0 / 1000
             )
         } else {

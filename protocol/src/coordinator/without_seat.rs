@@ -111,7 +111,7 @@ impl Coordinator {
             return refuse(ReasonCode::NoSeat, text);
         }
         if ctrl.seat_named(new).is_some() {
-            return refuse(ReasonCode::SeatTaken, format!("a seat is named {new} already"));
+            return refuse(ReasonCode::SeatTaken, format!("a seat named {new} already exists"));
         }
         let held = self
             .known
@@ -144,7 +144,7 @@ impl Coordinator {
         let has_run = records.seat(seat.id).ran.as_ref().is_some_and(|ran| ran.inc >= ctrl.inc);
         if ctrl.is_member(seat.id) && !has_run {
             let text = format!(
-                "a restore is under way whose plan names {old}: let the node finish it under that name"
+                "a restore is in progress whose plan names {old}: let the node finish it under that name"
             );
             return refuse(ReasonCode::Restoring, text);
         }
@@ -162,7 +162,7 @@ fn await_upgrade(ctrl: &ClusterRecord, records: &Records) -> Option<Reason> {
     };
     let name = &ctrl.seats.iter().find(is_old)?.name;
     let text = format!(
-        "no seat is added or renamed before all agents are upgraded: upgrade and restart that of {name}"
+        "seats can't be added or renamed until all agents are upgraded: upgrade and restart the agent on {name}"
     );
     Some(Reason::new(ReasonCode::NoSeat, text))
 }

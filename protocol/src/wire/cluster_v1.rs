@@ -90,7 +90,7 @@ pub fn parse_cluster(bytes: &[u8]) -> Result<ClusterFile, WireError> {
                 .ok()
                 .filter(|seats| (1..=SLOTS_MAX).contains(seats))
                 .ok_or_else(|| {
-                    seats.wrong(format!("is {number} and a cluster has 1 to {SLOTS_MAX}"))
+                    seats.wrong(format!("is {number}, but a cluster has 1 to {SLOTS_MAX}"))
                 })?,
             lock: AddressV1::read(at)?,
         })

@@ -28,11 +28,11 @@ pub(super) fn parse_file<T>(
     if bytes.len() > most {
         let found = bytes.len();
         return Err(WireError(format!(
-            "the {record} has {found} bytes, and none has above {most}"
+            "the {record} has {found} bytes, more than the limit of {most}"
         )));
     }
     let value: Value = serde_json::from_slice(bytes)
-        .map_err(|error| WireError(format!("the {record} is not JSON: {error}")))?;
+        .map_err(|error| WireError(format!("the {record} contains invalid JSON: {error}")))?;
     let root = Node { record, path: String::new(), value: Some(&value) };
     let fields = root.map()?;
     fields.version("v", versions)?;
@@ -78,7 +78,7 @@ impl<'a> Fields<'a> {
         match at.number()? {
             found if known.contains(&found) => Ok(()),
             found => Err(at.wrong(format!(
-                "is {found} and this program reads only {}: upgrade requorum on this machine",
+                "is {found}, but this program reads only {}: upgrade requorum on this machine",
                 known.end()
             ))),
         }
@@ -106,7 +106,7 @@ impl<'a> Node<'a> {
             Value::Array(_) => "a list",
             Value::Object(_) => "a map",
         };
-        self.wrong(format!("is {found} and not {wanted}"))
+        self.wrong(format!("is {found}, expected {wanted}"))
     }
 
     /// Reads the field with `read`; `None` if it has no value.
@@ -164,7 +164,7 @@ impl<'a> Node<'a> {
             return Err(self.is_not("a number"));
         };
         number.as_u64().filter(|number| *number <= NUMBER_MAX).ok_or_else(|| {
-            self.wrong(format!("is {number} and not a whole number from 0 to {NUMBER_MAX}"))
+            self.wrong(format!("is {number}, expected an integer from 0 to {NUMBER_MAX}"))
         })
     }
 
@@ -181,7 +181,7 @@ impl<'a> Node<'a> {
             .ok()
             .filter(|slot| usize::from(*slot) < SLOTS_MAX)
             .map(SeatId)
-            .ok_or_else(|| self.wrong(format!("is {number} and slots are 0 to {}", SLOTS_MAX - 1)))
+            .ok_or_else(|| self.wrong(format!("is {number}, but slots are 0 to {}", SLOTS_MAX - 1)))
     }
 
     /// Reads a SHA-256 of 64 lower-case hexadecimal digits.

@@ -91,16 +91,16 @@ pub fn encode_pack_tail(pack: &Pack, blocks_len: u64) -> Vec<u8> {
 pub fn parse_pack_trailer(bytes: &[u8], object_size: u64) -> Result<PackTrailer, WireError> {
     let refused = |problem: String| Err(WireError(format!("the pack's trailer {problem}")));
     let Some((mark, rest)) = exact(bytes) else {
-        return refused(format!("has {} bytes and not {PACK_TRAILER}", bytes.len()));
+        return refused(format!("has {} bytes, expected {PACK_TRAILER}", bytes.len()));
     };
     if mark != MARK {
         if !mark.starts_with(&MARK[..6]) {
-            return refused("doesn't begin with its mark".into());
+            return refused("doesn't begin with the magic bytes".into());
         }
         let way_out = if mark > MARK {
             "upgrade requorum on this machine"
         } else {
-            "only the requorum that wrote it reads it"
+            "only the requorum version that wrote it can read it"
         };
         return refused(format!(
             "is not of version {VERSION}, which this program reads: {way_out}"
@@ -108,13 +108,13 @@ pub fn parse_pack_trailer(bytes: &[u8], object_size: u64) -> Result<PackTrailer,
     }
     let (index_len, blocks_len, index_sha256) = rest;
     if index_len > INDEX_MAX {
-        return refused(format!("tells of an index of {index_len} bytes, above {INDEX_MAX}"));
+        return refused(format!("declares an index of {index_len} bytes, above {INDEX_MAX}"));
     }
     let total = blocks_len.checked_add(index_len + PACK_TRAILER as u64);
     if total != Some(object_size) {
         return refused(format!(
-            "tells of {blocks_len} bytes of blocks and {index_len} of index, and the object has \
-             {object_size} bytes"
+            "declares {blocks_len} bytes of blocks and {index_len} of index, but the object has {object_size} \
+             bytes"
         ));
     }
     Ok(PackTrailer { index_len, blocks_len, index_sha256 })
@@ -140,7 +140,7 @@ pub fn parse_pack_index(trailer: &PackTrailer, bytes: &[u8]) -> Result<Pack, Wir
     let wanted = trailer.index_len;
     if bytes.len() as u64 != wanted {
         let found = bytes.len();
-        return Err(WireError(format!("the pack's index has {found} bytes and not {wanted}")));
+        return Err(WireError(format!("the pack's index has {found} bytes, expected {wanted}")));
     }
     if Digest::of(bytes) != trailer.index_sha256 {
         return Err(WireError(format!(
@@ -171,7 +171,9 @@ pub fn parse_pack_index(trailer: &PackTrailer, bytes: &[u8]) -> Result<Pack, Wir
         if fits {
             return Ok(pack);
         }
-        Err(at.get("runs").wrong(format!("holds {runs} bytes and the pack has {blocks} of blocks")))
+        Err(at
+            .get("runs")
+            .wrong(format!("holds {runs} bytes, but the pack has {blocks} of blocks")))
     })
 }
 
@@ -189,7 +191,7 @@ fn read_run(node: &Node<'_>) -> Result<BlockRange, WireError> {
     match node.list(Node::number)?.as_slice() {
         [first, count] => Ok(BlockRange { first: *first, count: *count }),
         numbers => {
-            Err(node.wrong(format!("holds {} numbers and not first and count", numbers.len())))
+            Err(node.wrong(format!("holds {} numbers, expected first and count", numbers.len())))
         }
     }
 }

@@ -110,14 +110,14 @@ fn only_snapshots_that_a_restore_chooses_from_can_be_adopted() {
         |ctrl: &ClusterRecord, inc| adopting::refusal(ctrl, inc).map(|note| note.text.into_owned());
     assert_eq!(source::lineage(&ctrl), 1);
     assert_eq!(refused(&ctrl, 1), None);
-    assert!(adopting::accepted(&ctrl).text.contains("from revision 10 already"));
+    assert!(adopting::accepted(&ctrl).text.contains("already being restored from revision 10"));
     assert!(refused(&ctrl, 2).is_some_and(|text| text.contains("requorum snapshot ls")));
     // an incarnation after it that was never opened either still uses the snapshots of the first one
     ctrl.inc = 3;
     assert_eq!(source::lineage(&ctrl), 1);
     ctrl.opened = true;
     assert_eq!(refused(&ctrl, 3), None);
-    assert!(refused(&ctrl, 1).is_some_and(|text| text.contains("is over")));
+    assert!(refused(&ctrl, 1).is_some_and(|text| text.contains("has ended")));
     let nothing = ClusterRecord::new("u".to_owned(), Vec::new());
     assert!(refused(&nothing, 0).is_some_and(|text| text.contains("requorum status")));
 }

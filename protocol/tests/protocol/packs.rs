@@ -312,13 +312,17 @@ fn an_incomplete_or_rearranged_pack_is_refused() {
     let (one, other) = blocks.split_at(BLOCK);
     let refused = |parts: &[&[u8]]| open(&parts.concat()).expect_err("out of order");
     assert!(refused(&[index, blocks, trailer]).contains("index is damaged"));
-    assert!(refused(&[trailer, blocks, index]).contains("trailer doesn't begin with its mark"));
+    assert!(
+        refused(&[trailer, blocks, index]).contains("trailer doesn't begin with the magic bytes")
+    );
     assert!(refused(&[other, one, index, trailer]).contains("blocks are damaged"));
-    assert!(refused(&[object, trailer]).contains("trailer tells of"));
+    assert!(refused(&[object, trailer]).contains("trailer declares"));
     let newer = [head, b"RQPACK3\n", &trailer[8..]].concat();
     assert!(open(&newer).expect_err("not ours").contains("upgrade requorum"));
     let older = [head, b"RQPACK1\n", &trailer[8..]].concat();
-    assert!(open(&older).expect_err("not ours").contains("only the requorum that wrote it"));
+    assert!(
+        open(&older).expect_err("not ours").contains("only the requorum version that wrote it")
+    );
 }
 
 #[test]

@@ -151,7 +151,7 @@ fn a_repair_without_proof_is_refused() {
     let mut stranger = listed(3);
     (stranger.1[2].id, stranger.1[2].peer_url) = (MemberId(9), "http://d:2380".into());
     let cases = [
-        (table([3; 3]), Some(listed(3)), &[2][..], "no plan that made etcd cluster"),
+        (table([3; 3]), Some(listed(3)), &[2][..], "no plan that created etcd cluster"),
         (table([3; 3]), Some(listed(2)), &[2, 3], "was committed after it"),
         (table([3; 3]), Some(stranger), &[3], "which has no seat"),
         (table([3, 1, 3]), Some(listed(3)), &[3], "the agent of b has not put"),

@@ -240,7 +240,7 @@ fn an_unknown_version_is_refused() {
                 error.to_string().split_once(" field ").map(|(_, what)| what),
                 Some(
                     format!(
-                        "`{}` is {unknown} and this program reads only {known}: upgrade requorum on this machine",
+                        "`{}` is {unknown}, but this program reads only {known}: upgrade requorum on this machine",
                         subject.version
                     )
                     .as_str()
@@ -300,7 +300,7 @@ fn lists_without_voters_or_with_duplicates_are_refused() {
     );
     assert_eq!(
         refused("/slots/1/slot", json!(9)),
-        "the row `ctrl`'s field `slots[1].slot` is 9 and slots are 0 to 8"
+        "the row `ctrl`'s field `slots[1].slot` is 9, but slots are 0 to 8"
     );
     let nobody = json!([["a"], []]);
     let mut record = Value::Object(wire::encode_slot(&records::full_slot()));
@@ -334,7 +334,8 @@ fn a_file_that_is_too_long_is_refused_before_it_is_parsed() {
         };
         assert_eq!(padded(2000), Ok(subject.full.clone()), "{}: unknown fields", subject.name);
         let refused = padded(2 << 20).expect_err(subject.name);
-        let why = if subject.name == "pack" { "more lists and maps" } else { "none has above" };
+        let why =
+            if subject.name == "pack" { "more lists and maps" } else { "more than the limit of" };
         assert!(refused.contains(why), "{refused}");
     }
 }

@@ -235,7 +235,8 @@ impl ClusterView<'_> {
             }
             AlarmKind::Corrupt => Vec::from_iter(raised.name.as_deref().and_then(|name| {
                 let replace = self.replace_action(self.ctrl.seat_named(name)?, text.clone())?;
-                let condition = "its hash is the odd one in `etcdctl endpoint hashkv --cluster`";
+                let condition =
+                    "its hash differs from the others in `etcdctl endpoint hashkv --cluster`";
                 let kind = PreconditionKind::MemberBroken;
                 Some(OperatorAction { code, ..replace }.only_if(kind, Some(name), condition))
             })),

@@ -116,7 +116,7 @@ impl ClusterView<'_> {
         });
         let error = vote.etcd_error.as_ref().filter(|_| vote.health != Health::DataLost);
         let failed = error.map(|why| {
-            doctor(ReasonCode::EtcdFailed, format!("{name}: its etcd ended with: {why}"))
+            doctor(ReasonCode::EtcdFailed, format!("{name}: its etcd exited with: {why}"))
         });
         let is_unexplained = failed.is_none()
             && (vote.health == Health::NoQuorum || self.is_joining(vote.seat_id))

@@ -93,7 +93,7 @@ impl VolatileState {
 
     /// Records a failure.
     pub(crate) fn failed(&mut self, now: Moment, effect: &Effect, failure: Failure) {
-        self.pace.disturb("a call has failed");
+        self.pace.disturb("a request failed");
         match effect {
             Effect::Draft(effect) => self.preparation.ended_in_failure(effect),
             // The restore needs no early salvage, so its failure is no shortage that others should wait for.

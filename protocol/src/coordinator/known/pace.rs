@@ -44,7 +44,7 @@ impl PaceHistory {
     pub(crate) fn see(&mut self, at: Moment, status: &EtcdStatus) {
         if let Some((term, applied)) = self.seen.replace((status.term, status.applied)) {
             if term != status.term {
-                self.disturb("etcd has had an election");
+                self.disturb("etcd held a leader election");
             }
             if applied != status.applied {
                 self.written_since.get_or_insert(at);
@@ -55,7 +55,7 @@ impl PaceHistory {
     /// A member that never answers is no sign, because a firewall may keep this agent from it.
     pub(crate) fn take_ping(&mut self, asked: Moment, answering: usize) {
         if self.pinged.replace((asked, answering)).is_some_and(|(_, before)| answering < before) {
-            self.disturb("another member no longer answers");
+            self.disturb("another member stopped responding");
         }
     }
 

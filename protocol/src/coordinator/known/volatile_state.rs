@@ -2,6 +2,7 @@
 //! fence markers are on disk, and decisions are in the lock table.
 
 use crate::{
+    change::FIRST_START,
     cluster::{Digest, SeatId},
     coordinator::known::{
         instance_history::InstanceHistory,
@@ -293,7 +294,7 @@ impl VolatileState {
                 if before.ran != after.ran =>
             {
                 // An adopted member has a log, so it was started before.
-                self.etcd.unstarted = after.ran.clone().filter(|_| change.name == "first start");
+                self.etcd.unstarted = after.ran.clone().filter(|_| change.name == FIRST_START);
             }
             // An unanswered write may have been applied; the next read shows it.
             (RecordChange::Save { after, .. }, WriteOutcome::Applied | WriteOutcome::Unknown) => {

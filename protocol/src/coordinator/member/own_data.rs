@@ -86,7 +86,7 @@ impl ClusterView<'_> {
         }
         let lane = Effect::Data(DataEffect::OpenCopy).lane();
         if self.core.lanes.running(lane) == Some(&Effect::Data(DataEffect::OpenCopy)) {
-            let text = "etcd does not stay up with this data; the agent tests a copy of it";
+            let text = "etcd keeps exiting with this data; the agent tests a copy of it";
             return Step::wait(ReasonCode::Restarting, text);
         }
         if !self.is_stopped() || !self.core.lanes.is_free(lane, self.now) {
@@ -96,7 +96,7 @@ impl ClusterView<'_> {
             Effect::Data(DataEffect::OpenCopy),
             Reason::new(
                 ReasonCode::Restarting,
-                "tests a copy of the data, because etcd did not come up with it",
+                "tests a copy of the data, because etcd failed to start with it",
             ),
         ))
     }
@@ -110,8 +110,8 @@ impl ClusterView<'_> {
     pub(crate) fn refuse_data(&self) -> Option<Step> {
         let text = match self.data_state() {
             DataState::OlderCopy if self.is_of_an_older_incarnation() => {
-                "the data dir is an older copy, from before the last restore; etcd is not started \
-                 on it, because the cluster has gone on without that data"
+                "the data dir is an older copy, from before the last restore; etcd is not started on it, \
+                 because the cluster has continued without that data"
                     .into()
             }
             DataState::OlderCopy => alloc::format!(
@@ -126,15 +126,15 @@ impl ClusterView<'_> {
             }
             DataState::VolumeAway if self.held().is_some() && self.is_of_an_older_incarnation() => {
                 alloc::format!(
-                    "the last restore put the member on another file system, and this one holds \
-                     older data or another cluster's: mount what was mounted then, or run \
-                     `requorum replace {}` to put this data aside",
+                    "the last restore put the member on another file system, and this one holds older data or \
+                     another cluster's: mount the volume used for that restore, or run `requorum replace {}` \
+                     to move this data aside",
                     self.core.me.name
                 )
             }
             DataState::VolumeAway if self.held().is_some() => {
-                "etcd refuses this data, which is not on the volume that the member ran on: mount \
-                 that volume. If it is not attached for long, the member's data counts as lost"
+                "etcd refuses this data, which is not on the volume that the member ran on: mount that \
+                 volume. If it stays detached for too long, the member's data counts as lost"
                     .into()
             }
             DataState::Swapping

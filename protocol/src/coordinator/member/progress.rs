@@ -41,7 +41,7 @@ impl ClusterView<'_> {
     /// The write before the first start of a member that was restored by hand.
     pub(crate) fn forget_progress(&self) -> Option<Step> {
         let change = boot::forget_progress(self.seat_id, self.mine, self.data())?;
-        let text = "records that its member's log begins anew";
+        let text = "records that its member's log has been reset";
         Step::act(TableEffect::Write(change), ReasonCode::Restarting, text)
     }
 

@@ -54,7 +54,7 @@ impl ClusterView<'_> {
         match self.observation.process {
             Process::Unknown => Step::wait(
                 ReasonCode::Blind,
-                "it is not known whether etcd runs, so the agent does not start it a second time",
+                "it is unknown whether etcd is running, so the agent does not start it a second time",
             ),
             Process::Stopped | Process::StoppedByOperator => self.start_or_say_why_not(ran),
             Process::Running { quarantined: true } if self.may_open() => self.open(),
@@ -65,8 +65,7 @@ impl ClusterView<'_> {
             ),
             Process::Running { .. } if self.is_starting() => {
                 let text = alloc::format!(
-                    "etcd is starting: it reads its database of {} MB first, and \
-                     answers nothing until then",
+                    "etcd is starting: it does not respond until it has read its database of {} MB",
                     self.data().size / 1_000_000
                 );
                 Step::wait(ReasonCode::Starting, text)
@@ -93,9 +92,8 @@ impl ClusterView<'_> {
         if self.holds_another_than(ran.member_id) {
             // Members were changed by hand. A fence of this seat would stand for the member on
             // record, not for this one.
-            let text = "the data dir holds another member than the one on record: if somebody \
-                        put it there on purpose, start etcd by hand and run `requorum \
-                        replace` for this node";
+            let text = "the data dir holds a different member than the recorded one: if this is intended, \
+                        start etcd by hand and run `requorum replace` for this node";
             return Step::wait(ReasonCode::Foreign, text);
         }
         if self.is_kept_down() {
@@ -107,8 +105,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::StoppedByOperator, text);
         }
         if self.observation.process == Process::Stopped && self.is_left_for_a_restore() {
-            let text = "etcd stays stopped for the restore that was requested, unless \
-                        that does not begin soon";
+            let text = "etcd stays stopped for the restore that was requested, provided that it begins soon";
             return Step::wait(ReasonCode::Requested, text);
         }
         self.forget_progress().or_else(|| self.start(ran))
@@ -117,7 +114,7 @@ impl ClusterView<'_> {
     fn report_deleted_log(&self) -> Option<Step> {
         let name = &self.core.me.name;
         let text = alloc::format!(
-            "the log was deleted while etcd runs, so the data is gone once etcd stops: run \
+            "the log was deleted while etcd was running, so the data will be lost when etcd stops: run \
              `requorum replace {name}` while the other members are healthy"
         );
         self.runs_without_a_log().then(|| Step::Wait(Reason::new(ReasonCode::DataLost, text)))
@@ -149,7 +146,7 @@ impl ClusterView<'_> {
         if self.core.known.etcd.waits_to_start(self.now, self.timers()) {
             return Step::wait(
                 ReasonCode::Restarting,
-                "etcd ended right after its start; the agent tries again in a moment",
+                "etcd exited right after starting; the agent will retry shortly",
             );
         }
         let join = self.beginning(ran).filter(|_| self.data().log == LogState::Missing);

@@ -74,7 +74,7 @@ impl Coordinator {
             let recorded = records.seat(other.id).location_on(&self.me.instance)?;
             (recorded != here).then_some((other, recorded))
         })?;
-        let cure = "give each agent a REQUORUM_INSTANCE of its own";
+        let cure = "give each agent a unique REQUORUM_INSTANCE";
         Some(self.names_both_clusters(ctrl, other, recorded, observation, cure))
     }
 
@@ -98,10 +98,10 @@ impl Coordinator {
         let etcd =
             ctrl.cluster_id.map_or_else(String::new, |id| alloc::format!(" (etcd cluster {id})"));
         let text = alloc::format!(
-            "this agent serves {held}{}, but the cluster {}{etcd} under this prefix has another \
-             member on record for {} on this machine{}, so this agent neither votes nor fences. If \
-             these are two clusters, give this one an ETCDADM_CLUSTER_SNAPSHOTS_S3_URI of its own; \
-             if they are one, {cure}",
+            "this agent serves {held}{}, but the cluster {}{etcd} under this prefix has another member on \
+             record for {} on this machine{}, so this agent neither votes nor fences. If these are two \
+             clusters, give this one its own ETCDADM_CLUSTER_SNAPSHOTS_S3_URI; if they are the same cluster, \
+             {cure}",
             self.me.location.as_ref().map_or_else(String::new, at),
             ctrl.uid,
             seat.name,
@@ -133,7 +133,7 @@ impl ClusterView<'_> {
     pub(crate) fn member_part(&self) -> Option<Step> {
         if let Some(effect) = self.core.lanes.running(Lane::Machine) {
             let text = alloc::format!(
-                "waits until this machine's present change is done: {}",
+                "waits for the current operation on this machine to finish: {}",
                 effect.name()
             );
             return Step::wait(ReasonCode::Blind, text);
@@ -179,7 +179,7 @@ impl ClusterView<'_> {
                 Step::act(
                     MachineEffect::WriteFenceMarker(marker),
                     ReasonCode::Fenced,
-                    "writes a fence marker again that the disk has lost",
+                    "rewrites a fence marker that is missing from the disk",
                 )
             });
         }
@@ -319,12 +319,12 @@ impl ClusterView<'_> {
         let owner = self.mine.owner.as_ref().map(|owner| &owner.instance);
         match owner.filter(|instance| **instance == self.core.me.instance) {
             Some(instance) => alloc::format!(
-                "another agent owns {name} and has the same instance id, {instance}: give each \
-                 machine a REQUORUM_INSTANCE of its own, and restart this agent"
+                "another agent owns {name} and has the same instance id, {instance}: give each machine a \
+                 unique REQUORUM_INSTANCE, and restart this agent"
             ),
             None => alloc::format!(
-                "machine {} votes for {name}: this agent waits until that one stops voting, or \
-                 until somebody runs `requorum attest {name} --because ...`",
+                "machine {} votes for {name}: this agent waits until that one stops voting, or until an \
+                 operator runs `requorum attest {name} --because ...`",
                 owner.map_or("?", |instance| instance.0.as_str())
             ),
         }

@@ -87,9 +87,9 @@ impl ClusterView<'_> {
         Step::wait(
             ReasonCode::EtcdRefuses,
             format!(
-                "this node's etcd runs but refuses the agent's requests: {why}; if etcd requires a \
-                 user, give the agent a certificate of root \
-                 (ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY) or its password (ETCDCTL_USER)"
+                "this node's etcd is running but refuses the agent's requests: {why}; if etcd requires a \
+                 user, give the agent a certificate for the root user (ETCDCTL_CACERT, ETCDCTL_CERT, \
+                 ETCDCTL_KEY) or its password (ETCDCTL_USER)"
             ),
         )
     }
@@ -98,7 +98,7 @@ impl ClusterView<'_> {
     pub(crate) fn report_etcd_errors(&self) -> Option<Step> {
         let lines = self.about_seats(|seat_id| {
             let error = self.vote(seat_id)?.etcd_error.as_ref()?;
-            Some(format!("its etcd ended with: {error}"))
+            Some(format!("its etcd exited with: {error}"))
         });
         Step::wait(ReasonCode::EtcdFailed, lines?)
     }

@@ -82,8 +82,7 @@ impl Coordinator {
             return None;
         }
         let text = alloc::format!(
-            "the stores do not answer, and this machine's own record allows it \
-             to run incarnation {}",
+            "the stores are unreachable, and this machine's own record allows it to run incarnation {}",
             may.inc
         );
         let observation = &self.known.machine.observation.as_ref()?.1;
@@ -145,7 +144,7 @@ impl Coordinator {
             }
             Err(reason) => steps.push(Step::Wait(reason)),
         }
-        let text = "no agent runs on this machine; this is what the lock table and the votes say";
+        let text = "no agent is running on this machine; this status comes from the lock table and the votes";
         steps.extend(Step::wait(ReasonCode::Observing, text));
         steps
     }

@@ -79,7 +79,7 @@ impl ClusterView<'_> {
         if call.is_some_and(|call| *call != Effect::Etcd(EtcdEffect::ListMembers)) {
             return Step::wait(
                 ReasonCode::Replacing,
-                "waits for etcd's answer to the last change of members",
+                "waits for etcd's response to the last membership change",
             );
         }
         let drift = at_seat.map(unrecorded).or_else(|| self.ctrl.drift.clone());
@@ -103,8 +103,8 @@ impl ClusterView<'_> {
             Stage::Removed | Stage::Added | Stage::Promoting => {
                 let text = if op.stage == Stage::Promoting {
                     alloc::format!(
-                        "the new member of {name} is removed and another one added; to leave the \
-                         seat without a voter, run `requorum abort` again then"
+                        "the new member of {name} is removed and another one added; to leave the seat without \
+                         a voter, run `requorum abort` again at that point"
                     )
                 } else {
                     alloc::format!(

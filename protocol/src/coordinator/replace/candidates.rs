@@ -138,8 +138,8 @@ impl ClusterView<'_> {
         let missed = missed.filter(|member| !self.serves(member.id));
         let missed = missed.map(|member| alloc::format!("{} at {}", member.id, member.peer_url));
         let text = alloc::format!(
-            "{} is not removed yet, because too few of the other members are healthy: bring back \
-             {}, or run `etcdctl member remove` for one that is gone for good",
+            "{} is not removed yet, because too few of the other members are healthy: bring back {}, or run \
+             `etcdctl member remove` for one that is permanently gone",
             self.name(op.seat_id),
             missed.collect::<Vec<String>>().join(", ")
         );
@@ -254,8 +254,7 @@ impl ClusterView<'_> {
         }
         if self.verdict() != QuorumState::QuorumAlive {
             return refuse(
-                "it is not proven that etcd has a quorum, and without one no member can be replaced"
-                    .into(),
+                "etcd's quorum is not confirmed, and no member can be replaced without it".into(),
             );
         }
         if self.is_attested_away(seat_id) {

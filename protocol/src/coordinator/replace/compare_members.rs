@@ -37,7 +37,8 @@ impl ClusterView<'_> {
             }
             let text = match &after.drift {
                 _ if after == (ClusterRecord { aborts: after.aborts, ..self.ctrl.clone() }) => {
-                    "forgets earlier aborts, because every seat has served clients for long".into()
+                    "resets the abort count, because every seat has served clients for long enough"
+                        .into()
                 }
                 None if after.members_seen != self.ctrl.members_seen => {
                     "etcd's members match the records".into()
@@ -159,13 +160,13 @@ impl ClusterView<'_> {
             let why = if *started { "has no agent" } else { "was never started" };
             let start = if *started && !learner { "start one there, or " } else { "" };
             alloc::format!(
-                "{what} {id} at {peer_url} {why}: {start}if nobody needs it, run \
-                 `etcdctl member remove {id}`"
+                "{what} {id} at {peer_url} {why}: {start}if it is not needed, run `etcdctl member remove \
+                 {id}`"
             )
         });
         let lines: Vec<String> = lines.collect();
         let text = alloc::format!(
-            "etcd has members without an agent, and each voter among them counts for its quorum: {}",
+            "etcd has members without an agent, and each voter among them counts toward its quorum: {}",
             lines.join("; ")
         );
         Step::wait(ReasonCode::UnattendedMember, text)
@@ -214,8 +215,8 @@ impl ClusterView<'_> {
     pub(crate) fn drift(&self) -> Option<Step> {
         let drift = self.ctrl.drift.as_ref().filter(|_| self.ctrl.request.is_none())?;
         let text = alloc::format!(
-            "etcd's members are perhaps not those on record ({drift}), so no restore begins by itself: \
-             run `requorum restore --because ...` if one is needed"
+            "etcd's members may differ from the records ({drift}), so no restore begins automatically: run \
+             `requorum restore --because ...` if one is needed"
         );
         Step::wait(ReasonCode::MembershipDrift, text)
     }

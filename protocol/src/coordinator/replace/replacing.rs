@@ -37,7 +37,7 @@ impl ClusterView<'_> {
         } else if successor && self.records.is_attested(op.seat_id, self.ctrl.inc) {
             "the learner's machine is gone"
         } else if reports(Health::Stopped) && self.was_stopped_long(op.seat_id) {
-            "the learner's etcd does not stay up"
+            "the learner's etcd keeps exiting"
         } else {
             return None;
         };
@@ -141,8 +141,8 @@ impl ClusterView<'_> {
         if !listed.iter().all(|member| known(member) || self.is_stray(member)) {
             return Step::wait(
                 ReasonCode::ReplaceWaits,
-                "etcd lists a voter that is not on record, so no member is replaced: `requorum \
-                 status` names it; if nobody needs it, run `etcdctl member remove ID`",
+                "etcd lists a voter that is not on record, so no member is replaced: `requorum status` names \
+                 it; if it is not needed, run `etcdctl member remove ID`",
             );
         }
         let members = self.ctrl.members.iter().copied();
@@ -239,7 +239,7 @@ impl ClusterView<'_> {
         let Some(found) = listed.iter().find(|member| member.peer_url == seat.peer_url) else {
             let stray = listed.iter().find(|member| self.is_stray(member));
             if let Some(stray) = stray {
-                let text = "removes a leftover learner that does not run";
+                let text = "removes a leftover learner that is not running";
                 return Step::act(EtcdEffect::RemoveMember(stray.id), ReasonCode::Replacing, text);
             }
             if let Some(wait) = self.await_other_learner(listed) {
@@ -297,7 +297,7 @@ impl ClusterView<'_> {
         let intent = intent.filter(|_| !mutant::is(Mutant::PromoteUnintended));
         let after =
             ClusterRecord { intent, ..self.at_stage(op, Stage::Promoting, Some(learner.id)) };
-        self.write_operation(after, "the learner runs and may be promoted")
+        self.write_operation(after, "the learner is running and may be promoted")
     }
 
     fn promote(&self, op: &Operation, at_seat: Option<&ListedMember>) -> Option<Step> {
@@ -321,8 +321,8 @@ impl ClusterView<'_> {
         // process has ended since.
         if !self.runs(op.seat_id) {
             let text = alloc::format!(
-                "{} can be promoted once its etcd runs: run `requorum explain` there \
-                 to see why it does not",
+                "{} can be promoted once its etcd is running: run `requorum explain` there to see why it is \
+                 not",
                 self.name(op.seat_id)
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);
@@ -357,14 +357,14 @@ impl ClusterView<'_> {
         if recorded.is_some() && !self.ran_here() {
             return Step::wait(
                 ReasonCode::ReplaceWaits,
-                "another machine ran the member that is being added here: bring it back, or if it \
-                 is gone for good, run `requorum attest` for this node",
+                "another machine ran the member that is being added here: bring it back, or if it is \
+                 permanently gone, run `requorum attest` for this node",
             );
         }
         if recorded.is_none() && !op.on_other_volume && self.is_volume_away() {
             let text = alloc::format!(
-                "the data dir is empty and not on the file system that this node's member ran on: \
-                 mount its volume, or if that is gone for good, run `requorum replace {}`",
+                "the data dir is empty and not on the file system that this node's member ran on: mount its \
+                 volume, or if that is permanently gone, run `requorum replace {}`",
                 self.core.me.name
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);

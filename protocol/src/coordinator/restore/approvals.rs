@@ -169,7 +169,7 @@ impl ClusterView<'_> {
         let text = self.question_text(parked);
         if id.is_some() && id != self.ctrl.question() {
             let text = format!(
-                "nothing was approved, because attempt {attempt} asks another question now: {text}. \
+                "nothing was approved, because attempt {attempt} now asks a different question: {text}. \
                  `requorum status` shows how to answer it"
             );
             return Err(Reason::new(ReasonCode::ApprovalNeeded, text));
@@ -210,11 +210,11 @@ impl ClusterView<'_> {
             Some(parked @ WaitingFor::Approval(_)) => Ok(parked),
             Some(WaitingFor::MinMembers) => Err(Reason::new(
                 ReasonCode::MinMembers,
-                "the attempt waits for agents, not for an approval: start the missing agents",
+                "the attempt is waiting for agents, not for an approval: start the missing agents",
             )),
             None => Err(Reason::new(
                 ReasonCode::ApprovalNeeded,
-                "no such attempt waits for an approval; `requorum status` shows what is waited for",
+                "no such attempt is waiting for approval; `requorum status` shows what the agents are waiting for",
             )),
         }
     }

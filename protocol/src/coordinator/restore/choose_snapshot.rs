@@ -265,7 +265,7 @@ impl ClusterView<'_> {
         self.ctrl.named_source().filter(|_| self.is_rollback())?;
         let why = self.core.known.snapshots.login_refused.get(&source.object.as_ref()?.sha256)?;
         let text = alloc::format!(
-            "the requested rollback does not begin: {why}. Run `requorum abort` to withdraw it"
+            "the requested rollback can't begin: {why}. Run `requorum abort` to withdraw it"
         );
         Step::wait(ReasonCode::EtcdRefuses, text)
     }

@@ -54,7 +54,7 @@ impl<'a> ClusterView<'a> {
     ) -> Option<Cow<'a, str>> {
         let Some(vote) = self.vote(seat_id) else {
             return Some(
-                "its agent does not vote: bring the machine back, or start the agent".into(),
+                "its agent is not voting: bring the machine back, or start the agent".into(),
             );
         };
         let away = (vote.health == Health::Unmounted)

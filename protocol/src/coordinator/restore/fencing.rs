@@ -147,8 +147,8 @@ impl ClusterView<'_> {
             SnapshotTrigger::BeforeRollback
         };
         let effect = self.save(reason, None);
-        let text = "the log was deleted while etcd runs, so etcd is stopped only after its \
-                    snapshot is in the bucket";
+        let text = "the log was deleted while etcd was running, so etcd is stopped only after its snapshot is \
+                    in the bucket";
         if self.core.lanes.is_free(effect.lane(), self.now) {
             return Step::act(effect, ReasonCode::Saving, text);
         }
@@ -215,7 +215,7 @@ impl ClusterView<'_> {
         if !self.ran_here() {
             let fence = self.my_fence(Evidence::NeverRan, None);
             let change = change::fence_never_ran(self.seat_id, self.mine, self.owner()?, fence);
-            let text = "fences its seat: nobody ran a member there in this incarnation";
+            let text = "fences its seat: no member ran there in this incarnation";
             return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
         let damaged = self.data_state() == DataState::Damaged;
@@ -426,16 +426,16 @@ impl ClusterView<'_> {
             match self.vote(*seat_id) {
                 Some(vote) if ran.is_some_and(|ran| ran.instance != vote.instance) => {
                     alloc::format!(
-                        "{name}: the machine that ran its member does not vote, and another one \
-                         does in its place: bring the old machine back, or if it is gone for good, \
-                         run `requorum attest {name} --because ...`"
+                        "{name}: the machine that ran its member is not voting, and another one votes in its \
+                         place: bring the old machine back, or if it is permanently gone, run `requorum \
+                         attest {name} --because ...`"
                     )
                 }
-                Some(_) => alloc::format!("{name}: its agent runs and has not fenced it yet"),
+                Some(_) => alloc::format!("{name}: its agent is running but has not fenced it yet"),
                 None => self.unreadable_vote(*seat_id).unwrap_or_else(|| {
                     alloc::format!(
-                        "{name}: its agent does not vote: bring the machine back, or if it is gone \
-                         for good, run `requorum attest {name} --because ...`"
+                        "{name}: its agent is not voting: bring the machine back, or if it is permanently \
+                         gone, run `requorum attest {name} --because ...`"
                     )
                 }),
             }
@@ -448,9 +448,8 @@ impl ClusterView<'_> {
             };
             let (name, voters) = (self.name(*seat_id), log.configs.iter().find(open)?.len());
             Some(alloc::format!(
-                "{name}: its log shows {voters} voters, and too few of these are fenced: if \
-                 nobody needs that data, shut the machine down for good and run `requorum attest \
-                 {name} --because ...`"
+                "{name}: its log shows {voters} voters, and too few of these are fenced: if that data is not \
+                 needed, shut the machine down permanently and run `requorum attest {name} --because ...`"
             ))
         };
         let hides = |seat_id: &SeatId| {
@@ -492,7 +491,7 @@ impl ClusterView<'_> {
         if !may_recover && !standing.missing.is_empty() && blocking < self.timers().gather {
             return Step::wait(
                 ReasonCode::Gathering,
-                "enough members are fenced; waits a moment for the others",
+                "enough members are fenced; waits briefly for the others",
             );
         }
         let names: Vec<String> =

@@ -65,7 +65,7 @@ impl ClusterView<'_> {
             let text = format!("automation is paused: {because}; `requorum resume` ends the pause");
             return Some(Reason::new(ReasonCode::Paused, text));
         }
-        let text = "a restore is under way; `requorum status` shows it";
+        let text = "a restore is in progress; `requorum status` shows it";
         let is_busy =
             !self.ctrl.opened && self.ctrl.phase != Phase::Fencing && request.source.is_none();
         is_busy.then(|| Reason::new(ReasonCode::Restoring, text))
@@ -79,8 +79,8 @@ impl ClusterView<'_> {
             && !self.quorum_is_proven()
             && self.is_restart_enough()
         {
-            let text = "enough members have their data, so the agents would start them again and \
-                        restore nothing; `--rollback` restores all the same";
+            let text = "enough members have their data, so the agents would start them again and restore \
+                        nothing; `--rollback` restores anyway";
             return Some(Reason::new(ReasonCode::Recoverable, text));
         }
         let is_silent =
@@ -92,8 +92,8 @@ impl ClusterView<'_> {
         let all = self.ctrl.members.len();
         let needed = if needs_all || self.may_need_every_fence() { all } else { blocking(all) };
         let text = format!(
-            "nothing proves that etcd is stopped on {}: bring the machine back, or if it is gone for \
-             good, run `requorum attest NAME --because TEXT`",
+            "etcd is not confirmed to be stopped on {}: bring the machine back, or if it is permanently gone, \
+             run `requorum attest NAME --because TEXT`",
             silent.join(", ")
         );
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))

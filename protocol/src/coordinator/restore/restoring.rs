@@ -463,7 +463,7 @@ impl ClusterView<'_> {
             return Some(alloc::format!("only {} members answer their agents", shown.len()));
         }
         if shown.iter().any(|started| Some(started.cluster_id) != self.ctrl.cluster_id) {
-            return Some("a member runs with another cluster id than the plan's".into());
+            return Some("a member runs with a different cluster id than the plan's".into());
         }
         if leaders.len() != 1 || leaders.contains(&None) {
             return Some("the members do not follow the same leader yet".into());
@@ -478,7 +478,9 @@ impl ClusterView<'_> {
         }
         let counted = check.map(|check| check.live_keys);
         if source.live_keys.is_some() && counted != source.live_keys {
-            return Some("the members do not have as many live keys as the manifest says".into());
+            return Some(
+                "the members do not have the number of live keys that the manifest records".into(),
+            );
         }
         None
     }

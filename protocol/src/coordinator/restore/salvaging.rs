@@ -147,7 +147,7 @@ impl ClusterView<'_> {
         let mut text = alloc::format!("waits until the data of {name} is saved");
         if self.vote(seat_id).is_none() && self.ends_an_intact_quorum() {
             text += &alloc::format!(
-                ": bring it back, or if it is gone for good, run `requorum attest {name} --because ...`"
+                ": bring it back, or if it is permanently gone, run `requorum attest {name} --because ...`"
             );
         }
         if self.ctrl.parked.is_some() {

@@ -75,9 +75,9 @@ impl<'a> ClusterView<'a> {
         let source =
             self.committed_source().filter(|_| source::lineage(self.ctrl) < self.ctrl.inc)?;
         let text = format!(
-            "the restore of revision {} is committed and has not let clients in; `requorum status` \
-             shows why. To replace it, run `requorum restore --undo --because TEXT` or `requorum \
-             restore --from KEY --because TEXT`",
+            "the restore of revision {} is committed but not yet open to clients; `requorum status` shows \
+             why. To replace it, run `requorum restore --undo --because TEXT` or `requorum restore --from \
+             KEY --because TEXT`",
             source.revision
         );
         Some(Reason::new(ReasonCode::Restoring, text))

@@ -98,7 +98,7 @@ impl ClusterView<'_> {
         })?;
         Step::wait(
             ReasonCode::EtcdTooOld,
-            format!("{nodes}. Upgrade etcd there, and the node joins by itself"),
+            format!("{nodes}. Upgrade etcd there, and the node joins automatically"),
         )
     }
 }

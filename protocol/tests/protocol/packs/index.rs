@@ -31,13 +31,13 @@ fn each_error_in_an_index_is_named() {
             IndexError::Order(1),
             "`runs` holds a run at 1 that begins",
         ),
-        (size, vec![run(0, 12)], IndexError::Beyond(0), "`runs` holds a run at 0 that ends behind"),
-        (0, vec![run(0, 1)], IndexError::Beyond(0), "`runs` holds a run at 0 that ends behind"),
+        (size, vec![run(0, 12)], IndexError::Beyond(0), "`runs` holds a run at 0 that ends past"),
+        (0, vec![run(0, 1)], IndexError::Beyond(0), "`runs` holds a run at 0 that ends past"),
         (
             size,
             vec![run(1, SIZE_MAX)],
             IndexError::Beyond(0),
-            "`runs` holds a run at 0 that ends behind",
+            "`runs` holds a run at 0 that ends past",
         ),
         (SIZE_MAX, many, IndexError::Runs, "`runs` holds more than 400000 runs"),
     ];
@@ -55,7 +55,7 @@ fn each_error_in_an_index_is_named() {
     let error = wire::parse_pack_index(&forged(index, size - 1), index);
     let error = error.expect_err("its blocks are fewer than its runs").to_string();
     assert!(
-        error.ends_with("`runs` holds 40961 bytes and the pack has 40960 of blocks"),
+        error.ends_with("`runs` holds 40961 bytes, but the pack has 40960 of blocks"),
         "{error}"
     );
     let beyond = Pack { size: SIZE_MAX + 1, ..good.clone() };
