@@ -15,7 +15,7 @@ use super::{
 use crate::explore::interning::{Interned, Memo};
 use protocol::{
     cluster::{self, Digest, Seat, SeatId, cluster_id, member_id},
-    coordinator::{CloudTrust, Coordinator, Mode, Policy, Threshold, model::PATIENT},
+    coordinator::{CloudTrust, Coordinator, Policy, model::PATIENT},
     manifest::{Manifest, SnapshotTrigger},
     observation::{DataIncarnation, Identity, MemberHost, PersistentState},
     pace::AgentPace,
@@ -23,7 +23,6 @@ use protocol::{
         Change, ClusterRecord, ObjectRef, Owner, Phase, Records, RestoreSource, SeatRecord,
         WriteOutcome,
     },
-    restart::RestartMeans,
     time::Span,
 };
 
@@ -282,20 +281,11 @@ impl World {
         let machine = self.machines.get(machine);
         let terminates = self.first.left.has(FaultKind::Terminate);
         let policy = Policy {
-            timers: PATIENT,
-            mode: Mode::Automatic,
-            threshold: Threshold::Quorum,
-            restart_means: RestartMeans::Resume,
             // only one agent is left if an operator attests something false
             min_members: self.sub.breaks.then_some(1),
-            max_loss: None,
-            exports: true,
             prepares: self.sub.bounds.drafts > 0,
-            slows: true,
             cloud: if terminates { CloudTrust::Terminated } else { CloudTrust::Off },
-            seats: self.seats.clone(),
-            bootstrap: false,
-            proven: true,
+            ..Policy::new(PATIENT, self.seats.clone(), false)
         };
         let me = Identity {
             instance: machine.instance.clone(),

@@ -60,7 +60,6 @@ use protocol::{
     effect::{Effect, Lane},
     observation::{Alarm, TableState},
     registry::{Change, Records},
-    restart::RestartMeans,
     time::Moment,
 };
 use std::{
@@ -167,19 +166,13 @@ impl Sim {
             })
             .collect();
         let policy = Policy {
-            timers: options.timers(),
             mode: options.mode,
             threshold: options.threshold,
-            restart_means: RestartMeans::Resume,
-            min_members: None,
             max_loss: options.max_loss,
-            exports: true,
             prepares: !options.is_plain(),
             slows: !options.is_plain(),
             cloud: options.cloud,
-            seats,
-            bootstrap: true,
-            proven: true,
+            ..Policy::new(options.timers(), seats, true)
         };
         let mut sim = Self {
             rng,

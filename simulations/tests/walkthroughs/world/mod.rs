@@ -19,14 +19,13 @@ mod watch;
 use machines::Faults;
 use protocol::{
     cluster::SeatId,
-    coordinator::{CloudTrust, Coordinator, Mode, Policy, RequestedEffect, Threshold},
+    coordinator::{Coordinator, Policy, RequestedEffect},
     effect::{DataEffect, DraftEffect, Effect, Lane},
     event::{Event, Outcome},
     limits::Timers,
     observation::{Alarm, ProbeResult},
     reason::Reason,
     registry::ClusterRecord,
-    restart::RestartMeans,
     time::{Moment, Span},
     version::EtcdVersion,
 };
@@ -108,21 +107,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> Self {
-        let policy = Policy {
-            timers: Timers::QUICK,
-            mode: Mode::Automatic,
-            threshold: Threshold::Quorum,
-            restart_means: RestartMeans::Resume,
-            min_members: None,
-            max_loss: None,
-            exports: true,
-            prepares: true,
-            slows: true,
-            seats: Vec::new(),
-            cloud: CloudTrust::Off,
-            bootstrap: true,
-            proven: true,
-        };
+        let policy = Policy::new(Timers::QUICK, Vec::new(), true);
         Self {
             now: 0,
             count: 0,
