@@ -28,6 +28,11 @@ impl World {
         advice.collect()
     }
 
+    /// Whether any agent says that the cluster is protected.
+    pub(super) fn is_protected(&self) -> bool {
+        self.advice().iter().any(|(_, advice)| advice.protection.gaps.is_empty())
+    }
+
     /// Handles `advice`.
     pub(super) fn show_advice(&mut self) {
         let (_, Advice { protection, actions }) = self.advice().swap_remove(0);

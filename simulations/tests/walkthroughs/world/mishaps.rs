@@ -4,11 +4,12 @@
 use super::World;
 use protocol::{
     boot::{self, StartDecision, StoredCluster},
-    cluster::member_id,
+    cluster::{Digest, member_id},
     event::Command,
-    manifest::Manifest,
+    manifest::{Manifest, SnapshotTrigger},
     registry::WriteOutcome,
     restart::{self, RestartMeans, StartOutcome},
+    wire,
 };
 use simulations::world::{
     etcd::{Entry, MemberState, Peer},
@@ -212,6 +213,23 @@ impl World {
         let all = self.snapshots(self.records().ctrl.as_ref().map_or(0, protocol::source::lineage));
         let found = if key == "oldest" { all.first() } else { all.last() }; // keys sort by revision
         found.expect("a snapshot was taken").key()
+    }
+
+    /// Copies the oldest snapshot of an ended incarnation into the present one, as `snapshot adopt OBJECT` does.
+    pub(super) fn copy_oldest_file(&mut self, of: u64) -> (Digest, u64) {
+        let ctrl = self.records().ctrl.clone().expect("founded");
+        let old = self.snapshots(of).swap_remove(0);
+        let content = self.bucket.contents[&old.sha256].clone();
+        let copy = Manifest {
+            inc: ctrl.inc,
+            data: wire::Keys::data(ctrl.inc, &old.sha256.short()),
+            cluster_id: ctrl.cluster_id.expect("etcd runs"),
+            reason: SnapshotTrigger::Adopted,
+            member: None,
+            ..old
+        };
+        self.bucket.put_snapshot(self.now, &copy, content);
+        (copy.sha256, copy.inc)
     }
 
     /// An operator adopts the newest doubtful snapshot of that incarnation.

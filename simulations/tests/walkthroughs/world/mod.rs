@@ -92,6 +92,8 @@ pub(crate) struct World {
     min_etcd: Option<EtcdVersion>,
     /// Manifests do not name that version, as those of the first release.
     old_manifests: bool,
+    /// All snapshots have a password that the agents no longer use.
+    old_password: bool,
     /// The machines whose members hold other data than the rest. It shows only if members are compared.
     differs: BTreeSet<usize>,
     /// The active alarms.
@@ -129,6 +131,7 @@ impl World {
             doubtful: false,
             min_etcd: None,
             old_manifests: false,
+            old_password: false,
             differs: BTreeSet::new(),
             alarms: BTreeSet::new(),
             logs_refused: false,

@@ -271,6 +271,9 @@ impl World {
 
     fn verify(&self, source: &RestoreSource) -> Outcome {
         match self.content(source) {
+            Some(_) if self.old_password => {
+                Outcome::LoginRefused { why: "it has another password".into(), min_etcd: None }
+            }
             Some(_) => self.min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd),
             None => bad("the snapshot is damaged"),
         }

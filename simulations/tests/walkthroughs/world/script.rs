@@ -52,6 +52,7 @@ impl World {
             ("min-members", count) => self.policy.min_members = Some(number(count) as usize),
             ("max-loss", count) => self.policy.max_loss = Some(number(count)),
             ("cloud", "terminated") => self.policy.cloud = CloudTrust::Terminated,
+            ("cloud", "unlisted") => self.policy.cloud = CloudTrust::Unlisted,
             ("threshold", "1/N") => self.policy.threshold = Threshold::OneNth,
             ("prepare", "off") => self.policy.prepares = false,
             ("pace", "fast") => self.policy.slows = false,

@@ -106,6 +106,8 @@ impl World {
             ("copy-table", []) => self.back_up_table(),
             ("truncate-vote", [name]) => self.truncate_vote(name),
             ("unlist", [name]) => drop(self.unlisted.insert((*name).to_owned())),
+            ("list", [name]) => drop(self.unlisted.remove(*name)),
+            ("old-password", []) => self.old_password = true,
             ("forget-votes", []) => self.bucket.delete_votes(),
             ("put-table-back", []) => self.restore_table(),
             ("repair-table", [name]) => self.repair_table(name),
@@ -302,11 +304,13 @@ impl World {
     fn holds(&self, what: &str) -> bool {
         let records = self.records();
         let Some(ctrl) = &records.ctrl else { return false };
+        let record = |name| records.seat(ctrl.seat_named(name).expect("a seat").id);
         match what.split_once('=') {
             None if what == "serving" => self.serves() == self.policy.seats.len(),
             None if what == "asking" => {
                 ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
             }
+            None if what == "protected" => self.is_protected(),
             None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
             None if what == "replaced" => ctrl.op.is_none(),
@@ -319,19 +323,17 @@ impl World {
             None => Phase::parse(what).expect("a phase") == ctrl.phase,
             // whether the machine has recorded that it runs the learner that is being added
             Some(("recorded", name)) => {
-                let seat = ctrl.seats.iter().find(|seat| seat.name == name).expect("a seat");
-                let ran = records.seat(seat.id).ran.as_ref().map(|ran| ran.member_id);
+                let ran = record(name).ran.as_ref().map(|ran| ran.member_id);
                 ran.is_some() && ran == ctrl.op.as_ref().and_then(|op| op.added)
             }
-            Some(("ran", name)) => {
-                let seat = ctrl.seat_named(name).expect("a seat");
-                records.seat(seat.id).ran.as_ref().is_some_and(|ran| ran.inc == ctrl.inc)
-            }
+            Some(("ran", name)) => record(name).ran.as_ref().is_some_and(|ran| ran.inc == ctrl.inc),
             Some(("salvaged", name)) => {
-                let seat = ctrl.seats.iter().find(|seat| seat.name == name).expect("a seat");
-                let salvage = records.seat(seat.id).salvage.as_ref();
-                salvage.is_some_and(|salvage| salvage.manifest.is_some())
+                record(name).salvage.as_ref().is_some_and(|it| it.manifest.is_some())
             }
+            Some(("started", name)) => {
+                record(name).restore.as_ref().is_some_and(|it| it.started.is_some())
+            }
+            Some(("attested", name)) => record(name).attest.is_some(),
             Some(("serving", count)) => self.serves() >= number(count) as usize,
             Some(("pace", pace)) => ctrl.pace.name() == pace,
             Some(("inc", inc)) => ctrl.inc == number(inc),
@@ -427,6 +429,7 @@ impl World {
     fn command(&mut self, verb: &str, rest: &[&str]) {
         let at = rest.iter().find_map(|word| word.strip_prefix("at="));
         let because = "the walkthrough says so".to_owned();
+        let file = (verb == "adopt-file").then(|| self.copy_oldest_file(number(rest[0])));
         let seat_id = || {
             let seat =
                 self.policy.seats.iter().find(|seat| Some(&seat.name.as_str()) == rest.first());
@@ -458,6 +461,10 @@ impl World {
                 })
             }
             "adopt" => self.adoption(rest.first().expect("a snapshot")),
+            "adopt-file" => {
+                let (sha256, inc) = file.expect("it was copied");
+                Command::Adopt { sha256, inc, by, because, unix_time: None }
+            }
             "rename" => Command::Rename { old: rest[0].to_owned(), new: rest[1].to_owned() },
             "abort" => Command::Abort,
             "save" => Command::Save,
