@@ -297,7 +297,8 @@ impl ClusterView<'_> {
     /// voting. The plan names the loss.
     fn is_given_up(&self, seat_id: SeatId) -> bool {
         let refused = self.salvage_of(seat_id).is_some_and(|salvage| salvage.manifest.is_none());
-        let database = self.has_only_database(seat_id);
+        // A database that an earlier attempt relied on counts like a log.
+        let database = self.ctrl.opened && self.has_only_database(seat_id);
         // If another machine of the seat has the member's volume, it saves the log. A remaining database is
         // not waited for in that case.
         let fenced = self.records.seat(seat_id).fence.as_ref().map(|fence| &fence.instance);
