@@ -19,6 +19,8 @@ pub struct Predecessor {
     pub cluster_id: ClusterId,
     /// The members whose data the source holds, the best first.
     pub survivors: Vec<Survivor>,
+    /// The other seats that may still have data of it. No operator has given that data up.
+    pub unsaved: Vec<SeatId>,
     /// It ended with an intact quorum, by a rollback or a move.
     pub was_intact: bool,
     /// How many of its revisions the source lacks at least.

@@ -138,6 +138,12 @@ impl ClusterView<'_> {
         if is_accepted {
             return None;
         }
+        if let Some(name) = self.returned_seat().map(|seat_id| self.name(seat_id)) {
+            let why = format!(
+                "the committed snapshot can't be read, and {name} may have newer data than the next one"
+            );
+            return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
+        }
         // The commit of a released agent does not tell who chose the source, or which survivors it had.
         let is_fixed = committed.is_some() && self.ctrl.predecessor().is_none_or(|it| it.is_named);
         let (reason, why) = if is_fixed {

@@ -5,9 +5,10 @@
 
 use crate::{
     change,
+    cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
     effect::{DataEffect, TableEffect},
-    fence::FenceStatus,
+    fence::{self, FenceStatus},
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ObjectRef, Predecessor, RestoreSource},
@@ -41,15 +42,45 @@ impl<'a> ClusterView<'a> {
         let (inc, cluster_id) = self.served_last()?;
         let was_named = !self.ctrl.opened && self.ctrl.predecessor()?.is_named;
         let is_named = was_named || self.ctrl.named_source().is_some();
+        let survivors = if is_named { Vec::new() } else { self.kept_survivors(standing) };
+        let is_unsaved = |seat_id: &SeatId| {
+            self.may_have_old_data(*seat_id, standing)
+                && survivors.iter().all(|it| it.seat_id != *seat_id)
+        };
+        let seats = self.ctrl.seats.iter().map(|seat| seat.id);
         Some(Predecessor {
             of: plan.inc,
             inc,
             cluster_id,
-            survivors: if is_named { Vec::new() } else { self.kept_survivors(standing) },
+            unsaved: if is_named { Vec::new() } else { seats.filter(is_unsaved).collect() },
+            survivors,
             was_intact: self.ends_an_intact_quorum(),
             loss: plan.loss,
             is_named,
         })
+    }
+
+    /// Whether a seat may have data of the last incarnation that served clients, which no operator has given up.
+    fn may_have_old_data(&self, seat_id: SeatId, standing: &FenceStatus) -> bool {
+        let had_data = if self.ctrl.opened {
+            standing.awaited.contains(&seat_id)
+                || standing.survivors.contains(&seat_id)
+                || fence::remaining_database(self.ctrl, self.records, seat_id).is_some()
+        } else {
+            self.ctrl.predecessor().is_some_and(|it| {
+                it.unsaved.contains(&seat_id) || it.survivors.iter().any(|it| it.seat_id == seat_id)
+            })
+        };
+        had_data
+            && !self.records.is_attested(seat_id, self.ctrl.inc)
+            && !self.is_approved_without(seat_id)
+    }
+
+    /// A seat whose data an earlier commit went without, and whose agent may be running now.
+    pub(crate) fn returned_seat(&self) -> Option<SeatId> {
+        let predecessor = self.ctrl.predecessor().filter(|_| !self.ctrl.opened)?;
+        let is_back = |id: &SeatId| self.vote(*id).is_some() || self.is_vote_unread(*id);
+        predecessor.unsaved.iter().copied().find(is_back)
     }
 
     /// Begins an attempt against the unopened incarnation.
