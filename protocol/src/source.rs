@@ -123,7 +123,7 @@ pub fn next_older<'a>(
     bad: &[crate::cluster::Digest],
 ) -> Option<(&'a Manifest, Vec<String>)> {
     let mut usable = of_lineage(ctrl, catalogue, bad);
-    let was_newest = ctrl.predecessor().is_some_and(|it| !it.is_named);
+    let was_newest = was_newest(ctrl);
     usable.retain(|manifest| {
         let word = adoption::find(&ctrl.adopted, &manifest.sha256);
         let since = word.is_some_and(|word| word.inc == ctrl.inc);
@@ -132,6 +132,12 @@ pub fn next_older<'a>(
     });
     let (next, rest) = usable.split_first()?;
     Some((next, keys(rest)))
+}
+
+/// Whether the committed source is known to have been chosen as the newest one. An operator may have named it if a
+/// released agent committed it, or if it was already the source of the predecessor.
+pub(crate) fn was_newest(ctrl: &ClusterRecord) -> bool {
+    ctrl.predecessor().is_some_and(|it| !it.is_named && it.inc == lineage(ctrl))
 }
 
 /// The snapshots of the [`lineage`] that may be restored, newest first.

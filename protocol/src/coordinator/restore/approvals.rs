@@ -16,6 +16,7 @@ use crate::{
         Approval, ApprovalReason, Change, Phase, Proposal, Question, RestoreSource, WaitingFor,
     },
     snapshot_checks::{self, RestoredState},
+    source,
 };
 use alloc::{format, string::String};
 
@@ -144,8 +145,7 @@ impl ClusterView<'_> {
             );
             return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
         }
-        // The commit of a released agent does not tell who chose the source, or which survivors it had.
-        let is_fixed = committed.is_some() && self.ctrl.predecessor().is_none_or(|it| it.is_named);
+        let is_fixed = committed.is_some() && !source::was_newest(self.ctrl);
         let (reason, why) = if is_fixed {
             (
                 ApprovalReason::Loss,
