@@ -35,11 +35,22 @@ impl InstanceHistory {
                 self.terminated.insert(machine.clone());
             }
             if *state == InstanceState::Unlisted {
-                self.unlisted.entry(machine.clone()).or_insert((asked, asked)).1 = asked;
+                let first = self.unlisted_at(machine, asked).map_or(asked, |(first, _)| first);
+                self.unlisted.insert(machine.clone(), (first, asked));
             } else {
                 self.unlisted.remove(machine);
             }
         }
+    }
+
+    /// The answers that did not list `machine`, unless the last one is too old to count.
+    fn unlisted_at(&self, machine: &Instance, now: Moment) -> Option<(Moment, Moment)> {
+        self.unlisted.get(machine).copied().filter(|(_, last)| now.since(*last) <= UNLISTED_FOR)
+    }
+
+    /// A machine that votes runs, whatever the cloud has omitted.
+    pub(crate) fn voted(&mut self, machine: &Instance) {
+        self.unlisted.remove(machine);
     }
 
     /// Takes the records, and forgets machines that are no longer in them.
@@ -59,9 +70,8 @@ impl InstanceHistory {
         let known_long =
             self.recorded.get(machine).is_some_and(|since| now.since(*since) >= UNLISTED_AFTER);
         let unlisted_long = self
-            .unlisted
-            .get(machine)
-            .is_some_and(|(first, last)| last.since(*first) >= UNLISTED_FOR);
+            .unlisted_at(machine, now)
+            .is_some_and(|(first, last)| last.since(first) >= UNLISTED_FOR);
         match cloud {
             CloudTrust::Off => false,
             CloudTrust::Unlisted if known_long && unlisted_long => true,
@@ -137,6 +147,13 @@ mod tests {
             !gone.is_gone(&machine, at(1), CloudTrust::Unlisted),
             "it may have been made just now"
         );
+        let later = end + Span(long + 1);
+        assert!(!gone.is_gone(&machine, later, CloudTrust::Unlisted), "the answers are old");
+        let apart = asked(&[(long + 1, unlisted), (0, unlisted)]);
+        assert!(!apart.is_gone(&machine, end, CloudTrust::Unlisted), "nobody asked in between");
+        let mut voted = gone;
+        voted.voted(&machine);
+        assert!(!voted.is_gone(&machine, end, CloudTrust::Unlisted), "it has voted since");
         let once = asked(&[(long, unlisted)]);
         assert!(
             !once.is_gone(&machine, end + Span(long), CloudTrust::Unlisted),

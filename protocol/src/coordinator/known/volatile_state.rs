@@ -160,6 +160,9 @@ impl VolatileState {
             self.pace.disturb("a vote could not be read");
         }
         self.votes.record_partial(asked, read, &failed, timers);
+        for vote in read.iter().filter_map(|vote| self.votes.fresh(vote.seat_id, now, timers)) {
+            self.instance_history.voted(&vote.instance);
+        }
         // A failed read must not withdraw a vote that shows the table to be outdated.
         let earlier = failed.iter().filter_map(|seat_id| self.votes.last(*seat_id));
         let ctrl = self.table.records.as_ref().and_then(|(_, records)| records.ctrl.as_ref());

@@ -59,8 +59,9 @@ impl ClusterView<'_> {
         }
         let silent = self.silent_hosts().map(|(_, ran)| ran);
         let doubted = self.previous_host().into_iter().chain(silent).map(|ran| &ran.instance);
-        let doubted: Vec<Instance> =
-            doubted.filter(|at| !self.is_terminated(at)).cloned().collect();
+        // Only `terminated` is final: an unlisted machine may be listed again.
+        let is_final = |at| known.instance_history.is_gone(at, self.now, CloudTrust::Terminated);
+        let doubted: Vec<Instance> = doubted.filter(|at| !is_final(at)).cloned().collect();
         let first = doubted.first()?;
         let text = alloc::format!("asks the cloud whether machine {first} is terminated");
         Step::act(Effect::ReadInstanceStates(doubted), ReasonCode::WaitingForMachine, text)
