@@ -156,7 +156,7 @@ impl ClusterView<'_> {
         } else if self.policy().max_loss.is_some_and(|limit| proposal.loss > limit) {
             (ApprovalReason::Loss, "the loss exceeds REQUORUM_MAX_LOSS")
         } else if self.policy().max_loss.is_some()
-            && self.ctrl.members.iter().any(|it| self.is_vote_unread(it.seat_id))
+            && self.ctrl.members.iter().any(|it| self.unreadable_vote(it.seat_id).is_some())
         {
             (ApprovalReason::Loss, "a vote can't be read, so the loss may exceed REQUORUM_MAX_LOSS")
         } else {
