@@ -274,7 +274,7 @@ impl ClusterView<'_> {
         if let Some(step) = self.request_waits().filter(|_| !self.votes_report_lost_quorum()) {
             return Some(step);
         }
-        if let Some(step) = self.conflicts_prevent_a_restore() {
+        if let Some(step) = self.conflicts_prevent_a_restore().or_else(|| self.rollback_waits()) {
             return Some(step);
         }
         let text =
@@ -348,6 +348,12 @@ impl ClusterView<'_> {
         if let Some(step) = self.conflicts_prevent_a_restore().or_else(|| self.unconfirmed_move()) {
             return Some(step);
         }
+        self.requested_source_waits(self.core.known.since.request?)
+    }
+
+    /// A rollback discards data, so its named snapshot must pass the tests even if quorum is lost meanwhile.
+    fn rollback_waits(&self) -> Option<Step> {
+        self.ctrl.named_source().filter(|_| self.is_rollback())?;
         self.requested_source_waits(self.core.known.since.request?)
     }
 

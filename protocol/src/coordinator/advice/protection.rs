@@ -72,6 +72,11 @@ impl ClusterView<'_> {
         let gaps = [
             self.pause().map(|why| gap(ReasonCode::Paused, format!("automation is paused: {why}"))),
             (self.policy().mode == Mode::Off).then(|| gap(ReasonCode::ApprovalNeeded, off.into())),
+            ctrl.request.as_ref().map(|_| {
+                let text = "a requested restore is waiting, and holds up automatic restores; \
+                            `requorum abort` withdraws it";
+                gap(ReasonCode::Requested, text.into())
+            }),
             ctrl.drift.as_ref().map(|_| {
                 let text =
                     "etcd's voters differ from the records, which disables automatic restores";
