@@ -9,6 +9,7 @@ use crate::{
     coordinator::{
         cluster_view::{ClusterView, Step},
         known::commands::{CommandReply, CommandState, PendingCommand},
+        restore::unopened::ADOPT_AND_ROLL_BACK,
         state::Coordinator,
         turn::Turn,
     },
@@ -166,7 +167,7 @@ impl ClusterView<'_> {
             Command::Abort if self.ctrl.request.is_some() => {
                 recorded(ClusterRecord { request: None, ..ctrl() }, "the request is withdrawn")
             }
-            Command::Abort => match (&self.ctrl.op, self.refuse_while_committed()) {
+            Command::Abort => match (&self.ctrl.op, self.refuse_abort()) {
                 (Some(op), _) => self.decide_cancel(op),
                 (None, Some(refusal)) => Err(refusal),
                 (None, None) => refuse(
@@ -197,6 +198,10 @@ impl ClusterView<'_> {
                 recorded(after, "automation is on again")
             }
         }
+    }
+
+    fn refuse_abort(&self) -> Option<Reason> {
+        self.refuse_while_committed().or_else(|| self.opened_without_quorum())
     }
 
     /// Why no snapshot can be saved here now, if so.
@@ -265,9 +270,12 @@ impl ClusterView<'_> {
         let Some(named) = request.source.as_ref().filter(|key| !key.starts_with(&folder)) else {
             return Ok(());
         };
-        let text = alloc::format!(
+        let mut text = alloc::format!(
             "{named} is not a manifest of incarnation {inc}: those are named {folder}REVISION-SHA.json"
         );
+        if Manifest::inc_of(named).is_some_and(|of| of < inc) {
+            text += &alloc::format!("; {ADOPT_AND_ROLL_BACK}");
+        }
         refuse(ReasonCode::NoSnapshot, text)
     }
 

@@ -26,6 +26,7 @@ use alloc::{
 };
 
 const UNSAVED: &str = "the writes after the restored snapshot";
+const STUCK: &str = "the restore is stuck";
 
 impl ClusterView<'_> {
     pub(super) fn cluster_actions(&self, reports: &AgentReports) -> Vec<OperatorAction> {
@@ -36,6 +37,7 @@ impl ClusterView<'_> {
             self.for_blocked_attempt(reports),
             self.for_lost_quorum(),
             self.for_stuck_restore(),
+            self.for_opened_restore(),
             self.for_overdue_salvage(),
         ];
         let mut actions: Vec<_> = single.into_iter().flatten().collect();
@@ -164,6 +166,14 @@ impl ClusterView<'_> {
         })
     }
 
+    /// A restore that has opened, and whose members gain no quorum by restarts.
+    fn for_opened_restore(&self) -> Option<OperatorAction> {
+        let is_stuck = self.ctrl.aborts > 1 && self.ctrl.request.is_none();
+        let why = self.opened_without_quorum().filter(|_| is_stuck)?;
+        let argv = ["requorum", "restore", "--rollback", "--because", STUCK];
+        Some(OperatorAction::new(why.code, why.text, &argv).losing(UNSAVED, None))
+    }
+
     /// Released agents never save a survivor a second time.
     fn for_overdue_salvage(&self) -> Option<OperatorAction> {
         let is_overdue =
@@ -263,6 +273,6 @@ impl ClusterView<'_> {
 }
 
 fn undo(text: &str) -> OperatorAction {
-    let argv = ["requorum", "restore", "--undo", "--because", "the restore is stuck"];
+    let argv = ["requorum", "restore", "--undo", "--because", STUCK];
     OperatorAction::new(ReasonCode::Restoring, text, &argv).losing(UNSAVED, None)
 }

@@ -11,10 +11,14 @@ use crate::{
     fence::{self, FenceStatus},
     plan::Plan,
     reason::{Reason, ReasonCode},
-    registry::{ObjectRef, Predecessor, RestoreSource},
+    registry::{ObjectRef, Phase, Predecessor, RestoreSource},
     source,
 };
 use alloc::{format, vec::Vec};
+
+/// How to restore a snapshot of an incarnation that has ended.
+pub(crate) const ADOPT_AND_ROLL_BACK: &str = "to go back to a snapshot from before the last restore, run \
+    `requorum snapshot adopt OBJECT --because TEXT`, then `requorum restore --rollback --from KEY --because TEXT`";
 
 impl<'a> ClusterView<'a> {
     /// The source of the restore that is under way.
@@ -99,6 +103,21 @@ impl<'a> ClusterView<'a> {
         let effect =
             if is_listed { DataEffect::Verify(lost.clone()) } else { self.list_snapshots() };
         Step::Do(effect.into(), reason.clone())
+    }
+
+    /// Describes a restore that has opened but has no quorum. A prepared restore opens before etcd starts.
+    pub(crate) fn opened_without_quorum(&self) -> Option<Reason> {
+        let is_open = self.ctrl.phase == Phase::Open || self.ctrl.resume == Some(Phase::Open);
+        let source = self.ctrl.source.as_ref().filter(|it| it.object.is_some())?;
+        (is_open && !self.quorum_is_proven()).then(|| {
+            let text = format!(
+                "the restore of revision {} is open to clients and can't be aborted, but etcd has no \
+                 quorum; `requorum doctor` shows why. `requorum restore --rollback --because TEXT` restores \
+                 the members again; {ADOPT_AND_ROLL_BACK}",
+                source.revision
+            );
+            Reason::new(ReasonCode::Restoring, text)
+        })
     }
 
     /// The answer to a command that does not apply between the commit and the opening.
