@@ -37,6 +37,7 @@ impl ClusterView<'_> {
             self.for_blocked_attempt(reports),
             self.for_lost_quorum(),
             self.for_stuck_restore(),
+            self.for_repeated_restore(),
             self.for_opened_restore(),
             self.for_overdue_salvage(),
         ];
@@ -149,21 +150,39 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(code, text, &argv).losing(UNSAVED, None))
     }
 
-    /// A restore that the agents have started over. If an operator named its snapshot, the agents try no other.
-    fn for_stuck_restore(&self) -> Option<OperatorAction> {
+    /// Whether the agents have started the restore over.
+    fn is_restore_repeated(&self) -> bool {
         let ctrl = self.ctrl;
         let origin = if ctrl.began_empty() { 0 } else { source::lineage(ctrl) };
-        let opened = self.observation.persistent_state.opened;
-        let is_repeated = !ctrl.opened && ctrl.inc > opened.max(origin) + 1;
-        let is_late = ctrl.phase != Phase::Fencing && self.in_phase() >= self.timers().restore;
-        if is_repeated && is_late && ctrl.predecessor().is_some_and(|it| it.is_named) {
-            let text = "the requested restore is stuck again; go back to the state before it";
-            return Some(undo(text));
-        }
+        !ctrl.opened && ctrl.inc > self.observation.persistent_state.opened.max(origin) + 1
+    }
+
+    fn for_repeated_restore(&self) -> Option<OperatorAction> {
         let text = "a restore did not complete, and was started over; find out why";
-        is_repeated.then(|| {
+        self.is_restore_repeated().then(|| {
             OperatorAction::new(ReasonCode::Restoring, text, &["requorum", "history", "--last"])
         })
+    }
+
+    /// A restore that is stuck again. The agents keep its snapshot as long as they can read it.
+    fn for_stuck_restore(&self) -> Option<OperatorAction> {
+        let ctrl = self.ctrl;
+        let is_late = ctrl.phase != Phase::Fencing && self.in_phase() >= self.timers().restore;
+        if !self.is_restore_repeated() || !is_late || ctrl.began_empty() {
+            return None;
+        }
+        if ctrl.predecessor().is_some_and(|it| it.is_named) {
+            return Some(undo(
+                "the requested restore is stuck again; go back to the state before it",
+            ));
+        }
+        let Some(older) = self.plan().and_then(|plan| plan.fallbacks.first()) else {
+            return Some(undo("the restore is stuck again; go back to the state before it"));
+        };
+        let text =
+            "the restore is stuck again; if its snapshot is the cause, restore the next older one";
+        let argv = ["requorum", "restore", "--from", older, "--because", STUCK];
+        Some(OperatorAction::new(ReasonCode::Restoring, text, &argv).losing(UNSAVED, None))
     }
 
     /// A restore that has opened, and whose members gain no quorum by restarts.

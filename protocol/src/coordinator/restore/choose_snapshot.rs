@@ -185,7 +185,9 @@ impl ClusterView<'_> {
                 ))
             }
             SourceChoice::Again(source) => {
-                Some((source::restore_again(&source, highest), Vec::new()))
+                let plan = self.plan().filter(|_| !self.ctrl.opened);
+                let fallbacks = plan.map(|plan| plan.fallbacks.clone()).unwrap_or_default();
+                Some((source::restore_again(&source, highest), fallbacks))
             }
             SourceChoice::None => None,
         }
