@@ -75,6 +75,11 @@ impl ClusterView<'_> {
         )
     }
 
+    /// The epoch of the lease on record.
+    pub(crate) fn epoch(&self) -> u64 {
+        self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch)
+    }
+
     /// Reports that another agent took the seat from this process.
     fn lost_seat(&self) -> Option<Step> {
         let lost = self.core.known.cluster.owned_seat && self.mine.owner.is_some();

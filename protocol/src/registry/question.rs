@@ -14,6 +14,8 @@ pub struct Question {
     pub proposal: Option<Proposal>,
     /// The facts that the operator accepts.
     pub text: String,
+    /// The lease epoch of the leader that asks.
+    pub epoch: u64,
 }
 
 /// What a restore would keep and lose.
@@ -34,10 +36,13 @@ impl Question {
 }
 
 impl ClusterRecord {
-    /// The question for which the attempt is parked. Released agents record none, and leave an earlier one in place.
+    /// The question for which the attempt is parked. Released agents record none, and leave an earlier one in place,
+    /// so it counts only until another leader takes the lease.
     pub fn parked_question(&self) -> Option<&Question> {
         self.asked.as_deref().filter(|asked| {
-            asked.approval.attempt == self.attempt && Some(asked.approval.parked) == self.parked
+            asked.approval.attempt == self.attempt
+                && Some(asked.approval.parked) == self.parked
+                && self.lease.as_ref().is_some_and(|lease| lease.epoch == asked.epoch)
         })
     }
 

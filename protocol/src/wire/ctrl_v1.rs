@@ -136,6 +136,7 @@ struct QuestionV1<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     proposal: Option<ProposalV1>,
     text: &'a str,
+    epoch: u64,
 }
 
 #[derive(Serialize)]
@@ -375,7 +376,12 @@ fn read_approval(node: &Node<'_>) -> Result<Approval, WireError> {
 
 fn question(question: &Question) -> QuestionV1<'_> {
     let proposal = question.proposal.map(|it| ProposalV1 { revision: it.revision, loss: it.loss });
-    QuestionV1 { approval: approval(&question.approval), proposal, text: &question.text }
+    QuestionV1 {
+        approval: approval(&question.approval),
+        proposal,
+        text: &question.text,
+        epoch: question.epoch,
+    }
 }
 
 fn read_question(node: &Node<'_>) -> Result<Box<Question>, WireError> {
@@ -387,6 +393,7 @@ fn read_question(node: &Node<'_>) -> Result<Box<Question>, WireError> {
             Ok(Proposal { revision: at.get("revision").number()?, loss: at.get("loss").number()? })
         })?,
         text: at.get("text").text()?,
+        epoch: at.get("epoch").number()?,
     }))
 }
 

@@ -67,7 +67,12 @@ impl ClusterView<'_> {
         let name = self.name(survivor);
         let text = format!("{why}, so writes that only {name} has are lost");
         self.ask(
-            Question { approval: self.without(survivor), proposal: None, text },
+            Question {
+                approval: self.without(survivor),
+                proposal: None,
+                text,
+                epoch: self.epoch(),
+            },
             &format!("fix the cause (see `requorum explain` on {name}), or {}", self.way_back()),
         )
     }
@@ -87,7 +92,10 @@ impl ClusterView<'_> {
         let approval = Approval { attempt: self.ctrl.attempt, parked, about: None };
         let Proposal { revision, loss } = proposal;
         let text = format!("{why}; revision {revision} is restored, and {}", loss_text(loss));
-        Some(self.ask(Question { approval, proposal: Some(proposal), text }, otherwise))
+        Some(self.ask(
+            Question { approval, proposal: Some(proposal), text, epoch: self.epoch() },
+            otherwise,
+        ))
     }
 
     /// Asks if a newer snapshot is doubtful, or if only one from another cluster is left. Without an answer, a

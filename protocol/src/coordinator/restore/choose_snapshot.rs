@@ -385,7 +385,7 @@ impl ClusterView<'_> {
         loss: u64,
     ) -> Option<Step> {
         let (source, fallbacks) = chosen;
-        let epoch = self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
+        let epoch = self.epoch();
         let written = self.core.known.plans.written.as_ref().filter(|(_, plan)| {
             let same = (plan.attempt, plan.epoch, plan.inc)
                 == (self.ctrl.attempt, epoch, self.ctrl.inc + 1);
@@ -453,7 +453,7 @@ impl ClusterView<'_> {
             uid: self.ctrl.uid.clone(),
             inc,
             attempt: self.ctrl.attempt,
-            epoch: self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch),
+            epoch: self.epoch(),
             token: self
                 .drafted_token(&source)
                 .filter(|_| inc > self.ctrl.inc)

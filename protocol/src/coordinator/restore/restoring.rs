@@ -344,7 +344,7 @@ impl ClusterView<'_> {
             );
             return Step::wait(ReasonCode::MinMembers, text);
         }
-        let epoch = self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
+        let epoch = self.epoch();
         let written = self.core.known.plans.written.as_ref().filter(|(pin, plan)| {
             let same =
                 (plan.inc, plan.attempt, plan.epoch) == (self.ctrl.inc, self.ctrl.attempt, epoch);
