@@ -237,14 +237,24 @@ impl ClusterView<'_> {
             }
             None => return None,
         };
+        // A released leader takes a report without a check for a disagreement, so it is withdrawn if it is not needed.
+        let started = Some(started).filter(|it| it.check.is_some() || !self.is_quorum_checked());
         let attempt = self.ctrl.attempt;
         let shown =
             self.mine.restore.as_ref().filter(|it| it.plan == plan && it.attempt == attempt);
         let recorded = shown.and_then(|restored| restored.started);
-        if recorded.is_some_and(|it| (it.leader, it.check) == (started.leader, started.check)) {
+        let compared = |it: StartReport| (it.leader, it.check);
+        if recorded.map(compared) == started.map(compared) {
             return None;
         }
-        self.report(RestoreReport { plan, content, attempt, started: Some(started), failed: false })
+        self.report(RestoreReport { plan, content, attempt, started, failed: false })
+    }
+
+    /// Whether the members are being compared, and a quorum of the others has reported its content.
+    fn is_quorum_checked(&self) -> bool {
+        let others = self.reports().into_iter().filter(|(seat_id, _)| *seat_id != self.seat_id);
+        let checks = others.filter_map(|(_, report)| report.started?.check);
+        self.ctrl.phase == Phase::Verifying && checks.count() >= quorum(self.ctrl.members.len())
     }
 
     /// The digest of the key space that this process has restored for the plan.
