@@ -1,0 +1,49 @@
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  package:
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      # The drills' hosts need namespaces, cgroups and a /tmp that is not on an overlay.
+      options: --init --privileged --volume /tmp
+    steps:
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install --yes iproute2
+      - run: make package
+      - name: Compare the version with the tag
+        run: target/release/requorum --version | grep -Fx "requorum ${GITHUB_REF_NAME#v} ($(git rev-parse --short HEAD))"
+      - name: Restore a cluster with the release build
+        run: make build && PROGRAM=target/release/requorum .ci/drill-hosts packaged
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: target/package
+
+  publish:
+    needs: package
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+      - run: cat ./*/SHA256SUMS >SHA256SUMS && mv ./*/requorum* . && sha256sum --check SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See deploy/CHANGELOG.md." requorum* SHA256SUMS
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
