@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: docs/reference/monitoring.md#alerts. Give each cluster a job of its own, with `requorum` in its name.
+# Alert rules for Prometheus: docs/reference/monitoring.md#alerts. Use one job per cluster, with `requorum` in its name.
 # A reason may be missing in one scrape, so its rule looks at the last minute.
 groups:
   - name: requorum
@@ -24,7 +24,7 @@ groups:
         expr: max without (instance) (requorum_state{state="restoring"}) == 1
         for: 15m
         labels: { severity: critical }
-        annotations: { summary: "A restore has not ended after 15 minutes", runbook: "docs/reference/reason-codes.md#restoring" }
+        annotations: { summary: "A restore has not finished after 15 minutes", runbook: "docs/reference/reason-codes.md#restoring" }
       - alert: RequorumClusterStopped
         expr: max without (instance) (requorum_state{state="stopped"}) == 1
         for: 15m
@@ -39,12 +39,12 @@ groups:
         expr: up{job=~".*requorum.*"} == 0
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "The agent at {{ $labels.instance }} does not answer", runbook: "docs/reference/monitoring.md#metrics" }
+        annotations: { summary: "The agent at {{ $labels.instance }} is unreachable", runbook: "docs/reference/monitoring.md#metrics" }
       - alert: RequorumMemberUnreachable
         expr: max without (instance) (requorum_member_state{state="unreachable"})
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "The agent of {{ $labels.member }} does not report", runbook: "docs/guides/recover-from-quorum-loss.md#attest-that-a-machine-is-gone" }
+        annotations: { summary: "The agent of {{ $labels.member }} sends no heartbeats", runbook: "docs/guides/recover-from-quorum-loss.md#attest-that-a-machine-is-gone" }
       - alert: RequorumMemberNotRepaired
         expr: max without (instance, state) (requorum_member_state{state=~"dead|no-quorum|learning|unknown"})
         for: 30m
@@ -58,7 +58,7 @@ groups:
       - alert: RequorumNoSnapshotForLong
         expr: time() - min without (instance) (requorum_unsaved_since_timestamp_seconds) > 15 * 60
         labels: { severity: critical }
-        annotations: { summary: "Writes of more than 15 minutes are in no snapshot", runbook: "docs/reference/snapshots.md#which-member-saves" }
+        annotations: { summary: "Writes older than 15 minutes are not in any snapshot", runbook: "docs/reference/snapshots.md#which-member-saves" }
       - alert: RequorumNoRehearsalForTwoDays
         expr: time() - max without (instance) (requorum_rehearsal_timestamp_seconds) > 2 * 86400
         labels: { severity: warning }
@@ -85,12 +85,12 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="CERTIFICATE_EXPIRED"}[1m]))
         for: 2m
         labels: { severity: critical }
-        annotations: { summary: "A certificate of etcd or its agent has expired", runbook: "docs/reference/reason-codes.md#certificate_expired" }
+        annotations: { summary: "An etcd or agent certificate has expired", runbook: "docs/reference/reason-codes.md#certificate_expired" }
       - alert: RequorumClockWrong
         expr: max without (instance) (max_over_time(requorum_reason{code="CLOCK_WRONG"}[1m]))
         for: 15m
         labels: { severity: warning }
-        annotations: { summary: "The clock of a node is wrong", runbook: "docs/reference/reason-codes.md#clock_wrong" }
+        annotations: { summary: "A node's clock is wrong", runbook: "docs/reference/reason-codes.md#clock_wrong" }
       - alert: RequorumDoubtfulSnapshot
         expr: max without (instance) (max_over_time(requorum_reason{code="DOUBTFUL_SNAPSHOT"}[1m]))
         for: 5m
@@ -105,17 +105,17 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="ETCD_FAILED"}[1m]))
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "etcd ends with an error on a node", runbook: "docs/reference/reason-codes.md#etcd_failed" }
+        annotations: { summary: "etcd exits with an error on a node", runbook: "docs/reference/reason-codes.md#etcd_failed" }
       - alert: RequorumEtcdRefuses
         expr: max without (instance) (max_over_time(requorum_reason{code="ETCD_REFUSES"}[1m]))
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "etcd refuses the requests of its agent", runbook: "docs/reference/reason-codes.md#etcd_refuses" }
+        annotations: { summary: "etcd rejects its agent's login", runbook: "docs/reference/reason-codes.md#etcd_refuses" }
       - alert: RequorumEtcdTooOld
         expr: max without (instance) (max_over_time(requorum_reason{code="ETCD_TOO_OLD"}[1m]))
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "The etcd of a node is too old for the snapshot", runbook: "docs/reference/reason-codes.md#etcd_too_old" }
+        annotations: { summary: "A node's etcd is too old for the snapshot", runbook: "docs/reference/reason-codes.md#etcd_too_old" }
       - alert: RequorumForeign
         expr: max without (instance) (max_over_time(requorum_reason{code="FOREIGN"}[1m]))
         for: 5m
@@ -125,12 +125,12 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="MACHINE_CHANGED"}[1m]))
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "A machine has another id than before", runbook: "docs/reference/reason-codes.md#machine_changed" }
+        annotations: { summary: "A machine's ID has changed", runbook: "docs/reference/reason-codes.md#machine_changed" }
       - alert: RequorumMembershipDrift
         expr: max without (instance) (max_over_time(requorum_reason{code="MEMBERSHIP_DRIFT"}[1m]))
         for: 15m
         labels: { severity: warning }
-        annotations: { summary: "The members of etcd are not those on record, so no restore begins by itself", runbook: "docs/reference/reason-codes.md#membership_drift" }
+        annotations: { summary: "etcd's members differ from the recorded ones, so automatic restores are disabled", runbook: "docs/reference/reason-codes.md#membership_drift" }
       - alert: RequorumNoSeat
         expr: max without (instance) (max_over_time(requorum_reason{code="NO_SEAT"}[1m]))
         for: 15m
@@ -160,7 +160,7 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="REGISTRY_LOST"}[1m]))
         for: 5m
         labels: { severity: critical }
-        annotations: { summary: "The lock table has lost the cluster", runbook: "docs/reference/reason-codes.md#registry_lost" }
+        annotations: { summary: "The lock table has no record of the cluster", runbook: "docs/reference/reason-codes.md#registry_lost" }
       - alert: RequorumRegistryOutdated
         expr: max without (instance) (max_over_time(requorum_reason{code="REGISTRY_OUTDATED"}[1m]))
         for: 5m
@@ -170,17 +170,17 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="SEATS_DIFFER"}[1m]))
         for: 15m
         labels: { severity: warning }
-        annotations: { summary: "The settings of a node name other members", runbook: "docs/reference/reason-codes.md#seats_differ" }
+        annotations: { summary: "A node's member list differs from the cluster's", runbook: "docs/reference/reason-codes.md#seats_differ" }
       - alert: RequorumSeatTaken
         expr: max without (instance) (max_over_time(requorum_reason{code="SEAT_TAKEN"}[1m]))
         for: 15m
         labels: { severity: warning }
-        annotations: { summary: "Two machines want to be the same member", runbook: "docs/reference/reason-codes.md#seat_taken" }
+        annotations: { summary: "Two machines claim the same member", runbook: "docs/reference/reason-codes.md#seat_taken" }
       - alert: RequorumSettingsConflict
         expr: max without (instance) (max_over_time(requorum_reason{code="SETTINGS_CONFLICT"}[1m]))
         for: 15m
         labels: { severity: warning }
-        annotations: { summary: "The settings of a node keep it out of every restore", runbook: "docs/reference/reason-codes.md#settings_conflict" }
+        annotations: { summary: "A node's settings exclude it from restores", runbook: "docs/reference/reason-codes.md#settings_conflict" }
       - alert: RequorumStoppedByOperator
         expr: max without (instance) (max_over_time(requorum_reason{code="STOPPED_BY_OPERATOR"}[1m]))
         for: 1h
@@ -190,12 +190,12 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="STORES_UNPROVEN"}[1m]))
         for: 5m
         labels: { severity: critical }
-        annotations: { summary: "A store is not known to honour conditional writes", runbook: "docs/reference/reason-codes.md#stores_unproven" }
+        annotations: { summary: "A store may not enforce conditional writes", runbook: "docs/reference/reason-codes.md#stores_unproven" }
       - alert: RequorumStoreUnreachable
         expr: max without (instance) (max_over_time(requorum_reason{code="STORE_UNREACHABLE"}[1m]))
         for: 10m
         labels: { severity: critical }
-        annotations: { summary: "An agent does not reach the bucket or the lock table", runbook: "docs/reference/reason-codes.md#store_unreachable" }
+        annotations: { summary: "An agent cannot reach the bucket or the lock table", runbook: "docs/reference/reason-codes.md#store_unreachable" }
       - alert: RequorumUnattendedMember
         expr: max without (instance) (max_over_time(requorum_reason{code="UNATTENDED_MEMBER"}[1m]))
         for: 1h
