@@ -3,7 +3,6 @@
 # cargo, pip and Go.
 # `make install` puts the program in place, under its new name and its old one.
 
-export PROTOC ?= $(shell command -v protoc || echo $(CURDIR)/target/tools/protoc/bin/protoc)
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
 .PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package

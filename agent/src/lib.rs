@@ -1,20 +1,18 @@
-//! Requorum's agent and its command line: everything around the coordinator in crate `protocol`, which
-//! decides what to do.
+//! Requorum's command line, and the place where the parts of an agent are put together.
 //!
-//! In reading order: exit codes and failures ([`exit`]), limits for files and texts (`limits`), settings
-//! ([`config`]), the traits for everything outside the process ([`ports`]) and their implementations
-//! ([`adapters`]), what agents tell operators ([`report`]), the agent's loop and the effects that it performs ([`driver`]), the agent's socket
-//! ([`local`]), the verbs ([`cli`]) and their output ([`render`]).
+//! In reading order: exit codes and failures ([`exit`]), settings ([`config`]), the agent's socket ([`local`]), the
+//! verbs ([`cli`]) and their output ([`render`]). [`ports`], [`adapters`], [`driver`] and [`report`] come from the
+//! crates beside this one. Crate `protocol` decides what to do.
 
 pub mod exit;
-mod limits;
 pub mod config;
 pub mod ports;
 pub mod adapters;
-pub mod report;
-pub mod driver;
 pub mod local;
+pub mod logging;
 pub mod cli;
 pub mod render;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod readers;
+
+pub use agent_runtime::{driver, report};

@@ -54,6 +54,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use tracing_subscriber::EnvFilter;
 
 /// How long the end of the process waits for calls that block, such as those to a disk that hangs.
 const LAST_CALLS: Duration = Duration::from_secs(10);
@@ -125,7 +126,7 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     let level = if matches!(cli.verb, Verb::Agent { .. }) {
         "info,aws_config=error"
     } else if gate && cli.output == OutputFormat::Table {
-        "warn,aws_config=error,agent::driver=error" // the gate names the same causes
+        "warn,aws_config=error,agent_runtime::driver=error" // the gate names the same causes
     } else {
         "error" // the answer is the output, and with `-o json` stderr has one document
     };
@@ -238,8 +239,10 @@ fn background(settings: &Settings, factory: &RealPortFactory) -> BackgroundSetti
 
 /// Writes the log to stderr, from this level if `REQUORUM_LOG` sets no other.
 fn start_logging(log: LogFormat, level: &str) {
-    let filter = tracing_subscriber::EnvFilter::try_from_env(config::LOG)
-        .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(level));
+    let given = std::env::var(config::LOG).ok();
+    let filter = given
+        .and_then(|given| EnvFilter::try_new(agent::logging::directives(&given)).ok())
+        .unwrap_or_else(|| EnvFilter::new(level));
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match log {
         LogFormat::Text => lines.with_ansi(false).init(),

@@ -1,6 +1,6 @@
 """Checks that the bucket, table, role and policies of deploy/ are what the program needs, and no more.
 
-Reads deploy/, docs/aws.md and the program's sources in this working tree. Prints a line for each check that passed, or a
+Reads deploy/, docs/reference/aws.md and the program's sources in this working tree. Prints a line for each check that passed, or a
 sentence for each finding, and then ends with 1. Uses no network: moto runs in this process. `.ci/tools-deploy` installs
 the libraries.
 
@@ -21,7 +21,7 @@ from terraform import as_in_terraform
 
 CHECKS = [
     ("cfn-lint finds nothing in the stack", linted),
-    ("each policy is narrow, and docs/aws.md names its actions", sound),
+    ("each policy is narrow, and docs/reference/aws.md names its actions", sound),
     ("the policies allow what the program calls, and no more", as_called),
     ("the stack grants what the policies say", as_in_stack),
     ("moto creates the stack, and what it creates is as it must be", as_created),

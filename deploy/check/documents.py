@@ -15,7 +15,7 @@ MAIN, VARIABLES, OUTPUTS = (f"deploy/terraform/{name}.tf" for name in ("main", "
 AGENT, AGENT_KMS, OPERATOR, BUCKET, TRUST = (
     f"deploy/iam/{name}.json" for name in ("agent", "agent-kms", "operator", "bucket", "trust")
 )
-PERMISSIONS = "docs/aws.md"
+PERMISSIONS = "docs/reference/aws.md"
 PATTERNS = ("deploy/iam/*.json", STACK, "deploy/terraform/*.tf", PERMISSIONS, "agent/src/**/*.rs")
 
 REGION, ACCOUNT = "eu-central-1", "123456789012"
@@ -84,7 +84,7 @@ def policy(texts, path, names):
     """A policy with its placeholders filled in."""
     unknown = set(re.findall(r"\$\{(\w+)\}", texts[path])) - names.keys()
     if unknown:
-        raise ValueError(f"{path}: the placeholders {sorted(unknown)} are not known; see docs/aws.md")
+        raise ValueError(f"{path}: the placeholders {sorted(unknown)} are not known; see docs/reference/aws.md")
     filled = re.sub(r"\$\{(\w+)\}", lambda found: names[found[1]], texts[path])
     return parsed({path: filled}, path)
 

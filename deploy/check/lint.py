@@ -1,6 +1,6 @@
 """Checks the stack with cfn-lint: errors and warnings.
 
-Its informational messages are left out. They ask for other partitions than `aws` (docs/aws.md says what to change
+Its informational messages are left out. They ask for other partitions than `aws` (docs/reference/aws.md says what to change
 there) and for metadata.
 """
 

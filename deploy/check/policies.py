@@ -71,7 +71,7 @@ def listing(texts):
 
 
 def told(texts):
-    """docs/aws.md names all actions that are granted."""
+    """docs/reference/aws.md names all actions that are granted."""
     problems = []
     for path in (AGENT, AGENT_KMS, OPERATOR):
         for statement in parsed(texts, path)["Statement"]:

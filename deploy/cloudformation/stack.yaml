@@ -1,5 +1,5 @@
 # What Requorum needs in AWS: a bucket, a lock table, a role for the nodes.
-# docs/aws.md says how to create it; `deploy/check` compares it with deploy/terraform and deploy/iam.
+# docs/reference/aws.md says how to create it; `deploy/check` compares it with deploy/terraform and deploy/iam.
 AWSTemplateFormatVersion: "2010-09-09"
 Description: Bucket, lock table and node role of Requorum, which restores etcd's quorum
 

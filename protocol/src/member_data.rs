@@ -1,5 +1,5 @@
 //! Decides what a data directory is to the member that belongs there: for example intact, damaged, or an
-//! older copy. Votes, fences, replacements and starts all use this answer. `docs/data-directory.md` has a
+//! older copy. Votes, fences, replacements and starts all use this answer. `docs/reference/data-directory.md` has a
 //! table of all cases.
 
 use crate::{

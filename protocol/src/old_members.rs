@@ -1,5 +1,5 @@
 //! Decides about old members, the data that a restore or a replacement put aside on a node: when one is removed, and
-//! to which state `restore --undo` goes back (`docs/data-directory.md#old-members`).
+//! to which state `restore --undo` goes back (`docs/reference/data-directory.md#old-members`).
 //!
 //! Before an old member is removed, its own last state is stored as a snapshot. That snapshot counts as adopted by
 //! nobody, so no restore chooses it: the member may have been replaced because its data was wrong.

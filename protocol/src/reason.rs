@@ -1,5 +1,5 @@
 //! The reasons that the coordinator gives for each decision, and for each decision that it can't make. They
-//! appear in the log, in `requorum status` and in `requorum explain`. `docs/troubleshooting.md` has a section
+//! appear in the log, in `requorum status` and in `requorum explain`. `docs/reference/reason-codes.md` has a section
 //! for each code.
 
 use alloc::borrow::Cow;

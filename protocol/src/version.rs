@@ -1,4 +1,4 @@
-//! Versions of etcd, and which of them can open a snapshot (`docs/etcd.md#versions`).
+//! Versions of etcd, and which of them can open a snapshot (`docs/internals/etcd.md#versions`).
 
 use alloc::{format, string::String};
 use core::fmt;

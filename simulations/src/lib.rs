@@ -1,18 +1,6 @@
-//! Tests of requorum that go beyond unit tests, and its benchmarks.
-//!
-//! [`explore`] tries every order of events within stated bounds. [`simulate`] runs whole clusters with random
-//! faults, made of the parts in [`world`], which the walkthroughs and other tests use too. [`mutation_gate`] puts
-//! faults into the coordinator, which explorer and simulator have to notice. [`drill`] runs real agents and real
-//! etcd. [`bench`] measures what snapshots cost.
+//! The crates in `simulations` under one name, for other programs and for the tests that span them.
 
-pub mod pace;
-pub mod world;
-pub mod simulate;
-#[cfg(debug_assertions)] // release builds don't expose the coordinator's state
-pub mod explore;
-#[cfg(debug_assertions)]
-pub mod mutation_gate;
+pub use sim_model::*;
+pub use sim_pace as pace;
 #[cfg(feature = "drill")]
-pub mod drill;
-#[cfg(feature = "drill")]
-pub mod bench;
+pub use {sim_bench as bench, sim_drill as drill};

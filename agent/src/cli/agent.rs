@@ -14,7 +14,6 @@ use crate::{
         store_probe::{ProbeError, ProbedStore},
     },
     exit::{Code, Problem},
-    limits,
     local::{http::StatusPages, server},
     ports::{
         object_store::StoreError, service::NotOwned, snapshots::SnapshotError, watchdog::Watchdog,
@@ -22,6 +21,7 @@ use crate::{
     render,
     report::cost::RequestCounter,
 };
+use agent_ports::limits;
 use protocol::{
     cluster::Nonce,
     coordinator::Policy,
@@ -63,7 +63,7 @@ pub fn store_problem(what: &str, error: &StoreError) -> Problem {
     let next = match error {
         StoreError::Missing(_) => "create it; for the lock table: requorum create-table",
         StoreError::Forbidden(_) => "check the credentials and the policy of this machine's role",
-        StoreError::Unsupported(_) => "use another store: docs/other-stores.md#stores",
+        StoreError::Unsupported(_) => "use another store: docs/reference/stores.md#tested-stores",
         StoreError::Unavailable(_)
         | StoreError::Source(_)
         | StoreError::Local(_)
@@ -104,7 +104,7 @@ pub fn unproven(error: &ProbeError) -> Problem {
         ProbeError::Unknown(error @ StoreError::Unsupported(_)) => {
             let text =
                 "this store does not support conditional writes, which the agent requires";
-            let next = "use a store with If-Match and If-None-Match: docs/other-stores.md#stores";
+            let next = "use a store with If-Match and If-None-Match: docs/reference/stores.md#tested-stores";
             Problem::new(Code::StoreUnconditional, text).because(error).next(next)
         }
         ProbeError::Unknown(error) => store_problem("a store", error),
@@ -113,7 +113,7 @@ pub fn unproven(error: &ProbeError) -> Problem {
             "the bucket can't hold the lock table",
         )
         .because(error)
-        .next("use another store, or DynamoDB: REQUORUM_LOCK=dynamodb for a new cluster, else see docs/lock.md#if-the-bucket-is-not-atomic"),
+        .next("use another store, or DynamoDB: REQUORUM_LOCK=dynamodb for a new cluster, else see docs/reference/lock-table.md#if-the-bucket-is-not-atomic"),
         ProbeError::Global { .. } => {
             Problem::new(Code::StoreUnconditional, "global tables are not supported")
                 .because(error)

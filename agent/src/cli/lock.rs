@@ -1,4 +1,4 @@
-//! `create-table` and `move-lock` (docs/lock.md).
+//! `create-table` and `move-lock` (docs/reference/lock-table.md).
 
 use super::Context;
 use crate::{

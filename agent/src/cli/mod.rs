@@ -54,8 +54,8 @@ use std::{path::PathBuf, sync::Arc};
 #[derive(Debug, Parser)]
 #[command(
     name = "requorum",
-    version,
-    after_help = "Settings come from flags, the environment and files such as /etc/requorum/environment.\n--help lists the flags, docs/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 invalid usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference.md explains them."
+    version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("REQUORUM_COMMIT"), ")"),
+    after_help = "Settings come from flags, the environment and files such as /etc/requorum/environment.\n--help lists the flags, docs/reference/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 invalid usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference/cli.md explains them."
 )]
 pub struct Cli {
     /// The verb.
@@ -318,7 +318,7 @@ impl Context<'_> {
     /// An executor whose long work [`Self::with_progress`] shows.
     async fn executor(&self, config: NodeConfig) -> Result<Executor, Problem> {
         let ports = self.factory.ports(self.settings()?).await?;
-        Ok(Executor { progress: self.progress.clone(), ..Executor::new(ports, config) })
+        Ok(Executor::new(ports, config).with_progress(self.progress.clone()))
     }
 
     async fn with_progress<T>(&self, work: impl Future<Output = T>) -> T {

@@ -118,7 +118,7 @@ async fn rewrite_save_row(executor: &Executor, uid: &str) -> Result<bool, Proble
         let failure = Failure { kind: FailureKind::Bad, text: error.to_string() };
         failed(failure, "reading the lock table").next(
             "upgrade requorum if a later release wrote the row; otherwise restore the table from a backup and run \
-             this again: docs/operations.md#restore-the-lock-table",
+             this again: docs/guides/restore-the-lock-table.md",
         )
     };
     parse_records(rows.iter().map(|(name, row)| (name.as_str(), row))).map_err(undecodable)?;

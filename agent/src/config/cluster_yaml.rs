@@ -5,11 +5,12 @@
 //! disable a protection. The rest of the file is ignored. Anchors and merge keys (`<<`) are followed, as
 //! kube-aws does. A tag on the way to these keys is refused, except those of YAML itself.
 
-use super::{snapshots::seconds, yaml_size};
+use super::snapshots::seconds;
 use crate::{
     config::names::nearest,
     exit::{Code, Problem},
 };
+use agent_host::yaml_size;
 use saphyr::{LoadableYamlNode as _, Scalar, Yaml};
 use saphyr_parser::{Event, Parser};
 use std::{collections::BTreeMap, path::Path, slice};

@@ -7,8 +7,8 @@ use crate::{
     adapters::{aws::ec2_answers::is_instance_id, process::member_process},
     config::variables::{Environment, wrong},
     exit::{Code, Problem},
-    limits,
 };
+use agent_ports::limits;
 use protocol::{cluster::Instance, coordinator::CloudTrust};
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Reads and checks the settings of one node. `docs/configuration.md` lists them for users.
+//! Reads and checks the settings of one node. `docs/reference/configuration.md` lists them for users.
 //!
 //! The input is environment variables, those of kube-aws and etcd (`ETCD_*`, `ETCDADM_*`) and `REQUORUM_*`.
 //! The result is [`Settings`], or an error that names the variable. Unknown `REQUORUM_*` and `ETCDADM_*`
@@ -7,16 +7,13 @@
 
 mod access;
 mod encryption;
-pub(crate) mod etcd_file;
 mod etcd_tls;
-pub mod env_file;
 pub mod flags;
 mod identity;
 mod owner;
 mod at_start;
 mod choices;
 pub(crate) mod cluster_yaml;
-mod yaml_size;
 mod shown;
 mod sources;
 mod names;
@@ -28,9 +25,11 @@ mod spelling;
 mod operating;
 pub(crate) mod snapshots;
 
+pub use agent_host::{env_file, systemd::unit::EtcdUnit};
+pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file};
 pub use at_start::SettingsAtStart;
 pub use operating::{LISTEN, WebhookSettings};
-pub use owner::{EtcdOwner, EtcdUnit};
+pub use owner::EtcdOwner;
 pub use settings::Settings;
 pub use shown::{SettingDocument, shown};
 pub use snapshots::SnapshotKeySettings;
@@ -40,9 +39,9 @@ pub use sources::{
 };
 pub(crate) use sources::{stored_values, unit_of};
 pub use variables::Environment;
-pub(crate) use variables::{DISCOVERY, OWN_FILE};
 
 use crate::exit::{Code, Problem};
+use agent_host::etcd::flags::DISCOVERY;
 use choices::{limited, mode, number, restart_means, threshold, timers};
 pub(crate) use identity::boot_id;
 use protocol::{limits::SLOTS_MAX, url::MemberUrl};

@@ -4,9 +4,9 @@ use super::snapshots::seconds;
 use crate::{
     config::variables::{Environment, wrong},
     exit::Problem,
-    limits,
     report::webhook_body::BodyTemplate,
 };
+use agent_ports::limits;
 use std::path::Path;
 
 /// The address of `/metrics` and `/healthz`.

@@ -6,6 +6,7 @@ use crate::{
     config::variables::{Environment, wrong},
     exit::Problem,
 };
+use agent_host::systemd::unit::EtcdUnit;
 use std::path::PathBuf;
 
 /// kube-aws's name for etcd's unit, which is the default.
@@ -21,17 +22,6 @@ pub enum EtcdOwner {
     Exec,
     /// systemd, as this unit.
     Systemd(EtcdUnit),
-}
-
-/// etcd's unit.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EtcdUnit {
-    /// `ETCDADM_MEMBER_SYSTEMD_UNIT_NAME`, or `ETCDADM_MEMBER_SYSTEMD_SERVICE_NAME` and `.service`.
-    pub name: String,
-    /// `ETCDADM_MEMBER_ENV_FILE`: the file that the unit reads after all other variables.
-    pub member_file: PathBuf,
-    /// `REQUORUM_RUNTIME_DIR`, default `/run/requorum`: for files that must be gone after a reboot.
-    pub runtime_dir: PathBuf,
 }
 
 pub(super) fn owner(env: &Environment) -> Result<EtcdOwner, Problem> {

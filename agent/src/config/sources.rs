@@ -7,18 +7,22 @@
 use super::{
     access::OF_PROXY,
     cluster_yaml,
-    env_file::{self, Assignment, EnvFileError},
-    etcd_file,
     flags::Flags,
-    owner::{self, EtcdOwner, EtcdUnit, MEMBER_FILE},
+    owner::{self, EtcdOwner, MEMBER_FILE},
     spelling,
 };
 use crate::{
     adapters::{etcd::flags as etcd_flags, process::etcd_settings::variable},
-    config::variables::{Environment, FILE_VARIABLE, OWN_FILE},
+    config::variables::{Environment, FILE_VARIABLE},
     exit::{Code, Problem},
-    limits,
 };
+use agent_host::env_file::OWN_FILE;
+use agent_host::{
+    env_file::{self, Assignment, EnvFileError},
+    etcd_file,
+    systemd::unit::EtcdUnit,
+};
+use agent_ports::limits;
 use std::{
     collections::BTreeMap,
     ffi::OsString,

@@ -1,19 +1,14 @@
 //! The variables that settings are read from, and the errors for wrong ones.
 
 use crate::exit::{Code, Problem};
+use agent_host::env_file::OWN_FILE;
 use std::collections::BTreeMap;
 
 /// Environment variables by their names.
 pub type Environment = BTreeMap<String, String>;
 
-/// For the user's own settings. kube-aws overwrites its two files at each boot.
-pub(crate) const OWN_FILE: &str = "/etc/requorum/environment";
 /// Names a file that is read instead of the default ones.
 pub(super) const FILE_VARIABLE: &str = "REQUORUM_ENV_FILE";
-/// etcd refuses each of these beside `ETCD_INITIAL_CLUSTER` ([SRC] server/embed/config.go `Validate`).
-pub(crate) const DISCOVERY: [&str; 3] =
-    ["ETCD_DISCOVERY", "ETCD_DISCOVERY_ENDPOINTS", "ETCD_DISCOVERY_SRV"];
-
 pub(super) fn wrong(key: &str, value: &str, wanted: &str) -> Problem {
     Problem::new(Code::Usage, format!("{key} is `{value}`; it must be {wanted}"))
         .next("correct it where it is set, then start the agent again")
@@ -22,7 +17,8 @@ pub(super) fn wrong(key: &str, value: &str, wanted: &str) -> Problem {
 pub(super) fn required(env: &Environment, key: &str, what: &str) -> Result<String, Problem> {
     env.get(key).filter(|value| !value.is_empty()).cloned().ok_or_else(|| {
         let file = env.get(FILE_VARIABLE).map_or(OWN_FILE, String::as_str);
-        Problem::new(Code::Usage, format!("{key} is not set; expected {what}"))
-            .next(format!("set it in {file}; docs/configuration.md explains all settings"))
+        Problem::new(Code::Usage, format!("{key} is not set; expected {what}")).next(format!(
+            "set it in {file}; docs/reference/configuration.md explains all settings"
+        ))
     })
 }

@@ -6,13 +6,14 @@ pub mod documents;
 pub mod doctor;
 pub mod setup;
 pub mod snapshots;
-pub mod rehearsed;
 pub mod preview;
 pub mod server;
 pub mod http;
 pub mod client;
 
-use crate::limits::TEXT_MAX;
+pub use crate::report::rehearsed;
+
+use agent_ports::limits::TEXT_MAX;
 use protocol::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 

@@ -11,9 +11,9 @@ use super::{
 };
 use crate::{
     driver::messages::{AgentMessage, ask_loop},
-    limits::REQUEST_MAX,
     report::units::moment,
 };
+use agent_ports::limits::REQUEST_MAX;
 use protocol::{
     cluster::Digest, coordinator as core, event::Command, reason::Reason, registry,
     version::EtcdVersion,

@@ -2,31 +2,11 @@
 //!
 //! Only [`Installer::write`] changes anything. It removes no line, and starts or stops no unit.
 
-use super::service::{NotOwned, ServiceError};
+pub use agent_host::systemd::installer::{AddedLines, UnitPlan};
+
 use crate::config::{EtcdUnit, Settings};
+use agent_ports::service::{NotOwned, ServiceError};
 use async_trait::async_trait;
-use std::{collections::BTreeMap, path::PathBuf};
-
-/// Lines for the end of a file.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct AddedLines {
-    /// The file, which need not exist yet.
-    pub path: PathBuf,
-    /// The lines, without their ends.
-    pub lines: Vec<String>,
-}
-
-/// What a unit lacks, and how it will start etcd once it has that.
-pub struct UnitPlan {
-    /// New files.
-    pub drop_ins: Vec<AddedLines>,
-    /// What the unit sets for etcd, by the names of the variables.
-    pub settings: Vec<(String, String)>,
-    /// Where each of them is set.
-    pub places: BTreeMap<String, String>,
-    /// The directory of the unit's etcd, if etcdutl is there too.
-    pub etcd_dir: Option<PathBuf>,
-}
 
 /// Prepares this host's service manager for an agent.
 #[async_trait]

@@ -82,7 +82,7 @@ pub fn metrics_text(status: &StatusDocument) -> String {
     }
     page.gauge(
         "reason",
-        "Why the agent acts or waits; docs/troubleshooting.md explains the codes.",
+        "Why the agent acts or waits; docs/reference/reason-codes.md explains the codes.",
     );
     let mut codes: Vec<&str> = status.reasons.iter().map(|reason| reason.code.as_str()).collect();
     codes.sort_unstable();

@@ -46,7 +46,7 @@ use tables::{Align, or_dash, table};
 pub enum OutputFormat {
     /// Text and tables
     Table,
-    /// JSON documents, which docs/reference.md describes
+    /// JSON documents, which docs/reference/cli.md describes
     Json,
 }
 

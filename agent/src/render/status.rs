@@ -80,7 +80,7 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
         overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
     if !reasons.is_empty() {
         parts.push(format!(
-            "Reasons reported by the agents (see docs/troubleshooting.md for each code):\n{}",
+            "Reasons reported by the agents (see docs/reference/reason-codes.md for each code):\n{}",
             labelled(&reasons)
         ));
     }

@@ -61,7 +61,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
 fn settings_finding(context: &Context<'_>, settings: &Settings) -> Finding {
     if let Some(flaw) = settings.webhook.as_ref().and_then(|webhook| webhook.flaw.as_ref()) {
         let problem = Problem::new(Code::Usage, flaw)
-            .next("correct it; docs/monitoring.md#webhook has examples");
+            .next("correct it; docs/reference/monitoring.md#webhook has examples");
         return Finding::of("settings", CheckOutcome::Warning, problem);
     }
     if let Some(warning) = crate::config::empty_yaml(&context.values) {

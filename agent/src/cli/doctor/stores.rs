@@ -190,7 +190,7 @@ async fn check_versions(
             let says = "the bucket keeps no old versions: overwritten or deleted objects can't be recovered";
             let cure = format!(
                 "aws s3api put-bucket-versioning --bucket {} --versioning-configuration Status=Enabled, and add \
-                 the lifecycle rules from docs/aws.md",
+                 the lifecycle rules from docs/reference/aws.md",
                 settings.bucket
             );
             Finding::new("versions", CheckOutcome::Warning, says).next(cure)

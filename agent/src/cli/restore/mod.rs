@@ -88,5 +88,5 @@ fn refuse_ended(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Pr
         return Ok(());
     }
     Err(Problem::new(Code::NoSnapshot, format!("{} predates a restore", manifest.key()))
-        .next("requorum restore --undo --dry-run, or see docs/snapshots.md#adopt-another-file"))
+        .next("requorum restore --undo --dry-run, or see docs/guides/manage-snapshots.md#import-a-snapshot"))
 }

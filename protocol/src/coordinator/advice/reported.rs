@@ -68,7 +68,7 @@ impl Coordinator {
                 PreconditionKind::TableRestored,
                 None,
                 "you have restored the lock table from a backup \
-                 (docs/operations.md#restore-the-lock-table)",
+                 (docs/guides/restore-the-lock-table.md)",
             ));
         }
         let (_, observation) = self

@@ -1,0 +1,107 @@
+//! Says why a call to etcd failed.
+//!
+//! [`CallError`] distinguishes a member that refuses the agent from one that does not answer. This decides
+//! whether a cluster is left alone: an agent with an expired certificate, or without a user, gets no data
+//! from a cluster that serves its clients well.
+
+use agent_ports::{
+    errors::chain,
+    etcd::{EtcdError, MemberEndpoint},
+};
+use std::{error::Error, future::Future, io, time::Duration};
+use tokio::time::timeout;
+use tonic::{Code, Status};
+
+/// How long a member may take to answer if it reads its whole database: HashKV, count, defragmentation, and
+/// the pause between two chunks of a snapshot. HashKV of 1 GB takes about one second, defragmentation of 8 GB
+/// (etcd's advised maximum) less than a minute on a slow disk.
+pub(crate) const SLOW: Duration = Duration::from_secs(120);
+/// How etcd refuses a request without a user, with a user that it does not know (any more), and with a token
+/// from before a change of users ([SRC] v3rpc/rpctypes/error.go ErrGRPCUserEmpty, ErrGRPCUserNotFound,
+/// ErrGRPCAuthOldRevision; the same in 3.5 to 3.7).
+pub(crate) const NO_USER: &str = "user name is empty";
+const UNKNOWN_USER: &str = "user name not found";
+pub(crate) const OLD_TOKEN: &str = "revision of auth store is old";
+
+/// Why a call failed.
+#[derive(Debug)]
+pub(crate) enum CallError {
+    /// The member refuses the connection, or the agent lacks what it needs to connect.
+    Refused(EtcdError),
+    /// etcd has read the request, and refuses its user.
+    Denied(EtcdError),
+    /// There was no answer.
+    NoAnswer(EtcdError),
+}
+
+impl From<CallError> for EtcdError {
+    fn from(call_error: CallError) -> Self {
+        match call_error {
+            CallError::Refused(error) | CallError::Denied(error) | CallError::NoAnswer(error) => {
+                error
+            }
+        }
+    }
+}
+
+impl CallError {
+    pub(crate) fn of(address: &MemberEndpoint, what: &str, error: &(dyn Error + 'static)) -> Self {
+        let described = at(address, &format!("{what} failed"), &chain(error));
+        match status_in(error) {
+            Some(status) if is_denied(status) => Self::Denied(described),
+            Some(_) | None if is_refusal(error) => Self::Refused(described),
+            Some(_) | None => Self::NoAnswer(described),
+        }
+    }
+}
+
+/// Whether etcd refuses the user. It has read the request then.
+pub(crate) fn is_denied(status: &Status) -> bool {
+    let is_in_message = |text: &&str| status.message().contains(*text);
+    matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)
+        || [NO_USER, UNKNOWN_USER, OLD_TOKEN].iter().any(is_in_message)
+}
+
+/// The status that etcd answered with, if it answered. The client's error does not return it as its source.
+fn status_in<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Status> {
+    match error.downcast_ref::<etcd_client::Error>() {
+        Some(etcd_client::Error::GRpcStatus(status)) => Some(status),
+        _ => error.downcast_ref::<Status>(),
+    }
+}
+
+/// Whether the member refused the connection: TLS reports a problem with a certificate as an IO error of kind
+/// `InvalidData`.
+fn is_refusal(error: &(dyn Error + 'static)) -> bool {
+    let io = error.downcast_ref::<io::Error>();
+    io.is_some_and(|error| error.kind() == io::ErrorKind::InvalidData)
+        || status_in(error).and_then(Error::source).is_some_and(is_refusal)
+        || error.source().is_some_and(is_refusal)
+}
+
+/// The answer to a call, if it comes in time.
+pub(crate) async fn in_time<T, E: Error>(
+    address: &MemberEndpoint,
+    what: &str,
+    limit: Duration,
+    work: impl Future<Output = Result<T, E>>,
+) -> Result<T, EtcdError> {
+    match timeout(limit, work).await {
+        Ok(done) => done.map_err(|error| at(address, &format!("{what} failed"), &chain(&error))),
+        Err(_) => Err(at(address, what, &late(limit))),
+    }
+}
+
+/// An error that names the member.
+pub(crate) fn at(address: &MemberEndpoint, what: &str, why: &dyn std::fmt::Display) -> EtcdError {
+    match address {
+        MemberEndpoint::Client(url) => EtcdError(format!("etcd at {url}: {what}: {why}")),
+        MemberEndpoint::Socket(path) => {
+            EtcdError(format!("etcd at {}: {what}: {why}", path.display()))
+        }
+    }
+}
+
+pub(crate) fn late(limit: Duration) -> String {
+    format!("no answer within {} ms", limit.as_millis())
+}

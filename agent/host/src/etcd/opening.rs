@@ -1,0 +1,87 @@
+//! Tests whether etcd starts with the data of a stopped member, on a copy. The result is yes, a refusal
+//! because of the data, or unknown.
+//!
+//! The copy is started as a cluster of its own (`--force-new-cluster`). With its real membership it would
+//! connect to the running members under the original's name.
+//!
+//! etcd's messages about damaged data are many, and change with each version. So if etcd ends on the copy, it
+//! is also started on an empty directory, by the same program and on the same disk. If it starts there, the
+//! data was the reason. That proves damage only if the same minor version of etcd wrote the data: another one
+//! may refuse data that is sound.
+
+use super::{
+    bolt::{Database, minor_version},
+    salvage::StoppedMember,
+    tools::{blocking, reported_version},
+};
+use crate::etcd::scratch_member::{ScratchDir, ScratchMember, clear};
+use agent_ports::snapshots::SnapshotError;
+
+use std::path::Path;
+
+/// Prefix of scratch directories, by which a later test finds what an earlier one left.
+pub(super) const PREFIX: &str = "opened-";
+const DATA_NAME: &str = "a copy of this member";
+
+/// Messages by which etcd refuses data that is intact because the member has no vote, so it can't become a
+/// cluster of its own.
+const NOT_A_VOTER: [&str; 2] = ["removed all voters", "removed all nodes"];
+/// Messages by which etcd refuses data of another version ([SRC] etcd 3.5 membership/downgrade.go; 3.6 and 3.7
+/// etcdserver/version/downgrade.go, storage/util.go, storage/schema/schema.go). The last one is
+/// `version "3.8" is not supported`, as JSON.
+const OTHER_VERSION: [&str; 3] =
+    ["invalid downgrade", "disallowed custom content", r#"\" is not supported"#];
+
+/// Tries to start etcd on a copy of `member` below `scratch`.
+pub(crate) async fn check_starts(
+    etcd_dir: &Path,
+    member: &StoppedMember,
+    scratch: &Path,
+) -> Result<(), SnapshotError> {
+    let leftovers = scratch.to_owned();
+    blocking(move || clear(&leftovers, PREFIX)).await?;
+    let copy = ScratchDir::make(scratch, PREFIX)?;
+    member.copy_to(copy.path()).await?;
+    let (why, names_damage) = match starts(etcd_dir, &copy, &["--force-new-cluster"]).await {
+        Ok(()) => return Ok(()),
+        Err(SnapshotError::NoSpace(why)) => return Err(SnapshotError::NoSpace(why)),
+        Err(SnapshotError::Bad(why)) => (why, true),
+        Err(SnapshotError::Failed(why)) => (why, false),
+    };
+    let has_any = |words: &[&str]| words.iter().any(|word| why.contains(word));
+    if has_any(&NOT_A_VOTER) {
+        return Ok(());
+    }
+    if !why.starts_with("etcd refuses") {
+        return Err(SnapshotError::Failed(why));
+    }
+    let installed = reported_version(&etcd_dir.join("etcd"), "--version").await?;
+    let database = member.snap.join("db");
+    // if the database can't be read, its version is no reason to refuse it
+    let read = move || Ok(Database::open(&database).and_then(|data| data.cluster_version()).ok());
+    let written_by = blocking(read).await?.flatten();
+    let (data, etcd) = (written_by.as_deref().and_then(minor_version), minor_version(&installed));
+    let is_due_to_version =
+        has_any(&OTHER_VERSION) || data.is_some() && (data > etcd || data < etcd && !names_damage);
+    if is_due_to_version {
+        let version = written_by.as_deref().unwrap_or("another version");
+        return Err(SnapshotError::Failed(format!(
+            "the installed etcd {installed} refuses data from a cluster of {version}: install the version that ran \
+             here before ({why})"
+        )));
+    }
+    let empty = ScratchDir::make(scratch, PREFIX)?;
+    match starts(etcd_dir, &empty, &[]).await {
+        Ok(()) => Err(SnapshotError::Bad(why)),
+        Err(error) => {
+            Err(SnapshotError::Failed(format!("{error}; the same happens on an empty directory")))
+        }
+    }
+}
+
+async fn starts(etcd_dir: &Path, place: &ScratchDir, flags: &[&str]) -> Result<(), SnapshotError> {
+    let mut etcd = ScratchMember::start(etcd_dir, place, place.path(), DATA_NAME, flags)?;
+    let answer = etcd.answers().await;
+    etcd.end().await;
+    answer.map(drop)
+}

@@ -1,0 +1,288 @@
+//! Runs a temporary etcd on copied or restored data, for a salvage, a rehearsal or a test of the data.
+//!
+//! It is reached only by a socket in its own [`ScratchDir`]; its peer port is a random one on loopback. An
+//! error of this etcd counts against the data only if its message can't have another cause. When a
+//! [`ScratchMember`] is dropped, its process ends before its directory is removed. What a killed agent left
+//! is found by the prefix of the directory.
+
+use super::{
+    child::{ChildProcess, KILL_TIMEOUT, run},
+    tools,
+};
+use crate::{disk::durable, process::process_table};
+use agent_ports::snapshots::SnapshotError;
+
+use std::{
+    ffi::OsStr,
+    fs::{self, DirBuilder, File},
+    io,
+    os::unix::{fs::DirBuilderExt, process::ExitStatusExt as _},
+    path::{Path, PathBuf},
+    process::{ExitStatus, Output, Stdio},
+    time::Duration,
+};
+use tokio::process::Command;
+
+/// Its member name; restored data must have the same.
+pub(crate) const NAME: &str = "scratch";
+/// Its peer URL: any free port.
+pub(crate) const PEER_URL: &str = "http://127.0.0.1:0";
+/// Its client socket, relative to its directory: an absolute path could be too long for a socket.
+const ENDPOINT: &str = "unix://s.sock:0";
+/// How long it may take to answer: it indexes all keys first (about 4 µs each).
+const START_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long it may take to write what it holds in memory: the writes of the last tenth of a second.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often it is asked.
+const POLL: Duration = Duration::from_millis(100);
+
+/// The directory of one temporary etcd; removed when dropped.
+pub(crate) struct ScratchDir(PathBuf);
+
+impl ScratchDir {
+    /// Makes one below `scratch`; its name begins with `prefix`. It need not survive a power loss.
+    pub(crate) fn make(scratch: &Path, prefix: &str) -> Result<Self, SnapshotError> {
+        let make = || {
+            let name = format!("{prefix}{}", uuid::Uuid::new_v4().simple());
+            let dir = scratch.canonicalize()?.join(name);
+            DirBuilder::new().mode(0o700).create(&dir)?;
+            Ok(Self(dir))
+        };
+        make().map_err(|why| tools::io_error(&scratch.display(), &why))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for ScratchDir {
+    fn drop(&mut self) {
+        if let Err(why) = fs::remove_dir_all(&self.0) {
+            tracing::warn!(%why, dir = %self.0.display(), "a scratch directory could not be removed");
+        }
+    }
+}
+
+/// Removes the entries of `scratch` that begin with `prefix`, after killing the etcds that run there.
+pub(crate) fn clear(scratch: &Path, prefix: &str) -> io::Result<()> {
+    if !durable::exists(scratch)? {
+        return Ok(());
+    }
+    let scratch = scratch.canonicalize()?;
+    for etcd in process_table::etcds()?.iter().filter(|etcd| etcd.is_below(&scratch, prefix)) {
+        process_table::kill(etcd.id, KILL_TIMEOUT)?;
+    }
+    for entry in fs::read_dir(&scratch)? {
+        let entry = entry?;
+        if !entry.file_name().as_encoded_bytes().starts_with(prefix.as_bytes()) {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+/// The result of the first linearizable read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FirstRead {
+    /// etcd's current revision; all committed entries are applied.
+    Revision(u64),
+    /// etcd answers, but it requires a user: authentication is part of the data.
+    UserRequired,
+}
+
+/// A running etcd; it ends when this is dropped.
+pub(crate) struct ScratchMember {
+    etcd: ChildProcess,
+    etcd_dir: PathBuf,
+    dir: PathBuf,
+    data_name: &'static str,
+}
+
+impl ScratchMember {
+    /// Starts etcd on `data`, which is `place` or below it. `data_name`: what errors call the data.
+    pub(crate) fn start(
+        etcd_dir: &Path,
+        place: &ScratchDir,
+        data: &Path,
+        data_name: &'static str,
+        flags: &[&str],
+    ) -> Result<Self, SnapshotError> {
+        let failed =
+            |why: io::Error| tools::io_error(&format!("{data_name} can't be started"), &why);
+        let (dir, etcd_dir) = (place.path().to_owned(), absolute(etcd_dir));
+        let log = File::create(log_of(&dir)).map_err(failed)?;
+        let mut command = Command::new(etcd_dir.join("etcd"));
+        command
+            .args(["--name", NAME, "--data-dir"])
+            .arg(data)
+            .args(flags)
+            // no quota: above it, applying the log would store a NOSPACE alarm in the data
+            .arg("--quota-backend-bytes=-1")
+            .args(["--listen-client-urls", ENDPOINT])
+            .args(["--advertise-client-urls", "http://127.0.0.1:1"]) // etcd needs one; nobody uses it
+            .args(["--listen-peer-urls", PEER_URL])
+            .args(["--initial-advertise-peer-urls", PEER_URL])
+            .args(["--initial-cluster", &format!("{NAME}={PEER_URL}")])
+            .env_clear()
+            .current_dir(&dir)
+            .stdout(log.try_clone().map_err(failed)?)
+            .stderr(Stdio::from(log));
+        let etcd = ChildProcess::spawn(&mut command).map_err(failed)?;
+        Ok(Self { etcd, etcd_dir, dir, data_name })
+    }
+
+    /// Waits until it answers a linearizable read.
+    pub(crate) async fn answers(&mut self) -> Result<FirstRead, SnapshotError> {
+        let data_name = self.data_name;
+        tokio::time::timeout(START_TIMEOUT, self.first_read()).await.unwrap_or_else(|_| {
+            let minutes = START_TIMEOUT.as_secs() / 60;
+            Err(SnapshotError::Failed(format!(
+                "{data_name} did not answer within {minutes} minutes"
+            )))
+        })
+    }
+
+    async fn first_read(&mut self) -> Result<FirstRead, SnapshotError> {
+        loop {
+            let out = self
+                .etcdctl([
+                    "--command-timeout=5s",
+                    "get",
+                    "requorum",
+                    "--count-only",
+                    "-w",
+                    "fields",
+                ])
+                .await?;
+            if out.status.success() {
+                return Ok(FirstRead::Revision(field(&out, "Revision")?));
+            }
+            // etcd checks the user only after a quorum has confirmed the read ([SRC] v3_server.go Range).
+            if String::from_utf8_lossy(&out.stderr).contains("user name is empty") {
+                return Ok(FirstRead::UserRequired);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Runs `etcdctl`. Fails if it can't be run, or if etcd has ended.
+    pub(crate) async fn etcdctl<I: AsRef<OsStr>>(
+        &mut self,
+        arguments: impl IntoIterator<Item = I>,
+    ) -> Result<Output, SnapshotError> {
+        let mut command = Command::new(self.etcd_dir.join("etcdctl"));
+        command.current_dir(&self.dir).args(["--endpoints", ENDPOINT, "--dial-timeout=5s"]);
+        command.args(arguments);
+        let ended = tokio::select! {
+            biased;
+            ended = self.etcd.ended() => ended,
+            out = run(&mut command) => return out,
+        };
+        Err(match ended {
+            Ok(status) => exit_error(status, refusal(&self.dir, self.data_name)),
+            Err(why) => tools::io_error(&format!("{} can't be watched", self.data_name), &why),
+        })
+    }
+
+    /// Ends etcd with SIGTERM, so that it writes all that it holds in memory.
+    pub(crate) async fn close(mut self) -> Result<(), SnapshotError> {
+        let failed =
+            |why: io::Error| tools::io_error(&format!("{} can't be closed", self.data_name), &why);
+        self.etcd.terminate().map_err(failed)?;
+        let ended = tokio::time::timeout(CLOSE_TIMEOUT, self.etcd.ended()).await;
+        ended.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(drop).map_err(failed)
+    }
+
+    /// Kills it before its directory is removed.
+    pub(crate) async fn end(mut self) {
+        self.etcd.end().await;
+    }
+}
+
+/// A number from the output of etcdctl with `-w fields`.
+pub(crate) fn field(out: &Output, name: &str) -> Result<u64, SnapshotError> {
+    let text = String::from_utf8_lossy(&out.stdout);
+    let found = text.lines().find_map(|line| {
+        let (key, value) = line.split_once(" : ")?;
+        if key.trim_matches('"') == name { value.trim().parse().ok() } else { None }
+    });
+    found.ok_or_else(|| SnapshotError::Failed(format!("the output of etcdctl get has no {name}")))
+}
+
+/// What the end of etcd means. The data is bad only if the message can't have another cause, such as space,
+/// permissions, ports or flags. A version that refuses newer data, a kill or a missing library proves nothing
+/// about the data.
+fn exit_error(ended: ExitStatus, why: String) -> SnapshotError {
+    let text = why.to_ascii_lowercase();
+    let no_memory = ["out of memory", "cannot allocate memory"];
+    if let Some(signal) = ended.signal() {
+        return SnapshotError::Failed(format!(
+            "etcd was killed by signal {signal} on a copy of the data"
+        ));
+    }
+    if no_memory.iter().any(|words| text.contains(words)) {
+        return SnapshotError::Failed(format!("this machine has too little memory: {why}"));
+    }
+    if text.contains("no space left") || text.contains("quota exceeded") {
+        return SnapshotError::NoSpace(why);
+    }
+    let of_the_data = [
+        "crc mismatch",
+        "checksum error",
+        "invalid database",
+        "corrupt",
+        "unexpected fault address",
+        "assertion failed",
+        "page type is",
+        "already freed",
+        "slice bounds out of range",
+        "index out of range",
+    ];
+    if of_the_data.iter().any(|cause| text.contains(cause)) {
+        SnapshotError::Bad(why)
+    } else {
+        SnapshotError::Failed(why)
+    }
+}
+
+/// Why etcd ended: its last fatal, panic or error message.
+fn refusal(dir: &Path, data_name: &str) -> String {
+    let log = fs::read(log_of(dir)).unwrap_or_default();
+    let log = String::from_utf8_lossy(&log);
+    let grave = ["\"level\":\"fatal\"", "\"level\":\"panic\"", "panic:", "\"level\":\"error\""];
+    let line = grave.iter().find_map(|mark| log.lines().rev().find(|line| line.contains(mark)));
+    let line: String = line.unwrap_or("it printed no error").chars().take(500).collect();
+    format!("etcd refuses {data_name}: {line}")
+}
+
+fn log_of(dir: &Path) -> PathBuf {
+    dir.join("etcd.log")
+}
+
+pub(crate) fn absolute(path: &Path) -> PathBuf {
+    std::path::absolute(path).unwrap_or_else(|_| path.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kill_or_a_lack_of_memory_does_not_count_against_the_data() {
+        let refuses = |status: i32, why: &str| {
+            exit_error(ExitStatus::from_raw(status), format!("etcd refuses a copy: {why}"))
+                .to_string()
+        };
+        let (killed, exited) = (9, 2 << 8);
+        // `opening` treats a message that begins like this as a refusal
+        assert!(!refuses(killed, "it printed no error").starts_with("etcd refuses"));
+        assert!(!refuses(exited, "runtime: out of memory").starts_with("etcd refuses"));
+        assert!(refuses(exited, "panic: page 3 already freed").starts_with("etcd refuses"));
+    }
+}

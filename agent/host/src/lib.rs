@@ -1,0 +1,11 @@
+//! The ports on this machine: etcd with its log and tools, the disks, processes and systemd. It also reads the
+//! files that configure etcd.
+
+pub mod env_file;
+pub mod yaml_size;
+pub mod etcd_file;
+pub mod wal;
+pub mod disk;
+pub mod systemd;
+pub mod etcd;
+pub mod process;

@@ -1,0 +1,103 @@
+//! The client API of one etcd member, by its client URL or, in quarantine, by a unix socket.
+//!
+//! Only a linearizable read that succeeds in time proves that there is a quorum. `member_list` of the crate
+//! etcd-client is not linearizable, so the member list is read right after such a read on the same endpoint
+//! (docs/protocol.md#failure-detection). Alarms are read from `Status.errors`: the requests for alarms and
+//! for the state of authentication are Raft proposals, so agents never send them regularly.
+
+use crate::chunk_source::ChunkSource;
+use async_trait::async_trait;
+use protocol::{
+    cluster::MemberId,
+    effect::ListedMember,
+    observation::{Alarm, ContentCheck, ProbeResult},
+    version::EtcdVersion,
+};
+use std::path::{Path, PathBuf};
+
+/// How a member is reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberEndpoint {
+    /// By its client URL.
+    Client(String),
+    /// By its unix socket in quarantine.
+    Socket(PathBuf),
+}
+
+/// What is known of a snapshot once all of it was read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamFacts {
+    /// Revision of the key space, read from the stream.
+    pub revision: u64,
+    /// How many keys have a lease at that revision; `None` if they could not be counted.
+    pub leased_keys: Option<u64>,
+    /// `raftAppliedIndex` before the stream began. The snapshot holds at least this entry.
+    pub applied: u64,
+    /// Raft term at that time.
+    pub term: u64,
+    /// The oldest etcd that can open it, such as 3.6.0; `None` if no limit is known.
+    pub min_etcd: Option<EtcdVersion>,
+}
+
+/// A snapshot that etcd is sending. It ends without an error only if etcd's own sha256 at its end is there
+/// and right.
+pub trait SnapshotStream: ChunkSource {
+    /// What was found in the stream; `None` until all of it was read.
+    fn stream_facts(&self) -> Option<StreamFacts>;
+    /// Size of etcd's database file in bytes when the stream began.
+    fn database_size(&self) -> u64;
+}
+
+/// etcd refused a request or did not answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct EtcdError(pub String);
+
+/// A client of one member.
+#[async_trait]
+pub trait Etcd: Send + Sync {
+    /// Reads `Status`, then makes a linearizable read.
+    async fn probe(&self, endpoint: &MemberEndpoint) -> ProbeResult;
+    /// Why an etcd that is restored from this file would refuse this client, if so.
+    async fn refusal_after_restore(&self, _snapshot: &Path) -> Result<Option<String>, EtcdError> {
+        Ok(None)
+    }
+    /// HashKV and the number of keys at a revision. etcd reads its whole database for this.
+    async fn check(
+        &self,
+        endpoint: &MemberEndpoint,
+        revision: u64,
+    ) -> Result<ContentCheck, EtcdError>;
+    /// Begins `Maintenance.Snapshot`. Until it ends, etcd's database file grows with each write, so the
+    /// stream should be read without long pauses.
+    async fn snapshot(
+        &self,
+        endpoint: &MemberEndpoint,
+    ) -> Result<Box<dyn SnapshotStream>, EtcdError>;
+    /// HashKV at a revision, 0 for the latest. Returns the revision, the compact revision and the hash.
+    async fn hash_kv(
+        &self,
+        endpoint: &MemberEndpoint,
+        revision: u64,
+    ) -> Result<(u64, u64, u32), EtcdError>;
+    /// The number of keys that exist at a revision.
+    async fn live_keys(&self, endpoint: &MemberEndpoint, revision: u64) -> Result<u64, EtcdError>;
+    /// The member list, read right after a linearizable read.
+    async fn members(&self, endpoint: &MemberEndpoint) -> Result<Vec<ListedMember>, EtcdError>;
+    /// Adds a learner and returns its id. If a learner with this peer URL exists, it returns that one's id.
+    async fn add_learner(
+        &self,
+        endpoint: &MemberEndpoint,
+        peer_url: &str,
+    ) -> Result<MemberId, EtcdError>;
+    /// Promotes a learner to a voter.
+    async fn promote(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
+    /// Removes a member. Succeeds if there is no such member.
+    async fn remove(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
+    /// Disarms this alarm and no other. Succeeds if it is not raised.
+    async fn disarm(&self, endpoint: &MemberEndpoint, alarm: &Alarm) -> Result<(), EtcdError>;
+    /// Compacts to the current revision minus `keep`.
+    async fn compact(&self, endpoint: &MemberEndpoint, keep: u64) -> Result<u64, EtcdError>;
+    /// Defragments this member's database.
+    async fn defragment(&self, endpoint: &MemberEndpoint) -> Result<(), EtcdError>;
+}

@@ -1,0 +1,84 @@
+//! The data directory of this machine's member, and the files in which the agent keeps what must survive a
+//! crash.
+//!
+//! When a call returns `Ok`, its change is on disk: file and directory are fsynced. Each call can be
+//! repeated, also after a crash in the middle of it. Members are never deleted, only moved to
+//! `.requorum/old`.
+
+use async_trait::async_trait;
+use protocol::event::{Failure, FailureKind};
+use protocol::{
+    cluster::{Digest, SeatId},
+    observation::{
+        AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, TableState,
+    },
+};
+
+/// Why the disk could not be read or written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MachineError {
+    /// It is full.
+    #[error("{0}")]
+    NoSpace(String),
+    /// A file is damaged, so trying again won't help.
+    #[error("{0}")]
+    Bad(String),
+    /// Any other error.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The disks of one machine.
+#[async_trait]
+pub trait Machine: Send + Sync {
+    /// What the data directory contains.
+    async fn data(&self) -> MemberData;
+    /// Index of the last entry in a stopped member's log. `None` if the log can't be read, or if somebody has
+    /// just made it by a restore, so that it does not show how far the member had come.
+    async fn last_index(&self) -> Option<u64>;
+    /// The database of a stopped member; `None` if there is none or it can't be read.
+    async fn database(&self) -> Option<MemberDatabase>;
+    /// The agent's durable state. It is kept on the root disk and on the data volume; if they differ, the
+    /// higher value of each marker counts.
+    async fn memory(&self) -> Result<PersistentState, MachineError>;
+    /// Writes a fence marker to the root disk and to the data volume.
+    async fn write_fence_marker(&self, marker: AttemptId) -> Result<(), MachineError>;
+    /// Removes this fence marker, and no other, from both disks.
+    async fn remove_fence_marker(&self, marker: AttemptId) -> Result<(), MachineError>;
+    /// Retires incarnation `inc`: this machine will never again start it or an older one.
+    async fn retire(&self, inc: u64) -> Result<(), MachineError>;
+    /// Records that incarnation `inc` was opened to clients.
+    async fn remember_opened(&self, inc: u64) -> Result<(), MachineError>;
+    /// Records this machine's cluster and seat.
+    async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError>;
+    /// Records how far the lock table of cluster `uid` has come, before the agent acts on it. Does nothing if
+    /// this machine belongs to another cluster.
+    async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError>;
+    /// Copies the lock table's record of the member on this machine (`ran`) to the root disk, and notes in
+    /// the data directory which incarnation the member belongs to.
+    async fn remember_ran(&self, ran: &MemberHost) -> Result<(), MachineError>;
+    /// Renames `.requorum/new/<draft>` to `.requorum/new/<plan>`.
+    async fn take_prepared(&self, draft: Digest, plan: Digest) -> Result<(), MachineError>;
+
+    /// Replaces `member` by `.requorum/new/<plan>/member`, which a restore made. The old one is moved to
+    /// `.requorum/old/inc-<k>-<plan>`. Both renames are recorded in `.requorum/swap.json` first, and fsynced.
+    async fn swap(&self, plan: Digest, new_inc: u64, old_inc: u64) -> Result<(), MachineError>;
+    /// Moves `member` to `.requorum/old/inc-<k>-<n>`. Succeeds if there is none.
+    async fn move_aside(&self, inc: u64) -> Result<(), MachineError>;
+    /// Deletes members that were restored for other plans than `plan` and never put in place. Each takes as
+    /// much space as a whole database. A member that is being put in place stays.
+    async fn delete_abandoned(&self, plan: Option<Digest>) -> Result<(), MachineError>;
+    /// Reads the log of the stopped member.
+    async fn read_log(&self) -> Result<LogSummary, MachineError>;
+}
+
+impl From<MachineError> for Failure {
+    fn from(error: MachineError) -> Self {
+        let kind = match &error {
+            MachineError::NoSpace(_) => FailureKind::NoSpace,
+            MachineError::Bad(_) => FailureKind::Bad,
+            MachineError::Failed(_) => FailureKind::Unavailable,
+        };
+        Self { kind, text: error.to_string() }
+    }
+}

@@ -1,0 +1,34 @@
+//! The tasks that run beside the agent's loop: they keep the history, call the webhook, look at this node, end a
+//! pause whose time is over, and remove old members.
+//!
+//! They ask the loop as a command does, and the loop waits for none of them. So a slow receiver, bucket or disk can't
+//! delay a recovery.
+
+mod changes;
+mod node_facts;
+mod recorder;
+mod removal;
+mod task;
+mod webhook;
+
+pub use task::{BackgroundSettings, WebhookTarget};
+
+use crate::driver::{executor::Executor, messages::AgentMessage};
+use task::BackgroundTask;
+use tokio::{sync::mpsc, task::JoinSet};
+
+/// Starts all tasks. They end when the result is dropped.
+pub fn start(
+    executor: Executor,
+    messages: mpsc::Sender<AgentMessage>,
+    settings: BackgroundSettings,
+) -> JoinSet<()> {
+    let task = BackgroundTask::new(executor, messages, settings);
+    let mut tasks = JoinSet::new();
+    tasks.spawn(changes::watch(task.clone()));
+    tasks.spawn(recorder::run(task.clone()));
+    tasks.spawn(webhook::run(task.clone()));
+    tasks.spawn(node_facts::run(task.clone()));
+    tasks.spawn(removal::run(task));
+    tasks
+}

@@ -1,0 +1,243 @@
+//! The ports that a regular save does not need. Nearly all of their calls fail.
+
+use super::{FakePorts, Fault, moved};
+use agent_ports::{
+    chunk_source::{ChunkSource, SizeAndDigest},
+    clock::Clock,
+    machine::{Machine, MachineError},
+    object_store::StoreError,
+    registry::{Registry, RowWrite, TableRow},
+    service::{Service, ServiceError},
+    snapshots::{
+        InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
+        SnapshotError, Snapshots, VerifiedFile,
+    },
+};
+use async_trait::async_trait;
+use protocol::{
+    cluster::{ClusterId, Digest, MemberId, SeatId},
+    effect::StartEtcd,
+    observation::{
+        AttemptId, EntryId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost,
+        PersistentState, Process, TableState,
+    },
+    plan::Plan,
+    registry::WriteOutcome,
+    time::Moment,
+};
+use std::path::{Path, PathBuf};
+
+const WHY: &str = "the test does not provide this call";
+
+fn no_tool<T>() -> Result<T, SnapshotError> {
+    Err(SnapshotError::Failed(WHY.into()))
+}
+
+fn no_disk<T>() -> Result<T, MachineError> {
+    Err(MachineError::Failed(WHY.into()))
+}
+
+impl Clock for FakePorts {
+    fn now(&self) -> Moment {
+        Moment(1) + self.state().passed
+    }
+
+    fn unix(&self) -> u64 {
+        1_790_000_000
+    }
+}
+
+#[async_trait]
+impl Registry for FakePorts {
+    async fn read(&self, _: &str) -> Result<Vec<TableRow>, StoreError> {
+        Err(StoreError::Unavailable(WHY.into()))
+    }
+
+    async fn write(&self, _: &str, _: &RowWrite) -> Result<WriteOutcome, StoreError> {
+        Err(StoreError::Unavailable(WHY.into()))
+    }
+
+    async fn create_table(&self) -> Result<(), StoreError> {
+        Err(StoreError::Unavailable(WHY.into()))
+    }
+}
+
+#[async_trait]
+impl Service for FakePorts {
+    async fn state(&self) -> Process {
+        Process::Running { quarantined: false }
+    }
+
+    async fn start(&self, _: &StartEtcd) -> Result<(), ServiceError> {
+        Err(ServiceError(WHY.into()))
+    }
+
+    async fn stop(&self) -> Result<(), ServiceError> {
+        Err(ServiceError(WHY.into()))
+    }
+}
+
+#[async_trait]
+impl Machine for FakePorts {
+    async fn data(&self) -> MemberData {
+        let present = LogState::Present { cluster_id: ClusterId(7), member_id: MemberId(1) };
+        let log = if self.state().has_log { present } else { LogState::Missing };
+        MemberData { size: self.file().len() as u64, log, ..MemberData::empty(None) }
+    }
+
+    async fn last_index(&self) -> Option<u64> {
+        None
+    }
+
+    async fn database(&self) -> Option<MemberDatabase> {
+        None
+    }
+
+    async fn memory(&self) -> Result<PersistentState, MachineError> {
+        no_disk()
+    }
+
+    async fn write_fence_marker(&self, _: AttemptId) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn remove_fence_marker(&self, _: AttemptId) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn retire(&self, _: u64) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn remember_opened(&self, _: u64) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn remember_seat(&self, _: &str, _: SeatId) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn remember_table(&self, _: &str, _: TableState) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn remember_ran(&self, _: &MemberHost) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn take_prepared(&self, _: Digest, _: Digest) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn swap(&self, _: Digest, _: u64, _: u64) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn move_aside(&self, _: u64) -> Result<(), MachineError> {
+        no_disk()
+    }
+
+    async fn delete_abandoned(&self, _: Option<Digest>) -> Result<(), MachineError> {
+        Ok(())
+    }
+
+    async fn read_log(&self) -> Result<LogSummary, MachineError> {
+        no_disk()
+    }
+}
+
+/// The size of the data volume in bytes.
+const VOLUME: u64 = 10_000_000_000;
+
+/// A file that is read in one chunk. The flag is set once it was read.
+struct Whole(Vec<u8>, bool);
+
+#[async_trait]
+impl ChunkSource for Whole {
+    async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
+        into.extend_from_slice(if self.1 { &[] } else { &self.0 });
+        Ok(!std::mem::replace(&mut self.1, true))
+    }
+
+    fn size_and_digest(&self) -> SizeAndDigest {
+        moved(&self.0)
+    }
+}
+
+#[async_trait]
+impl Snapshots for FakePorts {
+    async fn tools(&self) -> Result<(), SnapshotError> {
+        no_tool()
+    }
+
+    async fn inspect(&self, _: &Path) -> Result<InspectedSnapshot, SnapshotError> {
+        tokio::task::yield_now().await; // so that an upload beside it ends first
+        let trailer_matches = !self.takes_fault(Fault::Damaged);
+        let revision = self.state().revision;
+        Ok(InspectedSnapshot { revision, total_keys: revision, trailer_matches, min_etcd: None })
+    }
+
+    async fn restore(
+        &self,
+        _: &VerifiedFile,
+        _: &str,
+        _: &Plan,
+        _: Digest,
+    ) -> Result<(), SnapshotError> {
+        no_tool()
+    }
+
+    async fn compare_restored(
+        &self,
+        _: &VerifiedFile,
+        _: &Plan,
+        _: Digest,
+    ) -> Result<RestoredMember, SnapshotError> {
+        no_tool()
+    }
+
+    async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {
+        std::fs::write(file, self.file()).map_err(|e| SnapshotError::Failed(e.to_string()))?;
+        Ok(SalvagedData {
+            last: EntryId { term: 1, index: self.state().revision },
+            committed: true,
+        })
+    }
+
+    async fn salvage_database(&self, _: &Path, _: u64) -> Result<(), SnapshotError> {
+        no_tool()
+    }
+
+    async fn open_copy(&self) -> Result<(), SnapshotError> {
+        no_tool()
+    }
+
+    async fn rehearse(
+        &self,
+        _: &Path,
+        _: &RecordedContent,
+    ) -> Result<RehearsalResult, SnapshotError> {
+        no_tool()
+    }
+
+    async fn read_chunks(&self, file: &Path) -> Result<Box<dyn ChunkSource>, SnapshotError> {
+        let bytes = std::fs::read(file).map_err(|e| SnapshotError::Failed(e.to_string()))?;
+        Ok(Box::new(Whole(bytes, false)))
+    }
+
+    fn free_space(&self) -> Option<u64> {
+        self.state().room
+    }
+
+    fn volume_size(&self) -> Option<u64> {
+        Some(VOLUME)
+    }
+
+    fn scratch(&self) -> PathBuf {
+        self.scratch.path().to_owned()
+    }
+
+    async fn clear_scratch(&self) -> Result<(), SnapshotError> {
+        no_tool()
+    }
+}

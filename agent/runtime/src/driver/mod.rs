@@ -1,0 +1,62 @@
+//! Performs the effects that the coordinator asks for, each through a port, and reports the outcome. It
+//! decides nothing: no file here judges whether a member is healthy.
+//!
+//! `run` is the agent's loop. `perform` picks the function for an effect and limits how long it may take. After
+//! that time the outcome is unknown, and is reported as `FailureKind::Unavailable`. `effect_runner` performs single
+//! effects without the loop. `reporting`, `events` and `history` are for operators, and `background` runs beside the
+//! loop.
+
+pub mod store_probe;
+pub mod lock;
+pub mod perform;
+pub(crate) mod executor;
+pub(crate) mod failures;
+mod table;
+mod objects;
+mod node;
+mod listing;
+pub mod alarms;
+pub mod snapshot;
+mod history;
+pub mod messages;
+pub mod run;
+pub mod stopped_node;
+mod crashes;
+mod events;
+mod reporting;
+pub mod background;
+mod reason_log;
+mod unused_seats;
+pub mod effect_runner;
+#[cfg(test)]
+mod save_tests;
+#[cfg(test)]
+mod foreign_object_tests;
+#[cfg(test)]
+mod listing_tests;
+#[cfg(test)]
+pub(crate) mod fakes;
+
+pub use crate::driver::snapshot::foreign_file::{CopiedFile, ForeignFile};
+pub use crate::driver::snapshot::{SnapshotOrigin, store::StoredData};
+
+pub use crate::driver::executor::Executor;
+pub use crate::driver::executor::{NodeConfig, Ports};
+pub use crate::driver::failures::store_failed;
+
+use crate::driver::failures::disk_failed;
+use protocol::{event::Failure, manifest::Manifest, registry::ObjectRef};
+
+/// Downloads the file of a snapshot as a restore does. Only tests call it.
+///
+/// # Errors
+/// Why it can't be restored.
+pub async fn download_snapshot_file(
+    ports: Ports,
+    site: NodeConfig,
+    manifest: &Manifest,
+) -> Result<Vec<u8>, Failure> {
+    let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
+    let file = Executor::new(ports, site).fetch(&manifest.uid, &object_ref, manifest.size).await?;
+    std::fs::read(file.verified.path()).map_err(|error| disk_failed(&error, "reading the file"))
+}

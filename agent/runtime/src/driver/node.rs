@@ -1,0 +1,176 @@
+//! Performs the effects on this machine (observe, stop, start, fence markers, data directory) and on etcd's
+//! member list.
+
+use crate::driver::{
+    alarms::disarm,
+    executor::{Executor, PendingCheck},
+    failures::{EffectResult, unavailable},
+};
+use agent_ports::etcd::MemberEndpoint;
+use futures_util::future::join_all;
+use protocol::{
+    boot::{StartDecision, permitted},
+    cluster::ClusterId,
+    effect::{EtcdEffect, MachineEffect, StartEtcd},
+    event::{Failure, FailureKind, Outcome},
+    observation::{ContentCheck, NodeObservation, ProbeResult, Process},
+};
+use std::{sync::Arc, time::Duration};
+
+/// How long an observation waits for the content check that runs beside it. Most checks take less.
+const CHECK_WAIT: Duration = Duration::from_millis(500);
+
+impl Executor {
+    pub(super) async fn observe(&self, check_at: Option<u64>) -> EffectResult {
+        let mut process = self.ports.service.state().await;
+        let mut etcd = match process {
+            Process::Stopped | Process::StoppedByOperator => ProbeResult::NoAnswer,
+            Process::Running { .. } | Process::Unknown => {
+                self.ports.etcd.probe(&self.endpoint().await).await
+            }
+        };
+        if matches!(etcd, ProbeResult::Refused { .. }) {
+            // an etcd that is ending closes the connection, which looks like a refusal
+            process = self.ports.service.state().await;
+        }
+        if let ProbeResult::Status(status) = &mut etcd
+            && !status.alarms.is_empty()
+            && status.quota.is_none()
+        {
+            status.quota = self.ports.service.quota().await;
+        }
+        if let (ProbeResult::Status(status), Some(revision)) = (&mut etcd, check_at) {
+            status.check = self.content_check(status.cluster_id, revision).await;
+        }
+        let memory = self.ports.machine.memory().await?;
+        let mut data = self.ports.machine.data().await;
+        if process.is_stopped() {
+            data.last_index = self.ports.machine.last_index().await;
+            data.database = self.ports.machine.database().await;
+        }
+        let conflict = self.ports.service.conflict().await;
+        let etcd_error = match process {
+            Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
+            Process::Running { .. } | Process::StoppedByOperator => None,
+        };
+        Ok(Outcome::Observed(NodeObservation {
+            process,
+            etcd,
+            data: data.into(),
+            persistent_state: memory.into(),
+            conflict,
+            versions: self.ports.service.versions().await,
+            etcd_error,
+        }))
+    }
+
+    /// The content of the own member at a revision, once it is known. HashKV reads the whole database and may
+    /// take longer than an observation, so it runs in a task of its own, and a later observation gets the
+    /// result.
+    async fn content_check(&self, cluster: ClusterId, revision: u64) -> Option<ContentCheck> {
+        let mut latest = self.check.lock().await;
+        if latest
+            .as_ref()
+            .is_none_or(|latest| (latest.cluster, latest.revision) != (cluster, revision))
+        {
+            let (etcd, endpoint) = (Arc::clone(&self.ports.etcd), self.endpoint().await);
+            let task = tokio::spawn(async move { etcd.check(&endpoint, revision).await.ok() });
+            *latest = Some(PendingCheck { cluster, revision, task, found: None });
+        }
+        let pending = latest.as_mut()?;
+        if pending.found.is_none()
+            && let Ok(ended) = tokio::time::timeout(CHECK_WAIT, &mut pending.task).await
+        {
+            pending.found = ended.ok().flatten();
+        }
+        let found = pending.found;
+        if found.is_none() && pending.task.is_finished() {
+            *latest = None; // it failed, so the next observation starts another
+        }
+        found
+    }
+
+    /// Performs an effect of the machine lane.
+    pub(super) async fn change_machine(&self, effect: &MachineEffect) -> EffectResult {
+        let (machine, service) = (&self.ports.machine, &self.ports.service);
+        match effect {
+            MachineEffect::Stop => service.stop().await.map_err(unavailable)?,
+            MachineEffect::Start(start) => {
+                self.cache.forget().await; // etcd may need the space
+                self.check_start_allowed(start).await?;
+                service.start(start).await.map_err(unavailable)?;
+            }
+            MachineEffect::WriteFenceMarker(marker) => machine.write_fence_marker(*marker).await?,
+            MachineEffect::RemoveFenceMarker(marker) => {
+                machine.remove_fence_marker(*marker).await?
+            }
+            MachineEffect::Retire(inc) => machine.retire(*inc).await?,
+            MachineEffect::StoreOpened(inc) => machine.remember_opened(*inc).await?,
+            MachineEffect::StoreSeat(uid, seat_id) => machine.remember_seat(uid, *seat_id).await?,
+            MachineEffect::StoreRan(ran) => machine.remember_ran(ran).await?,
+            MachineEffect::TakePrepared { draft, plan } => {
+                machine.take_prepared(*draft, *plan).await?
+            }
+            MachineEffect::Swap { plan, digest, old_inc } => {
+                machine.swap(*digest, plan.inc, *old_inc).await?
+            }
+            MachineEffect::MoveAside { inc } => machine.move_aside(*inc).await?,
+            MachineEffect::ReadLog => return Ok(Outcome::Log(machine.read_log().await?)),
+        }
+        Ok(Outcome::Ok)
+    }
+
+    /// Checks again whether a new member may start on an empty data directory: the data volume may have been
+    /// unmounted since the coordinator decided. Under systemd the gate checks the same; without systemd there
+    /// is no gate.
+    async fn check_start_allowed(&self, start: &StartEtcd) -> Result<(), Failure> {
+        if start.join.is_none() {
+            return Ok(());
+        }
+        let machine = &self.ports.machine;
+        let (data, memory) = (machine.data().await, machine.memory().await?);
+        match permitted(&self.config.instance, &data, &memory, start) {
+            StartDecision::Start(_) => Ok(()),
+            StartDecision::Pending(text)
+            | StartDecision::Fenced(text)
+            | StartDecision::Unknown(text) => {
+                Err(Failure { kind: FailureKind::Bad, text }) // `Bad`: it is certain that etcd was not started
+            }
+        }
+    }
+
+    /// Performs an effect of the etcd lane through the own member.
+    pub(super) async fn change_etcd(&self, effect: &EtcdEffect) -> EffectResult {
+        let (etcd, endpoint) = (&self.ports.etcd, self.endpoint().await);
+        match effect {
+            EtcdEffect::ListMembers => {
+                Ok(Outcome::Members(etcd.members(&endpoint).await.map_err(unavailable)?))
+            }
+            EtcdEffect::Ping(urls) => {
+                let ask =
+                    async |url: &String| etcd.probe(&MemberEndpoint::Client(url.clone())).await;
+                let answers = join_all(urls.iter().map(ask)).await;
+                Ok(Outcome::Answering(
+                    answers
+                        .iter()
+                        .filter(|answer| matches!(answer, ProbeResult::Status(_)))
+                        .count(),
+                ))
+            }
+            EtcdEffect::RemoveMember(id) => {
+                etcd.remove(&endpoint, *id).await.map(|()| Outcome::Ok).map_err(unavailable)
+            }
+            EtcdEffect::AddLearner { peer_url } => etcd
+                .add_learner(&endpoint, peer_url)
+                .await
+                .map(Outcome::LearnerAdded)
+                .map_err(unavailable),
+            EtcdEffect::Promote(id) => {
+                etcd.promote(&endpoint, *id).await.map(|()| Outcome::Ok).map_err(unavailable)
+            }
+            EtcdEffect::Disarm { alarms, same_as } => {
+                disarm(&**etcd, &endpoint, alarms, same_as).await.map(|()| Outcome::Ok)
+            }
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Performs one effect and returns its outcome.
+//!
+//! Each effect has a time limit. If it takes longer, the outcome is `Unavailable`, which means unknown:
+//! the coordinator observes again. Effects are idempotent, so performing one twice costs only time.
+
+use crate::driver::{
+    executor::Executor,
+    failures::{EffectResult, unavailable},
+};
+use protocol::{
+    cluster::{Instance, SeatId},
+    effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
+    event::Outcome,
+    registry::RecordChange,
+};
+use std::time::Duration;
+
+/// The cluster and the seat that effects are performed for, as far as they are known.
+#[derive(Clone, Debug, Default)]
+pub struct EffectContext {
+    /// The cluster's uid.
+    pub uid: Option<String>,
+    /// The seat of this agent.
+    pub seat_id: Option<SeatId>,
+}
+
+/// The lowest rate, in bytes per second, at which a snapshot is saved, downloaded or restored. The smallest EC2
+/// instances are guaranteed four times as much (t4g.nano: 32 Mbit/s). Each try begins with the first byte, so
+/// with a fixed time limit a large snapshot could never be saved or restored.
+const LOWEST_RATE: u64 = 1_000_000;
+
+/// How long an effect that moves `size` bytes may take. These limits are above those of the ports.
+const fn deadline(lane: Lane, size: u64) -> Duration {
+    let seconds = match lane {
+        Lane::LockTable | Lane::Votes | Lane::Etcd | Lane::Cloud => 15,
+        Lane::Observe => 10,
+        Lane::Machine => 60,
+        Lane::Data | Lane::Draft => 1800,
+    };
+    Duration::from_secs(seconds + size / LOWEST_RATE)
+}
+
+/// The size of the snapshot or database that an effect moves.
+#[expect(clippy::wildcard_enum_match_arm, reason = "`dispatch` names every effect once")]
+async fn size_of_data(executor: &Executor, effect: &Effect) -> u64 {
+    match effect {
+        Effect::Data(DataEffect::Verify(source)) => source.size,
+        Effect::Data(DataEffect::Restore(plan, _)) | Effect::Draft(DraftEffect::Prepare(plan)) => {
+            plan.source.size
+        }
+        Effect::Data(
+            DataEffect::Save(_)
+            | DataEffect::SalvageCopy { .. }
+            | DataEffect::SalvageRunning { .. }
+            | DataEffect::OpenCopy,
+        ) => {
+            let data = executor.ports.machine.data();
+            let data = tokio::time::timeout(deadline(Lane::Observe, 0), data).await;
+            data.map_or(0, |data| data.size)
+        }
+        _ => 0,
+    }
+}
+
+/// Performs `effect` within its time limit.
+pub async fn perform(executor: &Executor, context: &EffectContext, effect: &Effect) -> Outcome {
+    let bound = deadline(effect.lane(), size_of_data(executor, effect).await);
+    let done = tokio::time::timeout(bound, dispatch(executor, context, effect)).await;
+    let done = done
+        .unwrap_or_else(|_| Err(unavailable(format!("no answer within {} s", bound.as_secs()))));
+    done.unwrap_or_else(|failure| {
+        // effects of the other lanes write at most to the root disk, and the advice is about the disk of
+        // etcd's data
+        let is_data = matches!(effect.lane(), Lane::Data | Lane::Draft);
+        let failure = if is_data { executor.with_advice(failure) } else { failure };
+        tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
+        Outcome::Failed(failure)
+    })
+}
+
+async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect) -> EffectResult {
+    let uid = uid_of(effect).or(context.uid.as_deref()).unwrap_or_default().to_owned();
+    match effect {
+        Effect::Table(effect) => match effect {
+            TableEffect::ProbeStores => executor.probe_stores().await,
+            TableEffect::Discover => executor.discover(context.uid.as_deref()).await,
+            TableEffect::CreateCluster(cluster) => executor.create_cluster(cluster).await,
+            TableEffect::ReadRecords => executor.read_registry(&uid).await,
+            TableEffect::Write(change) => executor.write(&uid, change).await,
+        },
+        Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_deref()).await,
+        Effect::Observe { check_at } => executor.observe(*check_at).await,
+        Effect::Machine(effect) => executor.change_machine(effect).await,
+        Effect::Data(effect) => match effect {
+            DataEffect::FetchPlan(object_ref) => executor.fetch_plan(&uid, object_ref).await,
+            DataEffect::PutPlan(plan) => executor.put_plan(&uid, plan).await,
+            DataEffect::Restore(plan, digest) => executor.restore(&uid, plan, *digest).await,
+            DataEffect::Save(save) => executor.save(&uid, seat(context)?, save).await,
+            DataEffect::SalvageCopy { inc, cluster_id } => {
+                executor.salvage(&uid, seat(context)?, *inc, *cluster_id).await
+            }
+            DataEffect::SalvageRunning { inc, cluster_id } => {
+                executor.salvage_running(&uid, seat(context)?, *inc, *cluster_id).await
+            }
+            DataEffect::OpenCopy => executor.open_copy().await,
+            DataEffect::ReadCatalogue { inc, pointers } => {
+                executor.read_catalogue(&uid, *inc, pointers).await
+            }
+            DataEffect::Verify(source) => executor.verify(&uid, source).await,
+        },
+        Effect::Draft(DraftEffect::Prepare(draft)) => executor.prepare(&uid, draft).await,
+        Effect::Draft(DraftEffect::Discard { keep }) => executor.discard(*keep).await,
+        Effect::Etcd(effect) => executor.change_etcd(effect).await,
+        Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,
+    }
+}
+
+impl Executor {
+    async fn ask_cloud(&self, machines: &[Instance]) -> EffectResult {
+        let Some(cloud) = &self.ports.cloud else {
+            return Err(unavailable(
+                "no cloud API is known for this machine, so machines can't be looked up",
+            ));
+        };
+        let states = cloud.instance_states(&self.config.instance, machines).await;
+        states.map(Outcome::InstanceStates).map_err(unavailable)
+    }
+}
+
+/// The first cluster record is written under a uid that the agent does not have yet.
+fn uid_of(effect: &Effect) -> Option<&str> {
+    let Effect::Table(TableEffect::Write(change)) = effect else { return None };
+    match &*change.record {
+        RecordChange::Ctrl { after, .. } => Some(&after.uid),
+        RecordChange::Seat { .. } | RecordChange::Save { .. } => None,
+    }
+}
+
+fn seat(context: &EffectContext) -> Result<SeatId, protocol::event::Failure> {
+    context.seat_id.ok_or_else(|| unavailable("this agent has no seat in the cluster yet"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::fakes::FakePorts;
+    use protocol::{
+        cluster::{ClusterId, Digest},
+        effect::SaveRequest,
+        manifest::SnapshotTrigger,
+        plan::Plan,
+        registry::RestoreSource,
+    };
+
+    /// Each try begins with the first byte.
+    #[tokio::test]
+    async fn the_time_limit_grows_with_the_size_of_the_data() {
+        let executor = FakePorts::new(1000).executor(); // pages of 4 KiB
+        let source = RestoreSource { size: 4_096_000, ..RestoreSource::empty() };
+        let plan = Plan {
+            uid: "u".into(),
+            inc: 2,
+            attempt: 1,
+            epoch: 1,
+            token: "u-2".into(),
+            seats: Vec::new(),
+            source: source.clone(),
+            fallbacks: Vec::new(),
+            loss: 0,
+            because: "a test".into(),
+        };
+        for effect in [
+            Effect::Data(DataEffect::Verify(source)),
+            Effect::Data(DataEffect::Restore(Box::new(plan), Digest::of(b"plan"))),
+            Effect::Data(DataEffect::Save(Box::new(SaveRequest::whole(SnapshotTrigger::Timer, 1)))),
+            Effect::Data(DataEffect::SalvageCopy { inc: 1, cluster_id: ClusterId(1) }),
+            Effect::Data(DataEffect::OpenCopy),
+        ] {
+            assert_eq!(size_of_data(&executor, &effect).await, 4_096_000, "{}", effect.name());
+        }
+        assert!(deadline(Lane::Data, 8 << 30) > Duration::from_hours(2));
+    }
+}

@@ -1,0 +1,405 @@
+//! The agent's loop: it waits for an event, lets the coordinator decide, and starts the effects that it asks
+//! for.
+
+use super::{
+    crashes::CrashCounter,
+    events,
+    messages::{AgentMessage, AgentView},
+    perform::{EffectContext, perform},
+    reason_log::ReasonLog,
+    reporting::Reporter,
+};
+use crate::{
+    driver::executor::{Executor, NodeConfig, Ports},
+    report::{
+        cost::{RequestCounter, RequestWindow},
+        history::{EventKind, HistoryEvent},
+        node::NodeReport,
+        overview::{OverviewDocument, OverviewSources, agent_reports},
+    },
+};
+use agent_ports::watchdog::Watchdog;
+use protocol::{
+    cluster::SeatId,
+    coordinator::{
+        BackupState, ClusterStatus, CommandReply, Coordinator, Outlook, Policy, RequestedEffect,
+        Turn,
+    },
+    effect::{Effect, Lane, MachineEffect},
+    event::{Event, Outcome, Ticket},
+    observation::Identity,
+    reason::{Reason, ReasonCode},
+    registry::WriteOutcome,
+    skew,
+    time::{Moment, Span},
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use tokio::{
+    sync::{mpsc, oneshot},
+    task::JoinSet,
+};
+
+struct EffectAnswer {
+    lane: Lane,
+    asked: Moment,
+    outcome: Outcome,
+    is_start: bool,
+}
+
+/// One agent: its coordinator, and the effects that run for it.
+pub struct Agent {
+    core: Coordinator,
+    executor: Executor,
+    identity: Identity,
+    reasons: Vec<Reason>,
+    reporter: Reporter,
+    /// How often the lock table is read.
+    poll: Span,
+    /// It reads and reports, and has no member.
+    observes: bool,
+    /// Where the reply to each open command goes, and its event if it is accepted.
+    reply_senders: BTreeMap<Ticket, (oneshot::Sender<CommandReply>, Option<HistoryEvent>)>,
+    last_ticket: u64,
+    reason_log: ReasonLog,
+    answers: (mpsc::Sender<EffectAnswer>, mpsc::Receiver<EffectAnswer>),
+    /// Running effects. They are aborted when the agent ends.
+    effects: JoinSet<()>,
+    /// Ends the latest effect of each lane early.
+    cancellers: BTreeMap<Lane, oneshot::Sender<()>>,
+    /// Notified after each turn.
+    watchdog: Option<Arc<dyn Watchdog>>,
+    /// Its requests to the stores, if they are counted.
+    requests: Option<RequestWindow>,
+    /// The systemd unit of its etcd.
+    unit: Option<String>,
+    backup: BackupState,
+    started: Moment,
+    crashes: CrashCounter,
+}
+
+impl Agent {
+    /// An agent that has not observed anything yet.
+    pub fn new(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
+        let poll = policy.timers.poll;
+        let mut agent =
+            Self::with(Coordinator::new(policy, identity.clone()), poll, identity, ports, config);
+        agent.executor.records_table_state = true;
+        agent
+    }
+
+    /// For commands on a machine where no agent runs: it reads, reports, and stores an operator's request,
+    /// but never acts on the cluster.
+    pub fn observer(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
+        let (poll, core) = (policy.timers.poll, Coordinator::observer(policy, identity.clone()));
+        Self { observes: true, ..Self::with(core, poll, identity, ports, config) }
+    }
+
+    fn with(
+        core: Coordinator,
+        poll: Span,
+        identity: Identity,
+        ports: Ports,
+        config: NodeConfig,
+    ) -> Self {
+        let executor = Executor::new(ports, config);
+        Self {
+            started: executor.ports.clock.now(),
+            core,
+            executor,
+            identity,
+            reasons: Vec::new(),
+            reporter: Reporter::default(),
+            poll,
+            observes: false,
+            reply_senders: BTreeMap::new(),
+            last_ticket: 0,
+            reason_log: ReasonLog::default(),
+            answers: mpsc::channel(64),
+            effects: JoinSet::new(),
+            cancellers: BTreeMap::new(),
+            watchdog: None,
+            requests: None,
+            unit: None,
+            crashes: CrashCounter::default(),
+            backup: BackupState::default(),
+        }
+    }
+
+    /// Notifies this watchdog after each turn.
+    pub fn with_watchdog(self, watchdog: Arc<dyn Watchdog>) -> Self {
+        Self { watchdog: Some(watchdog), ..self }
+    }
+
+    /// Reports the requests that this counter counts.
+    pub fn with_request_counter(self, counter: RequestCounter) -> Self {
+        Self { requests: Some(RequestWindow::new(counter)), ..self }
+    }
+
+    /// Names etcd's unit in the commands that it suggests.
+    pub fn with_unit(self, unit: Option<String>) -> Self {
+        Self { unit, ..self }
+    }
+
+    /// An executor that shares this agent's reports and events.
+    pub fn executor(&self) -> Executor {
+        self.executor.clone()
+    }
+
+    /// Runs until `stop` is sent. etcd keeps running afterwards.
+    pub async fn run(
+        mut self,
+        mut messages: mpsc::Receiver<AgentMessage>,
+        mut stop: oneshot::Receiver<()>,
+    ) {
+        let mut turn = self.core.handle(self.now(), Event::Tick);
+        loop {
+            self.stop_if_held().await;
+            self.process(&turn);
+            if let Some(watchdog) = &self.watchdog {
+                watchdog.keep_alive();
+            }
+            let rest = Duration::from_millis(turn.wake_at.since(self.now()).0.max(1));
+            let event = tokio::select! {
+                biased;
+                _ = &mut stop => return,
+                Some(answer) = self.answers.1.recv() => {
+                    self.count_crashes(&answer);
+                    Event::Done { lane: answer.lane, asked: answer.asked, outcome: answer.outcome }
+                }
+                Some(message) = messages.recv() => {
+                    turn = self.answer_message(message);
+                    continue;
+                }
+                () = tokio::time::sleep(rest) => Event::Tick,
+            };
+            turn = self.core.handle(self.now(), event);
+        }
+    }
+
+    fn now(&self) -> Moment {
+        self.executor.ports.clock.now()
+    }
+
+    /// Logs the reasons of a turn, sends the replies to commands, and starts the effects.
+    fn process(&mut self, turn: &Turn) {
+        self.log_reasons(&turn.reasons);
+        for (ticket, reply) in &turn.replies {
+            if let Some((sender, event)) = self.reply_senders.remove(ticket) {
+                if let Some(event) = event.filter(|_| matches!(reply, CommandReply::Accepted(_))) {
+                    self.executor.reports.lock().record(event);
+                }
+                drop(sender.send(reply.clone())); // nobody may wait for it any more
+            }
+        }
+        for canceller in turn.cancelled.iter().filter_map(|lane| self.cancellers.remove(lane)) {
+            canceller.send(()).ok(); // the effect may have ended just now
+        }
+        let status = self.core.status(self.now()).ok();
+        let seat_id = status.as_ref().and_then(|status| self.seat_in(status));
+        let context = EffectContext { uid: self.core.uid().map(ToOwned::to_owned), seat_id };
+        for RequestedEffect { effect, reason } in &turn.effects {
+            if matches!(effect, Effect::ExchangeVotes(Some(_))) {
+                let outlook = self.core.outlook(self.now()).ok();
+                let report = self.report(status.as_ref().zip(outlook.as_ref()));
+                self.executor.reports.lock().own = Some(report);
+            }
+            let event = status.as_ref().zip(reason.as_ref()).and_then(|(status, reason)| {
+                let event =
+                    self.event(status, &self.identity.name, events::of_effect(effect, reason)?);
+                Some(HistoryEvent { code: Some(reason.code.name().into()), ..event })
+            });
+            self.start_effect(effect.clone(), context.clone(), event);
+        }
+    }
+
+    fn count_crashes(&mut self, answer: &EffectAnswer) {
+        if answer.is_start && answer.outcome == Outcome::Ok {
+            self.crashes.started(self.now());
+        }
+        if let Outcome::Observed(seen) = &answer.outcome
+            && let Some(text) =
+                self.crashes.observed(answer.asked, seen.process, seen.etcd_error.as_deref())
+            && let Ok(status) = self.core.status(self.now())
+        {
+            let event = self.event(&status, &self.identity.name, (EventKind::Crashes, text));
+            self.executor.reports.lock().record(event);
+        }
+    }
+
+    fn seat_in(&self, status: &ClusterStatus) -> Option<SeatId> {
+        let mut members = status.members.iter();
+        members.find(|member| member.name == self.identity.name).map(|member| member.seat_id)
+    }
+
+    fn event(
+        &self,
+        status: &ClusterStatus,
+        by: &str,
+        (kind, text): (EventKind, String),
+    ) -> HistoryEvent {
+        events::event(status, kind, by, text, self.executor.ports.clock.unix())
+    }
+
+    /// Starts an effect. If it succeeds, `event` goes into the history.
+    fn start_effect(
+        &mut self,
+        effect: Effect,
+        context: EffectContext,
+        event: Option<HistoryEvent>,
+    ) {
+        let (executor, answers, asked) =
+            (self.executor.clone(), self.answers.0.clone(), self.now());
+        while self.effects.try_join_next().is_some() {} // their outcomes came through the channel
+        let (canceller, cancelled) = oneshot::channel();
+        self.cancellers.insert(effect.lane(), canceller);
+        if effect == Effect::Machine(MachineEffect::Stop) {
+            self.crashes.stopping();
+        }
+        let is_start = matches!(effect, Effect::Machine(MachineEffect::Start(_)));
+        self.effects.spawn(async move {
+            tracing::debug!(effect = effect.name(), "begins");
+            let outcome = tokio::select! {
+                biased;
+                Ok(()) = cancelled => Outcome::Cancelled,
+                outcome = perform(&executor, &context, &effect) => outcome,
+            };
+            let is_refused = matches!(outcome, Outcome::Written(it) if it != WriteOutcome::Applied);
+            if let Some(event) = event.filter(|_| {
+                !is_refused && !matches!(outcome, Outcome::Failed(_) | Outcome::Cancelled)
+            }) {
+                executor.reports.lock().record(event);
+            }
+            // this fails only if the agent is ending
+            drop(
+                answers.send(EffectAnswer { lane: effect.lane(), asked, outcome, is_start }).await,
+            );
+        });
+    }
+
+    /// The report of this process at this moment.
+    fn report(&mut self, seen: Option<(&ClusterStatus, &Outlook)>) -> NodeReport {
+        let seat_id = seen.and_then(|(status, _)| self.seat_in(status));
+        let report =
+            self.reporter.report(seen, seat_id, &self.reasons, self.executor.ports.clock.unix());
+        let now = self.now();
+        let progress = self.executor.progress.read(now);
+        let requests = self.requests.as_mut().and_then(|window| window.report(now));
+        let shared = self.executor.reports.lock();
+        let earlier = shared.read.values().map(|report| &report.backup).chain([&self.backup]);
+        if let Some(backup) =
+            self.core.backup_state(now, report.written, earlier.cloned().collect())
+        {
+            self.backup = backup;
+        }
+        NodeReport {
+            unit: self.unit.clone(),
+            backup: self.backup.clone(),
+            decided: shared.decided.clone(),
+            disk: shared.disk.clone(),
+            progress,
+            requests,
+            ..report
+        }
+    }
+
+    fn view(&mut self) -> AgentView {
+        let (status, outlook) = (self.core.status(self.now()), self.core.outlook(self.now()).ok());
+        let own = self.report(status.as_ref().ok().zip(outlook.as_ref()));
+        let shared = self.executor.reports.lock();
+        let overview = match (&status, &outlook) {
+            (Ok(status), Some(outlook)) => {
+                let own = (self.seat_in(status).filter(|_| !self.observes), &own);
+                Some(OverviewSources { status, outlook, reports: &shared.read, own }.overview())
+            }
+            (Ok(_), None) => None,
+            (Err(why), _) => Some(OverviewDocument::unknown(why, &own)),
+        };
+        let members = status.as_ref().map_or(&[][..], |status| &status.members);
+        let reports =
+            agent_reports(members, &shared.read, (&self.identity.name, &own), self.observes);
+        let now = self.now();
+        let mut overview = overview.map(|it| it.with_advice(&self.core.advice(now, &reports)));
+        if self.core.is_starting(now, now.since(self.started)) {
+            overview.iter_mut().for_each(OverviewDocument::mark_starting);
+        }
+        let (unpruned_since, unsaved_since) = (shared.unpruned_since, shared.unsaved_since);
+        AgentView {
+            status,
+            reasons: self.reasons.clone(),
+            outlook,
+            overview,
+            unpruned_since,
+            unsaved_since,
+        }
+    }
+
+    /// Logs the reasons that are worth a line. `Blind` is left out: it only tells that a read is
+    /// under way.
+    fn log_reasons(&mut self, reasons: &[Reason]) {
+        let mut shown: Vec<Reason> =
+            reasons.iter().filter(|reason| reason.code != ReasonCode::Blind).cloned().collect();
+        match skew::clock_reason(self.executor.ports.clock.ahead()) {
+            // so that it is logged again if the clock is wrong again
+            None => self.reason_log.forget(ReasonCode::ClockWrong),
+            Some(_) if shown.is_empty() => {}
+            Some(reason) => shown.push(reason),
+        }
+        if !shown.is_empty() {
+            shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
+            shown.extend(self.core.findings(self.now()));
+            shown.sort_by_key(|reason| !reason.code.needs_operator());
+        }
+        for reason in self.reason_log.add(&shown, self.now()) {
+            tracing::info!(reason = reason.code.name(), "{}", reason.text);
+        }
+        if !shown.is_empty() {
+            self.reporter.take_reasons(&shown, self.now(), self.poll);
+            self.reasons = shown;
+        }
+    }
+
+    fn answer_message(&mut self, message: AgentMessage) -> Turn {
+        match message {
+            AgentMessage::Status(reply) => {
+                drop(reply.send(self.view())); // nobody may wait for it any more
+                self.core.handle(self.now(), Event::Tick)
+            }
+            AgentMessage::Preview(request, min_etcd, reply) => {
+                drop(reply.send(self.core.preview(self.now(), &request, min_etcd)));
+                self.core.handle(self.now(), Event::Tick)
+            }
+            AgentMessage::Command(command, by, reply) => {
+                let event = self.core.status(self.now()).ok().and_then(|status| {
+                    let event = self.event(&status, &by, events::of_command(&command, &status)?);
+                    Some(HistoryEvent { code: Some(command.name().into()), ..event })
+                });
+                self.last_ticket += 1;
+                let ticket = Ticket(self.last_ticket);
+                self.reply_senders.insert(ticket, (reply, event));
+                self.core.handle(self.now(), Event::Operator(ticket, command))
+            }
+        }
+    }
+
+    /// For drills: if this agent leads an attempt in the phase that `REQUORUM_HOLD` names, it stops here
+    /// before it acts in that phase, until the drill writes `continue` to the file `hold`.
+    async fn stop_if_held(&self) {
+        let Some(point) = &self.executor.config.hold else { return };
+        let Ok(status) = self.core.status(self.now()) else { return };
+        // the founding of a cluster passes the same phases, but is no attempt
+        if status.leading && status.attempt > 0 && status.phase.name() == point {
+            let file = self.executor.config.state_dir.join("hold");
+            let is_released = || std::fs::read(&file).is_ok_and(|text| text == b"continue\n");
+            if is_released() {
+                return;
+            }
+            if let Err(error) = std::fs::write(&file, format!("hold {point}\n")) {
+                tracing::error!(%error, "can't write the file `hold`, which tells a drill that the agent has stopped");
+            }
+            tracing::warn!(point, "the agent stops in this phase, because REQUORUM_HOLD is set");
+            while !is_released() {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Reads what members hold at a snapshot's revision, so that the new snapshot can be judged
+//! (`protocol/src/snapshot_checks.rs`).
+//!
+//! If a member does not answer, or has no hash for that revision, its content counts as unknown and never as
+//! different.
+
+use crate::driver::executor::Executor;
+use agent_ports::etcd::{MemberEndpoint, StreamFacts};
+
+use protocol::{
+    effect::SaveRequest,
+    manifest::Manifest,
+    observation::ContentCheck,
+    snapshot_checks::{MemberContent, SnapshotContext},
+};
+use std::time::Duration;
+use tokio::{task::JoinSet, time::timeout};
+
+/// How long the peers may take. A frozen machine accepts a request and never answers, and no other snapshot
+/// is moved while a save runs.
+const PEERS_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What is known of members' content at a snapshot's revision.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotFacts {
+    pub(crate) live_keys: Option<u64>,
+    pub(crate) unleased_keys: Option<u64>,
+    /// The same for the snapshot that the incarnation was restored from.
+    pub(crate) source_unleased_keys: Option<u64>,
+    pub(crate) mine: Option<MemberContent>,
+    peers: Vec<MemberContent>,
+    corrupt: bool,
+}
+
+impl SnapshotFacts {
+    /// HashKV and the number of live keys, if both were read at this revision.
+    pub(crate) fn check(&self, revision: u64) -> Option<ContentCheck> {
+        let mine = self.mine.filter(|content| content.revision == revision)?;
+        Some(ContentCheck { revision, hash_kv: mine.hash_kv, live_keys: self.live_keys? })
+    }
+
+    pub(crate) fn context<'a>(
+        &'a self,
+        before: &'a [Manifest],
+        save: &'a SaveRequest,
+    ) -> SnapshotContext<'a> {
+        SnapshotContext {
+            before,
+            source_keys: save.source_keys,
+            source_unleased_keys: self.source_unleased_keys,
+            adopted: &save.adopted,
+            corrupt: self.corrupt,
+            mine: self.mine,
+            peers: &self.peers,
+        }
+    }
+}
+
+impl Executor {
+    /// Asks the member that gave the snapshot, right after the stream ended, and the peers of the request.
+    pub(crate) async fn read_content(
+        &self,
+        endpoint: &MemberEndpoint,
+        StreamFacts { revision, leased_keys, .. }: StreamFacts,
+        save: &SaveRequest,
+        database: u64,
+        corrupt: bool,
+    ) -> SnapshotFacts {
+        let mine = async {
+            let live_keys = self.ports.etcd.live_keys(endpoint, revision).await.ok();
+            if !save.hashes(database) {
+                return (live_keys, None);
+            }
+            (live_keys, self.content_of(endpoint, revision).await)
+        };
+        let peers = save.peers.as_deref().unwrap_or_default();
+        let others = timeout(PEERS_TIMEOUT, self.contents_of(peers, revision));
+        let ((live_keys, mine), peers) = tokio::join!(mine, others);
+        let unleased_keys = live_keys.and_then(|live| live.checked_sub(leased_keys?));
+        let peers = peers.unwrap_or_default();
+        SnapshotFacts { live_keys, unleased_keys, source_unleased_keys: None, mine, corrupt, peers }
+    }
+
+    /// The unleased keys of the incarnation's source, while it has no snapshot of its own to compare with. If the
+    /// manifest can't be read, all keys are compared.
+    pub(crate) async fn source_unleased_keys(
+        &self,
+        uid: &str,
+        save: &SaveRequest,
+        before: &[Manifest],
+    ) -> Option<u64> {
+        if before.iter().any(|manifest| manifest.doubt.is_none() && manifest.live_keys.is_some()) {
+            return None;
+        }
+        let key = self.keys(uid).under(save.source_manifest.as_ref()?);
+        self.manifest_at(&key).await.ok()??.unleased_keys
+    }
+
+    /// The content of those peers that answer. All are asked at the same time.
+    async fn contents_of(&self, peers: &[String], revision: u64) -> Vec<MemberContent> {
+        let mut asked = JoinSet::new();
+        for url in peers.iter().cloned() {
+            let executor = self.clone();
+            asked.spawn(async move {
+                executor.content_of(&MemberEndpoint::Client(url), revision).await
+            });
+        }
+        let mut contents = Vec::new();
+        while let Some(answer) = asked.join_next().await {
+            contents.extend(answer.ok().flatten());
+        }
+        contents
+    }
+
+    async fn content_of(&self, endpoint: &MemberEndpoint, revision: u64) -> Option<MemberContent> {
+        let (revision, compact, hash_kv) =
+            self.ports.etcd.hash_kv(endpoint, revision).await.ok()?;
+        Some(MemberContent { revision, compact, hash_kv })
+    }
+}

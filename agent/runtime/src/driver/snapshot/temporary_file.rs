@@ -1,0 +1,24 @@
+//! Files that are removed once nobody needs them.
+
+use agent_ports::snapshots::VerifiedFile;
+use std::path::PathBuf;
+
+/// A file that is removed when this value is dropped.
+pub struct TemporaryFile(pub PathBuf);
+
+impl Drop for TemporaryFile {
+    fn drop(&mut self) {
+        if let Err(error) = std::fs::remove_file(&self.0)
+            && error.kind() != std::io::ErrorKind::NotFound
+        {
+            tracing::warn!(file = %self.0.display(), %error, "a temporary file could not be removed");
+        }
+    }
+}
+
+/// The downloaded file of a snapshot. It is removed when this value is dropped.
+pub struct DownloadedSnapshot {
+    pub(super) _file: TemporaryFile,
+    /// The file and what its verification found.
+    pub verified: VerifiedFile,
+}

@@ -1,0 +1,211 @@
+//! The report that an agent attaches to its vote, under the name `report`: its reasons, what it expects to happen,
+//! and facts about its node.
+//!
+//! Agents of the first release ignore it and write none. A report that can't be read counts as none.
+
+use super::{cost::RequestReport, progress::ProgressDocument};
+use protocol::{
+    coordinator::BackupState,
+    limits::{BECAUSE_MAX, VOTE_BYTES},
+    manifest::Manifest,
+    reason::{Reason, ReasonCode},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+const FIELD: &str = "report";
+
+/// What one agent reports. Times are seconds since 1970, by the stores' clock.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeReport {
+    /// When it was made.
+    pub written: u64,
+    /// The state of the node's member.
+    pub state: String,
+    /// Since when the agent has seen that state.
+    pub since: u64,
+    /// Its etcd gives no answer at all.
+    pub is_mute: bool,
+    /// What the agent expects to happen.
+    pub forecast: Option<Forecast>,
+    /// Why it acts or waits.
+    pub reasons: Vec<ReasonDocument>,
+    /// The latest decision that it knows of.
+    pub decided: Option<DecisionDocument>,
+    /// The newest snapshot that it saved.
+    pub snapshot: Option<SnapshotDocument>,
+    /// Its long work.
+    pub progress: Option<ProgressDocument>,
+    /// Facts about its disk.
+    pub disk: DiskReport,
+    /// Its requests to the stores.
+    pub requests: Option<RequestReport>,
+    /// The systemd unit of its etcd.
+    pub unit: Option<String>,
+    /// Which writes are in a snapshot.
+    #[serde(with = "StoredBackupState")]
+    pub backup: BackupState,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "BackupState")]
+struct StoredBackupState {
+    inc: u64,
+    saved: Option<u64>,
+    unsaved: Vec<(u64, u64)>,
+}
+
+/// What an agent expects to happen. It holds only while the cluster is as the agent saw it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forecast {
+    /// The version of the cluster record, and the states of the cluster and of each member.
+    pub basis: String,
+    /// What the agents do.
+    pub next: NextDocument,
+    /// What an operator has to do for that. Only agents of earlier releases show it.
+    pub asks: Option<String>,
+    /// The quorum has been lost for the whole confirmation time.
+    pub is_lost_long: bool,
+}
+
+/// What the agents do next.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NextDocument {
+    /// Its fixed name, such as `begin-restore`.
+    pub step: String,
+    /// The same in words.
+    pub action: String,
+    /// When, if a timer decides that.
+    pub due: Option<u64>,
+    /// What follows the time in the sentence, such as `unless 2 members answer`.
+    pub condition: Option<String>,
+}
+
+/// A reason why an agent acts or waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReasonDocument {
+    /// The reason code; `docs/reference/reason-codes.md` explains them.
+    pub code: String,
+    /// The reason in one sentence.
+    pub text: String,
+    /// It ends only if an operator helps.
+    #[serde(default)]
+    pub needs_operator: bool,
+}
+
+impl From<&Reason> for ReasonDocument {
+    fn from(reason: &Reason) -> Self {
+        let needs_operator = reason.code.needs_operator();
+        Self { code: reason.code.name().into(), text: reason.text.to_string(), needs_operator }
+    }
+}
+
+impl ReasonDocument {
+    /// `None` for a code of a later release.
+    pub(crate) fn parse(&self) -> Option<Reason> {
+        Some(Reason::new(ReasonCode::parse(&self.code)?, self.text.clone()))
+    }
+}
+
+/// A decision of an agent, or an operator's command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DecisionDocument {
+    /// When it was made.
+    pub at: u64,
+    /// The version of the cluster record at that time.
+    pub version: u64,
+    /// The member whose agent made it, or the operator.
+    pub by: String,
+    /// What was decided, and why.
+    pub text: String,
+}
+
+/// A snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SnapshotDocument {
+    /// Key of its manifest.
+    pub key: String,
+    /// Its revision.
+    pub revision: u64,
+    /// Seconds since 1970, by the clock of the machine that saved it, or null.
+    #[serde(default)]
+    pub taken: Option<u64>,
+}
+
+impl From<&Manifest> for SnapshotDocument {
+    fn from(manifest: &Manifest) -> Self {
+        Self { key: manifest.key(), revision: manifest.revision, taken: manifest.taken }
+    }
+}
+
+/// Facts about a node's disk.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DiskReport {
+    /// Free bytes beside etcd's data.
+    pub free: Option<u64>,
+    /// When a snapshot was last rehearsed there.
+    pub rehearsed: Option<u64>,
+    /// Why that rehearsal failed.
+    pub rehearsal_failure: Option<String>,
+    /// The number of old members.
+    pub old_members: usize,
+    /// Their size in bytes.
+    pub old_bytes: u64,
+    /// When the next of them is removed.
+    pub old_due: Option<u64>,
+    /// Why one of them stays although its time is over.
+    pub old_kept: Option<String>,
+}
+
+/// Adds a report to an encoded vote. The vote must stay readable, so reasons are left out until it fits.
+pub(crate) fn attach(vote: Vec<u8>, mut report: NodeReport) -> Vec<u8> {
+    let Ok(mut fields) = serde_json::from_slice::<Map<String, Value>>(&vote) else { return vote };
+    let decided = report.decided.iter_mut().map(|decided| &mut decided.text);
+    let disk = report.disk.rehearsal_failure.iter_mut().chain(&mut report.disk.old_kept);
+    let reasons = report.reasons.iter_mut().map(|reason| &mut reason.text);
+    for text in reasons.chain(decided).chain(disk) {
+        text.truncate(text.floor_char_boundary(BECAUSE_MAX));
+    }
+    loop {
+        fields.insert(FIELD.into(), serde_json::json!(report));
+        match serde_json::to_vec(&fields) {
+            Ok(both) if both.len() <= VOTE_BYTES => return both,
+            Ok(_) if report.reasons.pop().is_some() => {}
+            Ok(_) | Err(_) => return vote,
+        }
+    }
+}
+
+/// The report in an encoded vote.
+pub(crate) fn detach(vote: &[u8]) -> Option<NodeReport> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(vote).ok()?;
+    serde_json::from_value(fields.remove(FIELD)?).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::wire::parse_vote;
+
+    const VOTE: &[u8] = include_bytes!("../../../../protocol/tests/golden/vote_v1_full.json");
+
+    #[test]
+    fn a_vote_stays_the_same_whatever_its_report_says() {
+        let reason = |text: &str| ReasonDocument {
+            code: "UNABLE".into(),
+            text: text.into(),
+            needs_operator: false,
+        };
+        let long = reason(&"\u{0}é".repeat(100_000));
+        for (reasons, kept) in [(vec![reason("short")], 1..=1), (vec![long; 50], 1..=10)] {
+            let report = NodeReport { written: 7, reasons, ..NodeReport::default() };
+            let both = attach(VOTE.to_vec(), report);
+            assert_eq!(parse_vote(&both), parse_vote(VOTE));
+            assert!(kept.contains(&detach(&both).expect("a report").reasons.len()));
+        }
+        assert_eq!(detach(VOTE), None, "an agent of the first release wrote it");
+        assert_eq!(detach(br#"{"report":{"written":"soon"}}"#), None);
+    }
+}

@@ -1,0 +1,56 @@
+//! Writes times and sizes for people.
+
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+/// A length of time such as `42s`, `4m12s`, `1h05m` or `3d04h`.
+pub fn duration(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{}d{:02}h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+/// How long before `now` something was, such as `42s ago`.
+pub fn ago(then: u64, now: u64) -> String {
+    format!("{} ago", duration(now.saturating_sub(then)))
+}
+
+/// A size such as `20.5 kB`.
+pub fn size(bytes: u64) -> String {
+    const UNITS: [&str; 4] = ["kB", "MB", "GB", "TB"];
+    if bytes < 1000 {
+        return format!("{bytes} B");
+    }
+    let (mut value, mut unit) = (bytes as f64 / 1000.0, 0);
+    while value >= 999.95 && unit + 1 < UNITS.len() {
+        value /= 1000.0;
+        unit += 1;
+    }
+    format!("{value:.1} {}", UNITS[unit])
+}
+
+/// Seconds since 1970 as a date, in UTC.
+pub fn moment(seconds: u64) -> String {
+    let seconds = i64::try_from(seconds).unwrap_or(i64::MAX);
+    let date = OffsetDateTime::from_unix_timestamp(seconds).ok();
+    date.and_then(|date| date.format(&Rfc3339).ok()).unwrap_or_else(|| "no date".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_and_times_are_formatted() {
+        assert_eq!(size(999), "999 B");
+        assert_eq!(size(20_480), "20.5 kB");
+        assert_eq!(size(999_999), "1.0 MB");
+        assert_eq!(size(1_251_000_000), "1.3 GB");
+        assert_eq!(moment(1_790_000_000), "2026-09-21T14:13:20Z");
+        assert_eq!(moment(u64::MAX), "no date");
+        assert_eq!([59, 252, 3900, 273_600].map(duration), ["59s", "4m12s", "1h05m", "3d04h"]);
+        assert_eq!(ago(9, 5), "0s ago", "another machine's clock may be ahead");
+    }
+}

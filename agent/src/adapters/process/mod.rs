@@ -1,9 +1,0 @@
-//! etcd as a process that the agent starts itself.
-
-pub mod exec;
-pub(crate) mod listeners;
-pub(crate) mod etcd_command;
-pub mod exec_config;
-pub(crate) mod process_table;
-pub(crate) mod etcd_settings;
-pub(crate) mod member_process;

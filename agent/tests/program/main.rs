@@ -1,0 +1,8 @@
+//! Tests of the command line, the settings and the socket. They need no etcd.
+
+mod cli_golden;
+mod env_file_compat;
+mod limits;
+mod local_socket;
+mod released;
+mod settings_as_written;

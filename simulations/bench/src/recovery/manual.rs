@@ -1,0 +1,64 @@
+//! A recovery by a script that knows at once what to do: each machine downloads the snapshot and restores it, and then
+//! etcd is started on all. Nothing is fenced or compared.
+
+use super::super::{Fallible, snapshot_runner::BUMP, ways::done};
+use agent::{
+    adapters::{disk::local_file::LocalFile, s3::S3Store},
+    ports::object_store::ObjectStore as _,
+};
+use futures::future::try_join_all;
+use sim_drill::{cluster::Cluster, host::Host, writer::Writer};
+use std::{path::Path, time::Instant};
+use tokio::process::Command;
+
+/// The snapshot as a plain file in the bucket.
+const KEY: &str = "manual.db";
+
+/// Saves a member's data as an operator would save a survivor's.
+async fn store_snapshot(cluster: &Cluster, etcd_dir: &Path) -> Fallible<()> {
+    let file = cluster.dir().join(KEY);
+    let mut command = Command::new(etcd_dir.join("etcdctl"));
+    command.args(["--endpoints", &cluster.hosts[0].client_url.url, "snapshot", "save"]).arg(&file);
+    done(command).await?;
+    cluster.stores.bucket().await?.upload(KEY, &mut LocalFile::open(&file).await?).await?;
+    Ok(std::fs::remove_file(file)?)
+}
+
+/// Recovers beside the cluster. Returns the seconds for the save, and those until the first write: from the download
+/// on, and from etcd's start on.
+pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64; 3]> {
+    super::await_rest(cluster).await?;
+    cluster.hosts.iter().try_for_each(Host::pause_agent)?; // a save would slow this down
+    let saving = Instant::now();
+    store_snapshot(cluster, etcd_dir).await?;
+    let saved = saving.elapsed();
+    tokio::task::spawn_blocking(rustix::fs::sync).await?;
+    let (mut hosts, store) = (cluster.second()?, cluster.stores.bucket().await?);
+    let began = Instant::now();
+    try_join_all(hosts.iter().map(|host| restore(host, &store, etcd_dir))).await?;
+    let started = Instant::now();
+    hosts.iter_mut().try_for_each(|host| host.start_etcd(etcd_dir))?;
+    let urls: Vec<_> = hosts.iter().map(|host| host.client_url.clone()).collect();
+    let writer = Writer::start(&urls);
+    let written =
+        cluster.until("etcd takes a write", async |_| writer.first_after(started)).await?;
+    writer.stop().await;
+    for host in &mut hosts {
+        host.vanish()?;
+    }
+    store.delete(KEY).await?;
+    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
+    Ok([saved, written - began, written - started].map(|took| took.as_secs_f64()))
+}
+
+async fn restore(host: &Host, store: &S3Store, etcd_dir: &Path) -> Fallible<()> {
+    let file = host.state_dir().join(KEY);
+    store.download(KEY, &file).await?.ok_or("the snapshot is not in the bucket")?;
+    let mut command = Command::new(etcd_dir.join("etcdutl"));
+    command.args(["snapshot", "restore", "--name", &host.name, "--mark-compacted"]);
+    command.args(["--initial-advertise-peer-urls", &host.peer_url]);
+    command.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"]]);
+    command.args(["--bump-revision", &BUMP.to_string(), "--data-dir"]);
+    command.arg(host.data_dir()).arg(file);
+    done(command).await
+}

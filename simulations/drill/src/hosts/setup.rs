@@ -1,0 +1,294 @@
+//! Drills about `requorum setup`, on hosts whose etcd somebody else installed ([`layouts`]).
+//!
+//! They begin with booted hosts that have the program and its units, but no unit of etcd.
+
+use super::{
+    Hosts, layouts,
+    node::{AGENT, Node, OWN},
+};
+use crate::{
+    hosts::test_cluster::HostCluster,
+    stores::{BUCKET, PREFIX},
+    trouble::Trouble,
+};
+
+const UNIT: &str = "etcd.service";
+/// What dpkg runs before it removes the package's files.
+const PRERM: &str = include_str!("../../../../deploy/debian/scripts/prerm");
+/// Prints a digest of all that `setup` may write.
+const DIGEST: &str =
+    "find /etc/requorum /etc/systemd/system -type f | sort | xargs sha256sum | sha256sum";
+
+/// Layouts that `setup` accepts, with the unit and the data directory that it has to find.
+const ACCEPTED: [(&str, &str, &str); 6] = [
+    (layouts::DEBIAN, UNIT, "/var/lib/etcd/default"),
+    (layouts::RHEL, UNIT, "/var/lib/etcd/default.etcd"),
+    (layouts::KUBESPRAY, UNIT, "/var/lib/etcd"),
+    (layouts::AUTOBASE, UNIT, "/var/lib/etcd"),
+    (layouts::PATRONI_FILE, UNIT, "/var/lib/etcd"),
+    (layouts::PATRONI_FLAGS, "dcs.service", "/var/lib/etcd"),
+];
+
+/// Layouts that `setup` refuses once a text in them is replaced by another, with its exit code and its message.
+const REFUSED: [(&str, &str, &str, i32, &str); 15] = [
+    (
+        layouts::KUBESPRAY,
+        "{certificates}",
+        "--- /etc/requorum/environment\nETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379",
+        12,
+        "from ETCD_LISTEN_CLIENT_URLS (/etc/requorum/environment:1)",
+    ),
+    (
+        layouts::KUBESPRAY,
+        "ETCD_DATA_DIR=/var/lib/etcd",
+        "--- /etc/requorum/environment\nETCD_DATA_DIR=/srv",
+        12,
+        "holds no member",
+    ),
+    (
+        layouts::KUBESPRAY,
+        "{certificates}",
+        "--- /etc/requorum/environment\nETCD_WAL_DIR=/srv",
+        12,
+        "would get ETCD_WAL_DIR (/etc/requorum/environment:1)",
+    ),
+    (layouts::KUBESPRAY_DOCKER, "", "", 12, "(/opt/bin/etcd:4) has --restart=on-failure:5"),
+    (layouts::PODMAN, "--env 'ETCD_*'", "", 12, "etcd.service:2) does not get the gate's"),
+    (layouts::PODMAN, "=disabled", "=enabled", 12, "etcd.service:3) leaves the unit's cgroup"),
+    (
+        layouts::DEBIAN,
+        "--snapshot-count 5000",
+        "--force-new-cluster",
+        12,
+        "/etc/default/etcd:1) has",
+    ),
+    (
+        layouts::RHEL,
+        "bin/etcd",
+        "bin/etcd --name=${ETCD_NAME}",
+        12,
+        "ETCD_NAME (/etc/etcd/etcd.conf:3)",
+    ),
+    (layouts::AUTOBASE, "=notify", "=forking", 12, "(/etc/systemd/system/etcd.service:5)"),
+    (layouts::KUBESPRAY, "NAME={name}", "NAME=other", 2, "ETCD_NAME (/etc/etcd.env:1)"),
+    (layouts::PATRONI_FILE, "'{name}'", "other", 2, "/etc/etcd/etcd.conf.yml:1"),
+    (
+        layouts::PATRONI_FILE,
+        "ExecStart=\n",
+        "ExecStart=\nEnvironmentFile=\n",
+        12,
+        "override.conf:3)",
+    ),
+    (layouts::PATRONI_FLAGS, "/var/lib/etcd", "data", 2, "dcs.service:3)"),
+    (
+        layouts::KUBESPRAY,
+        "{certificates}",
+        "--- /etc/requorum/environment\nETCD_DATA_DIR=/srv",
+        12,
+        "would get `/srv` from ETCD_DATA_DIR (/etc/requorum/environment:1)",
+    ),
+    (
+        layouts::KUBESPRAY,
+        "{certificates}",
+        "--- /etc/requorum/environment\n# mine\nAWS_REGION=us-east-1",
+        12,
+        "/etc/requorum/environment:2 sets AWS_REGION",
+    ),
+];
+
+/// The command of docs/reference/systemd.md.
+fn setup(more: &str) -> String {
+    format!("requorum setup --snapshots s3://{BUCKET}/{PREFIX} --region eu-central-1 {more}")
+}
+
+async fn sh(node: &Node, line: &str) -> Result<String, Trouble> {
+    node.must(&["sh", "-ec", line]).await
+}
+
+impl HostCluster {
+    /// A cluster with this layout is set up, loses its quorum, is restored, and goes on without Requorum.
+    pub(super) async fn set_up_and_restored(&mut self, layout: &str) -> Result<(), Trouble> {
+        for node in &self.hosts.nodes {
+            node.lay_out(layout, self.hosts.nodes.len()).await?;
+            node.must(&["systemctl", "start", "--no-block", UNIT]).await?;
+        }
+        self.all_serve().await?;
+        let unit_before = sh(&self.hosts.nodes[0], "systemctl cat etcd").await?;
+        let before = self.pids(UNIT).await?;
+        self.print(format!("{} on each host", setup("--yes")));
+        for node in &self.hosts.nodes {
+            sh(node, &setup("--yes")).await?;
+        }
+        self.checks.equal("etcd kept running during the setup", &self.pids(UNIT).await?, &before);
+        self.hosts.create_table().await?;
+        self.inc = self.hosts.adopted().await?;
+        let known = self.lose_a_majority().await?;
+        self.restored().await?;
+        self.check_quotas("after").await?;
+        self.print("on one host an operator stops etcd, and starts it");
+        self.hosts.nodes[0].must(&["systemctl", "stop", UNIT]).await?;
+        self.first_votes("stopped-by-operator").await?;
+        if layout == layouts::PODMAN {
+            self.unfit_containers().await?;
+        }
+        self.hosts.nodes[0].must(&["systemctl", "start", UNIT]).await?;
+        self.healed_without_restore().await?;
+
+        self.print("there the package's prerm runs, the program is removed, and etcd is restarted");
+        let node = &self.hosts.nodes[0];
+        sh(node, "requorum pause --because removed; requorum generate units --into /usr/lib/systemd/system").await?;
+        node.must(&["sh", "-c", PRERM, "prerm", "remove"]).await?;
+        if layout == layouts::PODMAN {
+            // this host has got settings of etcd in the agent's file
+            let kept = "/etc/systemd/system/etcd.service.d/39-etcd-settings.conf";
+            self.check_answer(&format!("cat {kept} && rm {kept}"), 0, OWN).await?;
+        }
+        let node = &self.hosts.nodes[0];
+        sh(node, &format!("umount /opt/bin/requorum; rm -r /opt/bin/requorum /run/requorum {OWN}"))
+            .await?;
+        let unit =
+            sh(node, "systemctl daemon-reload; systemctl restart etcd; systemctl cat etcd").await?;
+        self.checks.note("etcd's unit is as it was before the setup", unit == unit_before, UNIT);
+        self.all_serve().await?;
+        self.check_writes(Some(known)).await
+    }
+
+    /// The unit of a stopped container is changed after the setup, and then changed back.
+    async fn unfit_containers(&mut self) -> Result<(), Trouble> {
+        let file = "/etc/systemd/system/etcd.service";
+        sh(&self.hosts.nodes[0], &format!("cp {file} /root/unit")).await?;
+        let edit = |how: &str| format!("sed '{how}' /root/unit > {file}; systemctl daemon-reload");
+        self.print("the container gets a restart policy, so it is not proven stopped any more");
+        sh(&self.hosts.nodes[0], &edit("s/--rm/--restart=always/")).await?;
+        self.first_votes("unknown").await?;
+        self.check_conflict("etcd.service:2) has --restart=always").await?;
+
+        self.print("a program with another name starts the container");
+        let hidden = edit("s,/usr/bin/podman,/opt/launcher,");
+        sh(&self.hosts.nodes[0], &format!("ln -s /usr/bin/podman /opt/launcher; {hidden}")).await?;
+        // such a unit shows no settings
+        let starts = format!("cat /etc/etcd.env >> {OWN}; systemctl start {UNIT}");
+        sh(&self.hosts.nodes[0], &starts).await?;
+        self.check_conflict("etcd.service:2) should start etcd, but etcd was seen in a container")
+            .await?;
+        sh(&self.hosts.nodes[0], &format!("{}; systemctl restart {AGENT}", edit("")))
+            .await
+            .map(drop)
+    }
+
+    async fn check_conflict(&mut self, text: &str) -> Result<(), Trouble> {
+        let named = async |hosts: &Hosts| {
+            let said = sh(&hosts.nodes[1], "requorum explain").await.ok()?;
+            (said.contains("SETTINGS_CONFLICT") && said.contains(text)).then_some(())
+        };
+        self.hosts.until("another host's agent reports the conflict", named).await?;
+        self.check_answer("requorum doctor", 24, text).await
+    }
+
+    async fn all_serve(&self) -> Result<(), Trouble> {
+        let serve = async |hosts: &Hosts| hosts.all_serve().await.then_some(());
+        self.hosts.until("all members serve", serve).await
+    }
+
+    async fn first_votes(&mut self, vote: &str) -> Result<(), Trouble> {
+        let what = format!("the agent there votes `{vote}`");
+        self.hosts
+            .until(&what, async |hosts| (hosts.votes().await?[0] == vote).then_some(()))
+            .await?;
+        self.checks.note(what, true, vote);
+        Ok(())
+    }
+
+    /// Runs a line on the first host, and checks its exit code and a part of its output.
+    async fn check_answer(&mut self, line: &str, code: i32, text: &str) -> Result<(), Trouble> {
+        let output = self.hosts.nodes[0].run(&["sh", "-c", &format!("exec 2>&1; {line}")]).await?;
+        let said = String::from_utf8_lossy(&output.stdout);
+        let found = said.lines().find(|line| line.contains(text));
+        let found = found.filter(|_| output.status.code() == Some(code));
+        let what = format!("exit code {code}, and `{text}`");
+        self.checks.note(what, found.is_some(), found.unwrap_or(&said).trim());
+        Ok(())
+    }
+
+    /// The same for a line that must change no file.
+    async fn check_unwritten(&mut self, line: &str, code: i32, text: &str) -> Result<(), Trouble> {
+        let guarded = format!(
+            "before=$({DIGEST}); {line}; code=$?; [ \"$before\" = \"$({DIGEST})\" ] && exit $code; echo files changed; exit 99"
+        );
+        self.check_answer(&guarded, code, text).await
+    }
+
+    /// One host gets each layout in turn.
+    pub(super) async fn layouts(&mut self) -> Result<(), Trouble> {
+        sh(
+            &self.hosts.nodes[0],
+            "mkdir /root/clean; cp -a --parents /etc/requorum /etc/systemd/system /root/clean",
+        )
+        .await?;
+        self.questions().await?;
+        for (layout, unit, dir) in ACCEPTED {
+            self.print(layout.lines().next().unwrap_or_default());
+            self.hosts.nodes[0].lay_out(layout, 1).await?;
+            self.hosts.nodes[0].must(&["systemctl", "start", unit]).await?;
+            let name = &self.hosts.nodes[0].name;
+            let found = format!("{unit} runs the member {name}, with its data in {dir}");
+            self.check_answer(&setup("--yes"), 0, &found).await?;
+            self.check_unwritten("requorum setup", 0, "nothing is missing").await?;
+            let restarts = format!("systemctl restart {unit} && systemctl status --full {unit}");
+            self.check_answer(&restarts, 0, "--gate (code=exited, status=0").await?;
+            self.all_serve().await?;
+            self.hosts.nodes[0].must(&["systemctl", "stop", unit]).await?;
+            self.clean(layout).await?;
+        }
+        for (layout, old, new, code, text) in REFUSED {
+            let layout = layout.replace(old, new);
+            self.hosts.nodes[0].lay_out(&layout, 1).await?;
+            self.check_unwritten(&setup("--yes"), code, text).await?;
+            self.clean(&layout).await?;
+        }
+        self.print("another program starts etcd with a flag whose variable is in the agent's file");
+        let wrapped = layouts::PATRONI_FLAGS.replace("ExecStart=", "ExecStart=/usr/bin/nice ");
+        self.hosts.nodes[0]
+            .lay_out(&format!("{wrapped}--- {OWN}\nETCD_NAME={{name}}\n"), 1)
+            .await?;
+        self.hosts.nodes[0].must(&["systemctl", "start", "dcs"]).await?;
+        self.check_unwritten(&setup("--yes"), 12, "etcd runs with --name").await
+    }
+
+    /// What `setup` needs to be told before it writes.
+    async fn questions(&mut self) -> Result<(), Trouble> {
+        self.check_unwritten(&setup("--yes"), 2, "found no unit").await?;
+        for layout in [layouts::DEBIAN, layouts::PATRONI_FLAGS] {
+            self.hosts.nodes[0].lay_out(layout, 1).await?;
+        }
+        sh(&self.hosts.nodes[0], &format!("printf 'MINE=without an end' >> {OWN}")).await?;
+        let typed = |answer: &str| {
+            format!("echo {answer} | script -qec '{}' /dev/null", setup("--unit dcs"))
+        };
+        for (line, code, text) in [
+            (setup("--yes"), 2, "several units run etcd: dcs.service, etcd.service"),
+            (setup("--unit none --yes"), 12, "none.service does not exist"),
+            ("requorum setup --unit dcs --yes".to_owned(), 2, "add --snapshots"),
+            (setup("--unit dcs"), 2, "add --yes"),
+            (setup("--unit dcs --dry-run"), 0, "+ ETCDADM_MEMBER_SYSTEMD_UNIT_NAME=dcs.service"),
+            (setup("--unit dcs --dry-run -o json"), 0, r#""written": false"#),
+            (typed("n"), 12, "the answer was not"),
+        ] {
+            self.check_unwritten(&line, code, text).await?;
+        }
+        self.check_answer(&typed("y"), 0, "written; etcd was not restarted").await?;
+        self.check_answer(&format!("grep -x 'MINE=without an end' {OWN}"), 0, "MINE").await?;
+        self.hosts.create_table().await?;
+        self.clean(layouts::DEBIAN).await
+    }
+
+    /// Removes a layout from the first host, with its data and all that `setup` wrote.
+    async fn clean(&self, layout: &str) -> Result<(), Trouble> {
+        let files: Vec<&str> = layouts::files(layout).map(|(path, _)| path).collect();
+        let line = format!(
+            "rm -rf {} /etc/systemd/system /var/lib/etcd/*; cp -a /root/clean/etc /",
+            files.join(" ")
+        );
+        sh(&self.hosts.nodes[0], &line).await.map(drop)
+    }
+}

@@ -1,0 +1,26 @@
+//! Drills: failures on real etcd and real agents, whose AWS calls go to stores in this process.
+//!
+//! The modules are in reading order: the machines, what is observed, what is checked, the
+//! drills, and drills on hosts with a systemd of their own.
+
+pub mod process;
+pub mod status;
+pub mod client_url;
+pub mod small_disk;
+pub mod host;
+pub mod writer;
+pub mod timeline;
+pub mod recording;
+pub mod verdict;
+pub mod cluster;
+pub mod report;
+pub mod picture;
+pub mod html;
+pub mod scenarios;
+pub mod rig;
+pub mod hosts;
+
+pub use sim_stores::{
+    cloud_server, object_files, object_server, object_store, outside, policy, relay, stores,
+    table_server, trouble,
+};

@@ -1,0 +1,277 @@
+//! Runs the episodes of a round: faults, a recovery within the deadline, and the checks.
+
+use super::{
+    loss::{Extent, Ledger},
+    operator::Operator,
+    script::{Episode, Injection, Script},
+    state::Round,
+};
+use crate::{
+    host::Host,
+    status::Status,
+    trouble::Trouble,
+    verdict::{self, Checks, LoadContent},
+    writer::{Ack, key},
+};
+use std::{
+    fs,
+    time::{Duration, Instant},
+};
+
+const TICK: Duration = Duration::from_millis(200);
+/// Writes between the snapshot and the faults. They are more than any script's `REQUORUM_MAX_LOSS`.
+const UNSAVED: usize = 25;
+
+pub(super) struct Player<'a> {
+    round: &'a mut Round,
+    script: &'a Script,
+    operator: Operator,
+    /// The data at the end of the last episode, and how many writes had been acknowledged by then.
+    checked: (LoadContent, usize),
+    /// The leader stays at the script's point until the second fault has struck.
+    is_armed: bool,
+}
+
+impl<'a> Player<'a> {
+    pub(super) async fn play(round: &'a mut Round, script: &'a Script) -> Result<(), Trouble> {
+        let (operator, checked) = Default::default();
+        let mut player = Self { round, script, operator, checked, is_armed: false };
+        player.recover().await?;
+        for episode in &script.episodes {
+            player.begin().await?;
+            player.strike(episode).await?;
+            let (content, serving) = player.recover().await?;
+            player.judge(content, serving)?;
+        }
+        Ok(())
+    }
+
+    async fn tick(&mut self) -> Result<(), Trouble> {
+        if !self.is_armed {
+            self.release();
+        }
+        self.round.end_outages()?;
+        tokio::time::sleep(TICK).await;
+        if !(self.is_armed && self.is_held()) {
+            self.round.observe().await?;
+        }
+        // A held agent would not answer the operator.
+        if self.is_held() { Ok(()) } else { self.operator.act(self.round).await }
+    }
+
+    async fn until(
+        &mut self,
+        what: &str,
+        end: Instant,
+        mut done: impl FnMut(&Self) -> bool,
+    ) -> Result<(), Trouble> {
+        while Instant::now() < end {
+            self.tick().await?;
+            if done(self) {
+                return Ok(());
+            }
+        }
+        let states = self.round.statuses.iter().map(|(at, status)| {
+            let (name, it) = (&self.round.cluster.hosts[*at].name, &status.0["overview"]);
+            format!(
+                "\n  {name}: {}, phase {}: {}\n    protection: {}\n    actions: {}",
+                it["state"],
+                status.phase(),
+                status.waiting(),
+                it["protection"],
+                it["actions"]
+            )
+        });
+        Err(Trouble(format!("timed out waiting until {what}{}", states.collect::<String>())))
+    }
+
+    /// The deadline counts from the end of the last outage.
+    fn deadline(&self) -> Instant {
+        self.round.outages.values().copied().fold(Instant::now(), Instant::max)
+            + self.round.cluster.pace.patience()
+    }
+
+    async fn load(&mut self, writes: usize, end: Instant) -> Result<(), Trouble> {
+        let goal = self.round.writer.acknowledged() + writes;
+        self.round.writer.go_on();
+        self.until("etcd accepts writes", end, |it| it.round.writer.acknowledged() >= goal).await
+    }
+
+    /// Leaves two snapshots, so that one can be damaged, and later writes that all agents know of.
+    async fn begin(&mut self) -> Result<(), Trouble> {
+        let end = self.deadline();
+        for _ in 0..2 {
+            self.round.command(0, &["save"]).await?;
+            self.load(UNSAVED, end).await?;
+        }
+        let last = self.round.writer.so_far().acks.last().copied();
+        let start = last
+            .map(|it| Extent { cluster: it.cluster, revision: it.revision })
+            .unwrap_or_default();
+        if self.script.max_loss.is_some() {
+            let knows = |status: &Status| {
+                let mut members = status.0["members"].as_array().into_iter().flatten();
+                members.any(|it| it["revision"].as_u64() >= Some(start.revision))
+            };
+            self.until("the votes report the writes", end, |it| it.all_report(knows)).await?;
+        }
+        self.until("all agents answer", end, |it| it.all_report(|_| true)).await?;
+        self.round.inc = self.round.statuses.values().map(Status::inc).max().unwrap_or_default();
+        self.round.start = start;
+        self.round.killed.clear();
+        self.round.ledger =
+            Ledger { limit: self.script.max_loss.map(|most| (start, most)), ..Ledger::default() };
+        self.round.note_copies().await
+    }
+
+    async fn strike(&mut self, episode: &Episode) -> Result<(), Trouble> {
+        for fault in &episode.before {
+            self.round.inject(fault).await?;
+            let next = Instant::now() + self.round.seconds(1);
+            self.until("the next fault", self.deadline(), |_| Instant::now() >= next).await?;
+        }
+        self.round.note_copies().await?;
+        self.round.inject(&episode.first).await?;
+        self.arm();
+        self.round.note_copies().await?;
+
+        // Other faults may lead the recovery past the point. Then the second fault hits the healthy cluster.
+        let (point, mut unwell) = (self.script.point, Instant::now());
+        let what = format!("the cluster is {point}, or whole and protected");
+        self.until(&what, self.deadline(), |it| {
+            if !it.is_well() {
+                unwell = Instant::now();
+            }
+            it.is_at_point() || unwell.elapsed() > it.round.seconds(4)
+        })
+        .await?;
+        let what =
+            format!("second fault while {}", if self.is_at_point() { point } else { "healthy" });
+        self.round.print(&what);
+        self.round.count(what, 1);
+        self.round.note_copies().await?;
+        self.is_armed = false;
+        for fault in &episode.second {
+            if matches!(fault.0, Injection::Command(..)) {
+                self.release();
+            }
+            self.round.inject(fault).await?;
+        }
+        Ok(())
+    }
+
+    /// Lets `REQUORUM_HOLD` stop the leader again.
+    fn arm(&mut self) {
+        self.is_armed = true;
+        for host in self.round.cluster.hosts.iter().filter(|host| hold(host) == "continue\n") {
+            let _ = fs::remove_file(host.state_dir().join("hold")); // at worst the point is missed, and counted so
+        }
+    }
+
+    fn release(&self) {
+        for host in self.round.cluster.hosts.iter().filter(|host| hold(host) != "continue\n") {
+            let _ = fs::write(host.state_dir().join("hold"), "continue\n"); // the next tick tries again
+        }
+    }
+
+    fn is_held(&self) -> bool {
+        self.round.cluster.hosts.iter().any(|host| hold(host).starts_with("hold"))
+    }
+
+    fn is_at_point(&self) -> bool {
+        let mut overviews = self.round.statuses.values().map(|it| &it.0["overview"]);
+        match self.script.point {
+            "confirming" => overviews.any(|it| it["state"] == "quorum-lost"),
+            "replacing" => overviews.any(|it| it["next"]["step"] == "continue-replacement"),
+            _ => self.is_held(),
+        }
+    }
+
+    fn all_report(&self, holds: impl Fn(&Status) -> bool) -> bool {
+        self.round.machines().all(|at| self.round.statuses.get(&at).is_some_and(&holds))
+    }
+
+    fn is_well(&self) -> bool {
+        self.round.outages.is_empty()
+            && self.all_report(|status| {
+                let it = &status.0["overview"];
+                status.phase() == "idle"
+                    && status.0["request"].is_null()
+                    && it["state"] == "healthy"
+                    && it["next"]["step"] == "nothing"
+                    && it["protection"]["protected"] == true
+                    && it["actions"][0].is_null()
+            })
+    }
+
+    /// Waits until all agents report a whole and protected cluster and etcd confirms it. Returns its data and its id.
+    async fn recover(&mut self) -> Result<(LoadContent, u64), Trouble> {
+        const WHAT: &str = "the cluster is whole and protected";
+        let end = self.deadline();
+        loop {
+            // Right after a fault the reports are still those from before it.
+            let mut unwell = Instant::now();
+            self.until(WHAT, end, |it| {
+                if !it.is_well() {
+                    unwell = Instant::now();
+                }
+                unwell.elapsed() > it.round.seconds(1)
+            })
+            .await?;
+            self.load(4, end).await?;
+            let (round, mut checks) = (&mut *self.round, Checks::default());
+            let compared =
+                verdict::compare(&mut checks, &mut round.writer, &round.cluster.members()).await;
+            let serving = round.applied(0).await.map(|it| it.cluster);
+            let last = round.writer.so_far().acks.last().map(|it| it.cluster);
+            if let (Ok((content, _)), Some(serving)) = (compared, serving)
+                && last == Some(serving)
+                && round.cluster.all_serve().await
+            {
+                return match checks.0.iter().find(|check| !check.passed) {
+                    Some(check) => {
+                        Err(Trouble(format!("failed check: {} ({})", check.what, check.seen)))
+                    }
+                    None => Ok((content, serving)),
+                };
+            }
+            round.print("the agents report a whole cluster, but not all members serve");
+            round.writer.go_on();
+        }
+    }
+
+    fn judge(&mut self, content: LoadContent, serving: u64) -> Result<(), Trouble> {
+        let round = &mut *self.round;
+        let acks = round.writer.so_far().acks;
+        let (old, new) = acks.split_at(self.checked.1);
+        // What earlier episodes kept is part of the incarnation in which this one began.
+        let old = old.iter().filter(|ack| self.checked.0.keys.contains_key(&key(ack.number)));
+        let writes =
+            old.map(|ack| Ack { cluster: round.start.cluster, ..*ack }).chain(new.iter().copied());
+        let (kept, lost): (Vec<_>, Vec<_>) =
+            writes.partition(|ack| content.keys.contains_key(&key(ack.number)));
+        round.ledger.snapshots = round.backups.extents();
+        if round.killed.len() == round.machines().len()
+            && round.ledger.disks.iter().all(|disk| disk.is_late)
+        {
+            round.ledger.limit = None; // no process and no disk is left that knows the last revision
+        }
+        round.print(&format!(
+            "whole and protected: {} writes kept, {} lost",
+            kept.len(),
+            lost.len()
+        ));
+        round.ledger.judge(&kept, &lost, serving).map_err(Trouble)?;
+        round.count("writes acknowledged", new.len() as u64);
+        round.count("writes lost as approved or documented", lost.len() as u64);
+        round.count("recoveries", 1);
+        round.count("recoveries by a restore", (serving != round.start.cluster).into());
+        self.checked = (content, acks.len());
+        Ok(())
+    }
+}
+
+/// The file by which a held agent and the drill talk.
+fn hold(host: &Host) -> String {
+    fs::read_to_string(host.state_dir().join("hold")).unwrap_or_default()
+}

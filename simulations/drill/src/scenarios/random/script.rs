@@ -1,0 +1,226 @@
+//! Draws the settings and faults of one round. They depend only on seed, round and cluster size, so a round can be
+//! run again by itself.
+
+use crate::{
+    host::Wipe,
+    scenarios::damage::{Damage, EVERY},
+};
+use fastrand::Rng;
+
+/// Where the second fault strikes: the phases of a restore, the time before them, and a member's replacement.
+/// Consecutive rounds take them in turn.
+pub(super) const POINTS: [&str; 10] = [
+    "confirming",
+    "committed",
+    "fencing",
+    "restoring",
+    "aborted",
+    "starting",
+    "replacing",
+    "verifying",
+    "open",
+    "healing",
+];
+/// The second episode begins with what the first one left: old members, fence markers, damaged snapshots.
+const EPISODES: usize = 2;
+
+/// Machines by index.
+type Machines = Vec<usize>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Injection {
+    KillEtcd(Machines),
+    FreezeEtcd(Machines),
+    KillAgent(Machines),
+    FreezeAgent(Machines),
+    FreezeMachine(Machines),
+    PowerOff(Machines),
+    Wipe(Machines, Wipe),
+    /// The machines are destroyed, and new ones get their addresses.
+    Destroy(Machines),
+    CutBucket,
+    CutTable,
+    /// Requests to both stores are applied, but not answered.
+    LoseAnswers(u32),
+    /// One call in so many gets 503.
+    SlowDown(usize),
+    /// One call in so many gets 403.
+    Deny(usize),
+    /// Hits the source of the restore, or the newest snapshot if there is no plan yet.
+    DamageSnapshot(Damage),
+    DamageObject(String),
+    Command(usize, String),
+    /// A rollback to the newest snapshot, which discards the writes since.
+    RollBack(usize),
+}
+
+/// A fault, and the seconds until it ends if it is temporary.
+pub(super) type Timed = (Injection, u64);
+
+/// The faults between two healthy states.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Episode {
+    pub(super) before: Vec<Timed>,
+    /// Starts the recovery.
+    pub(super) first: Timed,
+    /// Strike together at the round's point.
+    pub(super) second: Vec<Timed>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Script {
+    pub(super) point: &'static str,
+    pub(super) settings: Vec<(&'static str, &'static str)>,
+    /// How many revisions a restore may lose without asking.
+    pub(super) max_loss: Option<u64>,
+    pub(super) episodes: Vec<Episode>,
+}
+
+impl Script {
+    pub(super) fn draw(seed: u64, round: u64, members: usize) -> Self {
+        let mut rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ round).fork();
+        let point = POINTS[(seed.wrapping_add(round) % POINTS.len() as u64) as usize];
+        let (mut settings, max_loss) = match rng.u8(..3) {
+            0 => (vec![("REQUORUM_MODE", "ask")], Some(0)),
+            1 => (vec![("REQUORUM_MAX_LOSS", "10")], Some(10)),
+            _ => (Vec::new(), None),
+        };
+        // a prepared restore skips these phases
+        if matches!(point, "starting" | "verifying") || rng.u8(..3) == 0 {
+            settings.push(("REQUORUM_PREPARE", "off"));
+        }
+        if rng.bool() {
+            settings.push(("REQUORUM_SNAPSHOT_FORMAT", "full"));
+        }
+        let mut dice = Dice { rng, members, point };
+        Self {
+            point,
+            settings,
+            max_loss,
+            episodes: (0..EPISODES).map(|_| dice.episode()).collect(),
+        }
+    }
+}
+
+struct Dice {
+    rng: Rng,
+    members: usize,
+    point: &'static str,
+}
+
+impl Dice {
+    fn episode(&mut self) -> Episode {
+        let before = (0..self.rng.u8(..3)).map(|_| self.minor()).collect();
+        Episode { before, first: self.first(), second: self.second() }
+    }
+
+    /// A fault whose recovery normally passes the round's point.
+    fn first(&mut self) -> Timed {
+        let count = if self.point == "replacing" { 1 } else { self.members / 2 + 1 };
+        let (victims, all) = (self.machines(count), self.machines(self.members));
+        let fault = match (self.point, self.rng.u8(..8)) {
+            ("aborted", _) => return (Injection::FreezeEtcd(victims), 20),
+            (_, 0) => Injection::Destroy(victims),
+            ("replacing", _) | (_, 4..) => Injection::Wipe(victims, self.wipe()),
+            ("confirming", _) | (_, 2..) => Injection::Wipe(all, self.wipe()),
+            (_, 1) => Injection::RollBack(self.rng.usize(..self.members)),
+        };
+        (fault, self.seconds())
+    }
+
+    fn second(&mut self) -> Vec<Timed> {
+        let some = self.some();
+        match self.rng.u8(..10) {
+            0 | 1 => vec![(Injection::Wipe(some, self.wipe()), self.seconds())],
+            2 => vec![(Injection::Destroy(self.machines(1)), self.seconds())],
+            // Restarted agents have to download the snapshot again.
+            3 | 4 => {
+                vec![(self.damage(), 0), (Injection::KillAgent(self.machines(self.members)), 0)]
+            }
+            5 | 6 => vec![self.minor(), self.minor()],
+            _ => vec![self.minor()],
+        }
+    }
+
+    /// A fault that destroys no member's data.
+    fn minor(&mut self) -> Timed {
+        let (some, one) = (self.some(), self.rng.usize(..self.members));
+        let fault = match self.rng.u8(..18) {
+            0 => Injection::KillEtcd(some),
+            1 => Injection::FreezeEtcd(some),
+            2 => Injection::KillAgent(some),
+            3 => Injection::FreezeAgent(some),
+            4 => Injection::FreezeMachine(some),
+            5 => Injection::PowerOff(some),
+            6 => Injection::CutBucket,
+            7 => Injection::CutTable,
+            8 => Injection::LoseAnswers(self.rng.u32(1..20)),
+            9 => Injection::SlowDown(self.rng.usize(1..4)),
+            10 => Injection::Deny(self.rng.usize(1..4)),
+            11 => self.damage(),
+            12 => Injection::DamageObject(
+                self.one_of(&[format!("votes/{one}.json"), "history.json".into()]),
+            ),
+            _ => Injection::Command(
+                one,
+                self.one_of(&[
+                    "pause --because drill",
+                    "abort",
+                    "replace",
+                    "save",
+                    "compact",
+                    "defrag",
+                    "restore --because drill",
+                    "restore --rollback --because drill",
+                    "restore --undo --because drill",
+                ])
+                .into(),
+            ),
+        };
+        (fault, self.seconds())
+    }
+
+    fn damage(&mut self) -> Injection {
+        Injection::DamageSnapshot(self.one_of(&EVERY))
+    }
+
+    fn wipe(&mut self) -> Wipe {
+        self.one_of(&[Wipe::Data, Wipe::Data, Wipe::DataAndState, Wipe::Log])
+    }
+
+    /// With the quick timers: shorter than a lease, longer than one, or longer than any wait for a machine.
+    fn seconds(&mut self) -> u64 {
+        self.one_of(&[1, 1, 2, 3, 4, 5, 6, 8, 10, 25])
+    }
+
+    fn some(&mut self) -> Machines {
+        let count = self.one_of(&[1, 1, self.members / 2 + 1, self.members]);
+        self.machines(count)
+    }
+
+    fn machines(&mut self, count: usize) -> Machines {
+        self.rng.choose_multiple(0..self.members, count)
+    }
+
+    fn one_of<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.rng.usize(..all.len())].clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_depends_only_on_its_numbers() {
+        assert_eq!(Script::draw(7, 3, 3), Script::draw(7, 3, 3));
+        assert_ne!(Script::draw(7, 3, 3), Script::draw(8, 2, 3));
+    }
+
+    #[test]
+    fn consecutive_rounds_cover_all_points() {
+        let drawn: Vec<_> =
+            (1..=POINTS.len() as u64).map(|round| Script::draw(7, round, 5).point).collect();
+        assert!(POINTS.iter().all(|point| drawn.contains(point)), "{drawn:?}");
+    }
+}

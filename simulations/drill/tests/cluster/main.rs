@@ -1,0 +1,9 @@
+//! Tests that run the built program beside real etcd, with the parts of the drills.
+
+mod cluster;
+mod adopt;
+mod credentials;
+mod doctor;
+mod drill_parts;
+mod drill_signals;
+mod released_stores;
