@@ -15,6 +15,8 @@ use alloc::{collections::BTreeMap, string::String, vec::Vec};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct SaveHistory {
     pub(crate) last: Option<(Moment, Manifest)>,
+    /// When the last successful salvage of the stopped member began.
+    pub(crate) copied: Option<Moment>,
     /// An operator's `save` is not done yet.
     pub(crate) requested: bool,
     /// The last claim to save that this process wrote, and when.

@@ -92,6 +92,7 @@ impl VolatileState {
             (_, Outcome::ClusterCreated { uid }) => {
                 self.cluster.discovered = Some(Some(uid.clone()));
                 self.saves.last = None; // earlier snapshots may be gone together with cluster.json
+                self.saves.copied = None;
                 self.cluster.uid = Some(uid);
                 self.table.must_read = true;
             }
@@ -122,7 +123,7 @@ impl VolatileState {
                 self.saved_by(now, asked, &save, manifest)
             }
             (Effect::Data(salvage), Outcome::Saved(manifest)) => {
-                self.salvaged(now, &salvage, manifest)
+                self.salvaged(now, asked, &salvage, manifest)
             }
             (Effect::Draft(effect), outcome) => self.draft_effect_ended(now, &effect, &outcome),
             (_, Outcome::Answering(answering)) => self.pace.take_ping(asked, answering),
@@ -180,8 +181,9 @@ impl VolatileState {
         self.etcd_changed(now);
     }
 
-    fn salvaged(&mut self, now: Moment, salvage: &DataEffect, manifest: Manifest) {
+    fn salvaged(&mut self, now: Moment, asked: Moment, salvage: &DataEffect, manifest: Manifest) {
         self.preparation.is_salvaged = matches!(salvage, DataEffect::SalvageRunning { .. });
+        self.saves.copied = (!self.preparation.is_salvaged).then_some(asked);
         self.saves.last = Some((now, manifest));
         self.snapshots.catalogue = None;
     }
@@ -233,6 +235,10 @@ impl VolatileState {
         let before = self.table.records.as_ref().filter(|_| !self.snapshots.bad.is_empty());
         if before.is_some_and(|(_, before)| !before.salvages().eq(records.salvages())) {
             self.snapshots.bad.clear(); // the new salvage may be a snapshot that could not be read before
+        }
+        if self.table.records.as_ref().is_some_and(|(_, before)| gives_up_data(before, &records)) {
+            // A salvage that ends too early is not on record, but may be the newest snapshot.
+            (self.snapshots.catalogue, self.snapshots.ended) = (None, None);
         }
         self.table.must_read |= self.table.contradictions.compare_records(now, &records);
         self.table.records = Some((asked, records));
@@ -394,6 +400,17 @@ impl VolatileState {
             | MachineEffect::ReadLog => {}
         }
     }
+}
+
+/// Whether a failed salvage was recorded between two reads, or an approval beside one.
+fn gives_up_data(before: &Records, after: &Records) -> bool {
+    let failed = |records: &Records| {
+        let ctrl = records.ctrl.as_ref()?;
+        let all = records.salvages().filter(|(_, it)| it.attempt == ctrl.attempt);
+        let count = all.filter(|(_, it)| it.manifest.is_none()).count();
+        (count > 0).then_some((count, ctrl.approved.len()))
+    };
+    failed(after) > failed(before)
 }
 
 #[cfg(test)]

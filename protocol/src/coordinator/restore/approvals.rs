@@ -45,8 +45,11 @@ impl ClusterView<'_> {
 
     /// How to decline a restore. Once an incarnation has ended, an abort does not bring its members back.
     fn way_back(&self) -> &'static str {
+        let mut survivors = self.ctrl.predecessor().into_iter().flat_map(|it| &it.survivors);
         if self.ctrl.opened {
             "run `requorum abort` to start the old members again"
+        } else if survivors.any(|it| !it.has_log) {
+            "put the unreadable snapshot back" // `--undo` can't read a database without a log
         } else {
             "put the unreadable snapshot back, or run `requorum restore --undo --because TEXT` on a \
              node that had data"
@@ -167,6 +170,11 @@ impl ClusterView<'_> {
             && self.ctrl.members.iter().any(|it| self.unreadable_vote(it.seat_id).is_some())
         {
             (ApprovalReason::Loss, "a vote can't be read, so the loss may exceed REQUORUM_MAX_LOSS")
+        } else if self.policy().max_loss.is_some() && self.lost_database().is_some() {
+            (
+                ApprovalReason::Loss,
+                "a database with newer data can't be saved, so the loss may exceed REQUORUM_MAX_LOSS",
+            )
         } else {
             return None;
         };

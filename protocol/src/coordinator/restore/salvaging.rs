@@ -81,6 +81,7 @@ impl ClusterView<'_> {
         } else {
             salvaged.is_some()
         };
+        let is_replaced = is_replaced || self.has_saved_what_is_left();
         let in_vain = is_replaced
             || self.copies_are_refused()
             || (tried && self.copies().failed >= FAILURES_OF_A_LEADER);
@@ -88,8 +89,8 @@ impl ClusterView<'_> {
             return self.record_salvage(None, "records that its data can't be saved");
         }
         if is_replaced {
-            let text = "this member's data was replaced since it was fenced: mount the volume that \
-                        it had then; `requorum status` shows how to restore without that data";
+            let text = "this member's data was replaced or truncated since it was fenced: put back the \
+                        log or the volume that it had then; `requorum status` shows how to restore without that data";
             return Step::wait(ReasonCode::DataLost, text);
         }
         Step::act(
@@ -97,6 +98,15 @@ impl ClusterView<'_> {
             ReasonCode::Salvaging,
             "saves a snapshot from a copy of its data, because its log ends later than any snapshot",
         )
+    }
+
+    /// Whether the data was saved in this attempt, and no log or volume has come or gone since. If that snapshot ends
+    /// before the fence, so would the next one.
+    fn has_saved_what_is_left(&self) -> bool {
+        let known = &self.core.known;
+        let began = known.since.phase.map(|(_, at)| at);
+        let found = known.machine.data_since.as_ref().map(|(_, at)| *at);
+        known.saves.copied.is_some_and(|copied| Some(copied) >= began.max(found))
     }
 
     /// The snapshot may be damaged after this machine's test, and then a leader elsewhere waits for a salvage. So the
@@ -275,6 +285,16 @@ impl ClusterView<'_> {
             kept.push(Survivor { seat_id, last: log.last_saved(), has_log });
         }
         kept
+    }
+
+    /// A seat whose remaining database was given up, although no snapshot reaches as far.
+    pub(crate) fn lost_database(&self) -> Option<SeatId> {
+        let is_lost = |seat_id: &SeatId| self.ctrl.opened && self.is_given_up(*seat_id);
+        let (seat_id, last) = fence::best_database(self.ctrl, self.records, is_lost)?;
+        let (log, bad) = (LogSummary::of_database(last), self.bad_snapshots());
+        let held =
+            source::snapshot_instead_of_salvage(self.ctrl, self.catalogue().ok()?, &bad, &log);
+        held.is_none().then_some(seat_id)
     }
 
     fn has_only_database(&self, seat_id: SeatId) -> bool {
