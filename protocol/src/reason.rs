@@ -2,7 +2,7 @@
 //! appear in the log, in `requorum status` and in `requorum explain`. `docs/reference/reason-codes.md` has a section
 //! for each code.
 
-use alloc::borrow::Cow;
+use alloc::{borrow::Cow, format};
 
 /// Why something is done or not done.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -17,6 +17,13 @@ impl Reason {
     /// A reason with its sentence.
     pub fn new(code: ReasonCode, text: impl Into<Cow<'static, str>>) -> Self {
         Self { code, text: text.into() }
+    }
+
+    /// The refusal to rename an unknown seat. It shares its code with other refusals, so clients compare with it.
+    pub fn unknown_seat(name: &str) -> Self {
+        let text =
+            format!("this cluster has no seat named {name}; `requorum status` lists the names");
+        Self::new(ReasonCode::NoSeat, text)
     }
 }
 

@@ -11,7 +11,7 @@ use crate::{
     },
     render::{self, OutputFormat},
 };
-
+use protocol::reason::Reason;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -154,7 +154,7 @@ pub(super) async fn command(
         return Ok(reply);
     }
     let is_unknown = matches!(request, AgentRequest::Rename { old, .. }
-        if reply.sentence.starts_with(&format!("this cluster has no seat named {old};")));
+        if reply.sentence == Reason::unknown_seat(old).text);
     if is_unknown || reply.sentence == NO_SUCH_MEMBER {
         return Err(Problem::new(Code::Usage, reply.sentence)
             .because(reply.code)

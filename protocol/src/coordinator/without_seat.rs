@@ -97,12 +97,7 @@ impl Coordinator {
         new: &str,
     ) -> CommandResult {
         let refuse = |code, text: String| Err(Reason::new(code, text));
-        let Some(seat) = ctrl.seat_named(old) else {
-            return refuse(
-                ReasonCode::NoSeat,
-                format!("this cluster has no seat named {old}; `requorum status` lists the names"),
-            );
-        };
+        let seat = ctrl.seat_named(old).ok_or_else(|| Reason::unknown_seat(old))?;
         if new != self.me.name {
             let text = format!(
                 "ETCD_NAME is {} here: set it to {new} on {old}, restart the agent, and run this command there",
