@@ -70,6 +70,8 @@ pub struct DrillOptions {
     pub stale_member: bool,
     /// Start etcd before the agents, with one member, and add the others one by one.
     pub grown: bool,
+    /// Print what the agents do in plain words, instead of phases and epochs.
+    pub story: bool,
 }
 
 impl DrillOptions {
@@ -96,6 +98,7 @@ impl DrillOptions {
             small_disks: false,
             stale_member: false,
             grown: false,
+            story: false,
         }
     }
 }

@@ -59,6 +59,9 @@ struct Cli {
     /// Format of the report.
     #[arg(short, long, value_enum, default_value = "text")]
     output: Output,
+    /// Also print the timers, phases, epochs and passed checks.
+    #[arg(short, long)]
+    verbose: bool,
     #[command(flatten)]
     settings: Settings,
 }
@@ -209,7 +212,8 @@ async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
                     return Ok(ExitCode::from(2));
                 }
             };
-            run_all(&chosen, &cli.settings.options()?, cli.output, cli.report.as_deref()).await
+            let options = DrillOptions { story: !cli.verbose, ..cli.settings.options()? };
+            run_all(&chosen, &options, cli.output, cli.report.as_deref()).await
         }
     }
 }
@@ -280,13 +284,20 @@ async fn run_all(
     output: Output,
     into: Option<&Path>,
 ) -> Result<ExitCode, Trouble> {
-    eprintln!("{}", options.pace.describe());
+    if !options.story {
+        eprintln!("{}", options.pace.describe());
+    }
     let mut reports: Vec<Report> = Vec::new();
     for drill in chosen {
         eprintln!("\n{}: {}", drill.name(), drill.shows());
         let report = drill.run(options).await;
-        if output == Output::Text {
-            println!("\n{}", report.text());
+        match output {
+            Output::Text if options.story && report.checks.failed() == 0 => {
+                let kept = report.kept.iter().map(|dir| format!("Logs and data: {dir}"));
+                report.summary().into_iter().chain(kept).for_each(|line| println!("{line}"));
+            }
+            Output::Text => println!("\n{}", report.text()),
+            Output::Json => {}
         }
         reports.push(report);
     }
@@ -303,6 +314,7 @@ async fn run_all(
         }
     }
     match output {
+        Output::Text if options.story => println!("\n{}", report::closing(&reports)),
         Output::Text => println!("{}", report::closing(&reports)),
         Output::Json => println!("{document}"),
     }

@@ -103,6 +103,35 @@ impl Report {
         self.unknown = history.unknown.len();
     }
 
+    /// How long etcd was down and what was lost, as far as the drill measured it.
+    pub fn summary(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if let Some(seconds) = self.figures.first_write {
+            lines.push(format!(
+                "Downtime:  {seconds:.1} s from the failure to the next acknowledged write."
+            ));
+        }
+        if self.figures.fence.is_some() && self.pace == Pace::Quick {
+            let [quick, usual] =
+                [self.pace, Pace::Production].map(|pace| pace.timers().confirm.0 / 1000);
+            lines.push(format!(
+                "           Drills use short timers: agents confirm a loss for {quick} s instead of {usual} s."
+            ));
+        }
+        // without hashes the writes were not compared
+        if !self.hashes.is_empty() {
+            let (lost, all) = (self.lost.len(), self.acknowledged);
+            let oldest = self.lost.iter().map(|lost| lost.before_cut).fold(0.0, f64::max);
+            let when = if oldest > 0.0 {
+                format!(", the oldest from {oldest:.3} s before the failure")
+            } else {
+                String::new()
+            };
+            lines.push(format!("Data lost: {lost} of {all} acknowledged writes{when}."));
+        }
+        lines
+    }
+
     /// The report as text.
     pub fn text(&self) -> String {
         let mut out = String::new();

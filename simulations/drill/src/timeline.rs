@@ -63,6 +63,8 @@ struct Track {
     suspected: Option<Instant>,
     source: Option<u64>,
     changes: Vec<Change>,
+    /// The lines about phases and epochs that a story leaves out; `None`: they are printed at once.
+    withheld: Option<Vec<String>>,
 }
 
 /// Asks the agents until it is dropped.
@@ -75,6 +77,11 @@ pub struct Timeline {
 impl Timeline {
     /// Starts to ask the agents at these sockets.
     pub fn follow(sockets: Vec<PathBuf>, tell: Tell) -> Self {
+        Self::start(sockets, tell, false)
+    }
+
+    /// The same; a `story` has plain words instead of phases and epochs.
+    pub(super) fn start(sockets: Vec<PathBuf>, tell: Tell, story: bool) -> Self {
         let track = Arc::new(Mutex::new(Track {
             begun: Instant::now(),
             cut: None,
@@ -83,6 +90,7 @@ impl Timeline {
             suspected: None,
             source: None,
             changes: Vec::new(),
+            withheld: story.then(Vec::new),
         }));
         let task = tokio::spawn(watch(sockets, Arc::clone(&track), tell));
         Self { track, task }
@@ -122,6 +130,11 @@ impl Timeline {
     /// All changes so far.
     pub fn changes(&self) -> Vec<Change> {
         lock(&self.track).changes.clone()
+    }
+
+    /// The lines about phases and epochs that were not printed.
+    pub(super) fn withheld(&self) -> Vec<String> {
+        lock(&self.track).withheld.clone().unwrap_or_default()
     }
 
     /// The figures since the last failure.
@@ -188,8 +201,47 @@ fn take(track: &Mutex<Track>, status: Status, tell: &Tell) {
     let (progress, leader, parked) = now;
     let change = Change { at: Instant::now(), progress, leader, parked };
     let since = track.cut.map_or(track.begun, |(cut, _, _)| cut);
-    tell(TimelineEntry::Line(describe(&change, change.at.duration_since(since))));
+    let seconds = change.at.duration_since(since).as_secs_f64();
+    let plain = track.changes.last().and_then(|before| narrate(before, &change));
+    track.print(tell, seconds, &describe(&change), plain.as_deref());
     track.changes.push(change);
+}
+
+impl Track {
+    fn print(&mut self, tell: &Tell, seconds: f64, exact: &str, plain: Option<&str>) {
+        let line = |text: &str| format!("{seconds:7.1} s  {text}");
+        let Some(withheld) = &mut self.withheld else {
+            return tell(TimelineEntry::Line(line(exact)));
+        };
+        withheld.push(line(exact));
+        if let Some(plain) = plain {
+            tell(TimelineEntry::Line(line(plain)));
+        }
+    }
+}
+
+/// A change in plain words; `None`: it is only a detail.
+fn narrate(before: &Change, change: &Change) -> Option<String> {
+    if let Some(why) = change.parked.as_ref().filter(|_| before.parked != change.parked) {
+        return Some(format!("The recovery is waiting ({why})."));
+    }
+    let step = |change: &Change| {
+        let RecoveryProgress { attempt, place, .. } = change.progress;
+        let text = match status::phase_at(place) {
+            _ if attempt == 0 => return None,
+            "fencing" => {
+                "The agents stop etcd on every machine, so that the old cluster cannot come back."
+            }
+            "aborted" => "The agents cancel the restore.",
+            "committed" | "restoring" | "starting" | "verifying" => {
+                "The agents restore every member from the same snapshot and compare the results."
+            }
+            "open" | "healing" => "The agents open the restored cluster to clients.",
+            _ => "The recovery has ended.",
+        };
+        Some((attempt, text))
+    };
+    step(change).filter(|now| Some(*now) != step(before)).map(|(_, text)| text.to_owned())
 }
 
 /// The first agent that reports it counts, because the others may report it later.
@@ -198,11 +250,12 @@ fn suspect(track: &mut Track, status: &Status, tell: &Tell) {
     if track.suspected.is_none() && status.verdict() == "quorum-lost" {
         track.suspected = Some(Instant::now());
         let seconds = cut.elapsed().as_secs_f64();
-        tell(TimelineEntry::Line(format!("{seconds:7.1} s  QUORUM LOST, reported by an agent")));
+        let plain = "The agents confirm that etcd has lost quorum and cannot accept writes.";
+        track.print(tell, seconds, "QUORUM LOST, reported by an agent", Some(plain));
     }
 }
 
-fn describe(change: &Change, after: Duration) -> String {
+fn describe(change: &Change) -> String {
     let RecoveryProgress { inc, attempt, place } = change.progress;
     let phase = status::phase_at(place).to_ascii_uppercase();
     let leader = change.leader.as_ref().map_or_else(
@@ -210,8 +263,7 @@ fn describe(change: &Change, after: Duration) -> String {
         |leader| format!("leader {} (epoch {})", leader.name, leader.epoch),
     );
     let parked = change.parked.as_ref().map(|why| format!(", parked: {why}")).unwrap_or_default();
-    let seconds = after.as_secs_f64();
-    format!("{seconds:7.1} s  {phase:<10}  inc {inc}  attempt {attempt}  {leader}{parked}")
+    format!("{phase:<10}  inc {inc}  attempt {attempt}  {leader}{parked}")
 }
 
 fn live(track: &Mutex<Track>) -> String {
@@ -220,6 +272,7 @@ fn live(track: &Mutex<Track>) -> String {
     let (phase, waiting) = track
         .latest
         .as_ref()
+        .filter(|_| track.withheld.is_none())
         .map_or_else(Default::default, |s| (s.phase().to_ascii_uppercase(), s.waiting()));
     format!("{since:7.1} s  {phase}  {waiting}")
 }

@@ -72,12 +72,15 @@ impl TestCluster {
     /// Starts a cluster, waits until it is healthy, and starts the load.
     pub(super) async fn open(options: &DrillOptions, tell: Tell) -> Result<Self, Trouble> {
         let cluster = Cluster::start(options).await?;
-        tell(TimelineEntry::Line(format!(
-            "{} machines are starting in {}",
-            options.members,
-            cluster.dir().display()
-        )));
-        let timeline = Timeline::follow(cluster.sockets(), tell.clone());
+        let (members, dir) = (options.members, cluster.dir().display());
+        tell(TimelineEntry::Line(if options.story {
+            format!(
+                "starting {members} etcd members, a Requorum agent beside each, and a client that writes"
+            )
+        } else {
+            format!("{members} machines are starting in {dir}")
+        }));
+        let timeline = Timeline::start(cluster.sockets(), tell.clone(), options.story);
         let inc = cluster.ready().await?;
         let recorder = Recorder::start(
             cluster.hosts.iter().map(|host| (host.name.clone(), Some(host.socket()))).collect(),
@@ -157,7 +160,10 @@ impl TestCluster {
     pub(super) fn lose_disks(&mut self, victims: &[usize], what: Wipe) -> Result<(), Trouble> {
         let names: Vec<&str> =
             victims.iter().map(|index| self.cluster.hosts[*index].name.as_str()).collect();
-        self.print(format!("etcd killed and disks emptied: {}", names.join(", ")));
+        let (lost, all, names) = (names.len(), self.cluster.hosts.len(), names.join(", "));
+        self.print(format!(
+            "killing {lost} of {all} etcd members and deleting their data: {names}"
+        ));
         for index in victims {
             self.cluster.hosts[*index].pause_agent()?;
         }
@@ -365,6 +371,12 @@ impl TestCluster {
             ..report
         };
         report.finish(ended, &self.writer, &self.cluster.stores);
+        if report.checks.failed() > 0 {
+            self.timeline
+                .withheld()
+                .into_iter()
+                .for_each(|line| (self.tell)(TimelineEntry::Line(line)));
+        }
         report
     }
 }
