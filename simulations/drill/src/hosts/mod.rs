@@ -11,6 +11,7 @@ mod clock;
 mod gates;
 mod package;
 mod layouts;
+mod getting_started;
 mod setup;
 mod tls;
 mod scenarios;
@@ -103,7 +104,7 @@ impl Hosts {
             node.set_up(installed).await?;
         }
         hosts.certify(Validity::Runs).await?;
-        if *installed == Installed::Program {
+        if installed.lacks_etcd() {
             return Ok((hosts, 0));
         }
         if *installed != Installed::All {
@@ -124,7 +125,8 @@ impl Hosts {
         let operator = self.stores.env(Client::Operator);
         let operator: String =
             operator.iter().map(|(key, value)| format!("{key}={value} ")).collect();
-        let line = format!("{operator} /opt/bin/requorum create-table");
+        let bucket = format!("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI=s3://{BUCKET}/{PREFIX}");
+        let line = format!("{operator} {bucket} /opt/bin/requorum create-table");
         self.nodes[0].must(&["sh", "-c", &line]).await.map(drop)
     }
 

@@ -123,6 +123,16 @@ pub(super) enum Installed {
     BeforePackage(PathBuf),
     /// The programs, requorum's units and credentials for AWS. etcd gets one of the [`layouts`] later.
     Program,
+    /// etcd's programs and credentials for AWS. etcd gets one of the [`layouts`] later, and then this package is
+    /// installed.
+    Package(PathBuf),
+}
+
+impl Installed {
+    /// Whether the drill itself writes etcd's unit.
+    pub(super) const fn lacks_etcd(&self) -> bool {
+        matches!(self, Self::Program | Self::Package(_))
+    }
 }
 
 /// One host.
@@ -159,6 +169,9 @@ impl Node {
         let ours = if let Installed::BeforePackage(package) = settings.installed {
             machine.bind(package, PACKAGE)?;
             &BEFORE_US[..]
+        } else if let Installed::Package(package) = settings.installed {
+            machine.bind(package, PACKAGE)?;
+            &BEFORE_US[..1] // only etcd's user
         } else {
             for file in ["/opt/bin/requorum", "/opt/bin/etcdadm"] {
                 machine.bind(settings.binary, file)?;
@@ -179,7 +192,7 @@ impl Node {
         let instance = format!("i-{number:08x}");
         let timers = settings.timers.to_owned();
         let mut node = Self { name, client_url, instance, machine, volume, timers };
-        if *settings.installed == Installed::Program {
+        if settings.installed.lacks_etcd() {
             return node.put_programs(settings).map(|()| node);
         }
         for (file, text) in OPERATORS {
@@ -196,7 +209,9 @@ impl Node {
 
     /// Puts the programs where packages and installers have them, and writes the settings that only a drill needs.
     fn put_programs(&mut self, settings: &HostSettings<'_>) -> Result<(), Trouble> {
-        self.machine.bind(settings.binary, "/usr/bin/requorum")?;
+        if *settings.installed == Installed::Program {
+            self.machine.bind(settings.binary, "/usr/bin/requorum")?;
+        }
         for tool in ["etcd", "etcdctl", "etcdutl"] {
             for dir in ["/usr/bin", "/usr/local/bin"] {
                 self.machine.bind(&settings.etcd_dir.join(tool), &format!("{dir}/{tool}"))?;
@@ -250,6 +265,15 @@ impl Node {
         self.must(&["dpkg", "-i", PACKAGE]).await
     }
 
+    /// Installs the package, and appends the settings that only a drill needs to its settings file.
+    ///
+    /// # Errors
+    /// If dpkg fails.
+    pub(super) async fn install_beside_settings(&self) -> Result<String, Trouble> {
+        let line = format!("mv {OWN} /root/own; dpkg -i {PACKAGE}; cat /root/own >> {OWN}");
+        self.must(&["sh", "-ec", &line]).await
+    }
+
     /// Boots the host for the first time, creates users, sets the owner of the data volume, and enables
     /// units.
     ///
@@ -260,7 +284,7 @@ impl Node {
         self.must(&["systemd-sysusers"]).await?;
         self.must(&["chown", "etcd:etcd", DATA]).await?;
         self.must(&["chmod", "700", DATA]).await?;
-        if *installed == Installed::Program {
+        if installed.lacks_etcd() {
             return Ok(());
         }
         self.must(&["systemctl", "enable", "--now", "cfn-etcd-environment.service"]).await?;

@@ -184,7 +184,9 @@ impl HostScenario {
             Self::LogApart => {
                 "etcd's log is moved to another directory (`ETCD_WAL_DIR`), then a lost quorum is restored"
             }
-            Self::ConfigFile => "etcd with --config-file is set up; a restore keeps its quota",
+            Self::ConfigFile => {
+                "(or `getting-started`) that page's commands set up etcd with --config-file; a restore keeps its quota"
+            }
             Self::EnvironmentFile => "etcd as Kubespray runs it, with TLS, is set up and restored",
             Self::Container => "etcd in a container of Podman is set up and restored",
             Self::Setup => "`setup` reads the units of packages, installers and guides",
@@ -248,7 +250,9 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
         let base = base(&options.etcd_dir)?;
         let installed = if scenario == Packaged {
             Installed::BeforePackage(package::built(&options.binary)?)
-        } else if matches!(scenario, ConfigFile | EnvironmentFile | Container | Setup) {
+        } else if matches!(scenario, ConfigFile | EnvironmentFile | Container) {
+            Installed::Package(package::built(&options.binary)?)
+        } else if scenario == Setup {
             Installed::Program
         } else {
             Installed::All
@@ -279,6 +283,7 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
 /// # Errors
 /// If there is no such name. The error lists all names.
 pub fn named(name: &str) -> Result<Vec<HostScenario>, Trouble> {
+    let name = if name == "getting-started" { HostScenario::ConfigFile.name() } else { name };
     let found: Vec<HostScenario> =
         ALL.into_iter().filter(|scenario| scenario.name() == name).collect();
     if found.is_empty() {

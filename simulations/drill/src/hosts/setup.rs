@@ -1,6 +1,6 @@
 //! Drills about `requorum setup`, on hosts whose etcd somebody else installed ([`layouts`]).
 //!
-//! They begin with booted hosts that have the program and its units, but no unit of etcd.
+//! They begin with booted hosts that have the program or its package, but no unit of etcd.
 
 use super::{
     Hosts, layouts,
@@ -13,8 +13,6 @@ use crate::{
 };
 
 const UNIT: &str = "etcd.service";
-/// What dpkg runs before it removes the package's files.
-const PRERM: &str = include_str!("../../../../deploy/debian/scripts/prerm");
 /// Prints a digest of all that `setup` may write.
 const DIGEST: &str =
     "find /etc/requorum /etc/systemd/system -type f | sort | xargs sha256sum | sha256sum";
@@ -106,7 +104,8 @@ async fn sh(node: &Node, line: &str) -> Result<String, Trouble> {
 }
 
 impl HostCluster {
-    /// A cluster with this layout is set up, loses its quorum, is restored, and goes on without Requorum.
+    /// A cluster with this layout is set up as `docs/getting-started.md` says, loses its quorum, is restored, and goes on
+    /// without Requorum.
     pub(super) async fn set_up_and_restored(&mut self, layout: &str) -> Result<(), Trouble> {
         for node in &self.hosts.nodes {
             node.lay_out(layout, self.hosts.nodes.len()).await?;
@@ -114,14 +113,7 @@ impl HostCluster {
         }
         self.all_serve().await?;
         let unit_before = sh(&self.hosts.nodes[0], "systemctl cat etcd").await?;
-        let before = self.pids(UNIT).await?;
-        self.print(format!("{} on each host", setup("--yes")));
-        for node in &self.hosts.nodes {
-            sh(node, &setup("--yes")).await?;
-        }
-        self.checks.equal("etcd kept running during the setup", &self.pids(UNIT).await?, &before);
-        self.hosts.create_table().await?;
-        self.inc = self.hosts.adopted().await?;
+        self.follow_the_page(UNIT).await?;
         let known = self.lose_a_majority().await?;
         self.restored().await?;
         self.check_quotas("after").await?;
@@ -134,18 +126,16 @@ impl HostCluster {
         self.hosts.nodes[0].must(&["systemctl", "start", UNIT]).await?;
         self.healed_without_restore().await?;
 
-        self.print("there the package's prerm runs, the program is removed, and etcd is restarted");
+        self.print("there the package is removed, and etcd is restarted");
         let node = &self.hosts.nodes[0];
-        sh(node, "requorum pause --because removed; requorum generate units --into /usr/lib/systemd/system").await?;
-        node.must(&["sh", "-c", PRERM, "prerm", "remove"]).await?;
+        sh(node, "requorum pause --because removed; dpkg -r requorum").await?;
         if layout == layouts::PODMAN {
             // this host has got settings of etcd in the agent's file
             let kept = "/etc/systemd/system/etcd.service.d/39-etcd-settings.conf";
             self.check_answer(&format!("cat {kept} && rm {kept}"), 0, OWN).await?;
         }
         let node = &self.hosts.nodes[0];
-        sh(node, &format!("umount /opt/bin/requorum; rm -r /opt/bin/requorum /run/requorum {OWN}"))
-            .await?;
+        sh(node, &format!("rm -rf /run/requorum {OWN}")).await?;
         let unit =
             sh(node, "systemctl daemon-reload; systemctl restart etcd; systemctl cat etcd").await?;
         self.checks.note("etcd's unit is as it was before the setup", unit == unit_before, UNIT);
