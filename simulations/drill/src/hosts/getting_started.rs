@@ -6,7 +6,7 @@
 use super::Hosts;
 use crate::{
     hosts::test_cluster::HostCluster,
-    stores::{BUCKET, PREFIX, REGION},
+    stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };
 use std::process::Output;
@@ -20,7 +20,7 @@ fn commands(section: &str) -> Vec<String> {
     let blocks =
         section.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("sh\n"));
     let filled = |line: &str| {
-        line.replace("BUCKET", BUCKET).replace("PREFIX", PREFIX).replace("REGION", REGION)
+        line.replace("BUCKET", BUCKET).replace("PREFIX", PREFIX).replace("REGION", "eu-central-1")
     };
     blocks.flat_map(str::lines).map(filled).collect()
 }
@@ -30,9 +30,9 @@ fn succeeded(line: &str, output: &Output) -> bool {
     let printed = String::from_utf8_lossy(&output.stdout);
     match (line, output.status.code()) {
         ("requorum status", Some(0)) => {
-            printed.starts_with("HEALTHY") && !printed.contains("NOT PROTECTED")
+            printed.starts_with("HEALTHY") && printed.contains("protected  yes")
         }
-        ("requorum snapshot ls", Some(0)) => printed.lines().count() > 1,
+        ("requorum snapshot ls", Some(0)) => printed.contains("/snap/"),
         ("requorum doctor", Some(22)) | (_, Some(0)) => true,
         _ => false,
     }
@@ -44,7 +44,6 @@ impl HostCluster {
         for node in &self.hosts.nodes {
             node.install_beside_settings().await?;
         }
-        self.hosts.create_table().await?;
         let mut protected = false;
         for section in PAGE.split("\n## ") {
             for host in 0..self.hosts.nodes.len() {
@@ -52,6 +51,7 @@ impl HostCluster {
                     let before = self.pids(unit).await?;
                     self.enter(host, &line).await?;
                     if line.starts_with("requorum setup") {
+                        self.hosts.create_table().await?; // it needs settings, and `doctor` needs the table
                         self.checks.equal(
                             "etcd kept running during the setup",
                             &self.pids(unit).await?,

@@ -125,8 +125,7 @@ impl Hosts {
         let operator = self.stores.env(Client::Operator);
         let operator: String =
             operator.iter().map(|(key, value)| format!("{key}={value} ")).collect();
-        let bucket = format!("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI=s3://{BUCKET}/{PREFIX}");
-        let line = format!("{operator} {bucket} /opt/bin/requorum create-table");
+        let line = format!("{operator} /opt/bin/requorum create-table");
         self.nodes[0].must(&["sh", "-c", &line]).await.map(drop)
     }
 

@@ -185,7 +185,7 @@ impl HostScenario {
                 "etcd's log is moved to another directory (`ETCD_WAL_DIR`), then a lost quorum is restored"
             }
             Self::ConfigFile => {
-                "(or `getting-started`) that page's commands set up etcd with --config-file; a restore keeps its quota"
+                "also named getting-started: that page's commands set up etcd with --config-file; a restore keeps its quota"
             }
             Self::EnvironmentFile => "etcd as Kubespray runs it, with TLS, is set up and restored",
             Self::Container => "etcd in a container of Podman is set up and restored",
