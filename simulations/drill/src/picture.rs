@@ -1,187 +1,186 @@
-//! Draws the recovery of a drill as an SVG: what clients saw and what each member did, on one time axis.
+//! Draws the timeline of a drill as an SVG: the rate of writes above, and below it a row for the phase, each member
+//! and each agent. A state has its word on its bar, and as a tooltip if the bar is too short.
 //!
-//! In: a report with the time of each milestone. Out: the text of the file. It is readable on a light and on
-//! a dark page.
+//! `report.html` embeds it, and [`draw`] makes a file of it.
 
-use super::{report::Report, timeline::Figures};
-use sim_pace::Pace;
-use std::fmt::Write as _;
+use crate::{recording::RecordedLane, report::Report};
+use std::{
+    collections::BTreeSet,
+    fmt::{self, Write as _},
+};
 
-const WIDTH: f64 = 860.0;
+/// The colors for a light and a dark screen, and the layout of `report.html`.
+pub(super) const STYLE: &str = include_str!("html/style.css");
+const WIDTH: f64 = 990.0;
 /// Where the bars begin, right of their names.
-const LEFT: f64 = 130.0;
-const ROW: f64 = 34.0;
-const TOP: f64 = 66.0;
-/// Seconds that are shown before the failure.
-const BEFORE: f64 = 1.0;
-/// Seconds that are shown after the recovery.
-const AFTER: f64 = 2.0;
+const LEFT: f64 = 96.0;
+const RIGHT: f64 = WIDTH - 16.0;
+/// Where the bars of the writes begin and end.
+const WRITES: (f64, f64) = (24.0, 104.0);
+const ROW: f64 = 24.0;
+/// The number of bars for the writes at most.
+const BARS: f64 = 120.0;
 
-const STYLE: &str = "
-  text { font: 13px sans-serif; fill: #1f2328 }
-  .page { fill: #ffffff }
-  .bar { fill: #ffffff; font-weight: bold }
-  .line { stroke: #59636e; stroke-dasharray: 3 3 }
-  .serves { fill: #1a7f37 } .fails { fill: #cf222e } .waits { fill: #9a6700 } .restores { fill: #0969da }
-  @media (prefers-color-scheme: dark) {
-    text { fill: #e6edf3 } .page { fill: #0d1117 } .line { stroke: #9198a1 }
-  }
-";
-
-/// The milestones of a recovery, in seconds after the failure.
-struct Milestones {
-    detected: f64,
-    fenced: f64,
-    opened: f64,
-    first_write: f64,
+/// A text for HTML.
+pub(super) fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-impl Milestones {
-    fn of(figures: &Figures) -> Option<Self> {
-        Some(Self {
-            detected: figures.detect?,
-            fenced: figures.fence?,
-            opened: figures.restore?,
-            first_write: figures.first_write?,
-        })
-    }
+/// The time axis of a drill that lasted so many seconds.
+#[derive(Clone, Copy)]
+struct Axis(f64);
 
-    fn end(&self) -> f64 {
-        self.first_write.max(self.opened) + AFTER
-    }
-
-    /// The place of a moment on the page.
-    fn x(&self, seconds: f64) -> f64 {
-        LEFT + (seconds + BEFORE) * (WIDTH - LEFT - 10.0) / (self.end() + BEFORE)
+impl Axis {
+    fn x(self, seconds: f64) -> f64 {
+        LEFT + seconds.min(self.0) * (RIGHT - LEFT) / self.0
     }
 }
 
 /// The picture of a drill in which a majority of the members lost its data; `None`: it was another drill, or
 /// nothing was restored.
 pub fn draw(report: &Report) -> Option<String> {
-    let times = Milestones::of(&report.figures)?;
-    if !report.name.starts_with("quorum-lost") {
-        return None;
-    }
-    let lost = report.members / 2 + 1;
-    let height = TOP + ROW * (report.members + 1) as f64 + 34.0;
-    let mut out = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" role=\"img\">\n\
-         <title>{lost} of {} members lose their data, and all are restored</title>\n\
-         <style>{STYLE}</style>\n<rect class=\"page\" width=\"100%\" height=\"100%\"/>\n",
-        report.members
-    );
-    let end = times.end();
-    let clients = [
-        (-BEFORE, 0.0, "serves", ""),
-        (0.0, times.first_write, "fails", "no writes"),
-        (times.first_write, end, "serves", "writes"),
-    ];
-    row(&mut out, &times, 0, "clients", &clients);
-    for member in 0..report.members {
-        let survives = member >= lost;
-        let (class, says) = if survives { ("waits", "no quorum") } else { ("fails", "data lost") };
-        let phases = [
-            (-BEFORE, 0.0, "serves", ""),
-            (0.0, times.fenced, class, says),
-            (times.fenced, times.opened, "restores", "is restored"),
-            (times.opened, end, "serves", "serves"),
-        ];
-        row(&mut out, &times, member + 1, &format!("etcd {}", member + 1), &phases);
-    }
-    let moments = [
-        (0.0, format!("{lost} lose their data")),
-        (times.detected, format!("{:.1} s: agents report it", times.detected)),
-        (times.fenced, format!("{:.1} s: no old member can start", times.fenced)),
-        (times.opened, format!("{:.1} s: clients are let in", times.opened)),
-    ];
-    for (at, (seconds, text)) in moments.iter().enumerate() {
-        let (x, y) = (times.x(*seconds), if at % 2 == 0 { 20.0 } else { 40.0 });
-        // no text crosses the line of another moment
-        let (anchor, x_text) = if at == 1 { ("end", x - 4.0) } else { ("start", x + 4.0) };
-        let _ = writeln!(
-            out,
-            "<line class=\"line\" x1=\"{x:.0}\" x2=\"{x:.0}\" y1=\"{:.0}\" y2=\"{:.0}\"/>\n\
-             <text x=\"{x_text:.0}\" y=\"{y:.0}\" text-anchor=\"{anchor}\">{text}</text>",
-            y - 12.0,
-            height - 30.0
-        );
-    }
-    let timers = match report.pace {
-        Pace::Quick => "the short timers of tests; the shipped ones wait a minute first",
-        Pace::Production => "the shipped timers",
-    };
-    let caption = format!(
-        "A run of real etcd with {timers}. Acknowledged writes: {}, lost: {}.",
-        report.acknowledged,
-        report.lost.len()
-    );
-    let _ = writeln!(out, "<text x=\"10\" y=\"{:.0}\">{caption}</text>\n</svg>", height - 10.0);
-    Some(out)
+    let mut out = String::new();
+    let head = format!(" xmlns=\"http://www.w3.org/2000/svg\"><style>{STYLE}</style>");
+    let is_wanted = report.name.starts_with("quorum-lost") && report.figures.restore.is_some();
+    let notes =
+        (1..).zip(&report.recording.notes).map(|(number, (_, text))| format!("{number}: {text}"));
+    let captions: Vec<String> = notes.chain(report.summary()).collect();
+    write(&mut out, report, &head, &captions).ok()?;
+    (is_wanted && !out.is_empty()).then_some(out)
 }
 
-/// A line of bars with a name before it.
-fn row(
+/// Writes the timeline, if anything was recorded. `head` ends the opening tag, and `captions` stand below the rows.
+pub(super) fn write(
     out: &mut String,
-    times: &Milestones,
-    at: usize,
-    name: &str,
-    bars: &[(f64, f64, &str, &str)],
-) {
-    let y = TOP + ROW * at as f64;
-    let _ = writeln!(out, "<text x=\"10\" y=\"{:.0}\">{name}</text>", y + 18.0);
-    for (from, to, class, says) in bars {
-        let (from, to) = (times.x(*from), times.x(*to));
-        let _ = writeln!(
+    report: &Report,
+    head: &str,
+    captions: &[String],
+) -> fmt::Result {
+    let recording = &report.recording;
+    if recording.lanes.is_empty() || recording.seconds <= 0.0 {
+        return Ok(());
+    }
+    let axis = Axis(recording.seconds);
+    let bottom = WRITES.1 + 12.0 + ROW * recording.lanes.len() as f64;
+    writeln!(
+        out,
+        "<svg viewBox=\"0 0 {WIDTH} {}\" role=\"img\" \
+         aria-label=\"writes, members and agents over time\"{head}",
+        bottom + 24.0 + ROW * captions.len() as f64
+    )?;
+    let steps = [1_u32, 2, 5, 10, 20, 30, 60, 120, 300, 600];
+    let step = steps.into_iter().find(|step| axis.0 / f64::from(*step) <= 14.0).unwrap_or(1800);
+    for second in (0..).map(|at| f64::from(at * step)).take_while(|second| *second <= axis.0) {
+        let x = axis.x(second);
+        writeln!(
             out,
-            "<rect class=\"{class}\" x=\"{from:.0}\" y=\"{y:.0}\" width=\"{:.0}\" height=\"26\"/>",
-            to - from
-        );
-        if !says.is_empty() && to - from > 8.0 * says.len() as f64 {
-            let middle = f64::midpoint(from, to);
-            let _ = writeln!(
+            "<line class=\"grid\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"{}\" y2=\"{bottom}\"/>\
+             <text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{second} s</text>",
+            WRITES.0,
+            bottom + 16.0
+        )?;
+    }
+    write_rate(out, report, axis)?;
+    for (row, lane) in recording.lanes.iter().enumerate() {
+        write_lane(out, lane, WRITES.1 + 12.0 + ROW * row as f64, axis)?;
+    }
+    let mut last = f64::MIN;
+    for (number, (second, _)) in (1..).zip(&recording.notes) {
+        let x = axis.x(*second);
+        last = x.max(last + 16.0); // numbers do not cover each other
+        writeln!(
+            out,
+            "<line class=\"note\" x1=\"{x:.1}\" x2=\"{x:.1}\" y1=\"16\" y2=\"{}\"/>\
+             <text x=\"{last:.1}\" y=\"12\" text-anchor=\"middle\">{number}</text>",
+            WRITES.1 + 10.0
+        )?;
+    }
+    for (row, text) in (1..).zip(captions) {
+        let y = bottom + 16.0 + ROW * f64::from(row);
+        writeln!(out, "<text x=\"{LEFT}\" y=\"{y}\">{}</text>", escaped(text))?;
+    }
+    writeln!(out, "</svg>")
+}
+
+/// Acknowledged writes per second.
+fn write_rate(out: &mut String, report: &Report, axis: Axis) -> fmt::Result {
+    let lost: BTreeSet<u64> = report.lost.iter().map(|lost| lost.number).collect();
+    let length = (axis.0 / BARS).max(0.1);
+    let starts = (0..).map(|at| f64::from(at) * length).take_while(|start| *start < axis.0);
+    let rates = starts.map(|start| {
+        let within =
+            report.recording.writes.iter().filter(|(at, _)| (start..start + length).contains(at));
+        let gone = within.clone().filter(|(_, number)| lost.contains(number)).count();
+        (start, within.count() as f64 / length, gone as f64 / length)
+    });
+    let rates: Vec<(f64, f64, f64)> = rates.collect();
+    let top = (rates.iter().map(|(_, all, _)| *all).fold(1.0, f64::max) / 50.0).ceil() * 50.0;
+    let (y_top, y_zero, x) = (WRITES.0, WRITES.1, LEFT - 8.0);
+    writeln!(
+        out,
+        "<text y=\"{}\">writes/s</text><text x=\"{x}\" y=\"{}\" text-anchor=\"end\">{top}</text>\
+         <text x=\"{x}\" y=\"{y_zero}\" text-anchor=\"end\">0</text>\
+         <line class=\"grid\" x1=\"{LEFT}\" x2=\"{RIGHT}\" y1=\"{y_zero}\" y2=\"{y_zero}\"/>",
+        f64::midpoint(y_top, y_zero) + 4.0,
+        y_top + 8.0
+    )?;
+    for (start, all, gone) in rates {
+        for (class, rate) in
+            [("writes", all), ("lost", gone)].into_iter().filter(|(_, rate)| *rate > 0.0)
+        {
+            let (x, height) = (axis.x(start), rate / top * (y_zero - y_top));
+            let (y, width) = (y_zero - height, (axis.x(start + length) - x - 1.0).max(1.0));
+            writeln!(
                 out,
-                "<text class=\"bar\" x=\"{middle:.0}\" y=\"{:.0}\" text-anchor=\"middle\">{says}</text>",
-                y + 18.0
-            );
+                "<rect class=\"{class}\" x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"{height:.1}\"/>"
+            )?;
         }
     }
+    Ok(())
+}
+
+fn write_lane(out: &mut String, lane: &RecordedLane, y: f64, axis: Axis) -> fmt::Result {
+    writeln!(out, "<text y=\"{}\">{}</text>", y + 14.0, escaped(&lane.name))?;
+    let ends = lane.states.iter().skip(1).map(|(second, _)| *second).chain([axis.0]);
+    for ((from, state), to) in lane.states.iter().zip(ends) {
+        let class = match state.as_str() {
+            "healthy" => "good",
+            "dead" | "down" | "unreachable" => "bad",
+            "no-quorum" | "stopped" | "fenced" | "fencing" | "aborted" => "waits",
+            "idle" | "runs" | "unknown" => "quiet",
+            _ => "works",
+        };
+        let (x, word) = (axis.x(*from), escaped(state));
+        let width = (axis.x(to) - x - 1.0).max(1.0);
+        write!(
+            out,
+            "<g><title>{word}, {from:.1} s to {to:.1} s</title>\
+             <rect class=\"{class}\" x=\"{x:.1}\" y=\"{y}\" width=\"{width:.1}\" height=\"20\"/>"
+        )?;
+        if width > 7.0 * state.len() as f64 + 6.0 {
+            write!(out, "<text x=\"{:.1}\" y=\"{}\">{word}</text>", x + 4.0, y + 14.0)?;
+        }
+        writeln!(out, "</g>")?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::Checks;
+    use crate::cluster::DrillOptions;
 
     #[test]
     fn a_recovery_is_drawn_from_its_figures() {
-        let mut report = Report {
-            name: "quorum-lost".into(),
-            shows: String::new(),
-            members: 3,
-            pace: Pace::Quick,
-            figures: Figures::default(),
-            acknowledged: 398,
-            unknown: 0,
-            lost: Vec::new(),
-            hashes: Vec::new(),
-            checks: Checks::default(),
-            kept: None,
-            recording: crate::recording::Recording::default(),
-            has_goals: true,
-        };
+        let options = DrillOptions::new("e".into(), "r".into());
+        let mut report = Report::empty("quorum-lost".into(), "", &options);
+        report.recording.seconds = 10.0;
+        let states = vec![(0.0, "healthy".into()), (1.0, "dead".into())];
+        report.recording.lanes.push(RecordedLane { name: "etcd1 etcd".into(), states });
         assert_eq!(draw(&report), None, "nothing was restored");
-        report.figures = Figures {
-            detect: Some(3.3),
-            elect: Some(3.3),
-            fence: Some(4.1),
-            restore: Some(5.3),
-            first_write: Some(5.6),
-        };
-        let drawn = draw(&report).expect("all milestones are known");
-        assert!(drawn.contains("2 lose their data") && drawn.contains("4.1 s"), "{drawn}");
-        assert_eq!(drawn.matches("data lost").count(), 2);
-        let opened = drawn.matches('<').count();
-        assert_eq!(opened, drawn.matches('>').count(), "it is no valid XML");
+        (report.figures.restore, report.figures.first_write) = (Some(5.3), Some(5.6));
+        let drawn = draw(&report).expect("it was restored");
+        assert!(drawn.contains("dead, 1.0 s to 10.0 s") && drawn.contains("5.6 s"), "{drawn}");
+        assert_eq!(drawn.matches('<').count(), drawn.matches('>').count(), "invalid XML");
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! In: the reports of all drills of a run. Several get an index at the top. Whatever a drill saw is escaped.
 
-mod chart;
-
-use super::report::{self, Report};
-use chart::escaped;
+use super::{
+    picture::{self, escaped},
+    report::{self, Report},
+};
 use std::fmt::{self, Write as _};
 
 /// Lost writes that are listed. report.json has all of them.
@@ -26,7 +26,7 @@ fn write_page(out: &mut String, reports: &[Report]) -> fmt::Result {
          <meta name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
          <title>Requorum drills: {checks}</title>\n<style>\n{}</style>\n\
          <h1>Requorum drills</h1>\n<p>Failures of real etcd and real agents. Checks: {checks}.</p>",
-        include_str!("style.css")
+        picture::STYLE
     )?;
     if reports.len() > 1 {
         write_index(out, reports)?;
@@ -41,7 +41,7 @@ fn write_page(out: &mut String, reports: &[Report]) -> fmt::Result {
             report.members,
             report.pace.name()
         )?;
-        chart::write(out, report)?;
+        write_timeline(out, report)?;
         write_times(out, report)?;
         write_losses(out, report)?;
         write_checks(out, report)?;
@@ -80,6 +80,23 @@ fn write_index(out: &mut String, reports: &[Report]) -> fmt::Result {
         )?;
     }
     writeln!(out, "</table>")
+}
+
+fn write_timeline(out: &mut String, report: &Report) -> fmt::Result {
+    if report.recording.lanes.is_empty() {
+        return Ok(());
+    }
+    writeln!(out, "<h3>Timeline</h3>\n<figure>")?;
+    picture::write(out, report, ">", &[])?;
+    writeln!(out, "</figure>\n<ol>")?;
+    for (second, text) in &report.recording.notes {
+        writeln!(out, "<li><span class=\"faint\">{second:.1} s</span> {}", escaped(text))?;
+    }
+    writeln!(
+        out,
+        "</ol>\n<p class=\"faint\">Members have the states that <code>requorum status</code> showed. \
+         Writes that were lost later are red.</p>"
+    )
 }
 
 fn write_times(out: &mut String, report: &Report) -> fmt::Result {
