@@ -5,6 +5,11 @@
 //! unknown, it refuses the whole call, as EC2 does. It accepts any credentials. `tests/cloud_contract`
 //! tests which answers agents trust.
 
+use http_body_util::BodyExt as _;
+use hyper::{
+    Request, Response, StatusCode, body::Incoming, server::conn::http1, service::service_fn,
+};
+use hyper_util::rt::TokioIo;
 use std::{
     collections::BTreeMap,
     io,
@@ -12,7 +17,6 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 use tokio::{
-    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{TcpListener, TcpStream},
     task::{JoinHandle, JoinSet},
 };
@@ -78,24 +82,18 @@ async fn serve(listener: TcpListener, instances: Instances) {
 }
 
 /// Handles one call on one connection.
-async fn answer(stream: TcpStream, instances: Instances) -> io::Result<()> {
-    let mut stream = BufReader::new(stream);
-    let (mut line, mut length) = (String::new(), 0);
-    while stream.read_line(&mut line).await? > 2 {
-        if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
-            length = value.trim().parse().unwrap_or(0);
-        }
-        line.clear();
-    }
-    let mut form = vec![0; length];
-    stream.read_exact(&mut form).await?;
-    let (status, body) = described(&String::from_utf8_lossy(&form), &instances);
-    let head =
-        format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\nconnection: close\r\n\r\n", body.len());
-    stream.write_all((head + &body).as_bytes()).await
+async fn answer(stream: TcpStream, instances: Instances) -> hyper::Result<()> {
+    let service = service_fn(|call: Request<Incoming>| async {
+        let form = call.into_body().collect().await?.to_bytes();
+        let (status, body) = described(&String::from_utf8_lossy(&form), &instances);
+        let mut answer = Response::new(body);
+        *answer.status_mut() = status;
+        hyper::Result::Ok(answer)
+    });
+    http1::Builder::new().keep_alive(false).serve_connection(TokioIo::new(stream), service).await
 }
 
-fn described(form: &str, instances: &Instances) -> (&'static str, String) {
+fn described(form: &str, instances: &Instances) -> (StatusCode, String) {
     let instances = instances.lock().unwrap_or_else(PoisonError::into_inner);
     let fields = form.split('&').filter_map(|field| field.split_once('='));
     let asked: Vec<&str> =
@@ -108,7 +106,7 @@ fn described(form: &str, instances: &Instances) -> (&'static str, String) {
             "<Response><Errors><Error><Code>InvalidInstanceID.NotFound</Code>\
              <Message>The instance IDs '{ids}' do not exist</Message></Error></Errors></Response>"
         );
-        return ("400 Bad Request", error);
+        return (StatusCode::BAD_REQUEST, error);
     }
     let item = |id: &&str| {
         format!(
@@ -121,5 +119,5 @@ fn described(form: &str, instances: &Instances) -> (&'static str, String) {
         "<DescribeInstancesResponse><reservationSet><item><instancesSet>{items}</instancesSet></item>\
          </reservationSet></DescribeInstancesResponse>"
     );
-    ("200 OK", body)
+    (StatusCode::OK, body)
 }
