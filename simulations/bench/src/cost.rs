@@ -103,11 +103,11 @@ pub async fn run(options: &DrillOptions, minutes: u32, file: &Path) -> Fallible<
         "{}\n\n`make bench-cost` measures this and writes this part, on {}.\n\n\
          Requests of three agents in an hour, with the default settings. The drills' stores counted them for {minutes} \
          minutes, all clusters side by side. If there are writes, a snapshot is saved every minute. \
-         [aws.md](aws.md#cost) has the prices, and says what a larger database adds. Log lines are those of one agent \
+         [The AWS reference](../reference/aws.md#cost) has the prices, and says what a larger database adds. Log lines are those of one agent \
          in an hour. An agent whose cluster is not founded yet logged {unfounded} lines in all, those of its start \
          included.\n\n\
-         | lock | MB | writes | pace | S3 reads | S3 writes | S3 listings | DynamoDB reads | DynamoDB writes | log lines | USD a month | goal |\n\
-         |---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|---|\n{}",
+         | lock | MB | writes | pace | S3 reads | S3 writes | S3 listings | DynamoDB reads | DynamoDB writes | log lines | USD a month |\n\
+         |---|--:|---|---|--:|--:|--:|--:|--:|--:|--:|\n{}",
         page::COST,
         page::machine()?,
         rows.concat(),
@@ -173,17 +173,14 @@ async fn row(case: Case, cluster: &Cluster, minutes: u32) -> Fallible<String> {
         .map(|(now, then)| ((now - then) as f64 / hours).round() as u64);
     let per_hour: Vec<u64> = per_hour.collect();
     let requests: Requests = PRICES.iter().map(|(kind, _)| *kind).zip(per_hour.clone()).collect();
-    let (usd, most) =
-        (usd_per_month(&requests), if case.writes == Writes::None { 0.25 } else { 1.0 });
-    let verdict = if usd <= most { "met" } else { "**not met**" };
+    let usd = usd_per_month(&requests);
     Ok(format!(
-        "| {} | {} | {} | {} |{} {usd:.2} | {} |\n",
+        "| {} | {} | {} | {} |{} {usd:.2} |\n",
         case.lock.name(),
         case.writes.megabytes(),
         case.writes.name(),
         pace,
         per_hour.iter().map(|count| format!(" {count} |")).collect::<String>(),
-        if case.is_slow { format!("{most:.2}: {verdict}") } else { String::new() },
     ))
 }
 

@@ -1,6 +1,6 @@
 //! Writes `docs/internals/benchmarks.md`.
 //!
-//! In: the figures. Out: a page that names the machine, and says for each aim whether it is met.
+//! In: the figures. Out: a page that names the machine.
 
 use super::{
     Fallible,
@@ -66,7 +66,7 @@ pub(super) fn page(figures: &SnapshotFigures, rounds: usize, writes: u64) -> Fal
     let machine = machine()?;
     let (least, most) = figures.sizes();
     let (least, most) = (least / 1_000_000, most / 1_000_000);
-    let (seconds, shares, aims) = (seconds(figures), shares(figures), aims(figures));
+    let (seconds, shares) = (seconds(figures), shares(figures));
     let (small, large) = figures.databases();
     let (small, large) = (small / 1_000_000, large / 1_000_000);
     let bases = figures.minutes(Minutes::Ten).iter().filter(|minute| minute.base).count();
@@ -75,7 +75,6 @@ pub(super) fn page(figures: &SnapshotFigures, rounds: usize, writes: u64) -> Fal
          `make bench-snapshots` measures and writes all above [Growth](#growth). The database has {least} to {most} MB, in \
          values of 1 KB that do not compress. Each way is measured {rounds} times, each time in a process of its \
          own. etcd and an S3 server that keeps its objects in memory run on the same machine: {machine}.\n\n\
-         {aims}\n\n\
          ## Seconds\n\n\
          {seconds}\n\n\
          `ratio` compares the medians of a way and of the one named beside it. Peak memory is that of the process \
@@ -95,43 +94,6 @@ pub(super) fn page(figures: &SnapshotFigures, rounds: usize, writes: u64) -> Fal
          because the incremental ones had outgrown half of its size. The minutes of the other lines stored \
          none.\n",
     ))
-}
-
-/// The table of aims.
-fn aims(figures: &SnapshotFigures) -> String {
-    let percent = |share: Option<f64>| share.map(|share| share * 100.0);
-    let aims = [
-        (
-            "a save with its upload, compared with the raw stream",
-            1.3,
-            figures.ratio("save-full", "raw"),
-            "x",
-        ),
-        ("resident memory of a save", 150.0, figures.peak_of_saves(), " MB"),
-        (
-            "upload for a minute of 300 writes/s without a compaction, as a share of the database",
-            3.0,
-            percent(figures.share(Minutes::Plain)),
-            " %",
-        ),
-        (
-            "a restore of a full snapshot from S3, compared with etcdutl's restore of a local file",
-            1.2,
-            figures.ratio("restore", "etcdutl"),
-            "x",
-        ),
-    ];
-    let mut lines =
-        vec!["| aim | at most | measured | |".to_owned(), "|---|--:|--:|---|".to_owned()];
-    for (aim, most, measured, unit) in aims {
-        let (figure, verdict) = match measured {
-            Some(figure) if figure <= most => (format!("{figure:.2}{unit}"), "met"),
-            Some(figure) => (format!("{figure:.2}{unit}"), "**not met**"),
-            None => ("–".to_owned(), "not measured"),
-        };
-        lines.push(format!("| {aim} | {most}{unit} | {figure} | {verdict} |"));
-    }
-    lines.join("\n")
 }
 
 fn seconds(figures: &SnapshotFigures) -> String {

@@ -1,21 +1,18 @@
-//! Writes the parts of `docs/internals/benchmarks.md` about recoveries and latency, and says whether a recovery meets its goal.
+//! Writes the parts of `docs/internals/benchmarks.md` about recoveries and latency.
 
 use super::{Measured, chart, latency};
 use crate::{Fallible, figures::Spread, page};
 use sim_pace::Pace;
 
-/// Below this size in MB a recovery should take no time for the data.
-const SMALL: u64 = 100;
-
 pub(super) fn part(all: &[Measured]) -> Fallible<String> {
-    let (seconds, goals): (String, String) = all.iter().map(|it| (seconds(it), goal(it))).unzip();
+    let seconds: String = all.iter().map(seconds).collect();
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          ![Seconds until the first write, for the agents and for a script]({})\n\n\
          All three members lose their data, or etcd's leader and another one. Seconds count from an agent's first report \
          of a lost quorum to the first acknowledged write; both are seen up to 0.1 s late. The cluster is down for longer: \
          the agents confirm a loss for {} s before that report, or for {} s with the short timers of drills. In that time \
-         they [prepare the restore](protocol.md#preparing-a-restore). All three do that on the same cores and the same disk \
+         they [prepare the restore](../protocol.md#preparing-a-restore). All three do that on the same cores and the same disk \
          here, so a large database may need a longer window: a higher `ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT`.\n\n\
          The script downloads a snapshot on each machine, runs `etcdutl snapshot restore` and starts etcd. It fences and \
          compares nothing, and gives up a survivor's later writes. To keep most of them, it must first run `etcdctl \
@@ -23,10 +20,7 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          paused while the script runs. With short timers they save no regular snapshots. Each figure is the median of \
          the rounds, with the least and the most. An agent's memory is without the tools that it runs.\n\n\
          | database | rounds | 3 of 3 lost | 2 of 3 lost | script | script that saves first | etcd's start | peak MB of an agent |\n\
-         |---|--:|--:|--:|--:|--:|--:|--:|\n{seconds}\n\
-         The medians beside their goals:\n\n\
-         | database | lost | ratio to the script | goal | at most, s | measured, s | |\n\
-         |---|---|--:|---|--:|--:|---|\n{goals}",
+         |---|--:|--:|--:|--:|--:|--:|--:|\n{seconds}",
         page::RECOVERY,
         page::machine()?,
         chart::FILE,
@@ -65,7 +59,7 @@ pub(super) fn latency_part(all: &[(u64, Vec<latency::Latency>)]) -> Fallible<Str
          The 99th percentile of etcd's write latency, for two clients that each send a write every {} ms. A write that \
          fails counts as 1 s. The member that saves, its agent and the S3 server have half of the cores, in place of a \
          machine of their own, and the bucket is in memory. Each of {} rounds has these periods of {} s or more. Ratios \
-         are to the first, and the goal is at most 1.1.\n\n\
+         are to the first.\n\n\
          - **Agents paused**, and **paused again** to show the noise.\n\
          - **Agents running**, between two saves.\n\
          - **Regular save:** the period ends when its manifest appears. Members are not compared for it.\n\
@@ -79,24 +73,4 @@ pub(super) fn latency_part(all: &[(u64, Vec<latency::Latency>)]) -> Fallible<Str
         latency::ROUNDS,
         latency::PERIOD.as_secs(),
     ))
-}
-
-fn goal(measured: &Measured) -> String {
-    let (case, manual) = (measured.case, measured.manual.median);
-    let (goal, most) = match case.pace {
-        _ if case.megabytes < SMALL => ("3 s", 3.0),
-        Pace::Quick => ("1.1 times the script's time", 1.1 * manual),
-        Pace::Production => (
-            "etcd's start and 3 s, and half the script's time",
-            (measured.etcd_start.median + 3.0).min(manual / 2.0),
-        ),
-    };
-    let row = |(lost, took): (&str, f64)| {
-        let verdict = if took <= most { "met" } else { "**not met**" };
-        format!(
-            "| {case} | {lost} | {:.2} | {goal} | {most:.1} | {took:.1} | {verdict} |\n",
-            took / manual
-        )
-    };
-    [("3 of 3", measured.all_lost.median), ("2 of 3", measured.two_lost.median)].map(row).concat()
 }
