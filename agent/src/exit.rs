@@ -57,12 +57,23 @@ pub struct Problem {
     pub cause: Option<String>,
     /// The next command to run.
     pub next: Option<String>,
+    /// The setting at fault, so that the caller can report where it is set.
+    pub setting: Option<SettingError>,
+}
+
+/// A rejected setting, by the name of its variable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SettingError {
+    /// Its name or value is invalid.
+    Invalid(String),
+    /// It requires another setting, which is missing.
+    Incomplete(String),
 }
 
 impl Problem {
     /// A problem without a cause and a next command.
     pub fn new(code: Code, sentence: impl Into<String>) -> Self {
-        Self { code, sentence: sentence.into(), cause: None, next: None }
+        Self { code, sentence: sentence.into(), cause: None, next: None, setting: None }
     }
 
     /// Adds the cause.

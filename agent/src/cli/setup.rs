@@ -5,7 +5,7 @@
 
 use crate::{
     config::{self, EtcdUnit, OWN_FILE, Settings, SourcedValues, flags::Flags},
-    exit::{Code, Problem},
+    exit::{Code, Problem, SettingError},
     local::setup::SetupDocument,
     ports::{
         installer::{AddedLines, Installer, UnitPlan},
@@ -39,8 +39,8 @@ pub struct SetupFlags {
 /// Runs `setup`. `given`: the settings on the command line, which are written too.
 ///
 /// # Errors
-/// [`Code::Usage`]: a flag or a setting is missing or wrong. [`Code::Refused`]: a line stands in the way, or the user
-/// did not agree. [`Code::Failed`]: systemd does not answer, or a file can't be written.
+/// [`Code::Usage`]: a flag or a setting is missing or wrong. [`Code::Refused`]: an existing line conflicts, or the user
+/// declined. [`Code::Failed`]: systemd does not answer, or a file can't be written.
 pub async fn run(
     flags: &SetupFlags,
     given: &Flags,
@@ -205,8 +205,10 @@ fn settings(mut values: SourcedValues, unit: &str, plan: &UnitPlan) -> Result<Se
     config::refuse_flaws(&values)?;
     let env = values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
     config::parse_settings(&env).map_err(|problem| {
-        // such a sentence begins with the name of the setting
-        let name = problem.sentence.split(' ').next().unwrap_or_default();
+        let Some(SettingError::Invalid(name) | SettingError::Incomplete(name)) = &problem.setting
+        else {
+            return problem;
+        };
         let place = match values.get(name) {
             Some(set) if set.origin == unit => plan.places.get(name).cloned(),
             Some(set) if set.origin.starts_with('/') => Some(set.place()),

@@ -3,26 +3,14 @@
 
 use crate::{
     adapters::aws::{S3Access, S3Keys, proxy::Proxy},
-    config::variables::{Environment, wrong},
+    config::variables::{Environment, invalid, wrong},
     exit::{Code, Problem},
 };
 
 const REGION: &str = "REQUORUM_S3_REGION";
 const ADDRESSING: &str = "REQUORUM_S3_ADDRESSING";
 const KEY_ID: &str = "REQUORUM_S3_ACCESS_KEY_ID";
-pub(super) const SECRET: &str = "REQUORUM_S3_SECRET_ACCESS_KEY";
-/// The settings for S3 alone.
-pub(super) const OF_S3: [&str; 4] = [REGION, ADDRESSING, KEY_ID, SECRET];
-/// Three names of the proxy, and three of its exceptions. The first that is set wins. etcd's unit reads the same files,
-/// and with the usual names etcd would send the calls to its peers through the proxy.
-pub(super) const OF_PROXY: [&str; 6] = [
-    "REQUORUM_HTTPS_PROXY",
-    "HTTPS_PROXY",
-    "https_proxy",
-    "REQUORUM_NO_PROXY",
-    "NO_PROXY",
-    "no_proxy",
-];
+const SECRET: &str = "REQUORUM_S3_SECRET_ACCESS_KEY";
 
 pub(super) fn s3(env: &Environment) -> Result<S3Access, Problem> {
     let path_style = match env.get(ADDRESSING).map(|text| text.to_ascii_lowercase()).as_deref() {
@@ -49,14 +37,17 @@ fn word(env: &Environment, name: &str) -> Result<Option<String>, Problem> {
         return Ok(Some(text.to_owned()));
     }
     let text = format!("{name} contains a space, a line break or a non-ASCII character");
-    Err(Problem::new(Code::Usage, text).next("write it on one line, without a trailing comment"))
+    Err(invalid(name, text).next("write it on one line, without a trailing comment"))
 }
 
-/// An unusable value is not an error, because it may be meant for other programs.
+/// The first name that is set wins. The `REQUORUM_` names exist because etcd's unit reads the same files, and the
+/// standard names would send etcd's peer traffic through the proxy. An invalid value is not an error, because it may
+/// be meant for other programs.
 pub(super) fn proxy(env: &Environment) -> Option<Proxy> {
     let first = |names: &[&str]| names.iter().find_map(|name| Some(env.get(*name)?.trim()));
-    let (urls, exceptions) = OF_PROXY.split_at(3);
-    let proxy = Proxy::new(first(urls)?, first(exceptions).unwrap_or_default());
+    let url = first(&["REQUORUM_HTTPS_PROXY", "HTTPS_PROXY", "https_proxy"])?;
+    let exceptions = first(&["REQUORUM_NO_PROXY", "NO_PROXY", "no_proxy"]);
+    let proxy = Proxy::new(url, exceptions.unwrap_or_default());
     if proxy.is_none() {
         tracing::warn!("REQUORUM_HTTPS_PROXY or HTTPS_PROXY is ignored: expected http://HOST:PORT");
     }

@@ -7,28 +7,37 @@ use crate::{
     },
     exit::Problem,
 };
-use protocol::{
-    coordinator::{Mode, Threshold},
-    limits::Timers,
-    lock::LockKind,
-    restart::RestartMeans,
-    time::Span,
-};
+use protocol::{limits::Timers, lock::LockKind, time::Span};
 
 /// A week in seconds, the upper bound for the failure limits.
 const WEEK: u64 = 7 * 24 * 3600;
 
-pub(super) fn timers(env: &Environment) -> Result<Timers, Problem> {
-    match env.get("REQUORUM_TIMERS").map_or("production", String::as_str) {
-        "production" => Ok(Timers::PRODUCTION),
-        "quick" => Ok(Timers::QUICK),
-        other => Err(wrong("REQUORUM_TIMERS", other, "`production` or `quick`")),
+/// The name of a setting, and its keywords with their values. The first keyword is the default.
+pub(super) struct Choice<T: 'static>(
+    pub(super) &'static str,
+    pub(super) &'static [(&'static str, T)],
+);
+
+impl<T: Clone + PartialEq> Choice<T> {
+    pub(super) fn read(&self, env: &Environment) -> Result<T, Problem> {
+        let Self(name, words) = *self;
+        let text = env.get(name).map_or(words[0].0, String::as_str);
+        if let Some((_, value)) = words.iter().find(|(word, _)| *word == text) {
+            return Ok(value.clone());
+        }
+        let mut quoted: Vec<_> = words.iter().map(|(word, _)| format!("`{word}`")).collect();
+        let last = quoted.pop().unwrap_or_default();
+        Err(wrong(name, text, &format!("{} or {last}", quoted.join(", "))))
+    }
+
+    pub(super) fn word(&self, value: T) -> String {
+        self.1.iter().find(|(_, known)| *known == value).map_or("", |(word, _)| word).into()
     }
 }
 
-/// Puts kube-aws's two failure limits into the timers: for how many seconds the cluster must have failed
-/// before it is restored, and a member before it is replaced. Each has two names. A shorter time than it
-/// takes to find out that there is a quorum is raised to that; kube-aws's default is only 10 s.
+/// Applies kube-aws's two failure limits: how long the cluster must be down before a restore, and a member
+/// before its replacement. Each has two names. A limit below the time needed to detect quorum is raised to
+/// that time; kube-aws's default is only 10 s.
 pub(super) fn limited(env: &Environment, timers: Timers) -> Result<Timers, Problem> {
     let limit = |names: [&'static str; 2], least: Span, default: Span| {
         let set = names.into_iter().find(|name| env.contains_key(*name));
@@ -55,59 +64,10 @@ pub(super) fn limited(env: &Environment, timers: Timers) -> Result<Timers, Probl
     Ok(Timers { confirm, replace: limit(member, timers.lin, timers.replace)?, ..timers })
 }
 
-pub(super) fn mode(env: &Environment) -> Result<Mode, Problem> {
-    match env.get("REQUORUM_MODE").map_or("automatic", String::as_str) {
-        "automatic" => Ok(Mode::Automatic),
-        "ask" => Ok(Mode::Ask),
-        "off" => Ok(Mode::Off),
-        other => Err(wrong("REQUORUM_MODE", other, "`automatic`, `ask` or `off`")),
-    }
-}
-
 pub(super) fn lock(env: &Environment) -> Result<Option<LockKind>, Problem> {
     let Some(text) = env.get("REQUORUM_LOCK") else { return Ok(None) };
     let kind = LockKind::parse(&text.to_ascii_lowercase());
     kind.map(Some).ok_or_else(|| wrong("REQUORUM_LOCK", text, "`dynamodb` or `s3`"))
-}
-
-pub(super) fn allows_not_atomic(env: &Environment) -> Result<bool, Problem> {
-    match env.get("REQUORUM_LOCK_NOT_ATOMIC").map_or("refuse", String::as_str) {
-        "refuse" => Ok(false),
-        "allow" => Ok(true),
-        other => Err(wrong("REQUORUM_LOCK_NOT_ATOMIC", other, "`refuse` or `allow`")),
-    }
-}
-
-pub(super) fn threshold(env: &Environment) -> Result<Threshold, Problem> {
-    match env.get("REQUORUM_THRESHOLD").map_or("quorum", String::as_str) {
-        "quorum" => Ok(Threshold::Quorum),
-        "1/N" => Ok(Threshold::OneNth),
-        other => Err(wrong("REQUORUM_THRESHOLD", other, "`quorum` or `1/N`")),
-    }
-}
-
-pub(super) fn restart_means(env: &Environment) -> Result<RestartMeans, Problem> {
-    match env.get("REQUORUM_RESTART_MEANS").map_or("resume", String::as_str) {
-        "resume" => Ok(RestartMeans::Resume),
-        "restore" => Ok(RestartMeans::Restore),
-        other => Err(wrong("REQUORUM_RESTART_MEANS", other, "`resume` or `restore`")),
-    }
-}
-
-pub(super) fn prepares(env: &Environment) -> Result<bool, Problem> {
-    match env.get("REQUORUM_PREPARE").map_or("on", String::as_str) {
-        "on" => Ok(true),
-        "off" => Ok(false),
-        other => Err(wrong("REQUORUM_PREPARE", other, "`on` or `off`")),
-    }
-}
-
-pub(super) fn slows(env: &Environment) -> Result<bool, Problem> {
-    match env.get("REQUORUM_PACE").map_or("automatic", String::as_str) {
-        "automatic" => Ok(true),
-        "fast" => Ok(false),
-        other => Err(wrong("REQUORUM_PACE", other, "`automatic` or `fast`")),
-    }
 }
 
 pub(super) fn number(

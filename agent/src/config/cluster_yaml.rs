@@ -5,7 +5,10 @@
 //! disable a protection. The rest of the file is ignored. Anchors and merge keys (`<<`) are followed, as
 //! kube-aws does. A tag on the way to these keys is refused, except those of YAML itself.
 
-use super::snapshots::seconds;
+use super::{
+    snapshots::seconds,
+    table::{RECOVERY, SETTINGS, SNAPSHOT},
+};
 use crate::{
     config::names::nearest,
     exit::{Code, Problem},
@@ -18,28 +21,15 @@ use std::{collections::BTreeMap, path::Path, slice};
 /// The default path. The file need not exist.
 pub(super) const FILE: &str = "/etc/requorum/cluster.yaml";
 
-const SNAPSHOT: &str = "etcd.snapshot";
-const RECOVERY: &str = "etcd.disasterRecovery";
-
-/// The keys below the two branches, and the variable for which each stands. `automated` does not simply stand
-/// for its variable: see [`to_variables`].
-const KEYS: [(&str, &str, &str); 15] = [
-    (SNAPSHOT, "automated", "REQUORUM_SNAPSHOT_INTERVAL"),
-    (SNAPSHOT, "interval", "REQUORUM_SNAPSHOT_INTERVAL"),
-    (SNAPSHOT, "format", "REQUORUM_SNAPSHOT_FORMAT"),
-    (SNAPSHOT, "export", "REQUORUM_SNAPSHOT_EXPORT"),
-    (SNAPSHOT, "exportInterval", "REQUORUM_SNAPSHOT_EXPORT_INTERVAL"),
-    (SNAPSHOT, "peerCheck", "REQUORUM_SNAPSHOT_PEER_CHECK"),
-    (SNAPSHOT, "recipients", "REQUORUM_SNAPSHOT_RECIPIENTS"),
-    (SNAPSHOT, "identityFile", "REQUORUM_SNAPSHOT_IDENTITY_FILE"),
-    (RECOVERY, "automated", "REQUORUM_MODE"),
-    (RECOVERY, "mode", "REQUORUM_MODE"),
-    (RECOVERY, "threshold", "REQUORUM_THRESHOLD"),
-    (RECOVERY, "minMembers", "REQUORUM_MIN_MEMBERS"),
-    (RECOVERY, "maxLoss", "REQUORUM_MAX_LOSS"),
-    (RECOVERY, "cloud", "REQUORUM_CLOUD"),
-    (RECOVERY, "restartMeans", "REQUORUM_RESTART_MEANS"),
-];
+/// Section, key and variable of each setting. `automated` is translated by [`to_variables`].
+fn known_keys() -> impl DoubleEndedIterator<Item = (&'static str, &'static str, &'static str)> {
+    let switches = [
+        (SNAPSHOT, "automated", "REQUORUM_SNAPSHOT_INTERVAL"),
+        (RECOVERY, "automated", "REQUORUM_MODE"),
+    ];
+    let rows = SETTINGS.iter().filter_map(|row| row.yaml.map(|(at, key)| (at, key, row.name)));
+    switches.into_iter().chain(rows)
+}
 
 /// The keys of a mapping, including those that it merges from others.
 type Keys<'a> = BTreeMap<String, &'a Yaml<'a>>;
@@ -81,7 +71,7 @@ fn entries(documents: &[Yaml<'_>]) -> Result<Vec<Entry>, String> {
     }
     let root = keys(root, "the file")?;
     let etcd = root.get("etcd").map(|etcd| keys(etcd, "etcd")).transpose()?.unwrap_or_default();
-    // beside the right key, one like it may hold an anchor
+    // a similar key is allowed next to the correct one, because it may hold an anchor
     let is_misplaced = |key: &&String| {
         (key.eq_ignore_ascii_case("etcd") && *key != "etcd")
             || (is_like(key, "disaster") && !etcd.contains_key("disasterRecovery"))
@@ -128,7 +118,7 @@ pub(super) fn line_of(text: &str, name: &str) -> Option<usize> {
         })
         .collect();
     // `automated` counts only without the other key
-    KEYS.iter().rev().filter(|(_, _, variable)| *variable == name).find_map(|(branch, key, _)| {
+    known_keys().rev().filter(|(_, _, variable)| *variable == name).find_map(|(branch, key, _)| {
         let begins =
             words.iter().rposition(|(word, _)| branch.strip_prefix("etcd.") == Some(word))?;
         let is_branch = |word: &str| {
@@ -182,10 +172,9 @@ const fn is_nothing(node: &Yaml<'_>) -> bool {
 }
 
 fn read(branch: &'static str, text: &str, value: &Yaml<'_>) -> Result<Entry, String> {
-    let own = || KEYS.iter().filter(|(place, _, _)| *place == branch);
+    let own = || known_keys().filter(|(place, _, _)| *place == branch);
     let Some((_, key, name)) = own().find(|(_, known, _)| *known == text) else {
-        let known: Vec<&str> = own().map(|(_, known, _)| *known).collect();
-        let near = nearest(&known, text);
+        let near = nearest(own().map(|(_, known, _)| known), text);
         return Err(format!("unknown setting {branch}.{text}; did you mean {branch}.{near}?"));
     };
     let value = scalar(value).ok_or_else(|| format!("{branch}.{key} must be a single value"))?;

@@ -7,7 +7,7 @@
 
 use crate::{
     adapters::etcd::client::{Certificates, User},
-    config::variables::{Environment, wrong},
+    config::variables::{Environment, incomplete, wrong},
     exit::{Code, Problem},
 };
 use protocol::{cluster::Seat, url::MemberUrl};
@@ -64,7 +64,7 @@ pub(super) fn certificates(
             };
             let sentence =
                 format!("{set} is set, but {missing} is not: a certificate needs its key");
-            return Err(Problem::new(Code::Usage, sentence).next(format!("set {missing}=FILE")));
+            return Err(incomplete(set, sentence).next(format!("set {missing}=FILE")));
         }
     };
     Ok(Some(Certificates { ca, own, host: MemberUrl::new(&own_seat.client_url).name().to_owned() }))
@@ -79,7 +79,7 @@ pub(super) fn user(env: &Environment) -> Result<Option<User>, Problem> {
         (Some(password), _) => (value.as_str(), password.as_str()),
         (None, Some(both)) => both,
         (None, None) => {
-            return Err(Problem::new(Code::Usage, format!("{USER} is set without a password"))
+            return Err(incomplete(USER, format!("{USER} is set without a password"))
                 .next(format!("set {PASSWORD}=..., in a file readable only by root")));
         }
     };

@@ -58,26 +58,3 @@ pub struct Flags {
     #[arg(long, value_name = "MODE", global = true, hide_short_help = true)]
     pub mode: Option<String>,
 }
-
-impl Flags {
-    /// The flags that were given, by the names of their variables.
-    pub(crate) fn variables(&self) -> impl Iterator<Item = (String, String)> {
-        let pairs = [
-            ("ETCD_NAME", &self.etcd_name),
-            ("ETCD_INITIAL_CLUSTER", &self.initial_cluster),
-            ("ETCD_DATA_DIR", &self.data_dir),
-            ("ETCD_ADVERTISE_CLIENT_URLS", &self.client_url),
-            ("REQUORUM_CLIENT_URLS", &self.client_urls),
-            ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", &self.snapshots),
-            ("REQUORUM_LOCK", &self.lock),
-            ("REQUORUM_TABLE", &self.table),
-            ("REQUORUM_STATE_DIR", &self.state_dir),
-            ("REQUORUM_ETCD_DIR", &self.etcd_dir),
-            ("REQUORUM_INSTANCE", &self.instance),
-            ("REQUORUM_MODE", &self.mode),
-        ];
-        pairs.into_iter().filter_map(|(name, value)| {
-            Some((name.to_owned(), super::spelling::usual(name, value.clone()?)))
-        })
-    }
-}

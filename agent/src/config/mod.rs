@@ -19,6 +19,7 @@ mod sources;
 mod names;
 mod seats;
 mod settings;
+mod table;
 mod variables;
 mod tools;
 mod spelling;
@@ -40,9 +41,9 @@ pub use sources::{
 pub(crate) use sources::{stored_values, unit_of};
 pub use variables::Environment;
 
-use crate::exit::{Code, Problem};
+use crate::exit::{Code, Problem, SettingError};
 use agent_host::etcd::flags::DISCOVERY;
-use choices::{limited, mode, number, restart_means, threshold, timers};
+use choices::{limited, number};
 pub(crate) use identity::boot_id;
 use protocol::{limits::SLOTS_MAX, url::MemberUrl};
 use sources::Flaw;
@@ -78,12 +79,8 @@ pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
     refuse_flaws(values)?;
     let env = values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
     parse_settings(&env).map_err(|problem| {
-        // such a sentence begins with the name of the setting
-        let (name, rest) = problem.sentence.split_once(' ').unwrap_or_default();
-        let is_wrong = rest.starts_with("is `")
-            || rest.starts_with("is no setting")
-            || rest.starts_with("contains");
-        let next = match values.get(name).filter(|_| is_wrong) {
+        let Some(SettingError::Invalid(name)) = &problem.setting else { return problem };
+        let next = match values.get(name) {
             None => return problem,
             Some(set) if set.origin == "flag" => "correct that command-line flag".into(),
             Some(set) if set.origin == "environment" => {
@@ -162,7 +159,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         table: optional("REQUORUM_TABLE", "requorum"),
         names_table: env.contains_key("REQUORUM_TABLE"),
         lock: choices::lock(env)?,
-        allows_not_atomic: choices::allows_not_atomic(env)?,
+        allows_not_atomic: table::NOT_ATOMIC.read(env)?,
         owner: owner::owner(env)?,
         etcd_dir: tools::etcd_dir(env),
         etcd_args: etcd_args.split_whitespace().map(ToOwned::to_owned).collect(),
@@ -172,15 +169,15 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         user: etcd_tls::user(env)?,
         cloud: identity::cloud(env, &instance)?,
         instance,
-        timers: snapshots::timed(env, limited(env, timers(env)?)?)?,
-        incremental: snapshots::incremental(env)?,
+        timers: snapshots::timed(env, limited(env, table::TIMERS.read(env)?)?)?,
+        incremental: table::FORMAT.read(env)?,
         export: snapshots::export(env, &snapshot_keys)?,
         snapshot_keys,
-        mode: mode(env)?,
-        restart_means: restart_means(env)?,
-        prepares: choices::prepares(env)?,
-        slows: choices::slows(env)?,
-        threshold: threshold(env)?,
+        mode: table::MODE.read(env)?,
+        restart_means: table::RESTART_MEANS.read(env)?,
+        prepares: table::PREPARE.read(env)?,
+        slows: table::PACE.read(env)?,
+        threshold: table::THRESHOLD.read(env)?,
         min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=seats.len() as u64)?
             .map(|n| n as usize),
         max_loss: number(env, "REQUORUM_MAX_LOSS", 0..=u64::MAX)?,
@@ -343,6 +340,7 @@ mod tests {
             env.insert(key.into(), value.into());
             let problem = parse_settings(&env).expect_err(key);
             assert!(problem.sentence.contains(key) && problem.code == Code::Usage, "{problem}");
+            assert_eq!(problem.setting, Some(SettingError::Invalid(key.into())));
         }
     }
 

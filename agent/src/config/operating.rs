@@ -11,11 +11,9 @@ use std::path::Path;
 
 /// The address of `/metrics` and `/healthz`.
 pub const LISTEN: &str = "REQUORUM_LISTEN";
-pub(super) const WEBHOOK_URL: &str = "REQUORUM_WEBHOOK_URL";
+const WEBHOOK_URL: &str = "REQUORUM_WEBHOOK_URL";
 const TEMPLATE: &str = "REQUORUM_WEBHOOK_TEMPLATE";
-pub(super) const KEEP_OLD: &str = "REQUORUM_KEEP_OLD";
-/// The names in this file.
-pub(super) const OF_OPERATING: [&str; 4] = [LISTEN, WEBHOOK_URL, TEMPLATE, KEEP_OLD];
+const KEEP_OLD: &str = "REQUORUM_KEEP_OLD";
 
 /// The receiver and the body of the webhook.
 #[derive(Clone, PartialEq, Eq)]

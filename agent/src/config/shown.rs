@@ -1,20 +1,13 @@
-//! `config show`: every setting with the value in force and its source.
+//! `config show`: every setting with its effective value and its source.
 //!
 //! A default has no source. Variables for other programs, such as etcd's, are shown as they were set.
 //! Passwords are not shown.
 
 use super::{
-    access::{OF_PROXY, SECRET},
     etcd_tls::USER,
-    identity,
-    operating::{KEEP_OLD, WEBHOOK_URL},
+    table::{self, SETTINGS, Secret},
 };
 use crate::config::{owner::EtcdOwner, settings::Settings, sources::SourcedValues};
-use protocol::{
-    coordinator::{Mode, Threshold},
-    restart::RestartMeans,
-    time::Span,
-};
 use std::collections::BTreeMap;
 
 /// One setting.
@@ -22,7 +15,7 @@ use std::collections::BTreeMap;
 pub struct SettingDocument {
     /// Its name as a variable.
     pub name: String,
-    /// The value in force.
+    /// The effective value.
     pub value: String,
     /// `flag`, `environment`, the path of a file, or the name of etcd's unit; null: it is the default.
     pub origin: Option<String>,
@@ -34,7 +27,7 @@ pub struct SettingDocument {
 pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocument> {
     let mut rows: BTreeMap<String, String> = sourced
         .iter()
-        .filter(|(name, _)| super::sources::is_setting(name) || OF_PROXY.contains(&name.as_str()))
+        .filter(|(name, _)| super::sources::is_setting(name) || table::find(name).is_some())
         .map(|(name, set)| (name.clone(), without_password(name, &set.value)))
         .collect();
     for (name, value) in in_force(settings) {
@@ -53,11 +46,12 @@ pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocumen
 
 /// The value without a password.
 fn without_password(name: &str, value: &str) -> String {
-    if let Some((_, host)) = value.rsplit_once('@').filter(|_| OF_PROXY.contains(&name)) {
+    let secret = table::find(name).and_then(|setting| setting.secret);
+    if let Some((_, host)) = value.rsplit_once('@').filter(|_| secret == Some(Secret::UserInfo)) {
         return format!("(not shown)@{host}");
     }
     match value.split_once(':') {
-        _ if name.ends_with("PASSWORD") || name == SECRET || name == WEBHOOK_URL => {
+        _ if name.ends_with("PASSWORD") || secret == Some(Secret::Value) => {
             "(not shown)".to_owned()
         }
         Some((user, _)) if name == USER => format!("{user}:(not shown)"),
@@ -67,36 +61,8 @@ fn without_password(name: &str, value: &str) -> String {
 
 /// The settings that have a default or are derived from others.
 fn in_force(settings: &Settings) -> Vec<(&'static str, String)> {
-    let timers = &settings.timers;
-    let list = |of: &mut dyn Iterator<Item = String>| of.collect::<Vec<_>>().join(",");
-    let urls =
-        list(&mut settings.seats.iter().map(|seat| format!("{}={}", seat.name, seat.client_url)));
-    let mut rows = vec![
-        ("ETCD_LISTEN_CLIENT_URLS", settings.listen_client_urls.clone()),
-        ("ETCD_LISTEN_PEER_URLS", settings.listen_peer_urls.clone()),
-        ("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", seconds(timers.confirm)),
-        ("ETCDADM_MEMBER_FAILURE_PERIOD_LIMIT", seconds(timers.replace)),
-        ("REQUORUM_CLIENT_URLS", urls),
-        ("REQUORUM_CLOUD", identity::cloud_name(settings.cloud).to_owned()),
-        ("REQUORUM_ETCD_DIR", settings.etcd_dir.display().to_string()),
-        ("REQUORUM_INSTANCE", settings.instance.0.clone()),
-        (KEEP_OLD, settings.keep_old.map_or_else(|| "forever".into(), |keep| format!("{keep}s"))),
-        ("REQUORUM_MODE", mode(settings.mode).to_owned()),
-        ("REQUORUM_RESTART_MEANS", restart_means(settings.restart_means).to_owned()),
-        ("REQUORUM_PREPARE", if settings.prepares { "on" } else { "off" }.to_owned()),
-        ("REQUORUM_PACE", if settings.slows { "automatic" } else { "fast" }.to_owned()),
-        ("REQUORUM_SNAPSHOT_EXPORT", if settings.export { "plain" } else { "off" }.to_owned()),
-        ("REQUORUM_SNAPSHOT_EXPORT_INTERVAL", seconds(timers.export) + "s"),
-        (
-            "REQUORUM_SNAPSHOT_FORMAT",
-            if settings.incremental { "incremental" } else { "full" }.to_owned(),
-        ),
-        ("REQUORUM_SNAPSHOT_INTERVAL", seconds(timers.snapshot) + "s"),
-        ("REQUORUM_SNAPSHOT_PEER_CHECK", seconds(timers.peer_check) + "s"),
-        ("REQUORUM_STATE_DIR", settings.state_dir.display().to_string()),
-        ("REQUORUM_TABLE", settings.table.clone()),
-        ("REQUORUM_THRESHOLD", threshold(settings.threshold).to_owned()),
-    ];
+    let mut rows: Vec<_> =
+        SETTINGS.iter().filter_map(|row| Some((row.name, row.shown?(settings)))).collect();
     match &settings.owner {
         EtcdOwner::Exec => rows.push(("REQUORUM_SERVICE", "exec".to_owned())),
         EtcdOwner::Systemd(unit) => rows.extend([
@@ -107,30 +73,4 @@ fn in_force(settings: &Settings) -> Vec<(&'static str, String)> {
         ]),
     }
     rows
-}
-
-fn seconds(span: Span) -> String {
-    (span.0 / 1000).to_string()
-}
-
-const fn mode(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Automatic => "automatic",
-        Mode::Ask => "ask",
-        Mode::Off => "off",
-    }
-}
-
-const fn restart_means(means: RestartMeans) -> &'static str {
-    match means {
-        RestartMeans::Resume => "resume",
-        RestartMeans::Restore => "restore",
-    }
-}
-
-const fn threshold(threshold: Threshold) -> &'static str {
-    match threshold {
-        Threshold::Quorum => "quorum",
-        Threshold::OneNth => "1/N",
-    }
 }

@@ -1,14 +1,14 @@
 //! Settings for snapshots: `REQUORUM_SNAPSHOT_*`.
 
 use crate::{
-    config::variables::{Environment, wrong},
-    exit::{Code, Problem},
+    config::variables::{Environment, incomplete, wrong},
+    exit::Problem,
 };
 use age::x25519::Recipient;
 use protocol::{limits::Timers, time::Span};
 use std::path::PathBuf;
 
-/// The most recipients. Each of them adds to the header of every encrypted object.
+/// The maximum number of recipients. Each adds to the header of every encrypted object.
 const RECIPIENTS_MAX: usize = 100;
 
 /// The keys that encrypt snapshots, and the file with those that decrypt them.
@@ -21,7 +21,7 @@ pub struct SnapshotKeySettings {
     pub identity_file: Option<PathBuf>,
 }
 
-/// Puts the times for snapshots that are set into the timers.
+/// Applies the configured snapshot intervals to the timers.
 pub(super) fn timed(env: &Environment, timers: Timers) -> Result<Timers, Problem> {
     let set = |key, default| Ok::<Span, Problem>(duration(env, key)?.unwrap_or(default));
     Ok(Timers {
@@ -30,16 +30,6 @@ pub(super) fn timed(env: &Environment, timers: Timers) -> Result<Timers, Problem
         peer_check: set("REQUORUM_SNAPSHOT_PEER_CHECK", timers.peer_check)?,
         ..timers
     })
-}
-
-/// Whether regular snapshots contain only what changed.
-pub(super) fn incremental(env: &Environment) -> Result<bool, Problem> {
-    let key = "REQUORUM_SNAPSHOT_FORMAT";
-    match env.get(key).map_or("incremental", String::as_str) {
-        "incremental" => Ok(true),
-        "full" => Ok(false),
-        other => Err(wrong(key, other, "`incremental` or `full`")),
-    }
 }
 
 /// The keys for snapshots. Encryption without a file to decrypt is refused, because this node could not
@@ -64,7 +54,7 @@ pub(super) fn keys(env: &Environment) -> Result<SnapshotKeySettings, Problem> {
         let sentence = format!(
             "{to} is set, but {with} is not: this node could not decrypt its own snapshots"
         );
-        return Err(Problem::new(Code::Usage, sentence).next(format!(
+        return Err(incomplete(to, sentence).next(format!(
             "age-keygen -o FILE, add the public key that it prints to {to}, and set {with}=FILE"
         )));
     }
@@ -112,6 +102,7 @@ fn duration(env: &Environment, key: &str) -> Result<Option<Span>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::exit::Code;
 
     fn set(pairs: &[(&str, &str)]) -> Environment {
         pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()

@@ -5,11 +5,11 @@
 //! the next start too. If etcd has a configuration file, etcd's settings come from there alone, as for etcd.
 
 use super::{
-    access::OF_PROXY,
     cluster_yaml,
     flags::Flags,
     owner::{self, EtcdOwner, MEMBER_FILE},
     spelling,
+    table::{self, SETTINGS},
 };
 use crate::{
     adapters::{etcd::flags as etcd_flags, process::etcd_settings::variable},
@@ -107,10 +107,19 @@ impl fmt::Debug for SourcedValue {
 /// Settings by their names, each with its source.
 pub type SourcedValues = BTreeMap<String, SourcedValue>;
 
+impl Flags {
+    /// The flags that were given, by the names of their variables.
+    pub(crate) fn variables(&self) -> impl Iterator<Item = (String, String)> {
+        SETTINGS.iter().filter_map(|row| {
+            Some((row.name.to_owned(), spelling::usual(row.name, row.flag?(self).clone()?)))
+        })
+    }
+}
+
 /// The merged settings without their sources.
 ///
 /// # Errors
-/// As for the function that keeps the sources.
+/// As for [`merge_settings`].
 pub fn environment(
     flags: &Flags,
     process: impl Iterator<Item = (OsString, OsString)>,
@@ -135,7 +144,7 @@ pub fn merge_settings(
     let files = values_in_files(flags, &variables, |name| {
         is_setting(&name.to_ascii_uppercase())
             || name.starts_with("AWS_")
-            || OF_PROXY.contains(&name)
+            || table::find(name).is_some()
     })?;
     let find = |name: &str| variables.get(name).or_else(|| Some(&files.get(name)?.value)).cloned();
     let member_file = find(MEMBER_FILE.0).unwrap_or_else(|| MEMBER_FILE.1.to_owned());

@@ -1,40 +1,24 @@
-//! Brings values into one spelling, and finds those that would be misread.
+//! Normalizes values such as `Ask` or `a = HTTP://h:1; b=http://i:1,`, and detects misplaced comments.
 //!
-//! In: a value as somebody wrote it, such as `Ask` or `a = HTTP://h:1; b=http://i:1,`. Out: the value that the other
-//! modules parse, and that etcd gets if the agent starts it. What can't be understood stays as it is, and is refused
-//! there.
+//! The other modules parse the result, and etcd receives it if the agent starts etcd. Invalid values pass through
+//! unchanged and are rejected by their parsers.
 
-/// Settings whose value is one of a few words.
-const CHOICES: [&str; 14] = [
-    "REQUORUM_CLOUD",
-    "REQUORUM_KEEP_OLD",
-    "REQUORUM_LOCK",
-    "REQUORUM_LOCK_NOT_ATOMIC",
-    "REQUORUM_MODE",
-    "REQUORUM_PACE",
-    "REQUORUM_PREPARE",
-    "REQUORUM_RESTART_MEANS",
-    "REQUORUM_S3_SSE",
-    "REQUORUM_SERVICE",
-    "REQUORUM_SNAPSHOT_EXPORT",
-    "REQUORUM_SNAPSHOT_FORMAT",
-    "REQUORUM_THRESHOLD",
-    "REQUORUM_TIMERS",
-];
+use super::table::{self, Syntax};
+
 /// The words that are not in lower case.
 const CAPITALS: [&str; 2] = ["1/N", "AES256"];
 
-fn is_list(name: &str) -> bool {
-    name.ends_with("_URLS")
-        || matches!(
-            name,
-            "ETCD_INITIAL_CLUSTER" | "ETCD_ENDPOINTS" | "REQUORUM_SNAPSHOT_RECIPIENTS"
-        )
+fn has_syntax(name: &str, syntax: Syntax) -> bool {
+    table::find(name).is_some_and(|setting| setting.syntax == syntax)
 }
 
-/// The value in its usual spelling.
+fn is_list(name: &str) -> bool {
+    name.ends_with("_URLS") || has_syntax(name, Syntax::List)
+}
+
+/// The normalized value.
 pub(super) fn usual(name: &str, value: String) -> String {
-    if CHOICES.contains(&name) {
+    if has_syntax(name, Syntax::Word) {
         let word = value.trim();
         let capitals = CAPITALS.into_iter().find(|capitals| capitals.eq_ignore_ascii_case(word));
         // `1M` could be a minute or a month
@@ -53,7 +37,7 @@ pub(super) fn usual(name: &str, value: String) -> String {
         let list = items.map(item).collect::<Vec<_>>().join(",");
         return if list.is_empty() { value } else { list };
     }
-    if matches!(name, "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI" | "REQUORUM_WEBHOOK_URL") {
+    if has_syntax(name, Syntax::Url) {
         return with_lower_scheme(&value);
     }
     value

@@ -1,6 +1,6 @@
 //! The variables that settings are read from, and the errors for wrong ones.
 
-use crate::exit::{Code, Problem};
+use crate::exit::{Code, Problem, SettingError};
 use agent_host::env_file::OWN_FILE;
 use std::collections::BTreeMap;
 
@@ -9,8 +9,20 @@ pub type Environment = BTreeMap<String, String>;
 
 /// Names a file that is read instead of the default ones.
 pub(super) const FILE_VARIABLE: &str = "REQUORUM_ENV_FILE";
+
+pub(super) fn invalid(key: &str, sentence: String) -> Problem {
+    Problem {
+        setting: Some(SettingError::Invalid(key.into())),
+        ..Problem::new(Code::Usage, sentence)
+    }
+}
+
+pub(super) fn incomplete(key: &str, sentence: String) -> Problem {
+    Problem { setting: Some(SettingError::Incomplete(key.into())), ..invalid(key, sentence) }
+}
+
 pub(super) fn wrong(key: &str, value: &str, wanted: &str) -> Problem {
-    Problem::new(Code::Usage, format!("{key} is `{value}`; it must be {wanted}"))
+    invalid(key, format!("{key} is `{value}`; it must be {wanted}"))
         .next("correct it where it is set, then start the agent again")
 }
 

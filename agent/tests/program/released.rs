@@ -2,7 +2,7 @@
 //!
 //! `tests/released/VERSION.txt` lists those of a version, one a line, and `VERSION.variables` its variables.
 //! When a version is released, `RECORD_RELEASED=VERSION` writes the first list from the current build, and
-//! the second is copied from `config/names.rs`. No line is ever removed from them.
+//! the second is copied from `config/table.rs`. No line is ever removed from them.
 
 use agent::{cli::Cli, exit::Code};
 use clap::{Arg, Command, CommandFactory as _};
@@ -118,7 +118,7 @@ fn released_variables_are_still_settings() {
             .output()
             .expect("the program runs");
         let command_line = String::from_utf8_lossy(&output.stderr).into_owned();
-        command_line.contains("is no setting").then_some(command_line)
+        command_line.contains("unknown setting").then_some(command_line)
     };
     for (_, variables) in lists("variables") {
         assert_eq!(refused(&variables), None);
