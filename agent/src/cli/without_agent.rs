@@ -99,7 +99,7 @@ async fn export_directly(settings: &Settings, executor: &Executor) -> Result<Str
     }
     let answer = executor.ports.etcd.probe(&executor.endpoint().await).await;
     expect_status(answer, &executor.config.client_url)?; // so that a missing answer of etcd is not taken for one of the store
-    let exported = executor.export_unrecorded().await;
+    let exported = executor.snapshots.export_unrecorded().await;
     let revision = exported.map_err(|failure| failed(failure, "the save"))?;
     let key = Keys::exported_snapshot(&settings.prefix);
     Ok(format!("saved s3://{}/{key}, revision {revision}", settings.bucket))

@@ -2,6 +2,8 @@
 //! snapshots.
 
 use crate::common;
+#[path = "../../../runtime/src/driver/fakes/bucket.rs"]
+#[expect(dead_code, reason = "only the runtime's tests inject faults and count calls")]
 mod bucket;
 mod full_disk;
 mod prepared;

@@ -3,28 +3,25 @@
 use crate::{
     driver::{
         lock::Locks,
+        own_endpoint::OwnEndpoint,
         reporting::SharedReports,
-        snapshot::{
-            cache::SnapshotCache, keys::SnapshotKeys, manifest_cache::ManifestCache,
-            open_chain::OpenChain,
-        },
+        snapshot::{SnapshotConfig, SnapshotPorts, SnapshotStore, keys::SnapshotKeys},
         unused_seats::UnusedSeats,
     },
-    report::progress::{MeasuredWork, ProgressMeter},
+    report::progress::ProgressMeter,
 };
 use agent_ports::{
     clock::Clock,
     cloud::Cloud,
     etcd::{Etcd, MemberEndpoint},
     machine::Machine,
-    object_store::{ObjectStore, UploadedParts},
+    object_store::ObjectStore,
     service::Service,
     snapshots::Snapshots,
 };
 use protocol::{
     cluster::{ClusterId, Instance, SeatId},
-    observation::{ContentCheck, Process},
-    time::Moment,
+    observation::ContentCheck,
 };
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 use tokio::{sync::Mutex, task::JoinHandle};
@@ -50,7 +47,7 @@ pub struct Ports {
     pub cloud: Option<Arc<dyn Cloud>>,
 }
 
-/// What an agent has to know of its own node.
+/// The settings of an agent's own node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// Prefix of all keys in the bucket, without slashes at its ends.
@@ -69,7 +66,7 @@ pub struct NodeConfig {
     pub incremental: bool,
     /// The keys that encrypt and decrypt snapshots.
     pub snapshot_keys: SnapshotKeys,
-    /// For drills: if this agent leads an attempt in this phase, it stops there for ever.
+    /// For drills: if this agent leads an attempt in this phase, it stops there indefinitely.
     pub hold: Option<String>,
 }
 
@@ -80,6 +77,9 @@ pub struct Executor {
     pub ports: Ports,
     /// The settings of this node.
     pub config: Arc<NodeConfig>,
+    /// Everything that concerns snapshots.
+    pub snapshots: SnapshotStore,
+    endpoint: OwnEndpoint,
     /// Whether each state of the lock table is written to this machine's disk before it is acted on. The
     /// agent does so, commands do not.
     pub(crate) records_table_state: bool,
@@ -91,26 +91,10 @@ pub struct Executor {
     pub(crate) unreadable: Arc<Mutex<BTreeMap<SeatId, String>>>,
     /// The seats whose votes are not read.
     pub(crate) unused_seats: Arc<Mutex<UnusedSeats>>,
-    /// Manifests, and objects that are none, that were read before.
-    pub(crate) manifest_cache: Arc<Mutex<ManifestCache>>,
-    /// The chain of snapshots that is being extended.
-    pub(crate) chain: Arc<Mutex<Option<OpenChain>>>,
-    /// The snapshot that was verified last.
-    pub(crate) cache: SnapshotCache,
-    /// Held while `.requorum/new` is written to or emptied, because two lanes do that.
-    pub(crate) restoring: Arc<Mutex<()>>,
-    /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.
-    pub(crate) last_full: Arc<Mutex<Option<UploadedParts>>>,
-    /// When the store last took a file in parts that it had not taken in one request.
-    pub(crate) one_request_refused_at: Arc<Mutex<Option<Moment>>>,
-    /// Whether the store was tested for `If-Match` on completed uploads.
-    pub(crate) copy_condition_tested: Arc<Mutex<bool>>,
     /// The latest check of the own member's content.
     pub(crate) check: Arc<Mutex<Option<PendingCheck>>>,
     /// This agent's report, and those of the others.
     pub(crate) reports: SharedReports,
-    /// How far long work has come.
-    pub(crate) progress: ProgressMeter,
 }
 
 /// A check of a member's content at one revision. It runs beside the observations, because it may take
@@ -125,7 +109,19 @@ pub(crate) struct PendingCheck {
 impl Executor {
     /// An executor without any state from earlier calls.
     pub fn new(ports: Ports, config: NodeConfig) -> Self {
+        let endpoint = OwnEndpoint {
+            service: ports.service.clone(),
+            socket: config.socket.clone(),
+            client_url: config.client_url.clone(),
+        };
+        let Ports { clock, store, etcd, machine, snapshots, .. } = ports.clone();
+        let NodeConfig { prefix, name, incremental, snapshot_keys, .. } = config.clone();
+        let used =
+            SnapshotPorts { clock, store, etcd, endpoint: endpoint.clone(), machine, snapshots };
+        let settings = SnapshotConfig { prefix, name, incremental, snapshot_keys };
         Self {
+            snapshots: SnapshotStore::new(used, Arc::new(settings)),
+            endpoint,
             ports,
             config: Arc::new(config),
             records_table_state: false,
@@ -133,39 +129,18 @@ impl Executor {
             vote_etag: Arc::default(),
             unreadable: Arc::default(),
             unused_seats: Arc::default(),
-            manifest_cache: Arc::default(),
-            chain: Arc::default(),
-            cache: SnapshotCache::default(),
-            restoring: Arc::default(),
-            last_full: Arc::default(),
-            one_request_refused_at: Arc::default(),
-            copy_condition_tested: Arc::default(),
             check: Arc::default(),
             reports: SharedReports::default(),
-            progress: ProgressMeter::default(),
         }
     }
 
     /// Reports long work to this meter.
     pub fn with_progress(self, progress: ProgressMeter) -> Self {
-        Self { progress, ..self }
+        Self { snapshots: self.snapshots.with_progress(progress), ..self }
     }
 
-    /// Shows long work until the result is dropped. `total`: its bytes, or 0.
-    pub fn begin_work(&self, what: &'static str, total: u64) -> Arc<MeasuredWork> {
-        self.progress.begin(what, total, self.ports.clock.now())
-    }
-
-    /// How to reach the own member: by its socket in quarantine, else by its client URL.
+    /// The current address of this node's member.
     pub async fn endpoint(&self) -> MemberEndpoint {
-        match self.ports.service.state().await {
-            Process::Running { quarantined: true } => {
-                MemberEndpoint::Socket(self.config.socket.clone())
-            }
-            Process::Running { quarantined: false }
-            | Process::Stopped
-            | Process::StoppedByOperator
-            | Process::Unknown => MemberEndpoint::Client(self.config.client_url.clone()),
-        }
+        self.endpoint.current().await
     }
 }

@@ -2,9 +2,9 @@
 //! voting, saving or finding the cluster's snapshots, and that the agent does not read too many of them.
 
 use crate::driver::{
-    executor::Executor,
     fakes::{FakePorts, Fault},
     save_tests::{UID, chained, put, saved},
+    snapshot::SnapshotStore,
 };
 use protocol::{
     cluster::{Digest, Instance, Nonce, SeatId},
@@ -172,8 +172,8 @@ fn named(revision: u64) -> String {
     format!("{revision:020}-{}.json", Digest::of(format!("foreign {revision}").as_bytes()).short())
 }
 
-async fn newest(executor: &Executor, pointers: &[String]) -> Option<u64> {
-    let read = executor.manifests(UID, 1, pointers).await.expect("the bucket answers");
+async fn newest(snapshots: &SnapshotStore, pointers: &[String]) -> Option<u64> {
+    let read = snapshots.manifests(UID, 1, pointers).await.expect("the bucket answers");
     read.iter().map(|manifest| manifest.revision).max()
 }
 
@@ -187,11 +187,11 @@ async fn objects_not_named_like_manifests_are_not_read() {
     ];
     for name in names {
         let fakes = beside(3, name, b"{}");
-        let executor = fakes.executor();
-        assert_eq!(newest(&executor, &[]).await, Some(300));
+        let snapshots = fakes.snapshots();
+        assert_eq!(newest(&snapshots, &[]).await, Some(300));
         assert_eq!(fakes.reads(), 3, "beside {}", name(1));
         let (all, unreadable) =
-            executor.listed_manifests(UID, 1, usize::MAX).await.expect("the bucket answers");
+            snapshots.listed_manifests(UID, 1, usize::MAX).await.expect("the bucket answers");
         assert_eq!((all.len(), unreadable.len(), fakes.reads()), (3, 0, 0), "beside {}", name(1));
     }
 }
@@ -206,12 +206,12 @@ async fn objects_named_like_manifests_do_not_hide_snapshots() {
     let of_another = encode_manifest(&Manifest { uid: "another".into(), ..of_another });
     for foreign in [&b"hello"[..], &of_another] {
         let fakes = beside(60, |number| named(1_000_000 + number), foreign);
-        let executor = fakes.executor();
-        assert_eq!(newest(&executor, &[]).await, Some(6_000));
+        let snapshots = fakes.snapshots();
+        assert_eq!(newest(&snapshots, &[]).await, Some(6_000));
         let reads = fakes.reads();
         assert!(reads <= READ_MOST, "{reads} objects were read");
         fakes.write(1);
-        saved(&executor, &chained()).await;
+        saved(&snapshots, &chained()).await;
         let reads = fakes.reads();
         assert!(reads <= 8, "{reads} objects were read for a save, and all were known");
     }
@@ -220,14 +220,14 @@ async fn objects_named_like_manifests_do_not_hide_snapshots() {
 #[tokio::test]
 async fn snapshots_among_objects_named_like_manifests_are_found() {
     let fakes = beside(60, |number| named(4_000 + number), b"hello");
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     put(&fakes, 6_100, 100, None);
-    assert_eq!(newest(&executor, &[]).await, Some(6_100), "it was written last");
+    assert_eq!(newest(&snapshots, &[]).await, Some(6_100), "it was written last");
     let reads = fakes.reads();
     assert!(reads <= READ_MOST, "{reads} objects were read");
     let fakes = beside(60, named, b"hello");
     let pointed = put(&FakePorts::new(1), 6_000, 100, None).key();
-    assert_eq!(newest(&fakes.executor(), &[pointed]).await, Some(6_000), "a vote points to it");
+    assert_eq!(newest(&fakes.snapshots(), &[pointed]).await, Some(6_000), "a vote points to it");
 }
 
 /// If doubtful snapshots are kept for long and most others are deleted, few of the others are left among
@@ -239,7 +239,7 @@ async fn doubtful_snapshots_do_not_hide_good_ones() {
     for revision in 1..=1_800 {
         put(&fakes, revision, 100, doubted(&revision).then_some(Doubt::Shrunk));
     }
-    let read = fakes.executor().manifests(UID, 1, &[]).await.expect("the bucket answers");
+    let read = fakes.snapshots().manifests(UID, 1, &[]).await.expect("the bucket answers");
     let sound = read.iter().filter(|manifest| manifest.doubt.is_none());
     assert_eq!(sound.map(|manifest| manifest.revision).max(), Some(960));
 }
@@ -249,9 +249,9 @@ async fn a_save_replaces_a_damaged_manifest_of_the_same_content() {
     let whole = SaveRequest::whole(SnapshotTrigger::Timer, 1);
     for damage in [b"hello".to_vec(), vec![b' '; MANIFEST_BYTES + 1]] {
         let fakes = FakePorts::new(1);
-        let key = Keys::new("p", UID).under(&saved(&fakes.executor(), &whole).await.key());
+        let key = Keys::new("p", UID).under(&saved(&fakes.snapshots(), &whole).await.key());
         fakes.put(key.clone(), damage);
-        let again = saved(&fakes.executor(), &whole).await;
+        let again = saved(&fakes.snapshots(), &whole).await;
         assert_eq!(parse_manifest(&fakes.object(&key)), Ok(again));
     }
 }
@@ -263,7 +263,7 @@ async fn a_manifest_that_can_not_be_read_is_not_replaced() {
     let key = Keys::new("p", UID).under(&put(&fakes, 1, 100, None).key());
     let before = fakes.object(&key);
     fakes.fail_next(Fault::Get);
-    let replaced = fakes.executor().replace_damaged(UID, &key, b"another".to_vec()).await;
+    let replaced = fakes.snapshots().replace_damaged(UID, &key, b"another".to_vec()).await;
     assert!(replaced.is_err(), "{replaced:?}");
     assert_eq!(fakes.object(&key), before);
 }
@@ -275,9 +275,9 @@ async fn objects_too_large_for_a_manifest_are_not_read() {
     let keys = Keys::new("p", UID);
     let large = (2..=100).map(|number| keys.under(&(Manifest::folder(1) + &named(number))));
     large.for_each(|key| fakes.put(key, vec![b' '; MANIFEST_BYTES + 1]));
-    let executor = fakes.executor();
-    assert_eq!((newest(&executor, &[]).await, fakes.reads()), (Some(1), 1));
+    let snapshots = fakes.snapshots();
+    assert_eq!((newest(&snapshots, &[]).await, fakes.reads()), (Some(1), 1));
     let (_, unreadable) =
-        executor.listed_manifests(UID, 1, usize::MAX).await.expect("the bucket answers");
+        snapshots.listed_manifests(UID, 1, usize::MAX).await.expect("the bucket answers");
     assert_eq!((unreadable.len(), fakes.reads()), (99, 0), "they are named");
 }

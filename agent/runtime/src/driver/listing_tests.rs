@@ -5,6 +5,7 @@ use crate::driver::{
     listing::{ManifestFolder, subfolders},
     save_tests::{UID, chained, put, saved},
 };
+use agent_ports::object_store::ObjectStore as _;
 use protocol::{
     effect::SaveRequest,
     manifest::{Doubt, Manifest, SnapshotTrigger},
@@ -56,7 +57,7 @@ async fn the_newest_names_are_the_end_of_the_whole_listing() {
         }
         names.sort_by(|one, other| other.cmp(one));
         let (wanted, guess) = (random.usize(1..6), random.choice(&names).filter(|_| seed % 2 == 0));
-        let folder = ManifestFolder { store: &*fakes, keys: &keys, inc: 1, largest: 8 };
+        let folder = ManifestFolder { store: &*fakes.bucket, keys: &keys, inc: 1, largest: 8 };
         let found = folder.newest(wanted, guess.map(String::as_str)).await.expect("it is listed");
         let listed: Vec<String> = found.listed.into_iter().map(|object| object.key).collect();
         assert!(names.starts_with(&listed), "seed {seed}");
@@ -68,26 +69,26 @@ async fn the_newest_names_are_the_end_of_the_whole_listing() {
 #[tokio::test]
 async fn a_save_lists_once_after_the_first_and_a_regular_one_not_at_all() {
     let fakes = old_bucket();
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     (0..=OLD).for_each(|_| fakes.write(1));
-    saved(&executor, &chained()).await;
+    saved(&snapshots, &chained()).await;
     assert_listed_at_most(&fakes, 16, 3_000);
     for _ in 0..3 {
         fakes.write(1);
-        assert_eq!(saved(&executor, &chained()).await.doubt, None);
+        assert_eq!(saved(&snapshots, &chained()).await.doubt, None);
         assert_eq!(fakes.listings(), [0; 0]);
     }
     fakes.write(1);
-    saved(&executor, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
+    saved(&snapshots, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
     assert_eq!(fakes.listings(), [36]);
 }
 
 #[tokio::test]
 async fn the_newest_are_found_after_others_saved_or_deleted_many() {
     let fakes = FakePorts::new(4);
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     let assert_newest = async |newest: u64| {
-        let read = executor.manifests(UID, 1, &[]).await.expect("the bucket answers");
+        let read = snapshots.manifests(UID, 1, &[]).await.expect("the bucket answers");
         assert!(read.iter().map(|it| it.revision).eq((1..=newest).rev().take(32)), "{newest}");
         assert_listed_at_most(&fakes, 16, 3_000);
     };
@@ -96,7 +97,7 @@ async fn the_newest_are_found_after_others_saved_or_deleted_many() {
         assert_newest(last).await;
     }
     for key in fakes.listed("/snap/").iter().rev().take(500) {
-        executor.ports.store.delete(key).await.expect("it is deleted");
+        fakes.bucket.delete(key).await.expect("it is deleted");
     }
     assert_newest(OLD - 500).await;
 }
@@ -105,9 +106,9 @@ async fn the_newest_are_found_after_others_saved_or_deleted_many() {
 async fn the_listing_goes_back_as_far_as_snapshots_are_doubtful() {
     let fakes = old_bucket();
     add(&fakes, OLD + 1..=OLD + 300, Some(Doubt::Shrunk));
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     for (requests, keys) in [(30, 12_000), (1, 308)] {
-        let read = executor.manifests(UID, 1, &[]).await.expect("the bucket answers");
+        let read = snapshots.manifests(UID, 1, &[]).await.expect("the bucket answers");
         assert_eq!((read.len(), read[300].revision), (308, OLD));
         assert_listed_at_most(&fakes, requests, keys);
     }
@@ -128,7 +129,7 @@ async fn the_folders_of_clusters_are_found_without_listing_all() {
     for key in ["cluster.json", "u-/x", "u0", "u0/x", "v/x"] {
         fakes.put(format!("p/requorum/{key}"), Vec::new());
     }
-    let found = subfolders(&*fakes, "p/requorum/", 64).await.expect("it is listed");
+    let found = subfolders(&*fakes.bucket, "p/requorum/", 64).await.expect("it is listed");
     assert_eq!(Vec::from_iter(found), ["u", "u-", "u0", "v"]);
     assert_listed_at_most(&fakes, 2, 200);
 }
@@ -136,11 +137,11 @@ async fn the_folders_of_clusters_are_found_without_listing_all() {
 #[tokio::test]
 async fn data_that_may_not_be_read_is_not_missing() {
     let fakes = FakePorts::new(4);
-    let executor = fakes.executor();
-    let mut manifest = saved(&executor, &chained()).await;
+    let snapshots = fakes.snapshots();
+    let mut manifest = saved(&snapshots, &chained()).await;
     fakes.fail_next(Fault::Tail);
-    assert_eq!(executor.first_missing(UID, &[], &manifest.data).await, Ok(None));
+    assert_eq!(snapshots.first_missing(UID, &[], &manifest.data).await, Ok(None));
     manifest.data.pop();
     fakes.fail_next(Fault::Tail);
-    executor.first_missing(UID, &[], &manifest.data).await.expect_err("it is not listed either");
+    snapshots.first_missing(UID, &[], &manifest.data).await.expect_err("it is not listed either");
 }

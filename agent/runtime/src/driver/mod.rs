@@ -14,6 +14,7 @@ pub(crate) mod failures;
 mod table;
 mod objects;
 mod node;
+mod own_endpoint;
 mod listing;
 pub mod alarms;
 pub mod snapshot;
@@ -38,14 +39,14 @@ mod listing_tests;
 pub(crate) mod fakes;
 
 pub use crate::driver::snapshot::foreign_file::{CopiedFile, ForeignFile};
-pub use crate::driver::snapshot::{SnapshotOrigin, store::StoredData};
+pub use crate::driver::snapshot::{SnapshotStore, publish::SnapshotOrigin, upload::StoredData};
 
 pub use crate::driver::executor::Executor;
 pub use crate::driver::executor::{NodeConfig, Ports};
 pub use crate::driver::failures::store_failed;
 
 use crate::driver::failures::disk_failed;
-use protocol::{event::Failure, manifest::Manifest, registry::ObjectRef};
+use protocol::{event::Failure, manifest::Manifest};
 
 /// Downloads the file of a snapshot as a restore does. Only tests call it.
 ///
@@ -56,7 +57,6 @@ pub async fn download_snapshot_file(
     site: NodeConfig,
     manifest: &Manifest,
 ) -> Result<Vec<u8>, Failure> {
-    let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
-    let file = Executor::new(ports, site).fetch(&manifest.uid, &object_ref, manifest.size).await?;
+    let file = Executor::new(ports, site).snapshots.download(&manifest.uid, manifest).await?;
     std::fs::read(file.verified.path()).map_err(|error| disk_failed(&error, "reading the file"))
 }

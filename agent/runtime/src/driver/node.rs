@@ -96,7 +96,7 @@ impl Executor {
         match effect {
             MachineEffect::Stop => service.stop().await.map_err(unavailable)?,
             MachineEffect::Start(start) => {
-                self.cache.forget().await; // etcd may need the space
+                self.snapshots.remove_cached_file().await; // etcd may need the space
                 self.check_start_allowed(start).await?;
                 service.start(start).await.map_err(unavailable)?;
             }

@@ -181,15 +181,6 @@ impl Executor {
         }
         Ok(Outcome::Plan(parse_plan(&object.bytes).map_err(bad)?))
     }
-
-    pub(super) async fn read_catalogue(
-        &self,
-        uid: &str,
-        inc: u64,
-        pointers: &[String],
-    ) -> EffectResult {
-        self.manifests(uid, inc, pointers).await.map(Outcome::Catalogue)
-    }
 }
 
 /// Parses the vote that was read for the seat `seat_id`. `None` if there is no object.

@@ -6,6 +6,7 @@
 use crate::driver::{
     executor::Executor,
     failures::{EffectResult, unavailable},
+    snapshot::failure::DataResult,
 };
 use protocol::{
     cluster::{Instance, SeatId},
@@ -69,10 +70,6 @@ pub async fn perform(executor: &Executor, context: &EffectContext, effect: &Effe
     let done = done
         .unwrap_or_else(|_| Err(unavailable(format!("no answer within {} s", bound.as_secs()))));
     done.unwrap_or_else(|failure| {
-        // effects of the other lanes write at most to the root disk, and the advice is about the disk of
-        // etcd's data
-        let is_data = matches!(effect.lane(), Lane::Data | Lane::Draft);
-        let failure = if is_data { executor.with_advice(failure) } else { failure };
         tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
         Outcome::Failed(failure)
     })
@@ -80,6 +77,9 @@ pub async fn perform(executor: &Executor, context: &EffectContext, effect: &Effe
 
 async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect) -> EffectResult {
     let uid = uid_of(effect).or(context.uid.as_deref()).unwrap_or_default().to_owned();
+    let snapshots = &executor.snapshots;
+    // the advice is about the disk of etcd's data, and other effects write at most to the root disk
+    let advised = |failure| snapshots.with_advice(failure);
     match effect {
         Effect::Table(effect) => match effect {
             TableEffect::ProbeStores => executor.probe_stores().await,
@@ -91,28 +91,42 @@ async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect)
         Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_deref()).await,
         Effect::Observe { check_at } => executor.observe(*check_at).await,
         Effect::Machine(effect) => executor.change_machine(effect).await,
-        Effect::Data(effect) => match effect {
-            DataEffect::FetchPlan(object_ref) => executor.fetch_plan(&uid, object_ref).await,
-            DataEffect::PutPlan(plan) => executor.put_plan(&uid, plan).await,
-            DataEffect::Restore(plan, digest) => executor.restore(&uid, plan, *digest).await,
-            DataEffect::Save(save) => executor.save(&uid, seat(context)?, save).await,
-            DataEffect::SalvageCopy { inc, cluster_id } => {
-                executor.salvage(&uid, seat(context)?, *inc, *cluster_id).await
-            }
-            DataEffect::SalvageRunning { inc, cluster_id } => {
-                executor.salvage_running(&uid, seat(context)?, *inc, *cluster_id).await
-            }
-            DataEffect::OpenCopy => executor.open_copy().await,
-            DataEffect::ReadCatalogue { inc, pointers } => {
-                executor.read_catalogue(&uid, *inc, pointers).await
-            }
-            DataEffect::Verify(source) => executor.verify(&uid, source).await,
-        },
-        Effect::Draft(DraftEffect::Prepare(draft)) => executor.prepare(&uid, draft).await,
-        Effect::Draft(DraftEffect::Discard { keep }) => executor.discard(*keep).await,
+        Effect::Data(effect) => move_data(executor, context, &uid, effect).await.map_err(advised),
+        Effect::Draft(DraftEffect::Prepare(draft)) => {
+            snapshots.prepare(&uid, draft).await.map_err(advised)
+        }
+        Effect::Draft(DraftEffect::Discard { keep }) => {
+            snapshots.discard(*keep).await.map_err(advised)
+        }
         Effect::Etcd(effect) => executor.change_etcd(effect).await,
         Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,
     }
+}
+
+async fn move_data(
+    executor: &Executor,
+    context: &EffectContext,
+    uid: &str,
+    effect: &DataEffect,
+) -> DataResult {
+    let snapshots = &executor.snapshots;
+    Ok(match effect {
+        DataEffect::FetchPlan(object_ref) => executor.fetch_plan(uid, object_ref).await?,
+        DataEffect::PutPlan(plan) => executor.put_plan(uid, plan).await?,
+        DataEffect::Restore(plan, digest) => snapshots.restore(uid, plan, *digest).await?,
+        DataEffect::Save(save) => snapshots.save(uid, seat(context)?, save).await?,
+        DataEffect::SalvageCopy { inc, cluster_id } => {
+            snapshots.salvage(uid, seat(context)?, *inc, *cluster_id).await?
+        }
+        DataEffect::SalvageRunning { inc, cluster_id } => {
+            snapshots.salvage_running(uid, seat(context)?, *inc, *cluster_id).await?
+        }
+        DataEffect::OpenCopy => snapshots.open_copy().await?,
+        DataEffect::ReadCatalogue { inc, pointers } => {
+            Outcome::Catalogue(snapshots.manifests(uid, *inc, pointers).await?)
+        }
+        DataEffect::Verify(source) => snapshots.verify(uid, source).await?,
+    })
 }
 
 impl Executor {

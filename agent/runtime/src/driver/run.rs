@@ -282,7 +282,7 @@ impl Agent {
         let report =
             self.reporter.report(seen, seat_id, &self.reasons, self.executor.ports.clock.unix());
         let now = self.now();
-        let progress = self.executor.progress.read(now);
+        let progress = self.executor.snapshots.progress(now);
         let requests = self.requests.as_mut().and_then(|window| window.report(now));
         let shared = self.executor.reports.lock();
         let earlier = shared.read.values().map(|report| &report.backup).chain([&self.backup]);

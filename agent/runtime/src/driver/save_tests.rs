@@ -2,9 +2,9 @@
 //! succeeds.
 
 use crate::driver::{
-    executor::Executor,
     failures::EffectResult,
     fakes::{FakePorts, Fault},
+    snapshot::SnapshotStore,
 };
 use protocol::{
     cluster::{ClusterId, Digest, SeatId},
@@ -12,7 +12,6 @@ use protocol::{
     event::{FailureKind, Outcome},
     limits::HASHED_ALWAYS,
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    registry::ObjectRef,
     time::Span,
     wire::{Keys, encode_manifest},
 };
@@ -24,21 +23,20 @@ pub(super) fn chained() -> SaveRequest {
     SaveRequest { chain: Some("chain-1".into()), ..SaveRequest::whole(SnapshotTrigger::Timer, 1) }
 }
 
-async fn save(executor: &Executor, save: &SaveRequest) -> EffectResult {
-    executor.save(UID, SeatId(0), save).await
+async fn save(snapshots: &SnapshotStore, save: &SaveRequest) -> EffectResult {
+    snapshots.save(UID, SeatId(0), save).await
 }
 
-pub(super) async fn saved(executor: &Executor, what: &SaveRequest) -> Manifest {
-    match save(executor, what).await {
+pub(super) async fn saved(snapshots: &SnapshotStore, what: &SaveRequest) -> Manifest {
+    match save(snapshots, what).await {
         Ok(Outcome::Saved(manifest)) => manifest,
         other => panic!("it is not saved: {other:?}"),
     }
 }
 
-/// The file of a snapshot, downloaded by an executor that has no state from the save.
+/// The file of a snapshot, downloaded by a store that has no state from the save.
 async fn fetched(fakes: &Arc<FakePorts>, manifest: &Manifest) -> Vec<u8> {
-    let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
-    let fetched = fakes.executor().fetch(UID, &object_ref, manifest.size).await;
+    let fetched = fakes.snapshots().download(UID, manifest).await;
     let fetched = fetched.unwrap_or_else(|failure| panic!("{}", failure.text));
     std::fs::read(fetched.verified.path()).expect("the file is there")
 }
@@ -46,22 +44,22 @@ async fn fetched(fakes: &Arc<FakePorts>, manifest: &Manifest) -> Vec<u8> {
 #[tokio::test]
 async fn a_failed_upload_does_not_change_the_chain() {
     let fakes = FakePorts::new(40);
-    let executor = fakes.executor();
-    let base = saved(&executor, &chained()).await;
+    let snapshots = fakes.snapshots();
+    let base = saved(&snapshots, &chained()).await;
     fakes.write(3);
-    let first = saved(&executor, &chained()).await;
+    let first = saved(&snapshots, &chained()).await;
     assert_eq!(first.needs, std::slice::from_ref(&base.data));
     let before = (fakes.listed("/snap/"), fakes.listed("/data/"));
     fakes.write(3);
     fakes.write(5);
     fakes.fail_next(Fault::Stall);
-    let failure = save(&executor, &chained()).await.expect_err("the bucket takes no more");
+    let failure = save(&snapshots, &chained()).await.expect_err("the bucket takes no more");
     assert_eq!(failure.kind, FailureKind::Unavailable);
     assert_eq!((fakes.listed("/snap/"), fakes.listed("/data/")), before, "nothing was left");
     // blocks that the failed save had read already must be in the next pack, because they are not in the
     // bucket
     fakes.write(7);
-    let second = saved(&executor, &chained()).await;
+    let second = saved(&snapshots, &chained()).await;
     assert_eq!(second.needs, [base.data.clone(), first.data.clone()]);
     assert_eq!(fetched(&fakes, &second).await, fakes.file());
 }
@@ -69,14 +67,14 @@ async fn a_failed_upload_does_not_change_the_chain() {
 #[tokio::test]
 async fn no_pack_builds_on_data_without_a_manifest() {
     let fakes = FakePorts::new(40);
-    let executor = fakes.executor();
-    let base = saved(&executor, &chained()).await;
+    let snapshots = fakes.snapshots();
+    let base = saved(&snapshots, &chained()).await;
     fakes.write(3);
     fakes.fail_next(Fault::Put);
-    save(&executor, &chained()).await.expect_err("the manifest can't be written");
+    save(&snapshots, &chained()).await.expect_err("the manifest can't be written");
     fakes.write(5);
     // the pack without a manifest will be deleted by retention, so no other may build on it
-    let next = saved(&executor, &chained()).await;
+    let next = saved(&snapshots, &chained()).await;
     assert_eq!(next.needs, [base.data]);
     assert_eq!(fetched(&fakes, &next).await, fakes.file());
 }
@@ -84,20 +82,20 @@ async fn no_pack_builds_on_data_without_a_manifest() {
 #[tokio::test]
 async fn no_pack_builds_on_deleted_data() {
     let fakes = FakePorts::new(40);
-    let executor = fakes.executor();
-    saved(&executor, &chained()).await;
+    let snapshots = fakes.snapshots();
+    saved(&snapshots, &chained()).await;
     let manifests = fakes.listed("/snap/");
     fakes.write(3);
     // as if the save took so long that another chain was begun and retention deleted this one
     fakes.fail_next(Fault::DataDeleted);
-    let failure = save(&executor, &chained()).await.expect_err("its base is gone");
+    let failure = save(&snapshots, &chained()).await.expect_err("its base is gone");
     assert_eq!(failure.kind, FailureKind::Unavailable);
     assert_eq!(
         fakes.listed("/snap/"),
         manifests,
         "a snapshot that can't be restored gets no manifest"
     );
-    let next = saved(&executor, &chained()).await;
+    let next = saved(&snapshots, &chained()).await;
     assert!(next.needs.is_empty(), "a new chain begins");
     assert_eq!(fetched(&fakes, &next).await, fakes.file());
 }
@@ -105,10 +103,10 @@ async fn no_pack_builds_on_deleted_data() {
 #[tokio::test]
 async fn a_store_that_refuses_one_large_request_gets_parts_for_a_day() {
     let fakes = FakePorts::new(2100);
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     let begins_chain = async |name: &str| {
         fakes.write(3);
-        let base = saved(&executor, &SaveRequest { chain: Some(name.into()), ..chained() }).await;
+        let base = saved(&snapshots, &SaveRequest { chain: Some(name.into()), ..chained() }).await;
         assert_eq!(fetched(&fakes, &base).await, fakes.file(), "{name}");
         fakes.one_requests()
     };
@@ -120,23 +118,23 @@ async fn a_store_that_refuses_one_large_request_gets_parts_for_a_day() {
     fakes.pass(Span::seconds(3600));
     assert_eq!(begins_chain("the next day").await, 3);
     fakes.write(3);
-    saved(&executor, &SaveRequest::whole(SnapshotTrigger::Suspicion, 1)).await;
+    saved(&snapshots, &SaveRequest::whole(SnapshotTrigger::Suspicion, 1)).await;
     assert_eq!(fakes.one_requests(), 3, "an urgent save is sent over several connections");
 }
 
 #[tokio::test]
 async fn an_outage_does_not_count_as_a_refusal_of_one_request() {
     let fakes = FakePorts::new(2100);
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     fakes.fail_next(Fault::Outage);
-    let failure = save(&executor, &chained()).await.expect_err("parts fail too");
+    let failure = save(&snapshots, &chained()).await.expect_err("parts fail too");
     assert_eq!(failure.kind, FailureKind::Unavailable);
     assert!(
         failure.text.contains("in one request: the bucket does not answer"),
         "{}",
         failure.text
     );
-    saved(&executor, &chained()).await;
+    saved(&snapshots, &chained()).await;
     assert_eq!(fakes.one_requests(), 2);
 }
 
@@ -144,7 +142,7 @@ async fn an_outage_does_not_count_as_a_refusal_of_one_request() {
 async fn a_salvage_that_fails_its_check_after_the_upload_gets_no_manifest() {
     let fakes = FakePorts::new(4);
     fakes.add_log();
-    let salvage = async || fakes.executor().salvage(UID, SeatId(0), 1, ClusterId(7)).await;
+    let salvage = async || fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(7)).await;
     fakes.fail_next(Fault::Damaged);
     let failure = salvage().await.expect_err("the file is damaged");
     assert_eq!(failure.kind, FailureKind::Unavailable, "the member's data is not at fault");
@@ -159,7 +157,7 @@ async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
     let fakes = FakePorts::new(4);
     let has_hash = async |save: SaveRequest| {
         fakes.write(3);
-        let manifest = saved(&fakes.executor(), &save).await;
+        let manifest = saved(&fakes.snapshots(), &save).await;
         assert_eq!(manifest.live_keys, Some(100), "deleted keys are always noticed");
         assert_eq!(manifest.check.is_some(), manifest.compact.is_some());
         manifest.check.is_some()
@@ -215,34 +213,34 @@ async fn many_doubtful_snapshots_do_not_hide_good_ones() {
     for revision in 13..=52 {
         put(&fakes, revision, 3, Some(Doubt::Shrunk));
     }
-    let read = fakes.executor().manifests(UID, 1, &[]).await.expect("the bucket answers");
+    let read = fakes.snapshots().manifests(UID, 1, &[]).await.expect("the bucket answers");
     // the 40 doubtful ones, and 8 before them that are not doubtful; the newest first
     assert_eq!(read.len(), 48);
     assert_eq!(read[40..].iter().rev().collect::<Vec<_>>(), sound[4..].iter().collect::<Vec<_>>());
     // the next snapshot is compared with the last one that is not doubtful
     (0..60).for_each(|_| fakes.write(1));
     fakes.set_live_keys(3);
-    assert_eq!(saved(&fakes.executor(), &chained()).await.doubt, Some(Doubt::Shrunk));
+    assert_eq!(saved(&fakes.snapshots(), &chained()).await.doubt, Some(Doubt::Shrunk));
     fakes.write(1);
     fakes.set_live_keys(60);
-    assert_eq!(saved(&fakes.executor(), &chained()).await.doubt, None);
+    assert_eq!(saved(&fakes.snapshots(), &chained()).await.doubt, None);
 }
 
 #[tokio::test]
 async fn a_regular_save_lists_nothing_until_a_vote_names_another_snapshot() {
     let fakes = FakePorts::new(4);
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     fakes.set_live_keys(100);
-    saved(&executor, &chained()).await;
+    saved(&snapshots, &chained()).await;
     assert!(!fakes.listings().is_empty());
     fakes.write(1);
-    assert_eq!(saved(&executor, &chained()).await.doubt, None);
+    assert_eq!(saved(&snapshots, &chained()).await.doubt, None);
     assert_eq!(fakes.listings(), [0; 0]);
     // somebody has saved by hand on another node, when there were many more keys
     let pointers = vec![put(&fakes, 1_000, 900, None).key()];
     fakes.write(2);
     assert_eq!(
-        saved(&executor, &SaveRequest { pointers, ..chained() }).await.doubt,
+        saved(&snapshots, &SaveRequest { pointers, ..chained() }).await.doubt,
         Some(Doubt::Shrunk)
     );
 }
@@ -254,7 +252,7 @@ async fn expired_leases_make_no_snapshot_doubtful_before_or_after_a_restore() {
         fakes.write(1);
         fakes.set_live_keys(live);
         fakes.set_leased_keys(leased);
-        saved(&fakes.executor(), request).await
+        saved(&fakes.snapshots(), request).await
     };
     let first = save(70, 60, &chained()).await;
     assert_eq!((first.live_keys, first.unleased_keys), (Some(70), Some(10)));
@@ -271,13 +269,13 @@ async fn expired_leases_make_no_snapshot_doubtful_before_or_after_a_restore() {
 #[tokio::test]
 async fn a_save_without_a_listing_is_compared_with_the_one_before() {
     let fakes = FakePorts::new(4);
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     for (keys, doubt) in
         [(10, None), (100, None), (40, Some(Doubt::Shrunk)), (40, Some(Doubt::Shrunk))]
     {
         fakes.write(1);
         fakes.set_live_keys(keys);
-        assert_eq!(saved(&executor, &chained()).await.doubt, doubt, "with {keys} keys");
+        assert_eq!(saved(&snapshots, &chained()).await.doubt, doubt, "with {keys} keys");
     }
 }
 
@@ -285,22 +283,22 @@ async fn a_save_without_a_listing_is_compared_with_the_one_before() {
 async fn at_most_32_manifests_are_read_if_none_is_doubtful() {
     let fakes = FakePorts::new(4);
     (1..=50).for_each(|revision| drop(put(&fakes, revision, 100, None)));
-    let read = fakes.executor().manifests(UID, 1, &[]).await.expect("the bucket answers");
+    let read = fakes.snapshots().manifests(UID, 1, &[]).await.expect("the bucket answers");
     assert_eq!(read.iter().map(|manifest| manifest.revision).min(), Some(19));
     let pointed = fakes.listed("/snap/").swap_remove(0);
     let pointed = pointed.trim_start_matches("p/requorum/u/").to_owned();
-    let read = fakes.executor().manifests(UID, 1, &[pointed]).await.expect("the bucket answers");
+    let read = fakes.snapshots().manifests(UID, 1, &[pointed]).await.expect("the bucket answers");
     assert_eq!(read.iter().map(|manifest| manifest.revision).min(), Some(1), "it was pointed to");
 }
 
 #[tokio::test]
 async fn a_snapshot_is_kept_even_if_its_export_fails() {
     let fakes = FakePorts::new(4);
-    let executor = fakes.executor();
+    let snapshots = fakes.snapshots();
     fakes.fail_next(Fault::Copy);
     let by_hand = SaveRequest { export: true, ..SaveRequest::whole(SnapshotTrigger::Hand, 1) };
     let failure =
-        save(&executor, &by_hand).await.expect_err("a save by hand fails if the export does");
+        save(&snapshots, &by_hand).await.expect_err("a save by hand fails if the export does");
     let kept = fakes.listed("/snap/");
     assert_eq!(kept.len(), 1);
     assert!(failure.text.contains(kept[0].trim_start_matches("p/requorum/u/")), "{}", failure.text);
@@ -309,10 +307,10 @@ async fn a_snapshot_is_kept_even_if_its_export_fails() {
     fakes.write(1);
     fakes.fail_next(Fault::Copy);
     let by_clock = SaveRequest { export: true, ..chained() };
-    let manifest = saved(&executor, &by_clock).await;
+    let manifest = saved(&snapshots, &by_clock).await;
     assert!(fakes.listed("snapshot.db").is_empty());
     assert_eq!(fetched(&fakes, &manifest).await, fakes.file());
     fakes.write(2);
-    saved(&executor, &by_clock).await;
+    saved(&snapshots, &by_clock).await;
     assert_eq!(fakes.listed("snapshot.db").len(), 1);
 }

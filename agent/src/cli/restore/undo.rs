@@ -119,11 +119,11 @@ async fn read_member(
     let all = all.into_iter().filter(|old| old.inc == inc);
     let old = all.max_by_key(|old| old.dir.as_os_str().len());
     let (dir, read) = if in_place.is_some_and(|(cluster_id, _)| Some(cluster_id) == ended) {
-        let file = executor.scratch();
+        let file = executor.snapshots.scratch();
         let read = executor.ports.snapshots.salvage(&file.0).await;
         (context.settings()?.data_dir.clone(), read.map(|it| (file, it)).map_err(Into::into))
     } else if let Some(old) = old {
-        let read = executor.salvage_old_member(&*members, &old).await;
+        let read = executor.snapshots.salvage_old_member(&*members, &old).await;
         (old.dir, read)
     } else {
         return Ok(None);
@@ -158,7 +158,7 @@ pub(super) async fn try_out(
             size: std::fs::metadata(&file.0).map_or(0, |file| file.len()),
             taken: None,
             min_etcd: inspected.min_etcd,
-            login_refusal: catalog.executor.login_refusal(&file.0).await,
+            login_refusal: catalog.executor.snapshots.login_refusal(&file.0).await,
             is_comparable: false,
             tried: Ok(took),
         },
@@ -168,14 +168,14 @@ pub(super) async fn try_out(
 /// Adopts the state among the snapshots that a restore chooses from, and returns the key of its manifest there.
 pub(super) async fn prepare(context: &Context<'_>, because: &str) -> Result<String, Problem> {
     let catalog = SnapshotCatalog::open(context).await?;
-    let (executor, inc) = (&catalog.executor, lineage(&catalog.ctrl));
+    let (snapshots, inc) = (&catalog.executor.snapshots, lineage(&catalog.ctrl));
     let (name, stored) = match find(context, &catalog).await? {
         AsideState::Snapshot(manifest) => {
             let file = catalog.download(&manifest).await?;
-            (manifest.key(), executor.store_file(&catalog.uid, inc, file.verified.path()).await)
+            (manifest.key(), snapshots.store_file(&catalog.uid, inc, file.verified.path()).await)
         }
         AsideState::OldMember(dir, file, ..) => {
-            (dir.display().to_string(), executor.store_file(&catalog.uid, inc, &file.0).await)
+            (dir.display().to_string(), snapshots.store_file(&catalog.uid, inc, &file.0).await)
         }
     };
     let (data, inspected) =

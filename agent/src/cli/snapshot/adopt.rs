@@ -2,8 +2,8 @@
 //! not make.
 //!
 //! The digest of the snapshot is recorded with the operator's name and reason; that permits a restore to
-//! choose it. A foreign file is checked and copied before that, and gets a manifest after it. If the verb
-//! ends between these steps, it leaves unused data or an unused record, and can be repeated.
+//! choose it. A foreign file is checked and copied before that, and gets a manifest after it. If the command
+//! stops between these steps, it leaves unused data or an unused record, and can be repeated.
 
 use crate::{
     cli::{
@@ -14,7 +14,6 @@ use crate::{
     driver::{CopiedFile, ForeignFile, SnapshotOrigin},
     exit::{Code, Problem},
     local::{AgentRequest, ReplyDocument, operator_name},
-    ports::snapshots::UNPACK,
     render,
 };
 
@@ -135,10 +134,9 @@ pub(in crate::cli) async fn publish(
         reason: SnapshotTrigger::Adopted,
     };
     let seat_id = own_seat(context, catalog)?;
-    let published = catalog
-        .executor
-        .publish_without_comparison(&catalog.uid, seat_id, &copied.data, origin)
-        .await;
+    let snapshots = &catalog.executor.snapshots;
+    let published =
+        snapshots.publish_without_comparison(&catalog.uid, seat_id, &copied.data, origin).await;
     published.map_err(|failure| failed(failure, "listing the snapshot"))
 }
 
@@ -161,10 +159,10 @@ async fn refuse_own(
     let is_own =
         |it: &&Manifest| it.sha256 == found.sha256 && it.reason != SnapshotTrigger::Adopted;
     let Some(own) = manifests.iter().find(is_own) else { return Ok(()) };
-    catalog.executor.allow_replacing(&catalog.uid, found).await;
+    catalog.executor.snapshots.allow_replacing(&catalog.uid, found).await;
     let text = format!("{} is a copy of this cluster's own snapshot {}", found.key, own.key());
     let refused = Problem::new(Code::Refused, text);
-    let aside = catalog.executor.moved_aside(&catalog.uid).await;
+    let aside = catalog.executor.snapshots.moved_aside(&catalog.uid).await;
     let aside =
         aside.map_err(|failure| failed(failure, "listing the files that exports moved aside"))?;
     Err(match aside.as_slice() {
@@ -178,10 +176,10 @@ async fn refuse_own(
     })
 }
 
-/// Why a file could not be checked and copied.
-fn not_copied(failure: Failure, from: &str) -> Problem {
+/// The error for a file that could not be checked and copied.
+fn not_copied(failure: Failure, from: &str, is_packed: bool) -> Problem {
     let is_bad = failure.kind == FailureKind::Bad;
-    let next = if failure.text.ends_with(UNPACK) {
+    let next = if is_packed {
         "unpack it, upload the result, and adopt that"
     } else {
         "use a file written by `etcdctl snapshot save`"
@@ -210,17 +208,18 @@ async fn adopt_foreign(
             .next("upload the file to that bucket, and pass its key"));
     }
     render::notice(&format!("downloading and checking {from}"), context.output);
-    let refused = |failure| not_copied(failure, from);
-    let found = catalog.executor.download_foreign(from).await.map_err(refused)?;
+    let snapshots = &catalog.executor.snapshots;
+    let found = snapshots.download_foreign(from).await;
+    let found = found.map_err(|failure| not_copied(failure, from, false))?;
     refuse_own(catalog, inc, &found).await?;
-    let copied = catalog.executor.copy_foreign(&catalog.uid, inc, &found).await;
+    let copied = snapshots.copy_foreign(&catalog.uid, inc, &found).await;
     if copied.as_ref().is_err_and(|failure| failure.kind == FailureKind::Bad) {
-        catalog.executor.allow_replacing(&catalog.uid, &found).await; // the file is not a snapshot, so nobody needs it
+        snapshots.allow_replacing(&catalog.uid, &found).await; // the file is not a snapshot, so nobody needs it
     }
-    let copied = copied.map_err(refused)?;
+    let copied = copied.map_err(|failure| not_copied(failure, from, found.packer.is_some()))?;
     record(context, catalog, inc, copied.data.file.sha256, because).await?;
     let manifest = publish(context, catalog, inc, &copied).await?;
-    catalog.executor.allow_replacing(&catalog.uid, &found).await;
+    snapshots.allow_replacing(&catalog.uid, &found).await;
     let key = manifest.key();
     let mut text = format!(
         "adopted as {key}: a restore uses it if the cluster has no snapshot of its own, and asks an operator first"
@@ -250,7 +249,7 @@ mod tests {
             (FailureKind::NoSpace, "requorum doctor"),
             (FailureKind::Unavailable, "requorum doctor"),
         ] {
-            let problem = not_copied(Failure { kind, text: "why".into() }, "snapshot.db");
+            let problem = not_copied(Failure { kind, text: "why".into() }, "snapshot.db", false);
             assert_eq!(problem.next.as_deref(), Some(next));
         }
     }

@@ -33,7 +33,7 @@ pub(super) async fn get(context: &Context<'_>, name: &str, to: &Path) -> Result<
     let catalog = SnapshotCatalog::open(context).await?;
     let manifest = catalog.find(Some(name)).await?;
     let file = catalog.download(&manifest).await?;
-    let _work = catalog.executor.begin_work("writes the file", 0);
+    let _work = catalog.executor.snapshots.begin_work("writes the file", 0);
     let write = async {
         let from = File::open(file.verified.path()).await?;
         tokio::io::copy_buf(&mut BufReader::with_capacity(1 << 20, from), &mut out).await?;

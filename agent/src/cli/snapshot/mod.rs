@@ -28,7 +28,7 @@ use protocol::{
     effect::{DataEffect, Effect},
     event::Outcome,
     manifest::Manifest,
-    registry::{ClusterRecord, ObjectRef, Records, RestoreSource, adoption},
+    registry::{ClusterRecord, Records, RestoreSource, adoption},
     retention::RetentionPolicy,
     snapshot_checks, source,
     version::EtcdVersion,
@@ -201,7 +201,7 @@ impl SnapshotCatalog {
         inc: u64,
         most: usize,
     ) -> Result<(Vec<Manifest>, Vec<String>), Problem> {
-        let read = self.executor.listed_manifests(&self.uid, inc, most).await;
+        let read = self.executor.snapshots.listed_manifests(&self.uid, inc, most).await;
         read.map_err(|failure| failed(failure, "reading the manifests"))
     }
 
@@ -249,8 +249,7 @@ impl SnapshotCatalog {
         &self,
         manifest: &Manifest,
     ) -> Result<DownloadedSnapshot, Problem> {
-        let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
-        let file = self.executor.fetch(&self.uid, &object_ref, manifest.size).await;
+        let file = self.executor.snapshots.download(&self.uid, manifest).await;
         file.map_err(|failure| failed(failure, &format!("downloading {}", manifest.key())))
     }
 
@@ -278,7 +277,7 @@ impl SnapshotCatalog {
 
     async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
         let full = self.executor.keys(&self.uid).under(key);
-        let found = self.executor.manifest_at(&full).await;
+        let found = self.executor.snapshots.manifest_at(&full).await;
         let found = found.map_err(|failure| failed(failure, &format!("reading {key}")))?;
         found.ok_or_else(|| {
             Problem::new(Code::NoSnapshot, format!("there is no snapshot {key}"))
@@ -289,7 +288,8 @@ impl SnapshotCatalog {
 
     /// The snapshot that a restore would choose.
     pub(super) async fn chosen(&self) -> Result<Option<Manifest>, Problem> {
-        let read = self.executor.manifests(&self.uid, source::lineage(&self.ctrl), &[]).await;
+        let read =
+            self.executor.snapshots.manifests(&self.uid, source::lineage(&self.ctrl), &[]).await;
         let manifests = read.map_err(|failure| failed(failure, "reading the manifests"))?;
         Ok(source::newest(&self.ctrl, &manifests).cloned())
     }

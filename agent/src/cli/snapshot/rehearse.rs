@@ -17,7 +17,7 @@ pub(crate) async fn rehearse(context: &Context<'_>, key: Option<&str>) -> Result
         &format!("restoring {} beside the running member", manifest.key()),
         context.output,
     );
-    let result = catalog.executor.rehearse(&catalog.uid, &manifest).await;
+    let result = catalog.executor.snapshots.rehearse(&catalog.uid, &manifest).await;
     let mut document = RehearsalDocument::new(&manifest, catalog.executor.ports.clock.unix());
     match &result {
         Ok(result) => {

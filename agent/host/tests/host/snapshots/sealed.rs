@@ -149,8 +149,8 @@ async fn only_recipients_can_read_an_encrypted_chain() {
     let by_hand = saved(&mine, SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
     assert!(base.needs.is_empty() && by_hand.needs.is_empty(), "each is a full file");
     assert_eq!(end.needs, std::slice::from_ref(&base.data), "a pack on the base");
-    for (key, bytes) in bucket.objects().iter() {
-        assert!(!contains_secret(bytes), "{key} is readable");
+    for key in bucket.listed("") {
+        assert!(!contains_secret(&bucket.object(&key)), "{key} is readable");
         assert!(!key.ends_with(".db"), "{key}: nothing is exported if it is not asked for");
     }
     for manifest in [&base, &end, &by_hand] {
@@ -176,14 +176,16 @@ async fn damage_is_found_with_and_without_the_key(
     runners: [&EffectRunner; 2],
 ) {
     let key = format!("p/requorum/u/{}", of.data);
-    let whole = bucket.objects()[&key].clone();
-    bucket.objects().entry(key.clone()).and_modify(|bytes| bytes[60] ^= 1);
+    let whole = bucket.object(&key);
+    let mut damaged = whole.clone();
+    damaged[60] ^= 1;
+    bucket.put(key.clone(), damaged);
     for runner in runners {
         let failure = verified(runner, of).await.expect_err("it is damaged");
         assert_eq!(failure.kind, FailureKind::Bad, "{}", failure.text);
         assert!(failure.text.contains(&of.data), "{}", failure.text);
     }
-    bucket.objects().insert(key, whole);
+    bucket.put(key, whole);
 }
 
 /// Restores the newest snapshot of the chain and checks its content.
@@ -210,14 +212,13 @@ async fn a_plain_copy_is_exported_only_on_request() {
     cluster.members[0].put("a", SECRET);
     let regular = saved(&mine, extending()).await;
     assert!(
-        !bucket.objects().values().any(|bytes| contains_secret(bytes)),
+        !bucket.listed("").iter().any(|key| contains_secret(&bucket.object(key))),
         "without an export all is encrypted"
     );
     cluster.members[0].put("b", SECRET);
     let exported = saved(&mine, SaveRequest { export: true, ..extending() }).await;
     assert!(regular.data.ends_with(".pack") && exported.data.ends_with(".db"));
-    let copy = bucket.objects().get("p/snapshot.db").cloned();
-    assert_eq!(copy.map(|bytes| Digest::of(&bytes)), Some(exported.sha256));
+    assert_eq!(Digest::of(&bucket.object("p/snapshot.db")), exported.sha256);
     cluster.members[0].put("c", SECRET);
     let end = saved(&mine, extending()).await;
     assert_eq!(end.needs, [exported.data], "the chain continues, encrypted, on the plain file");

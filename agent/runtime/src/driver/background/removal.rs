@@ -79,8 +79,8 @@ async fn remove(
         while task.view_after(task.settings.timers.poll).await.is_some_and(stays) {}
     };
     let inc = old.inc.clamp(1, status.inc.max(1));
-    let stored =
-        task.executor.store_old_member(&status.uid, seat_id, inc, &task.settings.old_members, old);
+    let (snapshots, all) = (&task.executor.snapshots, &task.settings.old_members);
+    let stored = snapshots.store_old_member(&status.uid, seat_id, inc, all, old);
     let manifest = tokio::select! {
         stored = stored => stored.map_err(|failure| failure.text)?,
         () = disturbed => return Ok(()),

@@ -1,12 +1,10 @@
 //! The ports that a regular save does not need. Nearly all of their calls fail.
 
-use super::{FakePorts, Fault, moved};
+use super::{FakePorts, Fault, Stream};
 use agent_ports::{
-    chunk_source::{ChunkSource, SizeAndDigest},
+    chunk_source::ChunkSource,
     clock::Clock,
     machine::{Machine, MachineError},
-    object_store::StoreError,
-    registry::{Registry, RowWrite, TableRow},
     service::{Service, ServiceError},
     snapshots::{
         InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
@@ -22,7 +20,6 @@ use protocol::{
         PersistentState, Process, TableState,
     },
     plan::Plan,
-    registry::WriteOutcome,
     time::Moment,
 };
 use std::path::{Path, PathBuf};
@@ -44,21 +41,6 @@ impl Clock for FakePorts {
 
     fn unix(&self) -> u64 {
         1_790_000_000
-    }
-}
-
-#[async_trait]
-impl Registry for FakePorts {
-    async fn read(&self, _: &str) -> Result<Vec<TableRow>, StoreError> {
-        Err(StoreError::Unavailable(WHY.into()))
-    }
-
-    async fn write(&self, _: &str, _: &RowWrite) -> Result<WriteOutcome, StoreError> {
-        Err(StoreError::Unavailable(WHY.into()))
-    }
-
-    async fn create_table(&self) -> Result<(), StoreError> {
-        Err(StoreError::Unavailable(WHY.into()))
     }
 }
 
@@ -149,21 +131,6 @@ impl Machine for FakePorts {
 /// The size of the data volume in bytes.
 const VOLUME: u64 = 10_000_000_000;
 
-/// A file that is read in one chunk. The flag is set once it was read.
-struct Whole(Vec<u8>, bool);
-
-#[async_trait]
-impl ChunkSource for Whole {
-    async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
-        into.extend_from_slice(if self.1 { &[] } else { &self.0 });
-        Ok(!std::mem::replace(&mut self.1, true))
-    }
-
-    fn size_and_digest(&self) -> SizeAndDigest {
-        moved(&self.0)
-    }
-}
-
 #[async_trait]
 impl Snapshots for FakePorts {
     async fn tools(&self) -> Result<(), SnapshotError> {
@@ -222,7 +189,7 @@ impl Snapshots for FakePorts {
 
     async fn read_chunks(&self, file: &Path) -> Result<Box<dyn ChunkSource>, SnapshotError> {
         let bytes = std::fs::read(file).map_err(|e| SnapshotError::Failed(e.to_string()))?;
-        Ok(Box::new(Whole(bytes, false)))
+        Ok(Box::new(Stream { bytes, ..Stream::default() }))
     }
 
     fn free_space(&self) -> Option<u64> {

@@ -13,8 +13,8 @@ use tokio::{sync::Mutex, task::AbortHandle, time::sleep};
 const KEPT_FOR: Duration = Duration::from_mins(10);
 
 /// Holds at most one file.
-#[derive(Clone, Default)]
-pub(crate) struct SnapshotCache(Arc<Mutex<Option<CachedSnapshot>>>);
+#[derive(Default)]
+pub(super) struct SnapshotCache(Arc<Mutex<Option<CachedSnapshot>>>);
 
 struct CachedSnapshot {
     object_ref: ObjectRef,
@@ -33,7 +33,7 @@ impl Drop for End {
 
 impl SnapshotCache {
     /// Keeps `file` and removes the one that was kept before.
-    pub(crate) async fn keep(&self, object_ref: &ObjectRef, file: DownloadedSnapshot) {
+    pub(super) async fn keep(&self, object_ref: &ObjectRef, file: DownloadedSnapshot) {
         let mut cached = self.0.lock().await;
         let cache = Arc::downgrade(&self.0); // so that the task does not keep the cache alive
         let end = tokio::spawn(async move {
@@ -50,18 +50,18 @@ impl SnapshotCache {
     }
 
     /// Whether the file of this snapshot is kept.
-    pub(crate) async fn is_of(&self, object_ref: &ObjectRef) -> bool {
+    pub(super) async fn is_of(&self, object_ref: &ObjectRef) -> bool {
         self.0.lock().await.as_ref().is_some_and(|cached| cached.object_ref == *object_ref)
     }
 
     /// The file of this snapshot, if it is kept. Any other file is removed.
-    pub(crate) async fn take(&self, object_ref: &ObjectRef) -> Option<DownloadedSnapshot> {
+    pub(super) async fn take(&self, object_ref: &ObjectRef) -> Option<DownloadedSnapshot> {
         let cached = self.0.lock().await.take();
         cached.filter(|cached| cached.object_ref == *object_ref).map(|cached| cached.file)
     }
 
     /// Removes the file that is kept.
-    pub(crate) async fn forget(&self) {
+    pub(super) async fn forget(&self) {
         self.0.lock().await.take();
     }
 }
@@ -69,11 +69,15 @@ impl SnapshotCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::{Executor, fakes::FakePorts};
+    use crate::driver::{
+        SnapshotStore,
+        fakes::FakePorts,
+        save_tests::{UID, saved},
+    };
     use protocol::{
         cluster::{ClusterId, Digest, MemberId, SeatId},
         effect::{ExpectedMember, MachineEffect, SaveRequest, StartEtcd},
-        event::Outcome,
+        event::Failure,
         manifest::SnapshotTrigger,
         plan::Plan,
         registry::RestoreSource,
@@ -81,32 +85,26 @@ mod tests {
     };
     use std::path::PathBuf;
 
-    const UID: &str = "u";
-
-    /// An executor that keeps the file of a snapshot, with a reference to the snapshot, its size and the
-    /// file's path.
-    async fn with_cached_file(fakes: &Arc<FakePorts>) -> (Executor, ObjectRef, u64, PathBuf) {
-        let executor = fakes.executor();
-        let saved =
-            executor.save(UID, SeatId(0), &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
-        let Ok(Outcome::Saved(manifest)) = saved else { panic!("not saved: {saved:?}") };
+    /// Saves a snapshot and caches its file. Returns a reference to the snapshot, its size and the file's path.
+    async fn cache_file(store: &SnapshotStore) -> (ObjectRef, u64, PathBuf) {
+        let manifest = saved(store, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
+        let file = store.download(UID, &manifest).await.expect("it is not damaged");
         let object_ref = ObjectRef { key: manifest.data, sha256: manifest.sha256 };
-        let file =
-            executor.fetch(UID, &object_ref, manifest.size).await.expect("it is not damaged");
         let path = file.verified.path().to_owned();
-        executor.cache.keep(&object_ref, file).await;
-        (executor, object_ref, manifest.size, path)
+        store.state.cache.keep(&object_ref, file).await;
+        (object_ref, manifest.size, path)
     }
 
     #[tokio::test]
     async fn the_cached_file_is_used_once_without_a_download() {
         let fakes = FakePorts::new(4);
-        let (executor, object_ref, size, path) = with_cached_file(&fakes).await;
+        let store = fakes.snapshots();
+        let (object_ref, size, path) = cache_file(&store).await;
         let file =
-            executor.cached_or_fetched(UID, &object_ref, size).await.expect("it is not damaged");
+            store.cached_or_fetched(UID, &object_ref, size).await.expect("it is not damaged");
         assert_eq!(file.verified.path(), path, "the one that was kept");
         let second =
-            executor.cached_or_fetched(UID, &object_ref, size).await.expect("it is not damaged");
+            store.cached_or_fetched(UID, &object_ref, size).await.expect("it is not damaged");
         assert_ne!(second.verified.path(), path, "another, for the first one is in use");
         drop(file);
         assert!(!path.exists());
@@ -118,14 +116,13 @@ mod tests {
         type Damage = fn(&mut Vec<u8>);
         let damages: [Damage; 3] = [|file| file[5000] ^= 1, |file| file.truncate(4096), Vec::clear];
         for damage in damages {
-            let (executor, object_ref, size, path) = with_cached_file(&fakes).await;
+            let store = fakes.snapshots();
+            let (object_ref, size, path) = cache_file(&store).await;
             let mut bytes = fakes.file();
             damage(&mut bytes);
             std::fs::write(&path, bytes).expect("the scratch directory is writable");
-            let file = executor
-                .cached_or_fetched(UID, &object_ref, size)
-                .await
-                .expect("it is not damaged");
+            let file =
+                store.cached_or_fetched(UID, &object_ref, size).await.expect("it is not damaged");
             assert_ne!(file.verified.path(), path);
             let read = std::fs::read(file.verified.path()).expect("it is there");
             assert_eq!(read, fakes.file(), "downloaded again");
@@ -137,9 +134,10 @@ mod tests {
     #[tokio::test]
     async fn the_file_of_another_snapshot_is_not_used() {
         let fakes = FakePorts::new(4);
-        let (executor, object_ref, size, path) = with_cached_file(&fakes).await;
+        let store = fakes.snapshots();
+        let (object_ref, size, path) = cache_file(&store).await;
         let other = ObjectRef { sha256: Digest::of(b"another"), ..object_ref };
-        let refused = executor.cached_or_fetched(UID, &other, size).await;
+        let refused = store.cached_or_fetched(UID, &other, size).await;
         assert!(refused.is_err(), "the bucket's object has another digest");
         assert!(!path.exists());
     }
@@ -147,11 +145,13 @@ mod tests {
     #[tokio::test]
     async fn a_preparation_uses_the_cached_file() {
         let fakes = FakePorts::new(4);
-        let (executor, object_ref, size, path) = with_cached_file(&fakes).await;
+        let store = fakes.snapshots();
+        let (object_ref, size, path) = cache_file(&store).await;
         fakes.put(Keys::new("p", UID).under(&object_ref.key), Vec::new()); // a download would fail
         let source = RestoreSource { object: Some(object_ref), size, ..RestoreSource::empty() };
         let draft = Plan::draft(UID.into(), 2, "token".into(), Vec::new(), source);
-        let failure = executor.prepare(UID, &draft).await.expect_err("no etcdutl is here");
+        let failed = store.prepare(UID, &draft).await.map_err(Failure::from);
+        let failure = failed.expect_err("no etcdutl is here");
         assert!(failure.text.contains("does not provide this call"), "{}", failure.text);
         assert!(!path.exists(), "it takes no space beside a second download");
     }
@@ -162,19 +162,18 @@ mod tests {
         let fakes = FakePorts::new(4);
         let expected = ExpectedMember { member_id: MemberId(1), cluster_id: None };
         let start = StartEtcd { quarantined: false, member: expected, join: None };
-        let (executor, _, _, path) = with_cached_file(&fakes).await;
+        let executor = fakes.executor();
+        let store = &executor.snapshots;
+        let (_, _, path) = cache_file(store).await;
         executor.change_machine(&MachineEffect::Start(start)).await.expect_err("no etcd is here");
         assert!(!path.exists(), "gone before etcd starts");
-        let (executor, _, _, path) = with_cached_file(&fakes).await;
-        executor.salvage(UID, SeatId(0), 1, ClusterId(1)).await.expect_err("no database is here");
+        let (_, _, path) = cache_file(store).await;
+        store.salvage(UID, SeatId(0), 1, ClusterId(1)).await.expect_err("no database is here");
         assert!(!path.exists(), "gone before a salvage");
-        let (executor, _, _, path) = with_cached_file(&fakes).await;
-        executor
-            .save(UID, SeatId(0), &SaveRequest::whole(SnapshotTrigger::Hand, 1))
-            .await
-            .expect("saved");
+        let (_, _, path) = cache_file(store).await;
+        saved(store, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
         assert!(!path.exists(), "gone before a save");
-        let (executor, _, _, path) = with_cached_file(&fakes).await;
+        let (_, _, path) = cache_file(store).await;
         drop(executor);
         assert!(!path.exists(), "removed with the executor");
     }

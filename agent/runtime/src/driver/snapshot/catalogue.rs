@@ -2,17 +2,16 @@
 //! the next save needs.
 //!
 //! Other objects may be stored under the same prefix, in any number. An object whose name or size can't be a
-//! manifest's is never read, and others are read once. After many in a row that are no manifests, the search
+//! manifest's is never read, and others are read once. After many in a row that are not manifests, the search
 //! skips ahead in growing steps, so that they can't hide the snapshots behind them. Only then is the whole
 //! folder listed.
 
+use super::SnapshotStore;
 use crate::driver::{
-    executor::Executor,
     failures::{bad, store_failed, unavailable},
     listing::{ManifestFolder, NewestNames},
 };
 use agent_ports::object_store::{ListedObject, PutOutcome};
-
 use protocol::{
     event::{Failure, FailureKind},
     limits::{MANIFEST_BYTES, MANIFESTS_READ, MANIFESTS_USELESS},
@@ -29,41 +28,40 @@ pub const AT_ONCE: usize = 64;
 
 /// A search for the newest manifests.
 struct Search<'a> {
-    executor: &'a Executor,
+    owner: &'a SnapshotStore,
     uid: &'a str,
     inc: u64,
     /// Objects that may be manifests, sorted by name, the newest first.
     listed: Vec<ListedObject>,
-    /// Whether no older ones are in the bucket.
+    /// Whether `listed` reaches the oldest object in the folder.
     is_all: bool,
     seen: BTreeSet<usize>,
     found: BTreeMap<String, Manifest>,
     reading: CatalogueProgress,
-    /// How many objects in a row were no manifests of this cluster.
+    /// How many objects in a row were not manifests of this cluster.
     useless: usize,
-    /// Objects that this search found to be no manifests of this cluster: why the first one is none, and
-    /// their number.
+    /// Why the first object was rejected as a manifest of this cluster, and how many were rejected.
     refused: (Option<String>, usize),
 }
 
 impl<'a> Search<'a> {
-    /// Searches the end of the folder, and more of it until the result is the one that all of it would give.
-    async fn complete(executor: &'a Executor, uid: &'a str, inc: u64) -> Result<Self, Failure> {
-        let (store, keys) = (&*executor.ports.store, &executor.keys(uid));
+    /// Searches the end of the folder, and widens the search until it equals a search of the whole folder.
+    async fn complete(owner: &'a SnapshotStore, uid: &'a str, inc: u64) -> Result<Self, Failure> {
+        let (store, keys) = (&*owner.ports.store, &owner.keys(uid));
         let folder = ManifestFolder { store, keys, inc, largest: MANIFEST_BYTES as u64 };
-        let (mut wanted, mut guess) = executor.manifest_cache.lock().await.needed.clone();
+        let (mut wanted, mut guess) = owner.state.manifest_cache.lock().await.needed.clone();
         let mut refused = (None, 0);
         loop {
             let names = folder.newest(wanted.max(MANIFESTS_READ), guess.as_deref()).await;
             let NewestNames { listed, is_all } = names.map_err(store_failed)?;
             let (seen, found, reading, useless) = Default::default();
             let mut search =
-                Self { executor, uid, inc, listed, is_all, seen, found, reading, useless, refused };
+                Self { owner, uid, inc, listed, is_all, seen, found, reading, useless, refused };
             let is_crowded = search.run().await?;
             let needs_all = is_crowded || search.reading.needs_more();
             if is_all || !needs_all {
                 let lowest = search.seen.last().filter(|_| !needs_all);
-                executor.manifest_cache.lock().await.needed = match lowest {
+                owner.state.manifest_cache.lock().await.needed = match lowest {
                     Some(at) => (at + 1, Some(search.listed[*at].key.clone())),
                     None => (search.listed.len(), None),
                 };
@@ -137,10 +135,10 @@ impl<'a> Search<'a> {
     async fn is_ours(&mut self, at: usize) -> Result<bool, Failure> {
         let ListedObject { key, size, .. } = &self.listed[at];
         let is_first = self.seen.insert(at);
-        if self.executor.manifest_cache.lock().await.others.get(key) == Some(size) {
+        if self.owner.state.manifest_cache.lock().await.others.get(key) == Some(size) {
             return Ok(false);
         }
-        let why = match self.executor.manifest_at(key).await {
+        let why = match self.owner.manifest_at(key).await {
             Ok(Some(manifest)) if manifest.uid == self.uid && manifest.inc == self.inc => {
                 if is_first {
                     self.reading.count(Some(&manifest));
@@ -149,7 +147,7 @@ impl<'a> Search<'a> {
                 return Ok(true);
             }
             Ok(Some(_)) => {
-                self.executor.manifest_cache.lock().await.others.insert(key.clone(), *size);
+                self.owner.state.manifest_cache.lock().await.others.insert(key.clone(), *size);
                 format!("{key}: the manifest belongs to another cluster or incarnation")
             }
             Ok(None) => return Ok(false),
@@ -162,7 +160,7 @@ impl<'a> Search<'a> {
     }
 }
 
-impl Executor {
+impl SnapshotStore {
     /// The newest manifests of an incarnation. A listing may miss new objects, so the manifests at `pointers`
     /// are read as well: votes and salvages name them.
     pub async fn manifests(
@@ -194,7 +192,7 @@ impl Executor {
             }
         }
         let there: BTreeSet<&String> = listed.iter().map(|stored| &stored.key).collect();
-        let mut manifest_cache = self.manifest_cache.lock().await;
+        let mut manifest_cache = self.state.manifest_cache.lock().await;
         manifest_cache.manifests.retain(|key, _| found.contains_key(key));
         manifest_cache.others.retain(|key, _| there.contains(key));
         Ok(found.into_values().rev().collect())
@@ -221,8 +219,8 @@ impl Executor {
             while open.len() < AT_ONCE
                 && let Some(ListedObject { key, .. }) = listed.next()
             {
-                let executor = self.clone();
-                open.spawn(async move { (executor.manifest_at(&key).await, key) });
+                let snapshots = self.clone();
+                open.spawn(async move { (snapshots.manifest_at(&key).await, key) });
             }
             let Some(done) = open.join_next().await else { break };
             match done.map_err(unavailable)? {
@@ -239,7 +237,7 @@ impl Executor {
         Ok((manifests.into_values().rev().collect(), unreadable))
     }
 
-    /// Writes a manifest in place of an object that is no record of this cluster. Returns `false` if the
+    /// Writes a manifest in place of an object that is not a record of this cluster. Returns `false` if the
     /// object is one, and then nothing is written. This happens because an idle etcd has the same content,
     /// and so the same key, at each save.
     pub(crate) async fn replace_damaged(
@@ -254,7 +252,7 @@ impl Executor {
             None => return Ok(false),
             Some(there) if there.size > MANIFEST_BYTES as u64 => there.etag,
             Some(_) => {
-                // an object that the store refuses to give is not replaced, nor is one that changes after it
+                // an object that the store refuses to return is not replaced, nor is one that changes after it
                 // was read
                 let read = store.get(key, MANIFEST_BYTES).await.map_err(store_failed)?;
                 let damaged = read.filter(|read| !is_record_of(uid, &read.bytes));
@@ -265,7 +263,7 @@ impl Executor {
         let put = self.ports.store.put_if_match(key, manifest, &version).await;
         let is_put = put.map_err(store_failed)? != PutOutcome::Conflict;
         if is_put {
-            self.manifest_cache.lock().await.others.remove(key);
+            self.state.manifest_cache.lock().await.others.remove(key);
             tracing::warn!(key, "replacing an invalid object at this manifest's key");
         }
         Ok(is_put)
@@ -273,20 +271,20 @@ impl Executor {
 
     /// The manifest under a complete key; `None` if there is no such object.
     pub async fn manifest_at(&self, key: &str) -> Result<Option<Manifest>, Failure> {
-        if let Some(known) = self.manifest_cache.lock().await.manifests.get(key) {
+        if let Some(known) = self.state.manifest_cache.lock().await.manifests.get(key) {
             return Ok(Some(known.clone()));
         }
         let read = self.ports.store.get(key, MANIFEST_BYTES).await.map_err(store_failed)?;
         let Some(object) = read else { return Ok(None) };
         let parsed = parse_manifest(&object.bytes);
-        let mut manifest_cache = self.manifest_cache.lock().await;
+        let mut manifest_cache = self.state.manifest_cache.lock().await;
         match parsed {
             Ok(manifest) => {
                 manifest_cache.manifests.insert(key.to_owned(), manifest.clone());
                 Ok(Some(manifest))
             }
             Err(error) => {
-                // an object that the store refused to give is not noted here, because it may be readable
+                // an object that the store refused to return is not noted here, because it may be readable
                 // later
                 manifest_cache.others.insert(key.to_owned(), object.bytes.len() as u64);
                 Err(bad(format!("the manifest {key} can't be read: {error}")))

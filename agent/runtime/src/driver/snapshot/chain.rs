@@ -5,17 +5,16 @@
 //! object of the chain is missing or damaged, the snapshot is bad. If it is encrypted for a key that this
 //! machine lacks, the snapshot may still be good, and the failure is `Unavailable`.
 
-use super::space;
+use super::{
+    SnapshotStore,
+    apply::apply_pack,
+    codec::BlockError,
+    failure::DataFailure,
+    space,
+    temporary_file::{DownloadedSnapshot, TemporaryFile},
+};
 use crate::{
-    driver::{
-        executor::Executor,
-        failures::{bad, disk_failed, store_failed, unavailable},
-        snapshot::{
-            apply::apply_pack,
-            codec::BlockError,
-            temporary_file::{DownloadedSnapshot, TemporaryFile},
-        },
-    },
+    driver::failures::{bad, disk_failed, store_failed, unavailable},
     report::progress::MeasuredWork,
 };
 use agent_ports::{
@@ -23,7 +22,6 @@ use agent_ports::{
     object_store::{ObjectTail, StoreError},
     snapshots::VerifiedFile,
 };
-
 use futures_util::future::try_join_all;
 use protocol::{
     cluster::Digest,
@@ -43,7 +41,7 @@ const LOOKUPS_AT_ONCE: usize = 16;
 /// How often the progress of a download is measured.
 const MEASURED_EVERY: Duration = Duration::from_millis(250);
 
-pub(crate) fn is_pack(key: &str) -> bool {
+pub(super) fn is_pack(key: &str) -> bool {
     Path::new(key).extension().is_some_and(|extension| extension == "pack")
 }
 
@@ -55,7 +53,7 @@ struct PackInChain {
     stored: u64,
 }
 
-impl Executor {
+impl SnapshotStore {
     /// Follows a chain from its newest object to the base. Returns the packs, the newest first, and the base.
     /// There is no base if the oldest pack holds a whole file.
     async fn packs_to_base(
@@ -147,7 +145,7 @@ impl Executor {
 
     /// The manifest that was published earlier for the same content, if all of its objects are still in the
     /// bucket.
-    pub(crate) async fn earlier_manifest(&self, uid: &str, key: &str) -> Result<Manifest, Failure> {
+    pub(super) async fn earlier_manifest(&self, uid: &str, key: &str) -> Result<Manifest, Failure> {
         let stored = self.manifest_at(key).await?;
         let stored = stored
             .ok_or_else(|| unavailable(format!("{key} was deleted while it was being read")))?;
@@ -171,7 +169,7 @@ impl Executor {
     }
 
     /// Downloads an object into a temporary file.
-    async fn download(
+    async fn download_object(
         &self,
         uid: &str,
         key: &str,
@@ -184,7 +182,7 @@ impl Executor {
         Ok((file, moved))
     }
 
-    /// Downloads an object as a part of `work`, of which so many bytes were done `before`.
+    /// Downloads an object as part of `work`, of which `before` bytes are already done.
     pub(super) async fn download_to(
         &self,
         key: &str,
@@ -202,7 +200,7 @@ impl Executor {
     }
 
     /// Size and digest of a file.
-    pub(crate) async fn hash_file(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
+    async fn hash_file(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
         let mut chunks = self.ports.snapshots.read_chunks(file).await?;
         let mut chunk = Vec::new();
         while chunks.next(&mut chunk).await.map_err(unavailable)? {
@@ -224,7 +222,7 @@ impl Executor {
             made.map_err(|error| disk_failed(&error, "creating the snapshot's file"))?;
             return Ok((file, SizeAndDigest { size: 0, sha256: Digest::of(b"") }));
         };
-        let (file, found) = self.download(uid, &base.key, (work, 0)).await?;
+        let (file, found) = self.download_object(uid, &base.key, (work, 0)).await?;
         if found.sha256 != base.sha256 {
             let (key, found, wanted) = (&base.key, &found.sha256, &base.sha256);
             return Err(bad(format!("{key} is damaged: its sha256 is {found}, not {wanted}")));
@@ -233,12 +231,21 @@ impl Executor {
     }
 
     /// Downloads all objects of a snapshot, rebuilds its file and checks the file's digest.
-    pub async fn fetch(
+    pub async fn download(
+        &self,
+        uid: &str,
+        manifest: &Manifest,
+    ) -> Result<DownloadedSnapshot, Failure> {
+        let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
+        Ok(self.fetch(uid, &object_ref, manifest.size).await?)
+    }
+
+    pub(super) async fn fetch(
         &self,
         uid: &str,
         object_ref: &ObjectRef,
         size: u64,
-    ) -> Result<DownloadedSnapshot, Failure> {
+    ) -> Result<DownloadedSnapshot, DataFailure> {
         let (packs, base) = self.packs_to_base(uid, object_ref).await?;
         let base_size = match &base {
             Some(base) => self.read_tail(uid, &base.key, 1).await?.size,
@@ -249,7 +256,7 @@ impl Executor {
             return Err(bad(format!(
                 "the snapshot {} is damaged: its objects produce a file of {given} bytes, expected {size}",
                 object_ref.key
-            )));
+            )).into());
         }
         // packs are downloaded one after the other; an earlier file of the chain may be larger than the last
         let file = packs.iter().map(|part| part.pack.size).max().unwrap_or(0).max(base_size);
@@ -261,7 +268,7 @@ impl Executor {
         let (file, base_file) = self.download_base(uid, base.as_ref(), &work).await?;
         for PackInChain { key, pack, stored } in packs.into_iter().rev() {
             work.set_done(done);
-            let (blocks, _) = self.download(uid, &key, (&work, done)).await?;
+            let (blocks, _) = self.download_object(uid, &key, (&work, done)).await?;
             done = done.saturating_add(stored);
             let (onto, keys) = (file.0.clone(), self.config.snapshot_keys.clone());
             let apply = move || apply_pack(&pack, (&blocks.0, stored), &onto, &keys);
@@ -289,14 +296,14 @@ impl Executor {
         Ok(DownloadedSnapshot { _file: file, verified })
     }
 
-    /// The file of a snapshot: the one that is kept if it is the same and unchanged, else it is downloaded.
-    pub(crate) async fn cached_or_fetched(
+    /// Returns the cached file if it belongs to this snapshot and is unchanged. Otherwise downloads it.
+    pub(super) async fn cached_or_fetched(
         &self,
         uid: &str,
         object_ref: &ObjectRef,
         size: u64,
-    ) -> Result<DownloadedSnapshot, Failure> {
-        if let Some(cached) = self.cache.take(object_ref).await {
+    ) -> Result<DownloadedSnapshot, DataFailure> {
+        if let Some(cached) = self.state.cache.take(object_ref).await {
             let found = self.hash_file(cached.verified.path()).await;
             if found.is_ok_and(|found| found.sha256 == object_ref.sha256 && found.size == size) {
                 return Ok(cached);
@@ -345,8 +352,8 @@ mod tests {
     }
 
     async fn failed(fakes: &Arc<FakePorts>, object_ref: &ObjectRef, size: usize) -> FailureKind {
-        let fetched = fakes.executor().fetch(UID, object_ref, size as u64).await;
-        fetched.err().expect("the download fails").kind
+        let fetched = fakes.snapshots().fetch(UID, object_ref, size as u64).await;
+        Failure::from(fetched.err().expect("the download fails")).kind
     }
 
     #[tokio::test]
@@ -379,8 +386,8 @@ mod tests {
         fakes.set_free_space(space::needed(pack + pack / 2));
         assert_eq!(failed(&fakes, &end, BLOCK).await, FailureKind::NoSpace);
         fakes.set_free_space(space::needed(pack + pack));
-        let fetched = fakes.executor().fetch(UID, &end, BLOCK as u64).await;
-        let fetched = fetched.unwrap_or_else(|failure| panic!("{}", failure.text));
+        let fetched = fakes.snapshots().fetch(UID, &end, BLOCK as u64).await;
+        let fetched = fetched.unwrap_or_else(|failure| panic!("{failure:?}"));
         assert_eq!(std::fs::read(fetched.verified.path()).expect("a file"), file[..BLOCK]);
     }
 }

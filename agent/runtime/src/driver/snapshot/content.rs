@@ -4,9 +4,8 @@
 //! If a member does not answer, or has no hash for that revision, its content counts as unknown and never as
 //! different.
 
-use crate::driver::executor::Executor;
+use super::SnapshotStore;
 use agent_ports::etcd::{MemberEndpoint, StreamFacts};
-
 use protocol::{
     effect::SaveRequest,
     manifest::Manifest,
@@ -22,24 +21,24 @@ const PEERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is known of members' content at a snapshot's revision.
 #[derive(Debug, Default)]
-pub(crate) struct SnapshotFacts {
-    pub(crate) live_keys: Option<u64>,
-    pub(crate) unleased_keys: Option<u64>,
+pub(super) struct SnapshotFacts {
+    pub(super) live_keys: Option<u64>,
+    pub(super) unleased_keys: Option<u64>,
     /// The same for the snapshot that the incarnation was restored from.
-    pub(crate) source_unleased_keys: Option<u64>,
-    pub(crate) mine: Option<MemberContent>,
+    pub(super) source_unleased_keys: Option<u64>,
+    pub(super) mine: Option<MemberContent>,
     peers: Vec<MemberContent>,
     corrupt: bool,
 }
 
 impl SnapshotFacts {
     /// HashKV and the number of live keys, if both were read at this revision.
-    pub(crate) fn check(&self, revision: u64) -> Option<ContentCheck> {
+    pub(super) fn check(&self, revision: u64) -> Option<ContentCheck> {
         let mine = self.mine.filter(|content| content.revision == revision)?;
         Some(ContentCheck { revision, hash_kv: mine.hash_kv, live_keys: self.live_keys? })
     }
 
-    pub(crate) fn context<'a>(
+    pub(super) fn context<'a>(
         &'a self,
         before: &'a [Manifest],
         save: &'a SaveRequest,
@@ -56,9 +55,9 @@ impl SnapshotFacts {
     }
 }
 
-impl Executor {
-    /// Asks the member that gave the snapshot, right after the stream ended, and the peers of the request.
-    pub(crate) async fn read_content(
+impl SnapshotStore {
+    /// Queries the snapshot's member, right after the stream has ended, and the peers named in the request.
+    pub(super) async fn read_content(
         &self,
         endpoint: &MemberEndpoint,
         StreamFacts { revision, leased_keys, .. }: StreamFacts,
@@ -83,7 +82,7 @@ impl Executor {
 
     /// The unleased keys of the incarnation's source, while it has no snapshot of its own to compare with. If the
     /// manifest can't be read, all keys are compared.
-    pub(crate) async fn source_unleased_keys(
+    pub(super) async fn source_unleased_keys(
         &self,
         uid: &str,
         save: &SaveRequest,
@@ -100,9 +99,9 @@ impl Executor {
     async fn contents_of(&self, peers: &[String], revision: u64) -> Vec<MemberContent> {
         let mut asked = JoinSet::new();
         for url in peers.iter().cloned() {
-            let executor = self.clone();
+            let snapshots = self.clone();
             asked.spawn(async move {
-                executor.content_of(&MemberEndpoint::Client(url), revision).await
+                snapshots.content_of(&MemberEndpoint::Client(url), revision).await
             });
         }
         let mut contents = Vec::new();

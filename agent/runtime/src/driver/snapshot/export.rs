@@ -3,21 +3,18 @@
 //!
 //! A `snapshot.db` that this cluster did not write may be the last snapshot of an earlier cluster. It is
 //! copied to `snapshot-VERSION.db` before it is replaced. A cluster that began empty does not replace it at
-//! all, because an operator may want to adopt it. Each write demands by `If-Match` that the file is still the
-//! one that was looked at.
+//! all, because an operator may want to adopt it. Each write uses `If-Match`, so it fails if the file has changed
+//! since it was read.
 //!
 //! S3 honours `If-Match` when an upload is completed, other stores may not. That is tested once per process
-//! and logged. With such a store a file is lost if somebody writes it in the moment of an export.
+//! and logged. With such a store a file is lost if somebody writes it during an export.
 
-use crate::driver::{
-    executor::Executor,
-    failures::{store_failed, unavailable},
-};
+use super::SnapshotStore;
+use crate::driver::failures::{store_failed, unavailable};
 use agent_ports::{
     chunk_source::ChunkSource,
     object_store::{Object, ObjectStore, ObjectTail, ObjectVersion, PutOutcome, StoreError},
 };
-
 use protocol::{event::Failure, wire::Keys};
 
 /// How often a write is tried if others write the same object at the same time.
@@ -31,10 +28,10 @@ const DIGEST: u64 = 32;
 /// An ETag that no object has.
 const NO_VERSION: &str = "\"0\"";
 
-impl Executor {
+impl SnapshotStore {
     /// Writes the snapshot `data` to `snapshot.db`. `manifest` is the key of its manifest, a small object for
     /// the test of the store.
-    pub(crate) async fn export(
+    pub(super) async fn export(
         &self,
         uid: &str,
         data: &str,
@@ -42,7 +39,7 @@ impl Executor {
         spares_foreign: bool,
     ) -> Result<(), Failure> {
         let target = self.export_target(uid);
-        let mut is_tested = self.copy_condition_tested.lock().await;
+        let mut is_tested = self.state.copy_condition_tested.lock().await;
         if !*is_tested {
             *is_tested = true; // also if the test fails: its result is only logged
             match target.honours_if_match(manifest).await {
@@ -59,7 +56,7 @@ impl Executor {
         target.renew(data, spares_foreign).await.map_err(store_failed)
     }
 
-    pub(crate) fn export_target<'a>(&'a self, uid: &'a str) -> ExportTarget<'a> {
+    pub(super) fn export_target<'a>(&'a self, uid: &'a str) -> ExportTarget<'a> {
         ExportTarget { store: &*self.ports.store, prefix: &self.config.prefix, uid }
     }
 
@@ -68,7 +65,7 @@ impl Executor {
     /// cluster may have been started again without its data.
     pub async fn export_unrecorded(&self) -> Result<u64, Failure> {
         for _ in 0..TRIES {
-            let endpoint = self.endpoint().await;
+            let endpoint = self.ports.endpoint.current().await;
             let status = self.status(&endpoint).await?;
             let uid = format!("etcd-{}", status.cluster_id);
             let target = self.export_target(&uid);

@@ -4,14 +4,25 @@
 //! A snapshot that was taken over etcd's API ends with its own digest. A copy of `member/snap/db` does not,
 //! so the digest is appended: agents restore no file without one.
 
-use super::space;
-use crate::driver::{
-    executor::Executor,
-    failures::{bad, disk_failed, store_failed},
-    snapshot::{store::StoredData, temporary_file::TemporaryFile},
-};
+use super::{SnapshotStore, space, temporary_file::TemporaryFile, upload::StoredData};
+use crate::driver::failures::{bad, disk_failed, store_failed};
 use protocol::{cluster::Digest, event::Failure, version::EtcdVersion, wire::Keys};
-use std::{fs::File, io::Write as _, path::Path};
+use std::{
+    fs::File,
+    io::{Read as _, Write as _},
+    path::Path,
+};
+
+/// Compression and archive formats, each with the offset of its magic bytes. A database has zeros there.
+const PACKERS: [(&str, usize, &[u8]); 7] = [
+    ("gzip", 0, b"\x1f\x8b"),
+    ("zstd", 0, b"\x28\xb5\x2f\xfd"),
+    ("xz", 0, b"\xfd7zXZ"),
+    ("bzip2", 0, b"BZh"),
+    ("lz4", 0, b"\x04\x22\x4d\x18"),
+    ("zip", 0, b"PK\x03\x04"),
+    ("tar", 257, b"ustar"),
+];
 
 /// A downloaded file.
 pub struct ForeignFile {
@@ -21,6 +32,8 @@ pub struct ForeignFile {
     etag: String,
     /// Digest of the whole file.
     pub sha256: Digest,
+    /// The format, if the file is compressed or an archive. Such a file can't be adopted.
+    pub packer: Option<&'static str>,
 }
 
 /// The copy among the cluster's own snapshots.
@@ -35,7 +48,7 @@ pub struct CopiedFile {
     pub min_etcd: Option<EtcdVersion>,
 }
 
-impl Executor {
+impl SnapshotStore {
     /// Downloads an object that another program has saved.
     pub async fn download_foreign(&self, key: &str) -> Result<ForeignFile, Failure> {
         let absent = || bad(format!("there is no object {key} in the bucket"));
@@ -46,7 +59,8 @@ impl Executor {
         let work = self.begin_work("downloads the file", tail.size);
         let found = self.download_to(key, &file.0, &work, 0).await?;
         let sha256 = found.ok_or_else(absent)?.sha256;
-        Ok(ForeignFile { file, key: key.to_owned(), etag: tail.etag, sha256 })
+        let packer = packer(&file.0).map_err(|error| disk_failed(&error, "reading the file"))?;
+        Ok(ForeignFile { file, key: key.to_owned(), etag: tail.etag, sha256, packer })
     }
 
     /// Checks the file with etcd's tools and stores a copy of it.
@@ -56,6 +70,9 @@ impl Executor {
         inc: u64,
         found: &ForeignFile,
     ) -> Result<CopiedFile, Failure> {
+        if let Some(packer) = found.packer {
+            return Err(bad(format!("the file is packed with {packer}: unpack it")));
+        }
         let (file, snapshots) = (found.file.0.as_path(), &self.ports.snapshots);
         let inspected = snapshots.inspect(file).await?;
         let (revision, had_digest) = (inspected.revision, inspected.trailer_matches);
@@ -87,6 +104,13 @@ impl Executor {
     pub async fn moved_aside(&self, uid: &str) -> Result<Vec<String>, Failure> {
         self.export_target(uid).moved_aside().await.map_err(store_failed)
     }
+}
+
+fn packer(file: &Path) -> std::io::Result<Option<&'static str>> {
+    let mut head = Vec::new();
+    File::open(file)?.take(512).read_to_end(&mut head)?;
+    let has = |at: usize, magic| head.get(at..).is_some_and(|it| it.starts_with(magic));
+    Ok(PACKERS.into_iter().find(|(_, at, magic)| has(*at, magic)).map(|(name, ..)| name))
 }
 
 fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {

@@ -1,13 +1,13 @@
-//! What was read from the places of manifests.
+//! Caches the objects that were read from the manifest folder.
 
 use protocol::{effect::SaveRequest, limits::MANIFESTS_READ, manifest::Manifest};
 use std::collections::BTreeMap;
 
 /// Manifests never change, so none is read twice.
 #[derive(Debug, Default)]
-pub(crate) struct ManifestCache {
+pub(super) struct ManifestCache {
     pub(super) manifests: BTreeMap<String, Manifest>,
-    /// Objects that are no manifests of this cluster, with their sizes. If the size changes, the object is
+    /// Objects that are not manifests of this cluster, with their sizes. If the size changes, the object is
     /// read again.
     pub(super) others: BTreeMap<String, u64>,
     /// How many names the last search needed, and the lowest of them unless it needed all. The next listing

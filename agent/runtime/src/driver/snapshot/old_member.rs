@@ -1,10 +1,10 @@
 //! Makes a snapshot of an old member's last state: for `restore --undo`, and before the member is removed.
 
-use super::{SnapshotOrigin, rehearse, space, temporary_file::TemporaryFile};
-use crate::{
-    driver::{executor::Executor, failures::bad},
-    report::progress::ProgressMeter,
+use super::{
+    SnapshotPorts, SnapshotStore, publish::SnapshotOrigin, rehearse, space,
+    temporary_file::TemporaryFile,
 };
+use crate::{driver::failures::bad, report::progress::ProgressMeter};
 use agent_ports::{
     old_members::{OldMember, OldMembers},
     snapshots::SalvagedData,
@@ -17,12 +17,11 @@ use protocol::{
 };
 use std::sync::Arc;
 
-impl Executor {
-    /// An executor whose member is the old one. Its temporary files and etcds are apart from those of a recovery.
+impl SnapshotStore {
+    /// A store for the old member, with its own state. Its temporary files and etcds are separate from a recovery's.
     fn for_old_member(&self, all: &dyn OldMembers, old: &OldMember) -> Self {
-        let ports =
-            crate::driver::executor::Ports { snapshots: all.tools(old), ..self.ports.clone() };
-        Self::new(ports, (*self.config).clone())
+        let ports = SnapshotPorts { snapshots: all.tools(old), ..self.ports.clone() };
+        Self::new(ports, self.config.clone())
     }
 
     /// Writes the old member's last state to a temporary file. The member itself is only read.
@@ -31,12 +30,12 @@ impl Executor {
         all: &dyn OldMembers,
         old: &OldMember,
     ) -> Result<(TemporaryFile, SalvagedData), Failure> {
-        let executor = self.for_old_member(all, old);
-        executor.ports.snapshots.clear_scratch().await?;
+        let separate = self.for_old_member(all, old);
+        separate.ports.snapshots.clear_scratch().await?;
         self.has_space(space::needed(old.bytes), "to copy an old member")?;
-        let file = executor.scratch();
+        let file = separate.scratch();
         let _work = self.begin_work("reads the old member", 0);
-        let salvaged = executor.ports.snapshots.salvage(&file.0).await?;
+        let salvaged = separate.ports.snapshots.salvage(&file.0).await?;
         Ok((file, salvaged))
     }
 
@@ -52,28 +51,28 @@ impl Executor {
         all.check_removable(old).map_err(|why| bad(why.to_string()))?;
         let (cluster_id, member_id) =
             all.owner(old).map_err(|why| bad(format!("its log can't be read: {why}")))?;
-        // `status` is to show the work of a recovery, not this
+        // `status` shows only the progress of a recovery
         let quiet = Self { progress: ProgressMeter::default(), ..self.clone() };
         let (file, salvaged) = quiet.salvage_old_member(&**all, old).await?;
-        let executor = self.for_old_member(&**all, old);
-        // agents can't delete what they upload in vain; the file itself is gone before the rehearsal
+        let separate = self.for_old_member(&**all, old);
+        // checked first, because agents can't delete an upload; the file is removed before the rehearsal
         let size = std::fs::metadata(&file.0).map_or(old.bytes, |file| file.len());
         self.has_space(rehearse::space_needed(size) - size, "to rehearse an old member")?;
-        let (data, inspected) = executor.store_file(uid, inc, &file.0).await?;
+        let (data, inspected) = separate.store_file(uid, inc, &file.0).await?;
         drop(file);
         let origin = SnapshotOrigin {
             inc,
             revision: inspected.revision,
             last: salvaged.last,
-            committed: true, // so that it is not doubtful: no restore is to ask about it
+            committed: true, // so that it is not doubtful, and no restore asks about it
             cluster_id,
             member: Some(member_id),
             etcd_version: OLD_MEMBER.into(),
             min_etcd: inspected.min_etcd,
             reason: SnapshotTrigger::Adopted,
         };
-        let manifest = executor.publish_without_comparison(uid, seat_id, &data, origin).await?;
-        executor.rehearse(uid, &manifest).await?;
+        let manifest = separate.publish_without_comparison(uid, seat_id, &data, origin).await?;
+        separate.rehearse(uid, &manifest).await?;
         Ok(manifest)
     }
 }

@@ -7,32 +7,32 @@ use protocol::{
 
 /// The chain that this process extends.
 #[derive(Debug)]
-pub(crate) struct OpenChain {
+pub(super) struct OpenChain {
     /// Its name, which the lock table records together with the member whose turn it is to save.
-    pub(crate) name: String,
-    pub(crate) inc: u64,
+    pub(super) name: String,
+    pub(super) inc: u64,
     /// The newest object, and the digest of the file that the chain makes up to it.
-    pub(crate) newest: ObjectRef,
+    pub(super) newest: ObjectRef,
     /// Keys of all objects, the base first.
-    pub(crate) keys: Vec<String>,
-    pub(crate) grown: Chain,
-    pub(crate) blocks: Blocks,
+    pub(super) keys: Vec<String>,
+    pub(super) grown: Chain,
+    pub(super) blocks: Blocks,
     /// Size of etcd's database in bytes when the newest object was saved.
-    pub(crate) database: u64,
+    pub(super) database: u64,
     /// The last snapshot had too many changed ranges for a pack, so the next one must be a full file.
-    pub(crate) outgrown: bool,
+    pub(super) outgrown: bool,
 }
 
 impl OpenChain {
     /// The figures that decide whether the chain is extended further.
-    pub(crate) fn known(&self) -> ExtendedChain<'_> {
+    pub(super) fn known(&self) -> ExtendedChain<'_> {
         let &Self { ref name, inc, grown, database, outgrown, .. } = self;
         ExtendedChain { name, inc, grown, database, outgrown }
     }
 }
 
 /// What a new snapshot does to the chain.
-pub(crate) enum ChainStep {
+pub(super) enum ChainStep {
     /// Nothing: it is a full file outside any chain.
     None,
     /// It begins a new chain.
@@ -50,7 +50,7 @@ pub(crate) enum ChainStep {
 
 impl ChainStep {
     /// Updates the chain, once the snapshot's manifest is written.
-    pub(crate) fn join(self, chain: &mut Option<OpenChain>) {
+    pub(super) fn join(self, chain: &mut Option<OpenChain>) {
         match (self, chain) {
             (Self::Base(mut base), chain) => {
                 base.blocks.keep();

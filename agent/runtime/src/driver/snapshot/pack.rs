@@ -10,7 +10,6 @@ use crate::driver::snapshot::{
     keys::SnapshotKeys,
 };
 use agent_ports::chunk_source::{ChunkSource, SizeAndDigest};
-
 use async_trait::async_trait;
 use protocol::{
     cluster::Digest,

@@ -3,10 +3,9 @@
 //!
 //! It runs next to the live member, so it begins only if the disk has enough space for both.
 
-use crate::driver::executor::Executor;
+use super::SnapshotStore;
 use agent_ports::snapshots::{RecordedContent, RehearsalResult};
-
-use protocol::{event::Failure, manifest::Manifest, registry::ObjectRef};
+use protocol::{event::Failure, manifest::Manifest};
 
 /// Space that is needed, in sizes of the file: the download, the restored database, and as much again for
 /// what the live member writes meanwhile.
@@ -18,7 +17,7 @@ pub(super) const fn space_needed(size: u64) -> u64 {
     size.saturating_mul(SIZES).saturating_add(BESIDE)
 }
 
-impl Executor {
+impl SnapshotStore {
     /// Restores a snapshot into a scratch member, and checks its content.
     pub async fn rehearse(
         &self,
@@ -26,8 +25,7 @@ impl Executor {
         manifest: &Manifest,
     ) -> Result<RehearsalResult, Failure> {
         self.has_space(space_needed(manifest.size), "to rehearse a restore")?;
-        let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
-        let file = self.fetch(uid, &object_ref, manifest.size).await?;
+        let file = self.download(uid, manifest).await?;
         let expected = RecordedContent {
             revision: manifest.revision,
             check: manifest.check,

@@ -1,7 +1,7 @@
 //! Calculates how much free space a snapshot needs on the disk of etcd's data. Both the agent and `doctor`
 //! use these figures, so that they agree.
 
-use crate::driver::executor::Executor;
+use super::{SnapshotStore, failure::DataFailure};
 use protocol::{
     event::{Failure, FailureKind},
     limits::room_for_restore,
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 const FOR_ETCD: u64 = 128 << 20;
 
 /// Bytes that must be free before `written` bytes are written.
-pub(crate) const fn needed(written: u64) -> u64 {
+pub(super) const fn needed(written: u64) -> u64 {
     written.saturating_add(FOR_ETCD)
 }
 
@@ -28,34 +28,32 @@ pub fn free_and_needed(free: u64, needed: u64) -> String {
     format!("{} MB are free, and {} MB are needed", free / 1_000_000, needed.div_ceil(1_000_000))
 }
 
-impl Executor {
+impl SnapshotStore {
     /// Checks that `needed` bytes are free on the disk of etcd's data. `purpose` completes "the disk is too
     /// full ...".
-    ///
-    /// # Errors
-    /// They are not. The text has both figures and says what to do.
-    pub(crate) fn has_space(&self, needed: u64, purpose: &str) -> Result<(), Failure> {
+    pub(super) fn has_space(&self, needed: u64, purpose: &str) -> Result<(), DataFailure> {
         let snapshots = &self.ports.snapshots;
         let free = snapshots.free_space();
         let Some(free) = free.filter(|free| *free < needed) else { return Ok(()) };
         let text = lack_of_space(&self.own_dir(), free, needed, purpose);
-        Err(Failure { kind: FailureKind::NoSpace, text })
+        Err(DataFailure::TooFull(Failure { kind: FailureKind::NoSpace, text }))
     }
 
     /// The same, with a tenth of the volume to spare.
-    pub(crate) fn has_spare_space(&self, needed: u64, purpose: &str) -> Result<(), Failure> {
+    pub(super) fn has_spare_space(&self, needed: u64, purpose: &str) -> Result<(), DataFailure> {
         let spare = self.ports.snapshots.volume_size().unwrap_or(0) / 10;
         self.has_space(needed.saturating_add(spare), &format!("{purpose} ahead of time"))
     }
 
-    /// Adds to a failure for lack of space how much is free and what to do. The system's own error, when a
-    /// disk fills up during a write, says neither.
-    pub(crate) fn with_advice(&self, failure: Failure) -> Failure {
-        let own = self.own_dir();
-        let (advice, free) = (advice(&own), self.ports.snapshots.free_space());
-        if failure.kind != FailureKind::NoSpace || failure.text.ends_with(&advice) {
+    /// Adds the free space and what to do to the error of a write that filled the disk, which says neither.
+    pub(crate) fn with_advice(&self, failure: DataFailure) -> Failure {
+        let is_advised = matches!(failure, DataFailure::TooFull(_));
+        let failure = Failure::from(failure);
+        if is_advised || failure.kind != FailureKind::NoSpace {
             return failure;
         }
+        let own = self.own_dir();
+        let (advice, free) = (advice(&own), self.ports.snapshots.free_space());
         let free = free.map_or_else(String::new, |free| {
             format!("; {} MB are free on the disk of {}", free / 1_000_000, own.display())
         });
@@ -105,18 +103,18 @@ mod tests {
     fn every_error_for_a_full_disk_says_what_is_free_and_what_to_do() {
         let fakes = FakePorts::new(1);
         fakes.set_free_space(12_000_000);
-        let executor = fakes.executor();
+        let snapshots = fakes.snapshots();
         let failed = |text: &str| Failure { kind: FailureKind::NoSpace, text: text.into() };
-        let told = executor.with_advice(failed("etcdutl: the disk is full"));
+        let told = snapshots.with_advice(failed("etcdutl: the disk is full").into());
         assert!(
             told.text.starts_with("etcdutl: the disk is full; 12 MB are free on the disk"),
             "{told:?}"
         );
         assert!(told.text.ends_with("or make the disk larger"), "{told:?}");
         let measured =
-            executor.has_space(13_000_000, "to restore a snapshot").expect_err("too full");
-        assert_eq!(executor.with_advice(measured.clone()), measured);
+            || snapshots.has_space(13_000_000, "to restore a snapshot").expect_err("too full");
+        assert_eq!(snapshots.with_advice(measured()), measured().into());
         let other = Failure { kind: FailureKind::Bad, ..failed("the snapshot is damaged") };
-        assert_eq!(executor.with_advice(other.clone()), other);
+        assert_eq!(snapshots.with_advice(other.clone().into()), other);
     }
 }
