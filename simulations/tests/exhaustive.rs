@@ -39,12 +39,12 @@ sub_models! {
     lost_disks_are_restored "wipes" 66_139,
     votes_may_be_wrong "lies" 93_193,
     earlier_leaders_go_on "leaders" 85_977,
-    a_write_is_applied_late "late" 263_378,
-    a_write_is_applied_twice "twice" 196_566,
+    a_write_is_applied_late "late" 264_982,
+    a_write_is_applied_twice "twice" 197_870,
     systemd_starts_etcd_at_any_time "gates" 132_705,
     the_quorum_is_lost_at_the_slow_pace "waking" 75_034,
     an_operator_pauses_the_agents "pauses" 9_632,
-    only_a_false_attestation_breaks_s1 "perjury" 11_439,
+    only_a_false_attestation_breaks_s1 "perjury" 11_441,
 }
 
 #[test]
