@@ -1,22 +1,23 @@
-# Two commands are all a newcomer needs: `make drill` and `make test`. Both fetch etcd (3.5.10 or
-# newer) and protoc into target/tools if the machine has none; nothing outside target/ is changed but the caches of
-# cargo, pip and Go.
-# `make install` puts the program in place, under its new name and its old one.
+# `make help` lists the targets. They fetch etcd and protoc into target/tools if the machine has none. Nothing outside
+# target/ is changed but the caches of cargo, pip and Go.
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
+.PHONY: help programs test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
 
-# Loses a majority of a real cluster with its disks and watches it come back.
-drill: build
-	target/debug/drill quorum-lost
+# Destroys two of three members of a real cluster, and shows the recovery.
+drill: programs
+	@target/debug/drill quorum-lost
 
-# The same on hosts with a real systemd: what the old documentation promised, and what befalls hosts. Needs root.
+# Lists the targets.
+help:
+	@awk '/^# /{ if (!text) text = substr($$0, 3); next } /^[a-z-]+:/ && text { sub(/:.*/, ""); sub(/\. .*/, ".", text); printf "%-16s %s\n", $$0, text } { text = "" }' Makefile
+
+# Runs the systemd and host-failure drills. Needs root.
 drill-hosts: build
 	REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts --all
 
-# The standard drills with each version of etcd in use, and upgrades and downgrades between them: the usual one, and
-# those that are built here if there is Go. Then changed addresses and names, and released agents beside new ones.
+# Runs the main drills with each version of etcd, upgrades and downgrades, and released agents beside new ones.
 drill-versions: build
 	.ci/tools-etcd 3.6 3.7
 	@for etcd in $(REQUORUM_ETCD_DIR) target/tools/etcd-*/bin; do \
@@ -34,8 +35,7 @@ drill-versions: build
 		test ! -e $$agent || target/debug/drill --released $$agent mixed-agents || exit 1; \
 	done
 
-# All drills on a real Ceph and on versitygw, with the lock table in their bucket; then a save and a restore with it in
-# DynamoDB.
+# Runs all drills on Ceph and on versitygw.
 drill-stores: build
 	.ci/drill-store ceph --all
 	.ci/drill-store versitygw --all
@@ -46,18 +46,23 @@ drill-patroni: build
 	.ci/tools-patroni
 	target/debug/drill --patroni target/tools/patroni patroni
 
-# Before each commit: under five minutes on a warm tree.
+# Runs the quick checks before a commit.
 check: tools
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo test --workspace --locked --lib --test walkthroughs --test tidy --test cli_golden
-	cargo build --workspace --all-targets --locked
+	cargo test --workspace --locked --lib --test walkthroughs --test tidy --test protocol --test program
+	$(MAKE) programs
 	target/debug/drill quorum-lost
 
-# All that continuous integration runs.
+# Runs the lints, the tests and the main drills. Needs no root, Go or Python.
 test: tools
 	cargo fmt --all --check
-	@echo "Two halves run side by side, twice, because each alone leaves a core idle. Each command prints when it has ended."
+	cargo clippy --workspace --all-targets --locked -- -D warnings
+	cargo test --workspace --locked
+	@for name in $(DRILLS); do target/debug/drill $$name || exit 1; done
+
+# Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go and Python.
+test-system: tools
 	$(MAKE) --jobs=2 --output-sync=line test-tools test-build
 	$(MAKE) --jobs=2 --output-sync=line test-processes test-hosts
 
@@ -72,13 +77,11 @@ test-tools:
 
 # Here and below without MAKEFLAGS, which would make cargo look for the job server of a make that does not share it.
 test-build:
-	env -u MAKEFLAGS cargo clippy --workspace --all-targets --locked -- -D warnings
 	env -u MAKEFLAGS cargo check --workspace --locked $(RELEASED)
-	env -u MAKEFLAGS cargo build --workspace --all-targets --locked
+	env -u MAKEFLAGS cargo test --workspace --locked --no-run
 
 test-processes:
-	env -u MAKEFLAGS cargo test --workspace --locked
-	@for name in $(DRILLS); do target/debug/drill $$name || exit 1; done
+	env -u MAKEFLAGS cargo test --workspace --locked -- --ignored --skip in_a_child_process
 	target/debug/drill --prometheus target/tools/prometheus operator
 	target/debug/drill lock-moved
 	.ci/drill-store versitygw snapshots:chain
@@ -92,7 +95,7 @@ test-hosts:
 	target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
 	target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
 	target/proof/simulate --seeds 50 --lock s3
-	target/proof/explore --members 3 --faults all
+	target/proof/explore --members 3
 	target/proof/explore --mutants
 	target/debug/drill prepared
 	target/debug/drill slow-pace
@@ -104,14 +107,13 @@ NEW_SEEDS = $$((0x$$(git rev-parse --short=12 HEAD 2>/dev/null || date +%s) % 10
 
 # Our own crates as a release has them, without the hooks that the explorer needs in `protocol`.
 RELEASED = --config profile.dev.package.protocol.debug-assertions=false \
-	--config profile.dev.package.simulations.debug-assertions=false
+	--config profile.dev.package.sim-model.debug-assertions=false
 
-# The whole proof: every sub-model with three, four and five members, every mutant, and many seeds of the simulator, with
-# short timers and with those of a release, and of the whole agent.
+# Explores every sub-model with three to five members, and runs every mutant and thousands of seeds.
 prove: tools proof
-	target/proof/explore --members 3 --faults all
-	target/proof/explore --members 4 --faults all --bound 40000
-	target/proof/explore --members 5 --faults all --bound 40000
+	target/proof/explore --members 3
+	target/proof/explore --members 4 --bound 40000
+	target/proof/explore --members 5 --bound 40000
 	target/proof/explore --mutants
 	ASYNC_SEEDS=400 cargo test --workspace --locked --test async_agent
 	target/proof/simulate --seeds 1000 --production --members 3
@@ -120,7 +122,7 @@ prove: tools proof
 
 # Explorer and simulator, optimised, with everything that asserts.
 proof:
-	cargo build --locked --profile proof -p simulations --no-default-features --bins
+	cargo build --locked --profile proof -p sim-model --bins
 
 # The picture in README.md, from a real run.
 picture: build
@@ -129,7 +131,7 @@ picture: build
 
 # What a snapshot costs, beside the stream alone; a release build, on a machine that does nothing else.
 bench-snapshots: tools
-	cargo run --release --locked -p simulations --bin bench-snapshots
+	cargo run --release --locked -p sim-bench --bin bench-snapshots
 
 # What agents ask of the stores, by the number of members, of other clusters and of old snapshots.
 bench-growth: build
@@ -147,15 +149,21 @@ bench-cost: build
 
 DRILLS = quorum-lost one-member-lost all-disks-lost snapshots
 
-# With the tests: without them tokio has other features, and whoever runs both would compile the AWS crates twice.
-build: tools
-	cargo build --workspace --all-targets --locked
+# Builds the agent and the drills. With --workspace the dependencies get the features that the tests use.
+programs: tools
+	cargo build --workspace --locked --bin requorum --bin drill
 
+# Builds all programs.
+build: tools
+	cargo build --workspace --locked --bins
+
+# Fetches etcd and protoc.
 tools:
 	.ci/tools
 
 PREFIX ?= /opt
 
+# Installs the program as requorum and as etcdadm.
 install: tools
 	cargo build --release --locked -p requorum
 	install -D target/release/requorum $(DESTDIR)$(PREFIX)/bin/requorum
@@ -172,13 +180,11 @@ install-systemd:
 	install -m 644 deploy/systemd/requorum.sysusers.conf $(DESTDIR)/etc/sysusers.d/requorum.conf
 	test -n "$(DESTDIR)" || { systemd-sysusers && systemd-tmpfiles --create && systemctl daemon-reload; }
 
-# A .deb, and a tarball for hosts without dpkg, in target/package. The .deb is then installed, upgraded and removed in a
-# throw-away root, which takes root and 5 s. PROGRAM=target/debug/requorum packs that, and builds no release.
+# Makes a .deb, an .rpm and a tarball in target/package. Checking them needs root. PROGRAM=FILE packs that build.
 package: tools
-	.ci/tools-deb
-	$(if $(PROGRAM),,cargo build --release --locked -p requorum)
 	.ci/package $(PROGRAM)
 	.ci/package-check target/package/*.deb
 
+# Formats the sources.
 fmt:
 	cargo fmt --all

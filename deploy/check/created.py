@@ -22,7 +22,7 @@ from documents import (
 logging.getLogger("moto").setLevel(logging.CRITICAL)
 warnings.filterwarnings("ignore", message="Tried to parse", category=UserWarning)
 
-NAMES = "agent/src/adapters/dynamodb/expressions.rs"
+NAMES = "agent/aws/src/dynamodb/expressions.rs"
 
 
 def as_created(texts):

@@ -16,7 +16,7 @@ AGENT, AGENT_KMS, OPERATOR, BUCKET, TRUST = (
     f"deploy/iam/{name}.json" for name in ("agent", "agent-kms", "operator", "bucket", "trust")
 )
 PERMISSIONS = "docs/reference/aws.md"
-PATTERNS = ("deploy/iam/*.json", STACK, "deploy/terraform/*.tf", PERMISSIONS, "agent/src/**/*.rs")
+PATTERNS = ("deploy/iam/*.json", STACK, "deploy/terraform/*.tf", PERMISSIONS, "agent/**/src/**/*.rs")
 
 REGION, ACCOUNT = "eu-central-1", "123456789012"
 KEY = f"arn:aws:kms:{REGION}:{ACCOUNT}:key/0a1b2c3d"

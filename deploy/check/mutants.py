@@ -12,7 +12,7 @@ from lint import linted
 from policies import as_in_stack, sound
 from terraform import as_in_terraform
 
-S3, EC2 = "agent/src/adapters/s3/mod.rs", "agent/src/adapters/aws/ec2.rs"
+S3, EC2 = "agent/aws/src/s3/mod.rs", "agent/aws/src/aws/ec2.rs"
 
 
 class Mutant(NamedTuple):

@@ -18,9 +18,6 @@ const QUARANTINE: EtcdVersion = EtcdVersion(3, 5, 13);
 /// From here on a learner's promotion outlives an upgrade to 3.6.
 const PROMOTION: EtcdVersion = EtcdVersion(3, 5, 26);
 
-/// The end of the error for a file that is packed.
-pub const UNPACK: &str = "unpack it";
-
 /// Whether the tools of this etcd version, such as `3.5.30` or `3.6.0-rc.1`, can do what a restore needs.
 pub fn supports_restore(version: &str) -> bool {
     is_at_least(version, MIN_ETCDUTL)

@@ -136,7 +136,8 @@ fn no_input_takes_much_memory() {
             .output()
             .expect("a child");
         let said = String::from_utf8_lossy(&child.stderr);
-        return assert!(child.status.success(), "{said}");
+        let ran = String::from_utf8_lossy(&child.stdout).contains(" 1 passed");
+        return assert!(child.status.success() && ran, "{said}");
     }
     let nested = |times: usize| "{\"\":".repeat(times) + "0" + &"}".repeat(times);
     let vote = format!("{{\"v\":1,\"x\":[{}0]}}", (nested(100) + ",").repeat(1600));

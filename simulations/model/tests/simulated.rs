@@ -84,7 +84,8 @@ fn a_failing_run_shrinks_to_less() {
             .env("SHRINKS", "1")
             .output()
             .expect("it starts again");
-        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stdout));
+        let stdout = String::from_utf8_lossy(&done.stdout);
+        assert!(done.status.success() && stdout.contains(" 1 passed"), "{stdout}");
         return;
     }
     Mutant::switch(Some(Mutant::UnmarkUnasked));

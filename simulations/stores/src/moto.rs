@@ -18,19 +18,14 @@ impl Drop for Moto {
 }
 
 impl Moto {
-    /// Starts moto on a free port and returns its endpoint. `None`: `.ci/tools-moto` found no python3. Panics
-    /// if moto does not start, and says what to do.
-    pub fn start() -> Option<(Self, String)> {
+    /// Starts moto on a free port and returns its endpoint. Panics if moto does not start, and says what to do.
+    pub fn start() -> (Self, String) {
         Self::with(&[])
     }
 
     /// Starts moto with more arguments.
-    pub fn with(words: &[&OsStr]) -> Option<(Self, String)> {
+    pub fn with(words: &[&OsStr]) -> (Self, String) {
         let python = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/moto/bin/python3");
-        let absent = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/moto/absent");
-        if std::path::Path::new(absent).exists() {
-            return None;
-        }
         let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let free = free.and_then(|it| it.local_addr()).expect("a port");
         let child = Command::new(python)
@@ -55,6 +50,6 @@ impl Moto {
             assert!(began.elapsed() < Duration::from_secs(60), "moto does not listen on {free}");
             std::thread::sleep(Duration::from_millis(20));
         }
-        Some((moto, format!("http://{free}")))
+        (moto, format!("http://{free}"))
     }
 }

@@ -25,7 +25,7 @@ use agent_ports::{
     local_file::LocalFile,
     snapshots::{
         InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
-        SnapshotError, Snapshots, UNPACK, VerifiedFile, supports_restore,
+        SnapshotError, Snapshots, VerifiedFile, supports_restore,
     },
 };
 
@@ -50,16 +50,6 @@ use tokio::process::Command;
 /// bbolt's pages are multiples of 512 bytes, so a remainder of 32 shows that there is one
 /// ([SRC] etcdutl/snapshot/v3_snapshot.go hasChecksum).
 const TRAILER: u64 = 32;
-/// How packed files are known: by bytes at an offset. A database has zeros there.
-const PACKERS: [(&str, usize, &[u8]); 7] = [
-    ("gzip", 0, b"\x1f\x8b"),
-    ("zstd", 0, b"\x28\xb5\x2f\xfd"),
-    ("xz", 0, b"\xfd7zXZ"),
-    ("bzip2", 0, b"BZh"),
-    ("lz4", 0, b"\x04\x22\x4d\x18"),
-    ("zip", 0, b"PK\x03\x04"),
-    ("tar", 257, b"ustar"),
-];
 
 /// etcd's tools, for one data dir.
 #[derive(Clone, Debug)]
@@ -341,17 +331,6 @@ fn check_trailer(file: &Path) -> io::Result<Trailer> {
         io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", file.display()))
     };
     let opened = File::open(file)?;
-    let mut head = Vec::new();
-    File::open(file)?.take(512).read_to_end(&mut head)?;
-    let has = |(_, at, magic): &&(&str, usize, &[u8])| {
-        head.get(*at..).is_some_and(|it| it.starts_with(magic))
-    };
-    if let Some((packer, ..)) = PACKERS.iter().find(has) {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            format!("the file is packed with {packer}: {UNPACK}"),
-        ));
-    }
     let size = opened.metadata()?.len();
     match size % 512 {
         0 if size > 0 => return Ok(Trailer::Absent),

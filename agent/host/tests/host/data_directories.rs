@@ -16,7 +16,7 @@ use agent_ports::{
 use common::{
     Cluster, Member, Mount, copy,
     dirs::member_host,
-    etcd_dir, etcdctl_ok, has_own_mounts_as_root, http_get,
+    etcd_dir, etcdctl_ok, has_own_mounts, http_get,
     logs::{self, field_of, snap_file, wal_files},
     run, wait_for, write_script,
 };
@@ -460,8 +460,9 @@ async fn a_refusal_by_another_version_is_no_damage() {
 
 /// After a disk error Linux may mount a volume read-only.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_read_only_volume_proves_nothing() {
-    if !has_own_mounts_as_root("a_read_only_volume_proves_nothing") {
+    if !has_own_mounts() {
         return;
     }
     let root = tempfile::tempdir().expect("a scratch directory");

@@ -162,8 +162,9 @@ fn contents(dir: &Path) -> BTreeMap<String, Digest> {
 }
 
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_separate_log_is_used_and_no_salvage_changes_it() {
-    if !has_own_mounts("a_separate_log_is_used_and_no_salvage_changes_it") {
+    if !has_own_mounts() {
         return;
     }
     for form in FORMS {
@@ -223,8 +224,9 @@ async fn a_deleted_link_does_not_count_as_an_unmounted_disk() {
 /// systemd lets the agent write to a few directories only. If the log's is not among them, the log can't be
 /// replaced.
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_log_that_can_not_be_replaced_is_a_conflict() {
-    if !has_own_mounts("a_log_that_can_not_be_replaced_is_a_conflict") {
+    if !has_own_mounts() {
         return;
     }
     let member = SeparateLog::new(Form::Mount);
@@ -238,8 +240,9 @@ async fn a_log_that_can_not_be_replaced_is_a_conflict() {
 /// If the member's volume is mounted at `member` instead of the data directory, the place of the log disappears
 /// with it.
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_volume_at_member_is_a_conflict_and_not_lost_while_it_is_away() {
-    if !has_own_mounts("a_volume_at_member_is_a_conflict_and_not_lost_while_it_is_away") {
+    if !has_own_mounts() {
         return;
     }
     let dirs = Dirs::new();
@@ -263,8 +266,9 @@ async fn a_volume_at_member_is_a_conflict_and_not_lost_while_it_is_away() {
 
 /// The old member is renamed into this directory after the restore was committed, which fails between two disks.
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn old_members_on_another_disk_are_a_conflict() {
-    if !has_own_mounts("old_members_on_another_disk_are_a_conflict") {
+    if !has_own_mounts() {
         return;
     }
     let dirs = Dirs::new();
@@ -364,8 +368,9 @@ fn assert_old_member_kept(member: &SeparateLog) {
 }
 
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_swap_with_a_separate_log_continues_after_any_interruption() {
-    if !has_own_mounts("a_swap_with_a_separate_log_continues_after_any_interruption") {
+    if !has_own_mounts() {
         return;
     }
     let plan = Digest::of(b"plan");
@@ -406,8 +411,9 @@ async fn a_swap_with_a_separate_log_continues_after_any_interruption() {
 }
 
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_member_that_is_partly_moved_aside_counts_as_missing() {
-    if !has_own_mounts("a_member_that_is_partly_moved_aside_counts_as_missing") {
+    if !has_own_mounts() {
         return;
     }
     for form in FORMS {
@@ -424,8 +430,9 @@ async fn a_member_that_is_partly_moved_aside_counts_as_missing() {
 }
 
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_restored_member_has_its_log_where_the_lost_one_had_it() {
-    if !has_own_mounts("a_restored_member_has_its_log_where_the_lost_one_had_it") {
+    if !has_own_mounts() {
         return;
     }
     for form in FORMS {
@@ -452,8 +459,9 @@ async fn a_restored_member_has_its_log_where_the_lost_one_had_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs mount namespaces"]
 async fn a_new_member_has_its_log_where_the_replaced_one_had_it() {
-    if !has_own_mounts("a_new_member_has_its_log_where_the_replaced_one_had_it") {
+    if !has_own_mounts() {
         return;
     }
     for form in FORMS {

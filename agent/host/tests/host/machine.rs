@@ -216,10 +216,8 @@ async fn a_swap_continues_after_any_interruption() {
 
 /// Only root can change the owner of files. Other users run etcd as the user that made the restore.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn files_that_root_restored_get_the_owner_of_the_data_dir() {
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
     let dirs = Dirs::new();
     dirs.restored("abc", "new");
     std::os::unix::fs::chown(dirs.data(), Some(65_534), Some(65_533)).expect("root may");

@@ -301,25 +301,22 @@ async fn a_socket_path_that_is_too_long_is_reported() {
     assert!(refused.0.contains("shorter directory"), "{refused}");
 }
 
-/// The agent of the next test, in a process of its own. It starts etcd and aborts at once.
-#[tokio::test]
-async fn agent_that_aborts() {
-    let Ok(text) = std::env::var("REQUORUM_TEST_AGENT") else { return };
-    let parts: Vec<&str> = text.split('|').collect();
-    let config = exec_config(Path::new(parts[0]), parts[1].to_owned(), parts[2].to_owned());
-    let start = founding(&config, false);
-    Exec::new(config).start(&start).await.expect("started");
-    std::process::abort();
-}
-
 #[tokio::test]
 async fn a_new_agent_stops_the_etcd_that_a_killed_agent_started() {
+    // The killed agent is this test in a process of its own. It starts etcd and aborts at once.
+    if let Ok(text) = std::env::var("REQUORUM_TEST_AGENT") {
+        let parts: Vec<&str> = text.split('|').collect();
+        let config = exec_config(Path::new(parts[0]), parts[1].to_owned(), parts[2].to_owned());
+        let start = founding(&config, false);
+        Exec::new(config).start(&start).await.expect("started");
+        std::process::abort();
+    }
     for _ in 0..3 {
         let member = Supervised::new();
         let root = member.dirs.root.path();
         let text = format!("{}|{}|{}", root.display(), member.config.peer_url, member.client());
         let died = Command::new(std::env::current_exe().expect("this binary"))
-            .args(["--exact", "agent_that_aborts"])
+            .args(["--exact", &crate::common::this_test()])
             .env("REQUORUM_TEST_AGENT", text)
             .output()
             .expect("an agent");

@@ -222,10 +222,9 @@ fn lifecycle_rules() -> BucketLifecycleConfiguration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs moto"]
 async fn lifecycle_rules_are_named_and_a_global_table_is_refused() {
-    let Some((_moto, url)) = moto::Moto::start() else {
-        return eprintln!("skipped: there is no python3 for moto; apt-get install python3");
-    };
+    let (_moto, url) = moto::Moto::start();
     let settings = AwsOverrides {
         region: Some("us-east-1".into()),
         s3_endpoint: Some(url.clone()),

@@ -77,14 +77,11 @@ pub fn etcd_dir() -> PathBuf {
     dir.canonicalize().expect("a directory that exists has a canonical path")
 }
 
-/// The directory of this version's etcd, if it was built.
-pub fn built(version: &str) -> Option<PathBuf> {
+/// The directory of this version's etcd.
+pub fn built(version: &str) -> PathBuf {
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools");
-    let found = tools.join(format!("etcd-{version}/bin")).canonicalize().ok();
-    if found.is_none() {
-        eprintln!("skipped: etcd {version} is not here; `.ci/tools-etcd {version}` builds it");
-    }
-    found
+    let found = tools.join(format!("etcd-{version}/bin")).canonicalize();
+    found.unwrap_or_else(|_| panic!("etcd {version} is missing: run .ci/tools-etcd {version}"))
 }
 
 /// One of etcd's programs.
@@ -511,8 +508,8 @@ impl Drop for Mount {
 /// Set in a process with mounts of its own.
 const OWN_MOUNTS: &str = "REQUORUM_TEST_OWN_MOUNTS";
 
-/// Runs the test with this name again in a process with mounts of its own. Returns `true` in that process.
-pub fn has_own_mounts(test: &str) -> bool {
+/// Runs the calling test again in a process with mounts of its own. Returns `true` in that process.
+pub fn has_own_mounts() -> bool {
     if std::env::var_os(OWN_MOUNTS).is_some() {
         return true;
     }
@@ -522,16 +519,15 @@ pub fn has_own_mounts(test: &str) -> bool {
         command.arg("--map-root-user");
     }
     command.arg("--").arg(std::env::current_exe().expect("this binary"));
-    let done = command.args(["--exact", test, "--nocapture"]).env(OWN_MOUNTS, "1").status();
-    assert!(done.expect("unshare (util-linux) runs").success(), "{test}");
+    command.args(["--exact", &this_test(), "--include-ignored"]).env(OWN_MOUNTS, "1");
+    let done = command.output().expect("unshare (util-linux) runs");
+    let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
+    // A name that matches no test succeeds too.
+    assert!(done.status.success() && output.contains(" 1 passed"), "{output}");
     false
 }
 
-/// As [`has_own_mounts`], for a test that needs root. Other users skip it.
-pub fn has_own_mounts_as_root(test: &str) -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        eprintln!("skipped: only root can mount a disk");
-    }
-    is_root && has_own_mounts(test)
+/// The full name of the calling test, which is the name of its thread.
+pub fn this_test() -> String {
+    std::thread::current().name().expect("a test's thread has a name").to_owned()
 }

@@ -32,9 +32,10 @@ fn logged(etcd_dir: &Path, arguments: &[String]) -> Map<String, Value> {
 }
 
 #[test]
+#[ignore = "needs etcd 3.6 and 3.7"]
 fn the_file_gives_the_same_configuration_as_the_flags() {
     let file = tempfile::NamedTempFile::new().expect("a file");
-    for etcd_dir in [Some(etcd_dir()), built("3.6"), built("3.7")].into_iter().flatten() {
+    for etcd_dir in [etcd_dir(), built("3.6"), built("3.7")] {
         for more in [
             "",
             "auto-compaction-retention=1h",

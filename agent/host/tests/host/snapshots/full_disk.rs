@@ -5,7 +5,7 @@ use super::{
     common::{
         Cluster, Mount,
         dirs::{Dirs, member_host, plan, verified_file},
-        has_own_mounts_as_root, run,
+        has_own_mounts, run,
     },
     sealed::{runner, saved},
     snapshot,
@@ -106,9 +106,9 @@ impl Writes {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn writes_to_a_full_disk_fail_and_succeed_once_it_has_room() {
-    if !has_own_mounts_as_root("full_disk::writes_to_a_full_disk_fail_and_succeed_once_it_has_room")
-    {
+    if !has_own_mounts() {
         return;
     }
     let cluster = Cluster::start(1, &[]);
@@ -147,9 +147,9 @@ async fn writes_to_a_full_disk_fail_and_succeed_once_it_has_room() {
 
 /// Otherwise the member could never be fenced, and a restore would go on without its data.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_member_is_fenced_although_its_volume_takes_no_writes() {
-    if !has_own_mounts_as_root("full_disk::a_member_is_fenced_although_its_volume_takes_no_writes")
-    {
+    if !has_own_mounts() {
         return;
     }
     let dirs = Dirs::new();
@@ -173,10 +173,9 @@ fn restored(data: &Path) -> Vec<String> {
 
 /// Each restored member takes as much space as the whole database.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn members_of_abandoned_plans_leave_room_for_the_next_restore() {
-    if !has_own_mounts_as_root(
-        "full_disk::members_of_abandoned_plans_leave_room_for_the_next_restore",
-    ) {
+    if !has_own_mounts() {
         return;
     }
     let (cluster, bucket, dirs) =
@@ -213,8 +212,9 @@ async fn members_of_abandoned_plans_leave_room_for_the_next_restore() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_draft_leaves_a_tenth_of_the_volume_free() {
-    if !has_own_mounts_as_root("full_disk::a_draft_leaves_a_tenth_of_the_volume_free") {
+    if !has_own_mounts() {
         return;
     }
     let (cluster, bucket, dirs) =

@@ -1,6 +1,6 @@
 //! Tests a loss in the middle of a rolling upgrade: only the member with the newer etcd keeps its data, and the cluster
 //! is restored from it on nodes that still have the older one. Needs the versions that `.ci/tools-etcd` builds; without
-//! them the tests are skipped.
+//! `--ignored` the tests do not run.
 
 use super::common::{
     Cluster, Member, built,
@@ -69,19 +69,22 @@ async fn lose_the_quorum_in_an_upgrade(older: PathBuf, newer: PathBuf, login: &[
 }
 
 #[tokio::test]
+#[ignore = "needs etcd 3.6 and 3.7"]
 async fn nodes_with_etcd_3_6_start_with_the_data_of_a_survivor_with_3_7() {
-    let (Some(older), Some(newer)) = (built("3.6"), built("3.7")) else { return };
+    let (older, newer) = (built("3.6"), built("3.7"));
     lose_the_quorum_in_an_upgrade(older, newer, &[]).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd 3.6 and 3.7"]
 async fn an_upgrade_of_a_cluster_with_users_survives_a_loss() {
-    let (Some(older), Some(newer)) = (built("3.6"), built("3.7")) else { return };
+    let (older, newer) = (built("3.6"), built("3.7"));
     lose_the_quorum_in_an_upgrade(older, newer, &[ROOT]).await;
 }
 
 #[tokio::test]
+#[ignore = "needs etcd 3.6 and 3.7"]
 async fn members_restored_by_etcdutl_3_5_and_3_6_agree_on_a_version() {
-    let Some(newer) = built("3.6") else { return };
+    let newer = built("3.6");
     lose_the_quorum_in_an_upgrade(etcd_dir(), newer, &[]).await;
 }

@@ -255,10 +255,9 @@ async fn instances(url: &str, form: &str) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs moto"]
 async fn moto_gives_the_same_states() {
-    let Some((_moto, url)) = moto::Moto::start() else {
-        return eprintln!("skipped: there is no python3 for moto; apt-get install python3");
-    };
+    let (_moto, url) = moto::Moto::start();
     let call = "Version=2016-11-15&Action=";
     let run = format!("{call}RunInstances&ImageId=ami-12c6146b&MinCount=3&MaxCount=3");
     let ids = instances(&url, &run).await;

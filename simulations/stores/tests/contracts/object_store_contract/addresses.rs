@@ -92,8 +92,9 @@ async fn the_bucket_is_in_the_path_or_in_the_host_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs moto"]
 async fn only_https_goes_through_the_proxy_and_no_exception() {
-    let Some(store) = TlsStore::start().await else { return };
+    let store = TlsStore::start().await;
     let address = store.settings.s3_endpoint.clone().expect("it has one").replace("https://", "");
     let relay = Relay::to_name(loopback(), address, true).await.expect("a port");
     let plain = Embedded::start().await;

@@ -19,17 +19,14 @@ pub(crate) struct TlsStore {
 }
 
 impl TlsStore {
-    pub(crate) async fn start() -> Option<Self> {
+    pub(crate) async fn start() -> Self {
         let dir = tempfile::tempdir().expect("a scratch directory");
         let own = generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("signed");
         let (certificate, key) = (dir.path().join("store.pem"), dir.path().join("store-key.pem"));
         std::fs::write(&certificate, own.cert.pem()).expect("written");
         std::fs::write(&key, own.signing_key.serialize_pem()).expect("written");
         let arguments = ["-c".as_ref(), certificate.as_os_str(), "-k".as_ref(), key.as_os_str()];
-        let Some((moto, url)) = Moto::with(&arguments) else {
-            eprintln!("skipped: there is no python3 for moto; apt-get install python3");
-            return None;
-        };
+        let (moto, url) = Moto::with(&arguments);
         let settings = AwsOverrides {
             region: Some("us-east-1".into()),
             s3_endpoint: Some(url.replace("http:", "https:")),
@@ -39,13 +36,14 @@ impl TlsStore {
         };
         let s3 = clients(&settings).await.expect("a region is set").s3;
         s3.create_bucket().bucket(BUCKET).send().await.expect("a bucket");
-        Some(Self { settings, _moto: moto, _dir: dir })
+        Self { settings, _moto: moto, _dir: dir }
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs moto"]
 async fn store_with_its_own_certificate_authority_needs_ca_bundle() {
-    let Some(store) = TlsStore::start().await else { return };
+    let store = TlsStore::start().await;
     let known = clients(&store.settings).await.expect("a region is set").s3;
     let put = S3Store::new(known, BUCKET).put_if_absent("x", vec![1]).await;
     assert!(matches!(put, Ok(PutOutcome::Done { .. })), "{put:?}");

@@ -118,10 +118,9 @@ macro_rules! embedded {
         /// win on a busy machine. It also ignores If-Match when an upload is completed, and the condition on
         /// the version that a part is copied from.
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs moto"]
         async fn moto_passes_the_same_tests() {
-            let Some((_moto, url)) = moto::Moto::start() else {
-                return eprintln!("skipped: there is no python3 for moto; apt-get install python3");
-            };
+            let (_moto, url) = moto::Moto::start();
             let s3 = client(&url, "secret").await.s3;
             for bucket in buckets::buckets(&s3).await {
                 let store = S3Store::new(s3.clone(), bucket);
@@ -374,7 +373,7 @@ async fn settings_come_from_the_environment() {
     let bare = [&variables[..], &bare[..]].concat();
     for environment in [&variables[..], &bare[..], &file[..]] {
         let child = tokio::process::Command::new(std::env::current_exe().expect("this test"))
-            .args(["--exact", "in_a_child_process", "--ignored"])
+            .args(["--exact", "object_store_contract::in_a_child_process", "--ignored"])
             .env_clear()
             .envs(environment.iter().copied())
             .env("AWS_EC2_METADATA_DISABLED", "true")
