@@ -9,7 +9,7 @@
 //! place in the file. Each pack names the snapshot before it, so the newest one leads to all others. A pack
 //! without one before holds the whole file; this form is used if a full snapshot is encrypted.
 //!
-//! The agent compresses and encrypts the blocks (`agent/src/driver/snapshot/codec.rs`).
+//! The agent compresses and encrypts the blocks (`agent/runtime/src/driver/snapshot/codec.rs`).
 
 mod blocks;
 
