@@ -2,10 +2,10 @@
 //! region or with other keys than the table, and the proxy.
 
 use crate::{
-    adapters::aws::{S3Access, S3Keys, proxy::Proxy},
     config::variables::{Environment, invalid, wrong},
     exit::{Code, Problem},
 };
+use agent_aws::aws::{S3Access, S3Keys, proxy::Proxy};
 
 const REGION: &str = "REQUORUM_S3_REGION";
 const ADDRESSING: &str = "REQUORUM_S3_ADDRESSING";

@@ -3,10 +3,10 @@
 //! A key that would not be used is an error, because the user who set it relies on it.
 
 use crate::{
-    adapters::s3::encryption::Encryption,
     config::variables::{Environment, wrong},
     exit::Problem,
 };
+use agent_aws::s3::encryption::Encryption;
 
 const METHOD: &str = "REQUORUM_S3_SSE";
 const KEY: &str = "REQUORUM_S3_SSE_KMS_KEY_ID";

@@ -6,10 +6,10 @@
 //! not opened here: they may be renewed at any time.
 
 use crate::{
-    adapters::etcd::client::{Certificates, User},
     config::variables::{Environment, incomplete, wrong},
     exit::{Code, Problem},
 };
+use agent_host::etcd::client::{Certificates, User};
 use protocol::{cluster::Seat, url::MemberUrl};
 use std::path::PathBuf;
 

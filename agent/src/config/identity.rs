@@ -4,10 +4,11 @@
 //! never comes from the data disk, which may be attached to another machine.
 
 use crate::{
-    adapters::{aws::ec2_answers::is_instance_id, process::member_process},
     config::variables::{Environment, wrong},
     exit::{Code, Problem},
 };
+use agent_aws::aws::ec2_answers::is_instance_id;
+use agent_host::process::member_process;
 use agent_ports::limits;
 use protocol::{cluster::Instance, coordinator::CloudTrust};
 use std::path::Path;

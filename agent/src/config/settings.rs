@@ -1,11 +1,11 @@
 //! The settings of one node, once they are read and checked.
 
 use super::{operating::WebhookSettings, owner::EtcdOwner, snapshots::SnapshotKeySettings};
-use crate::adapters::{
+use agent_aws::{
     aws::{S3Access, proxy::Proxy},
-    etcd::client::{Certificates, User},
     s3::encryption::Encryption,
 };
+use agent_host::etcd::client::{Certificates, User};
 use protocol::{
     cluster::{Instance, Seat},
     coordinator::{CloudTrust, Mode, Threshold},

@@ -12,11 +12,10 @@ use super::{
     table::{self, SETTINGS},
 };
 use crate::{
-    adapters::{etcd::flags as etcd_flags, process::etcd_settings::variable},
     config::variables::{Environment, FILE_VARIABLE},
     exit::{Code, Problem},
 };
-use agent_host::env_file::OWN_FILE;
+use agent_host::{env_file::OWN_FILE, etcd::flags as etcd_flags, process::etcd_settings::variable};
 use agent_host::{
     env_file::{self, Assignment, EnvFileError},
     etcd_file,

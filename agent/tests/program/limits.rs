@@ -88,7 +88,7 @@ fn a_long_reason_is_refused_before_anything_is_sent() {
     ];
     for mut words in asked {
         words.extend(["--state-dir", dir, "--because", &long]);
-        refused(&run(&words, &[]), &["the reason has 66000 bytes; "]);
+        refused(&run(&words, &[]), &["the reason is 66000 bytes long; "]);
     }
     for words in [["approve", &long], ["attest", &long], ["replace", &long]] {
         let output = run(&words, &[("REQUORUM_STATE_DIR", dir)]);

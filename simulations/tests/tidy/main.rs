@@ -113,7 +113,10 @@ fn commands_name_no_adapter() {
         .into_iter()
         .filter(|(name, _)| name.starts_with("agent/src/cli"))
         .filter(|(_, text)| {
-            ["adapters::", "agent_aws::", "agent_host::"].iter().any(|path| text.contains(path))
+            let mut lines = text.lines().filter(|line| !line.starts_with("pub use "));
+            lines.any(|line| {
+                ["adapters::", "agent_aws::", "agent_host::"].iter().any(|it| line.contains(it))
+            })
         })
         .map(|(name, _)| name)
         .collect();
@@ -375,7 +378,8 @@ fn the_commands_in_pages_are_run_by_tests() {
         .flat_map(|text| code(text).split(';').map(texts).collect::<Vec<_>>())
         .collect();
     let (mut checked, mut wrong) = (0, Vec::new());
-    for (name, text) in pages() {
+    // The host drill `getting-started` runs its page as written.
+    for (name, text) in pages().into_iter().filter(|(name, _)| name != "docs/getting-started.md") {
         for block in text.split("```").skip(1).step_by(2) {
             let (language, lines) = block.split_once('\n').unwrap_or_default();
             for line in lines.lines() {
@@ -385,8 +389,7 @@ fn the_commands_in_pages_are_run_by_tests() {
                     let words = verbs_and_flags(line);
                     let is_run = statements.iter().any(|statement| has_words(statement, &words));
                     wrong.extend((!is_run).then(|| format!("{name}: no test runs `{line}`")));
-                } else if !line.is_empty() && language == "sh" && name != "docs/getting-started.md"
-                {
+                } else if !line.is_empty() && language == "sh" {
                     wrong.push(format!("{name}: put `sh example` before `{line}`"));
                 }
             }

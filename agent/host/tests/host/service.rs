@@ -316,7 +316,7 @@ async fn a_new_agent_stops_the_etcd_that_a_killed_agent_started() {
         let root = member.dirs.root.path();
         let text = format!("{}|{}|{}", root.display(), member.config.peer_url, member.client());
         let died = Command::new(std::env::current_exe().expect("this binary"))
-            .args(["--exact", &crate::common::this_test()])
+            .args(["--exact", &common::this_test()])
             .env("REQUORUM_TEST_AGENT", text)
             .output()
             .expect("an agent");

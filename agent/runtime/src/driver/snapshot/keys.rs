@@ -187,8 +187,8 @@ pub(crate) mod tests {
         let identity = Identity::generate();
         let good = identity.to_string().expose_secret().to_owned();
         for (text, named) in [
-            (String::new(), "holds no identity"),
-            ("# only a comment\n".into(), "holds no identity"),
+            (String::new(), "contains no identity"),
+            ("# only a comment\n".into(), "contains no identity"),
             (format!("{good}\n{}", &good[..40]), "line 2"),
             (identity.to_public().to_string(), "line 1"),
         ] {

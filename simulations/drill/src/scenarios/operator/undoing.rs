@@ -97,7 +97,7 @@ async fn names_and_files(
     );
     test.check_command(1, "snapshot verify latest", 0, "verified").await?;
     test.check_command(1, "snapshot inspect 0s", 0, "inc/1/snap/").await?;
-    test.check_command(1, "snapshot inspect 2h", 10, "is 2h00m old").await?;
+    test.check_command(1, "snapshot inspect 2h", 10, "is at least 2h00m old").await?;
     let missing =
         format!("snapshot adopt {}/missing.db --because test", test.cluster.stores.place().1);
     test.check_command(1, &missing, 10, "missing.db").await?;
