@@ -76,6 +76,7 @@ test-tools:
 	test -e target/tools/deploy/absent || target/tools/deploy/bin/python3 -B deploy/check
 
 # Here and below without MAKEFLAGS, which would make cargo look for the job server of a make that does not share it.
+
 test-build:
 	env -u MAKEFLAGS cargo check --workspace --locked $(RELEASED)
 	env -u MAKEFLAGS cargo test --workspace --locked --no-run
