@@ -433,18 +433,21 @@ fn sealed_env(dir: &Path) -> Result<[(String, String); 2], Trouble> {
     ])
 }
 
-/// Finds a loopback network in which etcd's usual ports are free. So the output looks like that of a real
-/// cluster, and two drills can run at the same time.
+/// Reserves a loopback network in which etcd's usual ports are free, until this process exits. So the output
+/// looks like that of a real cluster, and drills and tests can run at the same time.
 pub fn free_ips(members: usize) -> Result<Vec<Ipv4Addr>, Trouble> {
     let seed = std::process::id();
-    for shift in 0..u32::from(u8::MAX) {
+    for shift in 0..u32::from(u16::MAX) {
         let [_, _, high, low] = (seed.wrapping_add(shift)).to_be_bytes();
         // addresses 127.0.x.y are left to other programs
         let network = |last: u8| Ipv4Addr::new(127, high % 200 + 20, low, last);
+        // Free ports are not enough: the owner of the network may not have started etcd yet.
+        let Ok(reservation) = TcpListener::bind((network(1), 2379)) else { continue };
         let ips: Vec<Ipv4Addr> = (11..).take(members).map(network).collect();
         let free =
             |ip: &Ipv4Addr| [2379, 2380].iter().all(|p| TcpListener::bind((*ip, *p)).is_ok());
         if ips.iter().all(free) {
+            std::mem::forget(reservation);
             return Ok(ips);
         }
     }

@@ -6,6 +6,7 @@
 use serde_json::json;
 use sim_drill::{
     client_url::ClientUrl,
+    cluster::free_ips,
     host::{Host, Wipe},
     process::etcds_below,
     timeline::{Timeline, TimelineEntry},
@@ -290,4 +291,9 @@ async fn serve(listener: UnixListener, document: Arc<Mutex<serde_json::Value>>) 
 async fn timeout_names_what_was_waited_for() {
     let waited: Result<(), Trouble> = until("pigs fly", Duration::ZERO, async || Ok(None)).await;
     assert_eq!(waited, Err(Trouble("waited 0 s in vain until pigs fly".into())));
+}
+
+#[test]
+fn network_is_reserved_before_etcd_listens_in_it() {
+    assert_ne!(free_ips(1).expect("a network"), free_ips(1).expect("a second network"));
 }
