@@ -1,20 +1,18 @@
-//! Tests whether etcd starts with the data of a stopped member, on a copy. The result is yes, a refusal
-//! because of the data, or unknown.
+//! Tests on a copy whether etcd starts with the data of a stopped member: yes, the data is damaged, or unknown.
 //!
 //! The copy is started as a cluster of its own (`--force-new-cluster`). With its real membership it would
 //! connect to the running members under the original's name.
 //!
-//! etcd's messages about damaged data are many, and change with each version. So if etcd ends on the copy, it
-//! is also started on an empty directory, by the same program and on the same disk. If it starts there, the
-//! data was the reason. That proves damage only if the same minor version of etcd wrote the data: another one
-//! may refuse data that is sound.
+//! etcd has many messages for damaged data, and they change with each version. So if etcd exits on the copy, the
+//! same program is started on an empty directory on the same disk. If that works, the data was the cause. This
+//! proves damage only if the same minor version wrote the data: another version may refuse intact data.
 
 use super::{
     bolt::{Database, minor_version},
     salvage::StoppedMember,
     tools::{blocking, reported_version},
 };
-use crate::etcd::scratch_member::{ScratchDir, ScratchMember, clear};
+use crate::etcd::scratch_member::{ScratchDir, ScratchError, ScratchMember, clear};
 use agent_ports::snapshots::SnapshotError;
 
 use std::path::Path;
@@ -44,16 +42,13 @@ pub(crate) async fn check_starts(
     member.copy_to(copy.path()).await?;
     let (why, names_damage) = match starts(etcd_dir, &copy, &["--force-new-cluster"]).await {
         Ok(()) => return Ok(()),
-        Err(SnapshotError::NoSpace(why)) => return Err(SnapshotError::NoSpace(why)),
-        Err(SnapshotError::Bad(why)) => (why, true),
-        Err(SnapshotError::Failed(why)) => (why, false),
+        Err(ScratchError::Refused { why, names_damage }) => (why, names_damage),
+        Err(ScratchError::Other(full @ SnapshotError::NoSpace(_))) => return Err(full),
+        Err(ScratchError::Other(error)) => return Err(SnapshotError::Failed(error.to_string())),
     };
     let has_any = |words: &[&str]| words.iter().any(|word| why.contains(word));
     if has_any(&NOT_A_VOTER) {
         return Ok(());
-    }
-    if !why.starts_with("etcd refuses") {
-        return Err(SnapshotError::Failed(why));
     }
     let installed = reported_version(&etcd_dir.join("etcd"), "--version").await?;
     let database = member.snap.join("db");
@@ -71,15 +66,13 @@ pub(crate) async fn check_starts(
         )));
     }
     let empty = ScratchDir::make(scratch, PREFIX)?;
-    match starts(etcd_dir, &empty, &[]).await {
-        Ok(()) => Err(SnapshotError::Bad(why)),
-        Err(error) => {
-            Err(SnapshotError::Failed(format!("{error}; the same happens on an empty directory")))
-        }
-    }
+    Err(match starts(etcd_dir, &empty, &[]).await {
+        Ok(()) => SnapshotError::Bad(why),
+        Err(why) => SnapshotError::Failed(format!("{why}; the same happens on an empty directory")),
+    })
 }
 
-async fn starts(etcd_dir: &Path, place: &ScratchDir, flags: &[&str]) -> Result<(), SnapshotError> {
+async fn starts(etcd_dir: &Path, place: &ScratchDir, flags: &[&str]) -> Result<(), ScratchError> {
     let mut etcd = ScratchMember::start(etcd_dir, place, place.path(), DATA_NAME, flags)?;
     let answer = etcd.answers().await;
     etcd.end().await;

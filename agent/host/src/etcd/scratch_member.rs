@@ -96,6 +96,27 @@ pub(crate) enum FirstRead {
     UserRequired,
 }
 
+/// Why a temporary etcd did not answer.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ScratchError {
+    /// etcd exited by itself, and not for lack of memory or disk space. `names_damage`: its message can have no
+    /// cause other than damaged data.
+    #[error("{why}")]
+    Refused { why: String, names_damage: bool },
+    #[error(transparent)]
+    Other(#[from] SnapshotError),
+}
+
+impl From<ScratchError> for SnapshotError {
+    fn from(error: ScratchError) -> Self {
+        match error {
+            ScratchError::Refused { why, names_damage: true } => Self::Bad(why),
+            ScratchError::Refused { why, .. } => Self::Failed(why),
+            ScratchError::Other(error) => error,
+        }
+    }
+}
+
 /// A running etcd; it ends when this is dropped.
 pub(crate) struct ScratchMember {
     etcd: ChildProcess,
@@ -138,28 +159,17 @@ impl ScratchMember {
     }
 
     /// Waits until it answers a linearizable read.
-    pub(crate) async fn answers(&mut self) -> Result<FirstRead, SnapshotError> {
-        let data_name = self.data_name;
-        tokio::time::timeout(START_TIMEOUT, self.first_read()).await.unwrap_or_else(|_| {
-            let minutes = START_TIMEOUT.as_secs() / 60;
-            Err(SnapshotError::Failed(format!(
-                "{data_name} did not answer within {minutes} minutes"
-            )))
-        })
+    pub(crate) async fn answers(&mut self) -> Result<FirstRead, ScratchError> {
+        let minutes = START_TIMEOUT.as_secs() / 60;
+        let late = format!("{} did not answer within {minutes} minutes", self.data_name);
+        let read = tokio::time::timeout(START_TIMEOUT, self.first_read()).await;
+        read.map_err(|_| SnapshotError::Failed(late))?
     }
 
-    async fn first_read(&mut self) -> Result<FirstRead, SnapshotError> {
+    async fn first_read(&mut self) -> Result<FirstRead, ScratchError> {
+        let get = ["--command-timeout=5s", "get", "requorum", "--count-only", "-w", "fields"];
         loop {
-            let out = self
-                .etcdctl([
-                    "--command-timeout=5s",
-                    "get",
-                    "requorum",
-                    "--count-only",
-                    "-w",
-                    "fields",
-                ])
-                .await?;
+            let out = self.etcdctl(get).await?;
             if out.status.success() {
                 return Ok(FirstRead::Revision(field(&out, "Revision")?));
             }
@@ -175,19 +185,18 @@ impl ScratchMember {
     pub(crate) async fn etcdctl<I: AsRef<OsStr>>(
         &mut self,
         arguments: impl IntoIterator<Item = I>,
-    ) -> Result<Output, SnapshotError> {
+    ) -> Result<Output, ScratchError> {
         let mut command = Command::new(self.etcd_dir.join("etcdctl"));
         command.current_dir(&self.dir).args(["--endpoints", ENDPOINT, "--dial-timeout=5s"]);
         command.args(arguments);
         let ended = tokio::select! {
             biased;
             ended = self.etcd.ended() => ended,
-            out = run(&mut command) => return out,
+            out = run(&mut command) => return Ok(out?),
         };
-        Err(match ended {
-            Ok(status) => exit_error(status, refusal(&self.dir, self.data_name)),
-            Err(why) => tools::io_error(&format!("{} can't be watched", self.data_name), &why),
-        })
+        let what = format!("cannot wait for etcd on {}", self.data_name);
+        let status = ended.map_err(|why| tools::io_error(&what, &why))?;
+        Err(exit_error(status, refusal(&self.dir, self.data_name)))
     }
 
     /// Ends etcd with SIGTERM, so that it writes all that it holds in memory.
@@ -215,22 +224,20 @@ pub(crate) fn field(out: &Output, name: &str) -> Result<u64, SnapshotError> {
     found.ok_or_else(|| SnapshotError::Failed(format!("the output of etcdctl get has no {name}")))
 }
 
-/// What the end of etcd means. The data is bad only if the message can't have another cause, such as space,
-/// permissions, ports or flags. A version that refuses newer data, a kill or a missing library proves nothing
-/// about the data.
-fn exit_error(ended: ExitStatus, why: String) -> SnapshotError {
+/// Classifies etcd's exit. A kill, a missing library, or a problem with space, permissions, ports, flags or the
+/// version proves nothing about the data.
+fn exit_error(ended: ExitStatus, why: String) -> ScratchError {
     let text = why.to_ascii_lowercase();
-    let no_memory = ["out of memory", "cannot allocate memory"];
+    let has_any = |words: &[&str]| words.iter().any(|word| text.contains(word));
     if let Some(signal) = ended.signal() {
-        return SnapshotError::Failed(format!(
-            "etcd was killed by signal {signal} on a copy of the data"
-        ));
+        let killed = format!("etcd was killed by signal {signal} on a copy of the data");
+        return SnapshotError::Failed(killed).into();
     }
-    if no_memory.iter().any(|words| text.contains(words)) {
-        return SnapshotError::Failed(format!("this machine has too little memory: {why}"));
+    if has_any(&["out of memory", "cannot allocate memory"]) {
+        return SnapshotError::Failed(format!("this machine is out of memory: {why}")).into();
     }
-    if text.contains("no space left") || text.contains("quota exceeded") {
-        return SnapshotError::NoSpace(why);
+    if has_any(&["no space left", "quota exceeded"]) {
+        return SnapshotError::NoSpace(why).into();
     }
     let of_the_data = [
         "crc mismatch",
@@ -244,11 +251,7 @@ fn exit_error(ended: ExitStatus, why: String) -> SnapshotError {
         "slice bounds out of range",
         "index out of range",
     ];
-    if of_the_data.iter().any(|cause| text.contains(cause)) {
-        SnapshotError::Bad(why)
-    } else {
-        SnapshotError::Failed(why)
-    }
+    ScratchError::Refused { why, names_damage: has_any(&of_the_data) }
 }
 
 /// Why etcd ended: its last fatal, panic or error message.
@@ -275,14 +278,11 @@ mod tests {
 
     #[test]
     fn a_kill_or_a_lack_of_memory_does_not_count_against_the_data() {
-        let refuses = |status: i32, why: &str| {
-            exit_error(ExitStatus::from_raw(status), format!("etcd refuses a copy: {why}"))
-                .to_string()
-        };
+        let exit = |status, why: &str| exit_error(ExitStatus::from_raw(status), why.to_owned());
         let (killed, exited) = (9, 2 << 8);
-        // `opening` treats a message that begins like this as a refusal
-        assert!(!refuses(killed, "it printed no error").starts_with("etcd refuses"));
-        assert!(!refuses(exited, "runtime: out of memory").starts_with("etcd refuses"));
-        assert!(refuses(exited, "panic: page 3 already freed").starts_with("etcd refuses"));
+        assert!(matches!(exit(killed, "it printed no error"), ScratchError::Other(_)));
+        assert!(matches!(exit(exited, "runtime: out of memory"), ScratchError::Other(_)));
+        let damaged = exit(exited, "panic: page 3 already freed");
+        assert!(matches!(damaged, ScratchError::Refused { names_damage: true, .. }));
     }
 }
