@@ -113,12 +113,10 @@ impl Etcdutl {
         if supports_restore(&version) {
             return Ok(());
         }
-        let path = path.display();
-        Err(SnapshotError::Failed(if version.is_empty() {
-            format!("{path} reports no version; Requorum requires 3.5.10 or later")
-        } else {
-            format!("{path} is {version}; Requorum requires 3.5.10 or later")
-        }))
+        // 3.5.10 is accepted, but can't start restored members
+        let found = if version.is_empty() { "of an unknown version" } else { &version };
+        let text = format!("{} is {found}; install 3.5.13 or later", path.display());
+        Err(SnapshotError::Failed(text))
     }
 
     /// Restores into an empty directory, and makes the result durable.

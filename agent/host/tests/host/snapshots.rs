@@ -148,7 +148,7 @@ async fn an_old_or_missing_tool_is_reported() {
     assert!(matches!(&absent, Err(SnapshotError::Failed(why)) if why.contains("can't be run")));
     write_script(&dirs.root.path().join("etcdutl"), "echo 'etcdutl version: 3.5.9'");
     let old = tools.restore(&verified_file(&file), "s0", &plan, digest).await;
-    assert!(matches!(&old, Err(SnapshotError::Failed(why)) if why.contains("3.5.10")), "{old:?}");
+    assert!(matches!(&old, Err(SnapshotError::Failed(why)) if why.contains("3.5.13")), "{old:?}");
 }
 
 #[tokio::test]
