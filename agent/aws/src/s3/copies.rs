@@ -17,6 +17,7 @@ use crate::{
 use agent_ports::object_store::{ObjectVersion, PutOutcome, StoreError};
 
 use aws_sdk_s3::types::CompletedPart;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{future::Future, ops::Range};
 use tokio::task::JoinSet;
 
@@ -161,17 +162,11 @@ fn ranges(size: u64) -> impl Iterator<Item = Range<u64>> {
         .map(move |start| start..size.min(start + per_part))
 }
 
-/// A key as the header `x-amz-copy-source` takes it (RFC 3986: all but unreserved characters and slashes).
+/// Encodes a key for `x-amz-copy-source`: everything except slashes and RFC 3986's unreserved characters.
 fn percent_encoded(key: &str) -> String {
-    let mut encoded = String::with_capacity(key.len());
-    for byte in key.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~/".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+    utf8_percent_encode(key, ESCAPED).to_string()
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Finds out by which way a unit's `ExecStart=` leads to etcd. That decides how much of etcd's settings the unit shows.
+//! Determines how a unit's `ExecStart=` starts etcd, and so how many of etcd's settings can be read from the unit.
 
 use super::{container::Container, unit_lines::Statement};
 use std::{fs::File, io::Read as _, os::unix::fs::PermissionsExt as _, path::Path};
@@ -20,8 +20,7 @@ pub(crate) enum Launch {
 }
 
 impl Launch {
-    /// The way, and the words among which etcd's flags are. `line`: the program and its arguments. `source`: where
-    /// they stand.
+    /// Also returns the words that contain etcd's flags. `line` is the program with its arguments, from `source`.
     pub(crate) fn of(line: &[String], source: &Statement) -> (Self, Vec<String>) {
         let Some((program, arguments)) = line.split_first() else {
             return (Self::Script { names_etcd: false }, Vec::new());
@@ -75,7 +74,7 @@ fn is_etcd(program: &str) -> bool {
     program.rsplit('/').next() == Some("etcd")
 }
 
-/// The words of a shell's line, without quotes.
+/// Splits a command line at all whitespace, even inside quotes, which may hold a command as in `su -c "etcd ..."`.
 fn split(text: &str) -> Vec<String> {
     text.replace(['"', '\'', ';'], "").split_whitespace().map(ToOwned::to_owned).collect()
 }
@@ -107,16 +106,13 @@ fn calls_etcd(words: &[String]) -> bool {
     call_of_etcd(words).is_some() || words.iter().any(|word| is_etcd(word) && is_program(word))
 }
 
-/// etcd's program and arguments, if this is a shell that only runs etcd.
+/// etcd's program and arguments, if this is a shell that only runs etcd. Invalid quoting counts as a script.
 fn in_shell(program: &str, arguments: &[String]) -> Option<(String, Vec<String>)> {
     let [option, text] = arguments else { return None };
     let is_shell =
         matches!(program.rsplit('/').next(), Some("sh" | "bash" | "dash")) && option == "-c";
     let does_more = text.replace("$(nproc)", "").contains([';', '&', '|', '`', '(', '\n']);
-    let mut quoted = text.split(['"', '\'']).skip(1).step_by(2);
-    let has_blank_in_a_word =
-        text.contains('\\') || quoted.any(|part| part.contains(char::is_whitespace));
-    call_of_etcd(&split(text)).filter(|_| is_shell && !does_more && !has_blank_in_a_word)
+    call_of_etcd(&shlex::split(text)?).filter(|_| is_shell && !does_more)
 }
 
 #[cfg(test)]
@@ -129,14 +125,14 @@ mod tests {
             Launch::of(&["/bin/sh", "-c", text].map(String::from), &Statement::default())
         };
         assert_eq!(
-            of("GOMAXPROCS=$(nproc) exec etcd --name=\"a\""),
-            (Launch::Shell { etcd: "etcd".into() }, vec!["--name=a".into()])
+            of("GOMAXPROCS=$(nproc) exec etcd --name=\"a b\""),
+            (Launch::Shell { etcd: "etcd".into() }, vec!["--name=a b".into()])
         );
         for text in [
             "ETCD_NAME=b etcd",
             ". /etc/default/etcd; etcd",
             "etcd --name=$(hostname)",
-            "etcd --data-dir='/srv/etcd data'",
+            "etcd --data-dir='/srv/etcd data",
             "docker start exporter; exec ionice /usr/bin/etcd",
         ] {
             assert!(matches!(of(text).0, Launch::Script { .. }), "{text}");
