@@ -10,19 +10,16 @@ use agent::{
         etcd::{
             client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
         },
-        process::{exec::Exec, exec_config::ExecConfig},
+        process::exec_config::ExecConfig,
         s3::{S3Store, target::OpenUploads},
-        systemd::{
-            Systemd, etcd_settings, installer::SystemdInstaller, notify::Notify,
-            permit::PermitFiles, stops::StopNotes,
-        },
+        systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
         webhook::HttpWebhook,
     },
     cli::{
         self, Cli, Context, LogFormat, PortFactory, Verb,
         etcdadm::{self, ParsedCommandLine},
     },
-    config::{self, EtcdOwner, EtcdUnit, Settings, SourcedValue, SourcedValues},
+    config::{self, Settings, SourcedValue, SourcedValues},
     driver::{
         Ports,
         background::{BackgroundSettings, WebhookTarget},
@@ -39,7 +36,7 @@ use agent::{
         permits::StartPermits,
         preflight::{BucketChecks, DiskFacts},
         registry::ClusterCopy as _,
-        service::{NotOwned, Service},
+        service::NotOwned,
         snapshots::Snapshots,
     },
     render::{self, OutputFormat},
@@ -310,7 +307,7 @@ impl PortFactory for RealPortFactory {
             store,
             registry: Arc::new(locks.allowing_not_atomic(settings.allows_not_atomic)),
             etcd: self.etcd.clone(),
-            service: service(settings),
+            service: settings.owner.kind().service(exec(settings)),
             machine: self.machine(settings),
             snapshots: self.snapshots(settings),
             cloud: (settings.cloud != CloudTrust::Off)
@@ -337,14 +334,11 @@ impl PortFactory for RealPortFactory {
     }
 
     async fn unit(&self, settings: &Settings) -> Result<Vec<String>, NotOwned> {
-        match &settings.owner {
-            EtcdOwner::Exec => Ok(Vec::new()),
-            EtcdOwner::Systemd(unit) => systemd(unit, settings).check().await,
-        }
+        settings.owner.kind().check(exec(settings)).await
     }
 
     async fn conflict(&self, settings: &Settings) -> Option<String> {
-        let service = service(settings);
+        let service = settings.owner.kind().service(exec(settings));
         service.state().await; // reads the flags of a running etcd, which may come from a script
         service.conflict().await
     }
@@ -358,10 +352,7 @@ impl PortFactory for RealPortFactory {
     }
 
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>> {
-        match &settings.owner {
-            EtcdOwner::Exec => None,
-            EtcdOwner::Systemd(unit) => Some(Arc::new(permits(unit, settings))),
-        }
+        settings.owner.kind().permits(exec(settings))
     }
 }
 
@@ -417,22 +408,6 @@ async fn prove_conditions(settings: &Settings, ports: &Ports) -> Result<bool, Pr
         }
         Err(error) => Err(cli::agent::unproven(&error)),
     }
-}
-
-fn service(settings: &Settings) -> Arc<dyn Service> {
-    match &settings.owner {
-        EtcdOwner::Exec => Arc::new(Exec::new(exec(settings))),
-        EtcdOwner::Systemd(unit) => Arc::new(systemd(unit, settings)),
-    }
-}
-
-fn systemd(unit: &EtcdUnit, settings: &Settings) -> Systemd {
-    let stops = StopNotes::new(&unit.runtime_dir);
-    Systemd::new(&unit.name, exec(settings), permits(unit, settings), stops)
-}
-
-fn permits(unit: &EtcdUnit, settings: &Settings) -> PermitFiles {
-    PermitFiles::new(&unit.name, &unit.runtime_dir, &unit.member_file, exec(settings))
 }
 
 fn exec(settings: &Settings) -> ExecConfig {

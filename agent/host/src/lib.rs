@@ -6,6 +6,7 @@ pub mod yaml_size;
 pub mod etcd_file;
 pub mod wal;
 pub mod disk;
+pub mod service_kind;
 pub mod systemd;
 pub mod etcd;
 pub mod process;

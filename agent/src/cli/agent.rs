@@ -4,7 +4,7 @@
 //! The functions that describe why an agent can't start are here too, because `doctor` reports the same.
 
 use crate::{
-    config::{EtcdOwner, Settings, boot_id},
+    config::{Settings, boot_id},
     driver::{
         NodeConfig, Ports,
         background::{self, BackgroundSettings},
@@ -82,19 +82,10 @@ pub fn no_tools(error: &SnapshotError) -> Problem {
         .next("install etcd, etcdctl and etcdutl 3.5.13 or newer, or set REQUORUM_ETCD_DIR")
 }
 
-pub(super) fn etcd_unit(settings: &Settings) -> Option<String> {
-    match &settings.owner {
-        EtcdOwner::Systemd(unit) => Some(unit.name.clone()),
-        EtcdOwner::Exec => None,
-    }
-}
-
-/// An agent can't control etcd's unit.
+/// An agent can't control etcd, or can't check that it does. Either way it must not start.
 pub fn not_owned(settings: &Settings, error: &NotOwned) -> Problem {
-    let unit = etcd_unit(settings).unwrap_or_default();
-    Problem::new(Code::Usage, "an agent can't control etcd's unit")
-        .because(error)
-        .next(format!("systemctl cat {unit}"))
+    let (says, next) = settings.owner.kind().advice(&Err(NotOwned::Unfit(error.to_string())));
+    Problem { next, ..Problem::new(Code::Usage, says).because(error) }
 }
 
 /// The test of conditional writes failed. With a store that ignores conditions two agents could become
@@ -170,7 +161,7 @@ pub async fn run(
     let policy = policy(settings, bootstrap, proven);
     let agent = Agent::new(policy, identity(settings), ports, node_config)
         .with_watchdog(watchdog)
-        .with_unit(etcd_unit(settings))
+        .with_unit(settings.owner.kind().unit())
         .with_request_counter(requests);
     let mut tasks = background::start(agent.executor(), messages, background);
     agent.run(inbox, stopped).await;

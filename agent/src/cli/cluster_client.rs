@@ -7,7 +7,7 @@
 use super::waking::wake_agents;
 use super::{
     Context,
-    agent::{etcd_unit, identity, node_config, policy},
+    agent::{identity, node_config, policy},
 };
 use crate::{
     driver::{
@@ -85,7 +85,7 @@ impl ClusterClient {
         let (stop, stopped) = oneshot::channel();
         let policy = policy(settings, false, true);
         let observer = Agent::observer(policy, identity(settings), ports, node_config(settings))
-            .with_unit(etcd_unit(settings));
+            .with_unit(settings.owner.kind().unit());
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;

@@ -6,7 +6,7 @@ use crate::{
     config::variables::{Environment, wrong},
     exit::Problem,
 };
-use agent_host::systemd::unit::EtcdUnit;
+use agent_host::{process::exec::ExecKind, service_kind::ServiceKind, systemd::unit::EtcdUnit};
 use std::path::PathBuf;
 
 /// kube-aws's name for etcd's unit, which is the default.
@@ -22,6 +22,16 @@ pub enum EtcdOwner {
     Exec,
     /// systemd, as this unit.
     Systemd(EtcdUnit),
+}
+
+impl EtcdOwner {
+    /// The adapter of this kind of service.
+    pub fn kind(&self) -> &dyn ServiceKind {
+        match self {
+            Self::Exec => &ExecKind,
+            Self::Systemd(unit) => unit,
+        }
+    }
 }
 
 pub(super) fn owner(env: &Environment) -> Result<EtcdOwner, Problem> {

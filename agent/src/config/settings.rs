@@ -107,12 +107,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The unix socket by which the agent reaches etcd in quarantine. Under systemd etcd may run as another
-    /// user, who can't create a socket in the agent's state directory.
+    /// The unix socket by which the agent reaches etcd in quarantine.
     pub fn socket(&self) -> PathBuf {
-        match &self.owner {
-            EtcdOwner::Exec => self.state_dir.join("etcd.sock"),
-            EtcdOwner::Systemd(unit) => unit.runtime_dir.join("member/etcd.sock"),
-        }
+        self.owner.kind().socket(&self.state_dir)
     }
 }

@@ -7,7 +7,7 @@ use super::{
     etcd_tls::USER,
     table::{self, SETTINGS, Secret},
 };
-use crate::config::{owner::EtcdOwner, settings::Settings, sources::SourcedValues};
+use crate::config::{settings::Settings, sources::SourcedValues};
 use std::collections::BTreeMap;
 
 /// One setting.
@@ -63,14 +63,6 @@ fn without_password(name: &str, value: &str) -> String {
 fn in_force(settings: &Settings) -> Vec<(&'static str, String)> {
     let mut rows: Vec<_> =
         SETTINGS.iter().filter_map(|row| Some((row.name, row.shown?(settings)))).collect();
-    match &settings.owner {
-        EtcdOwner::Exec => rows.push(("REQUORUM_SERVICE", "exec".to_owned())),
-        EtcdOwner::Systemd(unit) => rows.extend([
-            ("REQUORUM_SERVICE", "systemd".to_owned()),
-            ("ETCDADM_MEMBER_SYSTEMD_UNIT_NAME", unit.name.clone()),
-            ("ETCDADM_MEMBER_ENV_FILE", unit.member_file.display().to_string()),
-            ("REQUORUM_RUNTIME_DIR", unit.runtime_dir.display().to_string()),
-        ]),
-    }
+    rows.extend(settings.owner.kind().settings());
     rows
 }

@@ -230,10 +230,10 @@ pub fn unit_to_ask(all: &SourcedValues) -> Option<EtcdUnit> {
 pub(crate) fn unit_of(all: &SourcedValues) -> Result<EtcdUnit, Problem> {
     let env: Environment =
         all.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
-    match owner::owner(&env)? {
-        EtcdOwner::Systemd(unit) => Ok(unit),
-        EtcdOwner::Exec => Err(Problem::new(Code::Usage, "REQUORUM_SERVICE is not `systemd`")),
-    }
+    let EtcdOwner::Systemd(unit) = owner::owner(&env)? else {
+        return Err(Problem::new(Code::Usage, "REQUORUM_SERVICE is not `systemd`"));
+    };
+    Ok(unit)
 }
 
 /// All variables in the environment files that the agent's unit reads.

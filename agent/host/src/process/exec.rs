@@ -20,8 +20,12 @@ use crate::{
     disk::durable,
     etcd::{installed::InstalledEtcd, last_error},
     process::exec_config::ExecConfig,
+    service_kind::{Checked, ServiceKind},
 };
-use agent_ports::service::{Service, ServiceError};
+use agent_ports::{
+    permits::StartPermits,
+    service::{Service, ServiceError},
+};
 
 use async_trait::async_trait;
 use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
@@ -46,6 +50,37 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often its state is read meanwhile.
 const POLL: Duration = Duration::from_millis(20);
+
+/// `REQUORUM_SERVICE=exec`.
+pub struct ExecKind;
+
+#[async_trait]
+impl ServiceKind for ExecKind {
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        vec![("REQUORUM_SERVICE", "exec".to_owned())]
+    }
+
+    fn socket(&self, state_dir: &Path) -> PathBuf {
+        state_dir.join("etcd.sock")
+    }
+
+    fn service(&self, config: ExecConfig) -> Arc<dyn Service> {
+        Arc::new(Exec::new(config))
+    }
+
+    fn permits(&self, _: ExecConfig) -> Option<Arc<dyn StartPermits>> {
+        None
+    }
+
+    async fn check(&self, _: ExecConfig) -> Checked {
+        Ok(Vec::new())
+    }
+
+    fn advice(&self, _: &Checked) -> (String, Option<String>) {
+        let says = "none: the agent starts etcd itself; to have systemd start it, set REQUORUM_SERVICE=systemd";
+        (says.to_owned(), None)
+    }
+}
 
 /// etcd, supervised by the agent.
 #[derive(Clone, Debug)]

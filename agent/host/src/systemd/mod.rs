@@ -27,6 +27,7 @@ use crate::{
         member_process::{self, MemberPaths, MemberProcess},
         process_table::{EtcdProcess, Reachability, identify},
     },
+    service_kind::{Checked, ServiceKind},
     systemd::{
         container::{Container, USE_PODMAN},
         permit::PermitFiles,
@@ -37,11 +38,15 @@ use crate::{
         unit_state::UnitState,
     },
 };
-use agent_ports::service::{NotOwned, Service, ServiceError};
+use agent_ports::{
+    permits::StartPermits,
+    service::{NotOwned, Service, ServiceError},
+};
 
 use async_trait::async_trait;
 use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
 use std::{
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -62,6 +67,71 @@ const POLL: Duration = Duration::from_millis(20);
 /// systemd does not answer.
 pub async fn etcd_settings(unit: &EtcdUnit) -> Result<Vec<(String, String)>, ServiceError> {
     Ok(UnitBus::new(&unit.name).command(&unit.member_file).await?.settings())
+}
+
+#[async_trait]
+impl ServiceKind for EtcdUnit {
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("REQUORUM_SERVICE", "systemd".to_owned()),
+            ("ETCDADM_MEMBER_SYSTEMD_UNIT_NAME", self.name.clone()),
+            ("ETCDADM_MEMBER_ENV_FILE", self.member_file.display().to_string()),
+            ("REQUORUM_RUNTIME_DIR", self.runtime_dir.display().to_string()),
+        ]
+    }
+
+    /// etcd may run as another user, who can't create a socket in the agent's state directory.
+    fn socket(&self, _: &Path) -> PathBuf {
+        self.runtime_dir.join("member/etcd.sock")
+    }
+
+    fn service(&self, config: ExecConfig) -> Arc<dyn Service> {
+        Arc::new(systemd(self, config))
+    }
+
+    fn permits(&self, config: ExecConfig) -> Option<Arc<dyn StartPermits>> {
+        Some(Arc::new(systemd(self, config).inner.permits.clone()))
+    }
+
+    async fn check(&self, config: ExecConfig) -> Checked {
+        systemd(self, config).check().await
+    }
+
+    fn advice(&self, checked: &Checked) -> (String, Option<String>) {
+        let unit = &self.name;
+        let (says, next) = match checked {
+            Ok(bound) if bound.is_empty() => return (format!("{unit} has the gate"), None),
+            Ok(bound) => (
+                format!(
+                    "{unit} and {} are bound to each other, as in kube-aws's units: when the gate defers a start to \
+                     the agent, systemctl reports \"job canceled\", but etcd still starts",
+                    bound.join(", ")
+                ),
+                format!(
+                    "systemctl cat {}; remove BindsTo={unit} there, then run systemctl daemon-reload",
+                    bound.join(" ")
+                ),
+            ),
+            Err(NotOwned::Unknown(error)) => (
+                format!("could not check whether {unit} has the gate: {error}"),
+                "systemctl is-system-running".to_owned(),
+            ),
+            Err(NotOwned::Unfit(_)) => {
+                ("an agent can't control etcd's unit".to_owned(), format!("systemctl cat {unit}"))
+            }
+        };
+        (says, Some(next))
+    }
+
+    fn unit(&self) -> Option<String> {
+        Some(self.name.clone())
+    }
+}
+
+fn systemd(unit: &EtcdUnit, config: ExecConfig) -> Systemd {
+    let EtcdUnit { name, member_file, runtime_dir } = unit;
+    let permits = PermitFiles::new(name, runtime_dir, member_file, config.clone());
+    Systemd::new(name, config, permits, StopNotes::new(runtime_dir))
 }
 
 /// etcd as a systemd unit.

@@ -6,7 +6,7 @@ use super::super::{
     direct::expect_status,
 };
 use crate::{
-    config::{EtcdOwner, Settings},
+    config::Settings,
     driver::snapshot::space,
     local::doctor::{CheckOutcome, Finding},
     ports::{
@@ -31,38 +31,19 @@ pub(super) async fn tools(context: &Context<'_>, settings: &Settings) -> Finding
     }
 }
 
-/// Checks that etcd's unit has the gate.
+/// Checks that an agent can control etcd.
 pub(super) async fn unit(context: &Context<'_>, settings: &Settings) -> Finding {
-    let EtcdOwner::Systemd(unit) = &settings.owner else {
-        let says = "none: the agent starts etcd itself; to have systemd start it, set REQUORUM_SERVICE=systemd";
-        return Finding::new("unit", CheckOutcome::Ok, says);
+    let checked = context.factory.unit(settings).await;
+    let (says, next) = settings.owner.kind().advice(&checked);
+    let outcome = match checked {
+        Ok(_) if next.is_none() => CheckOutcome::Ok,
+        Ok(_) => CheckOutcome::Warning,
+        Err(NotOwned::Unknown(_)) => CheckOutcome::Unknown,
+        Err(error) => {
+            return Finding::of("unit", CheckOutcome::Failure, not_owned(settings, &error));
+        }
     };
-    match context.factory.unit(settings).await {
-        Ok(bound) if bound.is_empty() => {
-            Finding::new("unit", CheckOutcome::Ok, format!("{} has the gate", unit.name))
-        }
-        Ok(bound) => {
-            let says = format!(
-                "{} and {} are bound to each other, as in kube-aws's units: when the gate defers a start to the agent, \
-                 systemctl reports \"job canceled\", but etcd still starts",
-                unit.name,
-                bound.join(", ")
-            );
-            let cure = format!(
-                "systemctl cat {}; remove BindsTo={} there, then run systemctl daemon-reload",
-                bound.join(" "),
-                unit.name
-            );
-            Finding::new("unit", CheckOutcome::Warning, says).next(cure)
-        }
-        Err(NotOwned::Unknown(error)) => {
-            let says = format!("could not check whether {} has the gate: {error}", unit.name);
-            Finding::new("unit", CheckOutcome::Unknown, says).next("systemctl is-system-running")
-        }
-        Err(error @ NotOwned::Unfit(_)) => {
-            Finding::of("unit", CheckOutcome::Failure, not_owned(settings, &error))
-        }
-    }
+    Finding { next, ..Finding::new("unit", outcome, says) }
 }
 
 /// Checks that etcd gets no flag that a restore has to set itself.
