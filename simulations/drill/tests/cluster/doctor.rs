@@ -291,7 +291,7 @@ async fn an_old_etcd_is_refused(host: &mut Host) {
     host.set("REQUORUM_ETCD_DIR", &usual);
     let (outcome, text) = &findings["tools"];
     assert_eq!((code, outcome.as_str()), (24, "failure"), "{findings:#?}");
-    assert!(text.contains("3.4.23; Requorum requires 3.5.10 or later"), "{text}");
+    assert!(text.contains("3.4.23; install 3.5.13 or later"), "{text}");
 }
 
 /// Only root can change the owner of a directory.

@@ -42,7 +42,7 @@ fn etcd_dir() -> PathBuf {
     let dir = std::env::var_os("REQUORUM_ETCD_DIR").map_or(fetched, PathBuf::from);
     assert!(
         dir.join("etcd").exists(),
-        "{} has no etcd: set REQUORUM_ETCD_DIR to the directory of etcd >= 3.5.10",
+        "{} has no etcd: set REQUORUM_ETCD_DIR to the directory of etcd 3.5.13 or later",
         dir.display()
     );
     dir
