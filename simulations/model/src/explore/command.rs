@@ -24,6 +24,19 @@ use std::{
     time::Instant,
 };
 
+/// The number of states with three members, so that an unintended change of the model is noticed.
+const STATES: [(&str, u64); 9] = [
+    ("wipes", 66_139),
+    ("lies", 93_193),
+    ("leaders", 85_977),
+    ("late", 264_982),
+    ("twice", 197_870),
+    ("gates", 132_705),
+    ("waking", 75_034),
+    ("pauses", 9_632),
+    ("perjury", 11_441),
+];
+
 /// Searches exhaustively for a way to break an invariant of the real coordinator.
 #[derive(Debug, Parser)]
 #[command(name = "explore")]
@@ -71,7 +84,10 @@ pub fn main() -> ExitCode {
     let began = Instant::now();
     println!("{}", HEAD);
     let reports = run_all(&chosen, cli.bound);
-    let right = reports.iter().zip(&chosen).filter(|(report, sub)| report.is_right(sub)).count();
+    let is_right = |(report, sub): &(&SearchReport, &SubModel)| {
+        report.is_right(sub) && (cli.bound.is_some() || has_known_size(report, sub))
+    };
+    let right = reports.iter().zip(&chosen).filter(is_right).count();
     let total: u64 = reports.iter().map(|report| report.unique).sum();
     println!(
         "\n{right} of {} gave the expected result; {total} states in {:.1} s",
@@ -79,6 +95,19 @@ pub fn main() -> ExitCode {
         began.elapsed().as_secs_f32()
     );
     if right == chosen.len() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Compares the number of states with [`STATES`].
+fn has_known_size(report: &SearchReport, sub: &SubModel) -> bool {
+    let known = STATES.iter().find(|(name, _)| *name == sub.name && sub.members == 3);
+    let Some((name, states)) = known else { return true };
+    let is_same = report.unique == *states && (report.exhausted || sub.breaks);
+    if !is_same {
+        println!(
+            "{name}: expected {states} states; if the model was changed on purpose, update STATES"
+        );
+    }
+    is_same
 }
 
 /// Checks that each mutant is found by the explorer or the simulator.
@@ -180,4 +209,12 @@ fn result(report: &SearchReport, sub: &SubModel) -> String {
         (None, _, false) => format!("; NOT SHOWN: {}", unseen.join(", ")),
         (None, _, true) => String::new(),
     }
+}
+
+#[test]
+fn every_sub_model_is_described() {
+    for sub in submodels::ALL {
+        assert!(!sub.covers.is_empty() && !sub.bounds_in_words().is_empty(), "{}", sub.name);
+    }
+    assert!(STATES.iter().all(|(name, _)| submodels::ALL.iter().any(|sub| sub.name == *name)));
 }
