@@ -26,7 +26,7 @@ use cluster::{BenchCluster, Places, ask};
 use figures::SnapshotFigures;
 use load::{ENTRY, fill};
 use shares::Sample;
-use sim_drill::process::interrupted;
+use sim_drill::{cluster::DrillOptions, process::interrupted};
 use std::{error::Error, path::PathBuf, process::ExitCode};
 use ways::Measured;
 
@@ -38,6 +38,25 @@ const MINUTE: u64 = 18_000;
 /// The file with the figures for tools.
 const DOCUMENT: &str = "target/bench/snapshots.json";
 
+/// The flags that all benchmarks have.
+#[derive(Debug, clap::Args)]
+pub struct BenchPaths {
+    /// Directory of etcd, etcdctl and etcdutl.
+    #[arg(long, env = "REQUORUM_ETCD_DIR", default_value = "target/tools/etcd/bin")]
+    etcd: PathBuf,
+    /// File for the page.
+    #[arg(long, default_value = "docs/internals/benchmarks.md")]
+    pub page: PathBuf,
+}
+
+impl BenchPaths {
+    /// The options for a cluster of the `requorum` beside this program.
+    pub fn drill_options(&self) -> Fallible<DrillOptions> {
+        let binary = std::env::current_exe()?.with_file_name("requorum");
+        Ok(DrillOptions::new(std::path::absolute(&self.etcd)?, binary))
+    }
+}
+
 /// Measures what a snapshot costs.
 #[derive(Debug, Parser)]
 pub struct Arguments {
@@ -47,12 +66,8 @@ pub struct Arguments {
     /// Number of rounds.
     #[arg(long, default_value_t = 5)]
     rounds: usize,
-    /// Directory of etcd, etcdctl and etcdutl.
-    #[arg(long, env = "REQUORUM_ETCD_DIR", default_value = "target/tools/etcd/bin")]
-    etcd: PathBuf,
-    /// File for the page.
-    #[arg(long, default_value = "docs/internals/benchmarks.md")]
-    page: PathBuf,
+    #[command(flatten)]
+    paths: BenchPaths,
     /// Make one measurement in this process: its name, etcd's URL, the S3 server's URL, a directory for
     /// temporary files.
     #[arg(long, hide = true, num_args = 4)]
@@ -87,7 +102,7 @@ pub async fn run(arguments: &Arguments) -> Fallible<String> {
             etcd: etcd.clone(),
             store: store.clone(),
             scratch: scratch.into(),
-            tools: arguments.etcd.clone(),
+            tools: arguments.paths.etcd.clone(),
         };
         return match way.as_str() {
             shares::WAY => {
@@ -105,7 +120,7 @@ pub async fn run(arguments: &Arguments) -> Fallible<String> {
     let page = page::page(&figures, arguments.rounds, arguments.writes())?;
     std::fs::create_dir_all("target/bench")?;
     std::fs::write(DOCUMENT, document)?;
-    page::write_part(&arguments.page, &page)?;
+    page::write_part(&arguments.paths.page, &page)?;
     Ok(page)
 }
 
@@ -131,7 +146,7 @@ pub async fn conclude(name: &str, work: impl Future<Output = Fallible<String>>) 
 
 /// Measures how long each way takes.
 async fn measure_times(arguments: &Arguments, figures: &mut SnapshotFigures) -> Fallible<()> {
-    let cluster = BenchCluster::start(&arguments.etcd).await?;
+    let cluster = BenchCluster::start(&arguments.paths.etcd).await?;
     fill(&cluster.places().etcd, arguments.before(ways::LINKS)).await?;
     let _: Measured = ask(ways::SOURCE, &cluster, arguments).await?;
     for round in 1..=arguments.rounds {
@@ -148,7 +163,7 @@ async fn measure_times(arguments: &Arguments, figures: &mut SnapshotFigures) -> 
 
 /// Measures how much of the database is uploaded.
 async fn measure_shares(arguments: &Arguments, figures: &mut SnapshotFigures) -> Fallible<()> {
-    let cluster = BenchCluster::start(&arguments.etcd).await?;
+    let cluster = BenchCluster::start(&arguments.paths.etcd).await?;
     fill(&cluster.places().etcd, arguments.before(shares::WARM_UP)).await?;
     let samples: Vec<Sample> = ask(shares::WAY, &cluster, arguments).await?;
     figures.set_samples(samples);

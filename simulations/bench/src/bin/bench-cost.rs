@@ -1,13 +1,11 @@
-//! The command line of `bench-cost`: counts and prices the requests of agents while all is well
-//! (`simulations/src/bench/cost.rs`).
+//! The command line of `bench-cost`: counts and prices the requests of agents while all is well.
 //!
 //! Out: its part of the page on stdout and in `docs/internals/benchmarks.md`. Exit code 0: done; 1: something failed; 130:
 //! interrupted. Ctrl-C ends every process and removes every file.
 
 use clap::Parser;
-use sim_bench::{Fallible, cost};
-use sim_drill::cluster::DrillOptions;
-use std::{path::PathBuf, process::ExitCode};
+use sim_bench::{BenchPaths, Fallible, cost};
+use std::process::ExitCode;
 
 /// Counts the requests of three agents, with either lock.
 #[derive(Debug, Parser)]
@@ -15,18 +13,13 @@ struct Arguments {
     /// For how many minutes. The rarest requests are made once an hour.
     #[arg(long, default_value_t = 60)]
     minutes: u32,
-    /// Directory of etcd and etcdutl.
-    #[arg(long, env = "REQUORUM_ETCD_DIR", default_value = "target/tools/etcd/bin")]
-    etcd: PathBuf,
-    /// File for the page.
-    #[arg(long, default_value = "docs/internals/benchmarks.md")]
-    page: PathBuf,
+    #[command(flatten)]
+    paths: BenchPaths,
 }
 
 async fn run(arguments: Arguments) -> Fallible<String> {
-    let binary = std::env::current_exe()?.with_file_name("requorum");
-    let options = DrillOptions::new(std::path::absolute(arguments.etcd)?, binary);
-    cost::run(&options, arguments.minutes, &arguments.page).await
+    let options = arguments.paths.drill_options()?;
+    cost::run(&options, arguments.minutes, &arguments.paths.page).await
 }
 
 #[tokio::main]

@@ -1,13 +1,11 @@
-//! The command line of `bench-recovery`: measures how long a restore takes, beside a scripted recovery
-//! (`simulations/src/bench/recovery/mod.rs`).
+//! The command line of `bench-recovery`: measures how long a restore takes, beside a scripted recovery.
 //!
 //! Out: its part of the page on stdout and in `docs/internals/benchmarks.md`. Exit code 0: done; 1: something failed; 130:
 //! interrupted. Ctrl-C ends every process and removes every file.
 
 use clap::Parser;
-use sim_bench::{Fallible, recovery};
-use sim_drill::cluster::DrillOptions;
-use std::{path::PathBuf, process::ExitCode};
+use sim_bench::{BenchPaths, Fallible, recovery};
+use std::process::ExitCode;
 
 /// Measures recoveries of three members.
 #[derive(Debug, Parser)]
@@ -22,22 +20,17 @@ struct Arguments {
     /// Number of rounds.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Directory of etcd and etcdutl.
-    #[arg(long, env = "REQUORUM_ETCD_DIR", default_value = "target/tools/etcd/bin")]
-    etcd: PathBuf,
-    /// File for the page.
-    #[arg(long, default_value = "docs/internals/benchmarks.md")]
-    page: PathBuf,
+    #[command(flatten)]
+    paths: BenchPaths,
 }
 
 async fn run(arguments: Arguments) -> Fallible<String> {
-    let binary = std::env::current_exe()?.with_file_name("requorum");
-    let options = DrillOptions::new(std::path::absolute(arguments.etcd)?, binary);
+    let options = arguments.paths.drill_options()?;
     let recoveries =
-        recovery::run(&options, &arguments.cases, arguments.rounds, &arguments.page).await?;
+        recovery::run(&options, &arguments.cases, arguments.rounds, &arguments.paths.page).await?;
     Ok(recoveries
         + "\n"
-        + &recovery::run_latency(&options, &arguments.latency, &arguments.page).await?)
+        + &recovery::run_latency(&options, &arguments.latency, &arguments.paths.page).await?)
 }
 
 #[tokio::main]

@@ -1,5 +1,4 @@
-//! The command line of `bench-snapshots`: measures what a snapshot costs on this machine
-//! (`simulations/src/bench`).
+//! The command line of `bench-snapshots`: measures what a snapshot costs on this machine.
 //!
 //! In: a size and a number of rounds. Out: the page on stdout and in `docs/internals/benchmarks.md`, figures in
 //! `target/bench/snapshots.json`, progress on stderr. Exit code 0: done; 1: something failed; 130:
