@@ -5,9 +5,7 @@ use crate::{
     cli::{
         agent::{store_problem, unproven},
         waking::wake_agents,
-        without_agent::{
-            discover, not_founded, open_cluster, read_records, read_votes, registry_lost,
-        },
+        without_agent::{discover, open_founded_cluster, read_records, read_votes, registry_lost},
     },
     config::Settings,
     driver::{
@@ -60,13 +58,7 @@ pub async fn create_table_if_needed(locks: &Locks) -> Result<bool, Problem> {
 
 pub(super) async fn move_lock(context: &Context<'_>, to: LockKind) -> Result<(), Problem> {
     let settings = context.settings()?;
-    let memory = context.factory.machine(settings).memory().await.map_err(|error| {
-        Problem::new(Code::Failed, "the agent's stored state on this machine can't be read")
-            .because(error)
-    })?;
-    let (executor, uid) = open_cluster(context, settings, &memory)
-        .await?
-        .ok_or_else(|| not_founded(settings, None))?;
+    let (executor, uid, memory) = open_founded_cluster(context, settings).await?;
     let (locks, place) = (&executor.ports.registry, place(to, settings));
     discover(&executor).await?; // it may name a later address than this machine knows
     let records = read_records(&executor, uid.clone()).await?;

@@ -7,14 +7,13 @@
 
 use super::{Context, direct::not_allowed};
 use crate::{
-    cli::without_agent::{failed, not_founded, open_cluster, read_records, read_votes},
+    cli::without_agent::{failed, open_founded_cluster, read_records, read_votes},
     config::Settings,
     driver::{Executor, perform, store_failed},
     exit::{Code, Problem},
     ports::{etcd::MemberEndpoint, object_store::StoreError},
     render,
 };
-
 use protocol::{
     cluster::{ClusterId, Digest},
     effect::{Effect, ListedMember, TableEffect},
@@ -40,13 +39,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
-    let memory = context.factory.machine(settings).memory().await.map_err(|error| {
-        Problem::new(Code::Failed, "the agent's stored state on this machine can't be read")
-            .because(error)
-    })?;
-    let (executor, uid) = open_cluster(context, settings, &memory)
-        .await?
-        .ok_or_else(|| not_founded(settings, None))?;
+    let (executor, uid, memory) = open_founded_cluster(context, settings).await?;
     // so that no backup from before a move is repaired
     executor
         .ports

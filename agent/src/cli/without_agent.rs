@@ -21,7 +21,6 @@ use crate::{
     ports::object_store::StoreError,
     render,
 };
-
 use protocol::{
     effect::{DataEffect, Effect, SaveRequest, TableEffect},
     event::{Failure, FailureKind, Outcome},
@@ -168,6 +167,19 @@ pub(super) async fn open_cluster(
         None => discover(&executor).await?,
     };
     Ok(uid.map(|uid| (executor, uid)))
+}
+
+/// Like [`open_cluster`], for commands that need a cluster. Also returns this machine's state.
+pub(super) async fn open_founded_cluster(
+    context: &Context<'_>,
+    settings: &Settings,
+) -> Result<(Executor, String, PersistentState), Problem> {
+    let state = context.factory.machine(settings).memory().await.map_err(|error| {
+        Problem::new(Code::Failed, "the agent's stored state on this machine can't be read")
+            .because(error)
+    })?;
+    let opened = open_cluster(context, settings, &state).await?;
+    opened.map(|(executor, uid)| (executor, uid, state)).ok_or_else(|| not_founded(settings, None))
 }
 
 /// The cluster record of `uid`, if the lock table has one.
