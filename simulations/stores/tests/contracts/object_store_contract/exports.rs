@@ -1,91 +1,17 @@
 //! Exports to `snapshot.db`, the place of the program's predecessor. A file that another program puts there,
 //! at any time, must not be lost.
 
+use crate::registry_contract::faulty::{Breaks, Faulty};
 use agent_aws::s3::S3Store;
 use agent_ports::{
-    chunk_source::{ChunkSource, SizeAndDigest},
     local_file::LocalFile,
-    object_store::{
-        ListedObject, Object, ObjectStore, ObjectTail, ObjectVersion, PutOutcome, StoreError,
-    },
+    object_store::{ObjectStore, PutOutcome, StoreError},
 };
 use agent_runtime::driver::snapshot::export::ExportTarget;
-use async_trait::async_trait;
 use protocol::wire::Keys;
-use std::{
-    path::Path,
-    sync::atomic::{AtomicU32, Ordering},
-};
+use std::path::Path;
 
 const UID: &str = "uid";
-
-/// A bucket in which another program writes to `snapshot.db` right before an export copies to it, this number
-/// of times.
-struct ContestedBucket<'a> {
-    inner: &'a S3Store,
-    times: AtomicU32,
-}
-
-impl ContestedBucket<'_> {
-    async fn put_foreign(&self, key: &str) {
-        let left = |left: u32| left.checked_sub(1);
-        let left = self.times.fetch_update(Ordering::SeqCst, Ordering::SeqCst, left);
-        let Ok(left) = left else { return };
-        self.inner.delete(key).await.expect("it is deleted");
-        put(self.inner, key, &format!("foreign {left}")).await;
-    }
-}
-
-#[async_trait]
-impl ObjectStore for ContestedBucket<'_> {
-    async fn get(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError> {
-        self.inner.get(key, most).await
-    }
-    async fn put_if_absent(&self, key: &str, bytes: Vec<u8>) -> Result<PutOutcome, StoreError> {
-        self.inner.put_if_absent(key, bytes).await
-    }
-    async fn put_if_match(
-        &self,
-        key: &str,
-        bytes: Vec<u8>,
-        etag: &str,
-    ) -> Result<PutOutcome, StoreError> {
-        self.inner.put_if_match(key, bytes, etag).await
-    }
-    async fn upload(
-        &self,
-        key: &str,
-        pieces: &mut dyn ChunkSource,
-    ) -> Result<SizeAndDigest, StoreError> {
-        self.inner.upload(key, pieces).await
-    }
-    async fn copy(
-        &self,
-        from: &ObjectVersion,
-        to: &str,
-        over: Option<&str>,
-    ) -> Result<PutOutcome, StoreError> {
-        if to.ends_with("/snapshot.db") {
-            self.put_foreign(to).await;
-        }
-        self.inner.copy(from, to, over).await
-    }
-    async fn download(&self, key: &str, file: &Path) -> Result<Option<SizeAndDigest>, StoreError> {
-        self.inner.download(key, file).await
-    }
-    async fn tail(&self, key: &str, most: u64) -> Result<Option<ObjectTail>, StoreError> {
-        self.inner.tail(key, most).await
-    }
-    async fn delete(&self, key: &str) -> Result<(), StoreError> {
-        self.inner.delete(key).await
-    }
-    async fn list_stored(&self, prefix: &str) -> Result<Vec<ListedObject>, StoreError> {
-        self.inner.list_stored(prefix).await
-    }
-    async fn list(&self, prefix: &str) -> Result<Vec<String>, StoreError> {
-        self.inner.list(prefix).await
-    }
-}
 
 async fn put(store: &S3Store, key: &str, text: &str) {
     let put = store.put_if_absent(key, text.as_bytes().to_vec()).await;
@@ -149,7 +75,7 @@ pub(crate) async fn files_that_appear_during_an_export_are_kept(store: &S3Store,
         (0, "one", &["foreign 1", "foreign 2"]),
         (3, "foreign 1", &["foreign 1", "foreign 2", "foreign 3"]),
     ] {
-        let contested = ContestedBucket { inner: store, times: AtomicU32::new(times) };
+        let contested = Faulty::new(store, Breaks::Exports(times));
         let target = ExportTarget { store: &contested, prefix, uid: UID };
         let renewed = target.renew("one", false).await;
         match at {

@@ -79,17 +79,16 @@ impl Embedded {
     }
 }
 
-fn loopback() -> SocketAddr {
+pub(crate) fn loopback() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, 0).into()
 }
 
-async fn client(url: &str, secret: &str) -> AwsClients {
+pub(crate) async fn client(url: &str, secret: &str) -> AwsClients {
     let settings = AwsOverrides {
         region: Some("us-east-1".into()),
         s3_endpoint: Some(url.to_owned()),
-        dynamodb_endpoint: None,
+        dynamodb_endpoint: Some(url.to_owned()),
         credentials: Some(("contract".into(), secret.to_owned())),
-        transport: None,
         ..AwsOverrides::default()
     };
     clients(&settings).await.expect("a region is set")

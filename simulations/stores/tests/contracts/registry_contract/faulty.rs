@@ -44,11 +44,13 @@ pub(crate) struct Faulty<T> {
     breaks: Breaks,
     pub(crate) pause: Arc<Pause>,
     racers: Barrier,
+    exports: AtomicI64,
 }
 
 impl<T: Clone> Faulty<T> {
     pub(crate) fn new(inner: &T, breaks: Breaks) -> Self {
-        Self { inner: inner.clone(), breaks, pause: Arc::default(), racers: Barrier::new(8) }
+        let (racers, exports) = (Barrier::new(8), AtomicI64::new(0));
+        Self { inner: inner.clone(), breaks, pause: Arc::default(), racers, exports }
     }
 }
 
@@ -65,6 +67,8 @@ pub(crate) enum Breaks {
     Answer,
     Guards,
     Checks,
+    /// Another program writes `snapshot.db` right before an export copies to it, this number of times.
+    Exports(i64),
 }
 
 #[async_trait]
@@ -125,6 +129,13 @@ impl ObjectStore for Faulty<S3Store> {
         to: &str,
         over: Option<&str>,
     ) -> Result<PutOutcome, StoreError> {
+        if let Breaks::Exports(times) = self.breaks
+            && to.ends_with("/snapshot.db")
+            && let left @ 1.. = times - self.exports.fetch_add(1, Ordering::Relaxed)
+        {
+            self.inner.delete(to).await?;
+            self.inner.put_if_absent(to, format!("foreign {left}").into_bytes()).await?;
+        }
         self.inner.copy(from, to, over).await
     }
     async fn download(&self, key: &str, file: &Path) -> Result<Option<SizeAndDigest>, StoreError> {

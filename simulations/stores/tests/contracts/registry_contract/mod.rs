@@ -3,16 +3,13 @@
 //! walkthroughs use.
 
 mod memory;
-mod faulty;
+pub(crate) mod faulty;
 mod probe;
 mod in_bucket;
 mod moves;
 
-use agent_aws::{
-    aws::{AwsClients, AwsOverrides, clients},
-    dynamodb::DynamoTable,
-    s3::S3Store,
-};
+use crate::object_store_contract::{client, loopback};
+use agent_aws::{dynamodb::DynamoTable, s3::S3Store};
 use agent_ports::{
     object_store::StoreError,
     registry::{Registry, RowWrite, TableRow},
@@ -29,36 +26,16 @@ use sim_stores::{
     object_server::{Credentials, ObjectServer},
     table_server::TableServer,
 };
-use std::{
-    net::{Ipv4Addr, SocketAddr},
-    sync::Arc,
-};
+use std::sync::Arc;
 use tokio::task::JoinSet;
 
 const RACERS: u64 = 32;
 const ROUNDS: u64 = 20;
 
-fn loopback() -> SocketAddr {
-    (Ipv4Addr::LOCALHOST, 0).into()
-}
-
-async fn client(s3: &str, dynamodb: &str) -> AwsClients {
-    let settings = AwsOverrides {
-        region: Some("us-east-1".into()),
-        s3_endpoint: Some(s3.to_owned()),
-        dynamodb_endpoint: Some(dynamodb.to_owned()),
-        credentials: Some(("contract".into(), "secret".into())),
-        transport: None,
-        ..AwsOverrides::default()
-    };
-    clients(&settings).await.expect("a region is set")
-}
-
 /// A server with a table in memory.
 async fn table() -> (TableServer, DynamoTable) {
     let server = TableServer::start(loopback(), None).await.expect("a server");
-    let table =
-        DynamoTable::new(client("http://127.0.0.1:9", &server.url()).await.dynamodb, "locks");
+    let table = DynamoTable::new(client(&server.url(), "secret").await.dynamodb, "locks");
     table.create_table().await.expect("a table");
     (server, table)
 }
@@ -69,7 +46,7 @@ async fn bucket() -> (ObjectServer, S3Store) {
     let server = ObjectServer::start(loopback(), &credentials, Files::in_memory());
     let server = server.await.expect("a server");
     server.create_bucket("bucket");
-    let store = S3Store::new(client(&server.url(), "http://127.0.0.1:9").await.s3, "bucket");
+    let store = S3Store::new(client(&server.url(), "secret").await.s3, "bucket");
     (server, store)
 }
 
@@ -112,7 +89,7 @@ async fn row(table: &dyn Registry, uid: &str, row: &str) -> Option<Map<String, V
 #[tokio::test]
 async fn foreign_rows_do_no_harm() {
     let (server, table) = table().await;
-    let dynamodb = client("http://127.0.0.1:9", &server.url()).await.dynamodb;
+    let dynamodb = client(&server.url(), "secret").await.dynamodb;
     let put = async |row: &str, bytes: usize| {
         let text = |text: &str| AttributeValue::S(text.to_owned());
         let call = dynamodb.put_item().table_name("locks");
@@ -393,7 +370,7 @@ async fn reads_return_all_pages() {
 async fn table_is_created_once_and_kept() {
     let dir = tempfile::tempdir().expect("a scratch directory");
     let server = TableServer::start(loopback(), Some(dir.path())).await.expect("a server");
-    let dynamodb = client("http://127.0.0.1:9", &server.url()).await.dynamodb;
+    let dynamodb = client(&server.url(), "secret").await.dynamodb;
     let table = DynamoTable::new(dynamodb.clone(), "locks");
     let missing = table.read("c").await.expect_err("no table yet");
     assert!(
@@ -430,7 +407,7 @@ async fn table_is_created_once_and_kept() {
     }
     server.stop().await.expect("a clean stop");
     let again = TableServer::start(loopback(), Some(dir.path())).await.expect("a server");
-    let dynamodb = client("http://127.0.0.1:9", &again.url()).await.dynamodb;
+    let dynamodb = client(&again.url(), "secret").await.dynamodb;
     let table = DynamoTable::new(dynamodb, "locks");
     assert_eq!(row(&table, "c", "ctrl").await.expect("kept")["op_id"], "op-1");
     again.stop().await.expect("a clean stop");
