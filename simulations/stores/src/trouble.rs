@@ -72,5 +72,5 @@ pub fn block_until(
 }
 
 fn in_vain(what: &str, bound: Duration) -> Trouble {
-    Trouble(format!("waited {} s in vain until {what}", bound.as_secs()))
+    Trouble(format!("timed out after {} s waiting until {what}", bound.as_secs()))
 }

@@ -10,7 +10,7 @@
 
 use super::{
     PREFIX,
-    bucket_reader::{ReadOnlyBucket, list_keys, read_object},
+    bucket_reader::{copy_of, list_keys, read_object},
     host::node_config,
     world::{Shared, World},
 };
@@ -157,7 +157,7 @@ impl BucketView<'_> {
         allowed: BTreeSet<String>,
     ) -> Result<(), String> {
         let mut ports = world.ports.clone().ok_or("no agent was started")?;
-        ports.store = Arc::new(ReadOnlyBucket { objects: Arc::clone(self.objects), allowed });
+        ports.store = Arc::new(copy_of(self.objects, allowed));
         ports.clock = Arc::new(StandingClock); // a host's clock needs the world, which is locked
         let alone = tokio::runtime::Builder::new_current_thread().enable_time().build();
         let alone = alone.map_err(|error| error.to_string())?;

@@ -228,7 +228,7 @@ impl AgentCluster<'_> {
         let end = self.now + timeout;
         while !done(self) {
             if self.now >= end {
-                return Err(format!("L1: waited {timeout} ms in vain until {what}"));
+                return Err(format!("L1: timed out after {timeout} ms waiting until {what}"));
             }
             self.step()?;
         }

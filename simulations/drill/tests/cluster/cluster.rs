@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 pub(crate) fn etcd_dir() -> PathBuf {
     let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/etcd/bin");
-    std::env::var_os("REQUORUM_ETCD_DIR").map_or(fetched, PathBuf::from)
+    let dir = std::env::var_os("REQUORUM_ETCD_DIR").map_or(fetched, PathBuf::from);
+    assert!(dir.join("etcd").exists(), "{} has no etcd: run `make tools`", dir.display());
+    dir
 }
 
 /// The built `requorum`.

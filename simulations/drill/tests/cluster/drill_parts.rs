@@ -3,6 +3,7 @@
 //! A shell script that only starts etcd takes the place of the agent. Needs etcd in `REQUORUM_ETCD_DIR`
 //! (default `target/tools/etcd/bin`).
 
+use crate::cluster::etcd_dir;
 use serde_json::json;
 use sim_drill::{
     client_url::ClientUrl,
@@ -19,7 +20,7 @@ use std::{
     fs,
     net::{Ipv4Addr, TcpListener},
     os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
+    path::PathBuf,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -35,17 +36,6 @@ const STAND_IN: &str = "#!/bin/sh\nsetsid \"$REQUORUM_ETCD_DIR/etcd\" &\nexec sl
 struct Machines {
     hosts: Vec<Host>,
     dir: tempfile::TempDir,
-}
-
-fn etcd_dir() -> PathBuf {
-    let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/etcd/bin");
-    let dir = std::env::var_os("REQUORUM_ETCD_DIR").map_or(fetched, PathBuf::from);
-    assert!(
-        dir.join("etcd").exists(),
-        "{} has no etcd: set REQUORUM_ETCD_DIR to the directory of etcd 3.5.13 or later",
-        dir.display()
-    );
-    dir
 }
 
 /// Loopback addresses for one test. They depend on the process id and the test's number.
@@ -290,7 +280,7 @@ async fn serve(listener: UnixListener, document: Arc<Mutex<serde_json::Value>>) 
 #[tokio::test]
 async fn timeout_names_what_was_waited_for() {
     let waited: Result<(), Trouble> = until("pigs fly", Duration::ZERO, async || Ok(None)).await;
-    assert_eq!(waited, Err(Trouble("waited 0 s in vain until pigs fly".into())));
+    assert_eq!(waited, Err(Trouble("timed out after 0 s waiting until pigs fly".into())));
 }
 
 #[test]

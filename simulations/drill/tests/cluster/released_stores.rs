@@ -109,11 +109,7 @@ async fn unpacked(archive: &Archive) -> Cluster {
 }
 
 fn hosts(dir: &Path, stores: &Stores) -> Vec<Host> {
-    let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
-    let named = std::env::var_os("REQUORUM_ETCD_DIR").map(PathBuf::from);
-    let etcd_dir = named.unwrap_or_else(|| target.join("tools/etcd/bin"));
-    let test = std::env::current_exe().expect("this test");
-    let binary = test.ancestors().nth(2).expect("target/debug/deps").join("requorum");
+    let (etcd_dir, binary) = (crate::cluster::etcd_dir(), crate::cluster::program());
     let list = |port: u16| {
         let pairs =
             (1..).zip(NAMES).map(|(ip, name)| format!("{name}=http://127.0.14.{ip}:{port}"));

@@ -1,5 +1,5 @@
 //! A bucket in memory whose calls can be made to fail, and a lock table that refuses all calls. The tests of
-//! `agent-host` include this file too.
+//! `agent-host` and `async_agent` include this file too.
 
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},

@@ -5,6 +5,7 @@
 
 mod servers;
 
+use crate::cluster::{etcd_dir, program};
 use serde_json::{Value, json};
 use servers::{CONTAINER_TOKEN, CredentialServer, HOUR, SSO_TOKEN, WEB_TOKEN};
 use sim_drill::{
@@ -150,11 +151,6 @@ impl CredentialServers {
     }
 }
 
-fn program() -> PathBuf {
-    let test = std::env::current_exe().expect("this test");
-    test.ancestors().nth(2).expect("target/debug/deps/credentials").join("requorum")
-}
-
 /// Runs a command. Returns exit code, stdout and stderr.
 async fn run(env: &Env, args: &[&str]) -> (i32, String, String) {
     let mut command = tokio::process::Command::new(program());
@@ -280,14 +276,12 @@ async fn agent_renews_temporary_credentials() {
     let brief = Duration::from_secs(12); // the SDK renews credentials 5 to 10 s before they expire
     let metadata = CredentialServer::start(move |call| servers::metadata(call, brief)).await;
     let ip = free_ips(1).expect("a free address")[0];
-    let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/etcd/bin");
-    let tools = std::env::var_os("REQUORUM_ETCD_DIR").map_or(tools, PathBuf::from);
     let [at, on] = instance_metadata(&metadata);
     let own = [
         at,
         on,
         ("ETCD_INITIAL_CLUSTER", format!("etcd1=http://{ip}:2380")),
-        ("REQUORUM_ETCD_DIR", tools.display().to_string()),
+        ("REQUORUM_ETCD_DIR", etcd_dir().display().to_string()),
         ("REQUORUM_TIMERS", "quick".into()),
     ];
     let env = stores.env("agent", &own);
