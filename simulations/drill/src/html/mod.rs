@@ -111,7 +111,7 @@ fn write_times(out: &mut String, report: &Report) -> fmt::Result {
     if times.iter().all(Option::is_none) {
         return Ok(());
     }
-    let goal = if report.has_goals { "<th class=\"number\">goal<th>" } else { "" };
+    let goal = if report.has_goals { "<th class=\"number\">expected<th>" } else { "" };
     writeln!(
         out,
         "<h3>Times</h3>\n<table>\n<tr><th>from the last failure until<th class=\"number\">took{goal}"
@@ -119,8 +119,8 @@ fn write_times(out: &mut String, report: &Report) -> fmt::Result {
     for ((milestone, time), goal) in MILESTONES.into_iter().zip(times).zip(report.goals()) {
         write!(out, "<tr><td>{milestone}<td class=\"number\">{}", seconds(time))?;
         if report.has_goals {
-            let is_met = time.is_some_and(|time| time <= goal);
-            let (class, word) = if is_met { ("passed", "met") } else { ("failed", "missed") };
+            let is_in_time = time.is_some_and(|time| time <= goal);
+            let (class, word) = if is_in_time { ("passed", "in time") } else { ("failed", "late") };
             writeln!(
                 out,
                 "<td class=\"number\">{}<td class=\"{class}\">{word}",
@@ -129,9 +129,9 @@ fn write_times(out: &mut String, report: &Report) -> fmt::Result {
         }
     }
     let remark = if report.has_goals {
-        "A goal is the sum of the timers that must pass, and some seconds for the work. A busy machine may miss it; that fails no check."
+        "The expected time is the sum of the timers, plus a few seconds of work. A slower run does not fail the drill."
     } else {
-        "These times have no goals, because this drill is more than one plain loss of the quorum."
+        "No expected times are shown, because this drill is not a simple loss of quorum."
     };
     writeln!(out, "</table>\n<p class=\"faint\">{remark}</p>")
 }
@@ -196,7 +196,7 @@ mod tests {
             .push(RecordedLane { name: hostile.into(), states: vec![(0.0, hostile.into())] });
         let (one, two) = (page(std::slice::from_ref(&report)), page(&[report.clone(), report]));
         for wanted in
-            ["<svg", "class=\"lost\"", ">met", ">missed", "FAILED", "prefers-color-scheme"]
+            ["<svg", "class=\"lost\"", ">in time", ">late", "FAILED", "prefers-color-scheme"]
         {
             assert!(one.contains(wanted), "{wanted}: {one}");
         }
