@@ -41,7 +41,7 @@ drill-stores: build
 	.ci/drill-store versitygw --all
 	.ci/drill-store ceph --lock dynamodb snapshots:chain
 
-# Debian's Patroni and PostgreSQL go through a loss of etcd's quorum.
+# Runs Debian's Patroni and PostgreSQL through a loss of quorum.
 drill-patroni: build
 	.ci/tools-patroni
 	target/debug/drill --patroni target/tools/patroni patroni
@@ -75,7 +75,7 @@ test-tools:
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || target/tools/deploy/bin/python3 -B deploy/check
 
-# Here and below without MAKEFLAGS, which would make cargo look for the job server of a make that does not share it.
+# MAKEFLAGS is unset because cargo would look for a job server that make does not share.
 
 test-build:
 	env -u MAKEFLAGS cargo check --workspace --locked $(RELEASED)
@@ -103,10 +103,10 @@ test-hosts:
 	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
 
-# Seeds that no commit played before: a number from this one's id. What they find is replayed by the command they print.
+# Each commit tests new seeds, derived from its id. A failing seed prints the command that replays it.
 NEW_SEEDS = $$((0x$$(git rev-parse --short=12 HEAD 2>/dev/null || date +%s) % 1000000000000))
 
-# Our own crates as a release has them, without the hooks that the explorer needs in `protocol`.
+# Compiles the crates as in a release, without the explorer's hooks in `protocol`.
 RELEASED = --config profile.dev.package.protocol.debug-assertions=false \
 	--config profile.dev.package.sim-model.debug-assertions=false
 
@@ -121,30 +121,30 @@ prove: tools proof
 	target/proof/simulate --seeds 2000
 	target/proof/simulate --seeds 2000 --lock s3
 
-# Explorer and simulator, optimised, with everything that asserts.
+# Builds the explorer and the simulator, optimized and with assertions.
 proof:
 	cargo build --locked --profile proof -p sim-model --bins
 
-# The picture in README.md, from a real run.
+# Draws the picture in README.md from a real run.
 picture: build
 	target/debug/drill quorum-lost --report target/picture >/dev/null
 	cp target/picture/quorum-lost.svg docs/recovery.svg
 
-# What a snapshot costs, beside the stream alone; a release build, on a machine that does nothing else.
+# Compares the cost of a snapshot with etcd's raw stream. Run it on an idle machine.
 bench-snapshots: tools
 	cargo run --release --locked -p sim-bench --bin bench-snapshots
 
-# What agents ask of the stores, by the number of members, of other clusters and of old snapshots.
+# Counts store requests as members, other clusters and old snapshots increase.
 bench-growth: build
 	.ci/tools-released
 	target/debug/bench-growth
 
-# How long a restore takes, beside a scripted recovery; a release build, on a machine that does nothing else.
+# Compares the time of a restore with a scripted recovery. Run it on an idle machine.
 bench-recovery: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-recovery
 	target/release/bench-recovery $(if $(CASES),--cases $(CASES))
 
-# What agents cost while all is well; takes 70 minutes, nearly all of them idle.
+# Prices the requests of a healthy cluster. Takes 70 minutes, mostly idle.
 bench-cost: build
 	target/debug/bench-cost
 
@@ -170,9 +170,9 @@ install: tools
 	install -D target/release/requorum $(DESTDIR)$(PREFIX)/bin/requorum
 	ln -sf requorum $(DESTDIR)$(PREFIX)/bin/etcdadm
 
-# The units, for hosts where systemd runs etcd.
 UNITS = $(DESTDIR)/etc/systemd/system
 
+# Installs the units, for hosts where systemd runs etcd.
 install-systemd:
 	install -d $(UNITS) $(DESTDIR)/etc/tmpfiles.d $(DESTDIR)/etc/sysusers.d
 	install -m 644 deploy/systemd/*.service deploy/systemd/*.timer $(UNITS)/
