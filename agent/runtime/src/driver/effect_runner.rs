@@ -1,6 +1,6 @@
 //! Performs single effects as an agent does, but without its loop and coordinator.
 //!
-//! Benchmarks use it (`simulations/src/bench`), so that they measure the code that agents run. One runner
+//! Benchmarks use it (`simulations/bench`), so that they measure the code that agents run. One runner
 //! keeps state between effects as an agent does: the open chain of snapshots, for example.
 
 use super::perform::{EffectContext, perform};

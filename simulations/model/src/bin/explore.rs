@@ -1,4 +1,4 @@
-//! Runs the explorer (`simulations/src/explore`), which tries every order of events on the real
+//! Runs the explorer, which tries every order of events on the real
 //! coordinator.
 //!
 //! It needs functions of the coordinator that exist only with debug assertions. So a release build prints
