@@ -47,3 +47,4 @@ pub mod skew;
 pub mod adopting;
 pub mod coordinator;
 pub mod wire;
+pub mod example;

@@ -401,32 +401,14 @@ const fn counts_in(phase: Phase, health: Health) -> bool {
 mod tests {
     use super::*;
     use crate::{
-        cluster::{Instance, Member, MemberId},
+        cluster::{Member, MemberId},
         vote::Vote,
     };
 
     const TIMERS: Timers = Timers::PRODUCTION;
 
     fn vote(seat_id: u8, seq: u64, health: Health) -> Arc<Vote> {
-        Arc::new(Vote {
-            seat_id: SeatId(seat_id),
-            instance: Instance("i".into()),
-            nonce: Nonce("n".into()),
-            seq,
-            inc: 1,
-            health,
-            quarantined: false,
-            revision: 0,
-            manifest: None,
-            doubt: None,
-            conflict: None,
-            full: None,
-            etcd_error: None,
-            follows_lock: true,
-            learner_applied: None,
-            calm: None,
-            versions: crate::version::InstalledVersions::default(),
-        })
+        Arc::new(Vote { seq, ..crate::example::vote(SeatId(seat_id), health) })
     }
 
     #[test]

@@ -159,33 +159,11 @@ pub fn doubtful_alternatives<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::{ClusterId, Digest, SeatId};
+
     use alloc::{string::ToString, vec};
 
     fn at(revision: u64, live_keys: Option<u64>) -> Manifest {
-        Manifest {
-            uid: "u".to_string(),
-            inc: 1,
-            data: "d".to_string(),
-            sha256: Digest::of(&revision.to_be_bytes()),
-            size: 1,
-            revision,
-            live_keys,
-            unleased_keys: None,
-            check: None,
-            applied: 0,
-            term: 1,
-            cluster_id: ClusterId(1),
-            taken_by: SeatId(0),
-            member: None,
-            etcd_version: "3.5.30".to_string(),
-            reason: SnapshotTrigger::Timer,
-            needs: Vec::new(),
-            compact: None,
-            doubt: None,
-            taken: None,
-            min_etcd: None,
-        }
+        Manifest { live_keys, applied: 0, ..crate::example::manifest(revision) }
     }
 
     fn adoption_of(of: &Manifest) -> Adoption {

@@ -264,10 +264,7 @@ fn bump(revision: u64, highest_seen: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        cluster::{ClusterId, Digest, SeatId},
-        observation::LogTerms,
-    };
+    use crate::{cluster::Digest, observation::LogTerms};
 
     #[test]
     fn the_bump_exceeds_the_highest_revision_seen() {
@@ -293,27 +290,9 @@ mod tests {
     /// A snapshot that ends with this entry.
     fn ending(term: u64, index: u64) -> Manifest {
         Manifest {
-            uid: "uid".into(),
-            inc: 1,
-            data: "data".into(),
             sha256: Digest::of(&[term.to_be_bytes(), index.to_be_bytes()].concat()),
-            size: 1,
-            revision: index,
-            live_keys: None,
-            unleased_keys: None,
-            check: None,
-            applied: index,
             term,
-            cluster_id: ClusterId(1),
-            taken_by: SeatId(0),
-            member: None,
-            etcd_version: "3.5.30".into(),
-            reason: SnapshotTrigger::Timer,
-            needs: Vec::new(),
-            compact: None,
-            doubt: None,
-            taken: None,
-            min_etcd: None,
+            ..crate::example::manifest(index)
         }
     }
 
@@ -324,7 +303,7 @@ mod tests {
     }
 
     fn opened() -> ClusterRecord {
-        ClusterRecord { inc: 1, opened: true, ..ClusterRecord::new("uid".into(), Vec::new()) }
+        ClusterRecord { inc: 1, opened: true, ..ClusterRecord::new("u".into(), Vec::new()) }
     }
 
     #[test]

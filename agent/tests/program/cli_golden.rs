@@ -12,7 +12,7 @@ use agent::{
     render::{self, Colours},
 };
 use protocol::{
-    cluster::{ClusterId, MemberId},
+    cluster::MemberId,
     observation::{Alarm, AlarmKind, ProbeResult},
 };
 use serde_json::Value;
@@ -134,7 +134,7 @@ fn a_check_without_any_member_reports_no_proof_of_a_quorum() {
     golden("check.txt", &(run(&["check"], &env) + &run(&["check", "-o", "json"], &env)));
 }
 
-/// `simulations/tests/doctor.rs` tests the results on a healthy machine.
+/// `simulations/drill/tests/cluster/doctor.rs` tests the results on a healthy machine.
 #[test]
 fn doctor_without_settings_reports_that_it_checked_nothing() {
     let env = [("REQUORUM_TABEL", "x")];
@@ -205,19 +205,12 @@ fn a_lost_quorum_is_shown_in_words_with_or_without_colours() {
 fn a_check_shows_each_member() {
     let answer = |leads: bool, alarms: Vec<Alarm>| {
         ProbeResult::Status(protocol::observation::EtcdStatus {
-            cluster_id: ClusterId(1),
-            member_id: MemberId(2),
             leader: leads.then_some(MemberId(2)),
             term: 4,
             applied: 99,
-            revision: 4_193_112,
-            linearizable: true,
-            learner: false,
             alarms,
             size: 4096,
-            quota: None,
-            version: "3.5.30".into(),
-            check: None,
+            ..protocol::example::status(MemberId(2), 4_193_112)
         })
     };
     let refused = ProbeResult::Refused { why: "user name is empty".into(), quorum: None };

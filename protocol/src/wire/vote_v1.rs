@@ -123,23 +123,10 @@ mod tests {
     fn a_vote_with_long_texts_can_be_read() {
         let long = "\u{0}é".repeat(100_000); // each pair takes 8 bytes in JSON
         let vote = Vote {
-            seat_id: SeatId(0),
-            instance: Instance("i".into()),
-            nonce: Nonce("n".into()),
-            seq: 1,
-            inc: 1,
-            health: Health::Stopped,
-            quarantined: false,
-            revision: 0,
-            manifest: None,
-            doubt: None,
             conflict: Some(long.clone()),
             full: Some(long.clone()),
-            versions: InstalledVersions::default(),
             etcd_error: Some(long.clone()),
-            follows_lock: true,
-            learner_applied: None,
-            calm: None,
+            ..crate::example::vote(SeatId(0), Health::Stopped)
         };
         let read = parse_vote(&encode_vote(&vote)).expect("others read it");
         assert!(read.conflict.is_some_and(|text| long.starts_with(&text) && text.len() > 1000));

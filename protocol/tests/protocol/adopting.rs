@@ -2,7 +2,7 @@
 
 use protocol::{
     adopting,
-    cluster::{ClusterId, Digest, SeatId},
+    cluster::ClusterId,
     limits::{MANIFESTS_READ, MANIFESTS_SOUND},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::{Adoption, ClusterRecord, ObjectRef, RestoreSource},
@@ -10,29 +10,7 @@ use protocol::{
 };
 
 fn snapshot(revision: u64, doubt: Option<Doubt>) -> Manifest {
-    Manifest {
-        uid: "u".to_owned(),
-        inc: 1,
-        data: format!("inc/1/data/{revision}.db"),
-        sha256: Digest::of(&revision.to_be_bytes()),
-        size: 1,
-        revision,
-        live_keys: None,
-        unleased_keys: None,
-        check: None,
-        applied: revision,
-        term: 1,
-        cluster_id: ClusterId(1),
-        taken_by: SeatId(0),
-        member: None,
-        etcd_version: "3.5.30".to_owned(),
-        reason: SnapshotTrigger::Timer,
-        needs: Vec::new(),
-        compact: None,
-        doubt,
-        taken: None,
-        min_etcd: None,
-    }
+    Manifest { doubt, ..protocol::example::manifest(revision) }
 }
 
 fn source_of(manifest: &Manifest) -> RestoreSource {

@@ -4,13 +4,14 @@
 #![cfg(debug_assertions)] // `coordinator::model` exists only with debug assertions
 
 use protocol::{
-    cluster::{ClusterId, Instance, Member, MemberId, Nonce, Seat, SeatId},
+    cluster::{ClusterId, Instance, Member, MemberId, Nonce, SeatId},
     coordinator::{
         Coordinator, Policy, RequestedEffect,
         model::{HASTY, TurnInput},
     },
     effect::{Effect, Lane, TableEffect},
     event::{Event, Failure, FailureKind, Outcome},
+    example::seats,
     observation::{
         Identity, LogState, MemberData, MemberHost, NodeObservation, PersistentState, ProbeResult,
         Process,
@@ -25,16 +26,6 @@ use protocol::{
 
 const CLUSTER: ClusterId = ClusterId(7);
 
-fn seats() -> Vec<Seat> {
-    let seat = |(seat_id, name): (u8, &str)| Seat {
-        id: SeatId(seat_id),
-        name: name.to_owned(),
-        peer_url: format!("http://{name}:2380"),
-        client_url: format!("http://{name}:2379"),
-    };
-    [(0, "a"), (1, "b"), (2, "c")].map(seat).to_vec()
-}
-
 fn ran(member_id: u64) -> MemberHost {
     let (instance, fs) = (Instance("a1".into()), "fs-a1".into());
     MemberHost { inc: 1, instance, member_id: MemberId(member_id), plan: String::new(), fs }
@@ -42,7 +33,7 @@ fn ran(member_id: u64) -> MemberHost {
 
 /// The agent of seat a, before it has read anything.
 fn new_agent(bootstrap: bool) -> Coordinator {
-    let policy = Policy::new(HASTY, seats(), bootstrap);
+    let policy = Policy::new(HASTY, seats(&["a", "b", "c"]), bootstrap);
     let (instance, nonce) = (Instance("a1".into()), Nonce("a1-1".into()));
     let me = Identity { instance, nonce, name: "a".into(), boot_id: "b1".into(), location: None };
     Coordinator::new(policy, me)
@@ -145,7 +136,7 @@ fn a_learner_that_joined_with_the_listed_id_keeps_its_data() {
         members: members(&[1, 2]),
         op: Some(op),
         lease: Some(lease),
-        ..ClusterRecord::new("u".into(), seats())
+        ..ClusterRecord::new("u".into(), seats(&["a", "b", "c"]))
     };
     let mut core = agent();
     let runs = Process::Running { quarantined: false };
@@ -163,7 +154,7 @@ fn a_learner_that_joined_with_the_listed_id_keeps_its_data() {
 #[test]
 fn an_adopted_member_does_not_start_anew_when_its_disk_is_lost() {
     let mut core = agent();
-    let founding = ClusterRecord::new("u".into(), seats());
+    let founding = ClusterRecord::new("u".into(), seats(&["a", "b", "c"]));
     let runs = Process::Running { quarantined: false };
     let asked = turn(&mut core, records(founding.clone(), None), look(runs, None, Some(1)));
     assert_eq!(asked, ["adopted"]);

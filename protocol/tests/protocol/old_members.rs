@@ -1,7 +1,7 @@
 //! Checks to which state `restore --undo` goes back, and when there is nothing to undo.
 
 use protocol::{
-    cluster::{ClusterId, Digest, SeatId},
+    cluster::SeatId,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     old_members::{OLD_MEMBER, is_undo_useless, last_state, removal_time, was_restored},
     registry::{Adoption, ClusterRecord},
@@ -9,29 +9,7 @@ use protocol::{
 };
 
 fn snapshot(term: u64, revision: u64) -> Manifest {
-    Manifest {
-        uid: "u".to_owned(),
-        inc: 1,
-        data: format!("inc/1/data/{revision}.db"),
-        sha256: Digest::of(&revision.to_be_bytes()),
-        size: 1,
-        revision,
-        live_keys: None,
-        unleased_keys: None,
-        check: None,
-        applied: revision,
-        term,
-        cluster_id: ClusterId(1),
-        taken_by: SeatId(0),
-        member: None,
-        etcd_version: "3.5.30".to_owned(),
-        reason: SnapshotTrigger::Timer,
-        needs: Vec::new(),
-        compact: None,
-        doubt: None,
-        taken: None,
-        min_etcd: None,
-    }
+    Manifest { term, ..protocol::example::manifest(revision) }
 }
 
 fn adopted(manifest: Manifest) -> Manifest {

@@ -16,7 +16,6 @@ use protocol::{
         Saver, SeatRecord, Stage, StartReport, WaitingFor,
     },
     time::Span,
-    version::InstalledVersions,
     vote::{Health, Vote},
     wire::ClusterFile,
 };
@@ -78,46 +77,26 @@ pub(crate) fn cluster() -> ClusterFile {
 /// A vote with all fields.
 pub(crate) fn full_vote() -> Vote {
     Vote {
-        seat_id: SeatId(8),
         instance: Instance(text("i-0abc \"quoted\" \u{1f980}")),
         nonce: Nonce(text("n1")),
         seq: LARGE,
         inc: 2,
-        health: Health::NoQuorum,
         quarantined: true,
         revision: 4_242,
         manifest: Some(text("inc/1/snap/x.json")),
         doubt: Some(Doubt::Differs),
-        conflict: None,
-        full: None,
-        etcd_error: None,
         follows_lock: false,
-        learner_applied: None,
-        calm: None,
-        versions: InstalledVersions::default(),
+        ..protocol::example::vote(SeatId(8), Health::NoQuorum)
     }
 }
 
 /// A vote with as few fields as possible.
 pub(crate) fn minimal_vote() -> Vote {
     Vote {
-        seat_id: SeatId(0),
-        instance: Instance(text("i")),
-        nonce: Nonce(text("n")),
         seq: 0,
         inc: 0,
-        health: Health::Unknown,
-        quarantined: false,
-        revision: 0,
-        manifest: None,
-        doubt: None,
-        conflict: None,
-        full: None,
-        etcd_error: None,
         follows_lock: false,
-        learner_applied: None,
-        calm: None,
-        versions: InstalledVersions::default(),
+        ..protocol::example::vote(SeatId(0), Health::Unknown)
     }
 }
 

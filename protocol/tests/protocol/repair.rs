@@ -4,6 +4,7 @@
 use protocol::{
     cluster::{ClusterId, Instance, Member, MemberId, Nonce, Seat, SeatId},
     effect::ListedMember,
+    example::seats,
     observation::{AttemptId, MemberHost, PersistentState, TableState},
     plan::Plan,
     reason::ReasonCode,
@@ -17,16 +18,6 @@ use protocol::{
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
-fn seats() -> Vec<Seat> {
-    let seat = |(seat_id, name): (u8, &&str)| Seat {
-        id: SeatId(seat_id),
-        name: (*name).to_owned(),
-        peer_url: format!("http://{name}:2380"),
-        client_url: format!("http://{name}:2379"),
-    };
-    (0..).zip(&NAMES).map(seat).collect()
-}
-
 fn plan(inc: u64) -> (ObjectRef, Plan) {
     let source = RestoreSource { revision: 7, live_keys: None, ..RestoreSource::empty() };
     let plan = Plan {
@@ -35,7 +26,7 @@ fn plan(inc: u64) -> (ObjectRef, Plan) {
         attempt: inc + 1,
         epoch: 4,
         token: format!("u-{inc}-x"),
-        seats: seats(),
+        seats: seats(&NAMES),
         source,
         fallbacks: Vec::new(),
         loss: 0,
@@ -64,7 +55,7 @@ fn table(stated_inc: [u64; 3]) -> Records {
         inc: 1,
         phase: Phase::Idle,
         opened: true,
-        ..ClusterRecord::new("u".into(), seats())
+        ..ClusterRecord::new("u".into(), seats(&NAMES))
     };
     let seats = (0..).zip(stated_inc).map(|(seat_id, inc)| restated(seat_id, inc)).collect();
     Records { ctrl: Some(ctrl), seats, ..Records::default() }
@@ -88,7 +79,7 @@ fn listed(inc: u64) -> (ClusterId, Vec<ListedMember>) {
         learner: false,
         started: true,
     };
-    (plan.cluster_id(), seats().into_iter().zip(plan.members()).map(member).collect())
+    (plan.cluster_id(), seats(&NAMES).into_iter().zip(plan.members()).map(member).collect())
 }
 
 fn repair(

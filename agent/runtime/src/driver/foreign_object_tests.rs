@@ -7,37 +7,18 @@ use crate::driver::{
     snapshot::SnapshotStore,
 };
 use protocol::{
-    cluster::{Digest, Instance, Nonce, SeatId},
+    cluster::{Digest, SeatId},
     effect::SaveRequest,
     event::Outcome,
     limits::{MANIFEST_BYTES, MANIFESTS_READ, MANIFESTS_USELESS, SLOTS_MAX, VOTE_BYTES},
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    version::InstalledVersions,
     vote::{Health, Vote},
     wire::{Keys, encode_manifest, encode_vote, parse_manifest, parse_vote},
 };
 use std::sync::Arc;
 
 fn vote(seat_id: u8) -> Vote {
-    Vote {
-        seat_id: SeatId(seat_id),
-        instance: Instance("i".into()),
-        nonce: Nonce("n".into()),
-        seq: 1,
-        inc: 1,
-        health: Health::NoQuorum,
-        quarantined: false,
-        revision: 9,
-        manifest: None,
-        doubt: None,
-        conflict: None,
-        full: None,
-        etcd_error: None,
-        follows_lock: true,
-        learner_applied: None,
-        calm: None,
-        versions: InstalledVersions::default(),
-    }
+    Vote { revision: 9, ..protocol::example::vote(SeatId(seat_id), Health::NoQuorum) }
 }
 
 fn vote_key(seat_id: u8) -> String {

@@ -7,7 +7,7 @@ use crate::driver::{
     snapshot::SnapshotStore,
 };
 use protocol::{
-    cluster::{ClusterId, Digest, SeatId},
+    cluster::{ClusterId, SeatId},
     effect::SaveRequest,
     event::{FailureKind, Outcome},
     limits::HASHED_ALWAYS,
@@ -181,26 +181,12 @@ pub(super) fn put(
 ) -> Manifest {
     let manifest = Manifest {
         uid: UID.into(),
-        inc: 1,
         data: Keys::data(1, &format!("{revision}")),
-        sha256: Digest::of(&revision.to_be_bytes()),
-        size: 1,
-        revision,
         live_keys: Some(live_keys),
-        unleased_keys: None,
-        check: None,
-        applied: revision,
-        term: 1,
         cluster_id: ClusterId(7),
         taken_by: SeatId(1),
-        member: None,
-        etcd_version: "3.5.30".into(),
-        reason: SnapshotTrigger::Timer,
-        needs: Vec::new(),
-        compact: None,
         doubt,
-        taken: None,
-        min_etcd: None,
+        ..protocol::example::manifest(revision)
     };
     fakes.put(Keys::new("p", UID).under(&manifest.key()), encode_manifest(&manifest));
     manifest

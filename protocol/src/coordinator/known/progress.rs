@@ -58,24 +58,9 @@ impl Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::ClusterId;
 
     fn status(member: u64, applied: u64) -> EtcdStatus {
-        EtcdStatus {
-            cluster_id: ClusterId(1),
-            member_id: MemberId(member),
-            leader: None,
-            term: 2,
-            applied,
-            revision: 1,
-            linearizable: true,
-            learner: false,
-            alarms: alloc::vec::Vec::new(),
-            size: 0,
-            quota: None,
-            version: "3.5.30".into(),
-            check: None,
-        }
+        EtcdStatus { leader: None, term: 2, applied, ..crate::example::status(MemberId(member), 1) }
     }
 
     #[test]

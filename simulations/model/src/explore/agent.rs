@@ -276,23 +276,14 @@ impl TurnState<'_> {
             inc: member.inc,
             data: format!("inc/{}/data/{text}.db", member.inc),
             sha256: Digest::of(text.as_bytes()),
-            size: 1,
-            revision,
             live_keys: Some(u64::from(content)),
-            unleased_keys: None,
-            check: None,
             applied,
             term,
             cluster_id: member.cluster,
             taken_by: protocol::cluster::SeatId(self.machine.seat as u8),
-            member: None,
-            etcd_version: "3.5.30".to_owned(),
             reason,
-            needs: Vec::new(),
-            compact: None,
             doubt: (entries > member.commit).then_some(Doubt::Uncommitted),
-            taken: None,
-            min_etcd: None,
+            ..protocol::example::manifest(revision)
         };
         self.objects.put_content(manifest.sha256, content);
         let kept = self.bucket.entry(manifest.key()).or_insert_with(|| manifest.clone());

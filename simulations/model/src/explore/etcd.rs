@@ -88,18 +88,12 @@ impl Member {
         });
         EtcdStatus {
             cluster_id: self.cluster,
-            member_id: self.id,
             leader: self.voters.first().copied().filter(|_| has_quorum),
             term: TERM,
             applied: Self::entry_id(self.commit).index,
-            revision: self.revision + u64::from(self.commit),
             linearizable: has_quorum,
-            learner: false,
-            alarms: Vec::new(),
-            size: 0,
-            quota: None,
-            version: "3.5.30".to_owned(),
             check,
+            ..protocol::example::status(self.id, self.revision + u64::from(self.commit))
         }
     }
 }

@@ -12,7 +12,6 @@ use protocol::{
     cluster::{Instance, MemberId, SeatId, quorum},
     event::Command,
     registry::SeatRecord,
-    version::InstalledVersions,
     vote::{Health, Vote},
 };
 
@@ -81,23 +80,13 @@ impl World {
             let (seat_id, record) = records.seats.get(seat)?;
             let owner = record.owner.as_ref()?;
             Some(Vote {
-                seat_id: *seat_id,
                 instance: owner.instance.clone(),
                 nonce: owner.nonce.clone(),
                 seq: 0,
                 inc,
-                health,
                 quarantined: value % 2 == 1,
                 revision: 10,
-                manifest: None,
-                doubt: None,
-                conflict: None,
-                full: None,
-                etcd_error: None,
-                follows_lock: true,
-                learner_applied: None,
-                calm: None,
-                versions: InstalledVersions::default(),
+                ..protocol::example::vote(*seat_id, health)
             })
         };
         key.vote_bytes.iter().enumerate().filter_map(vote).collect()

@@ -16,7 +16,7 @@ use crate::explore::interning::{Interned, Memo};
 use protocol::{
     cluster::{self, Digest, Seat, SeatId, cluster_id, member_id},
     coordinator::{CloudTrust, Coordinator, Policy, model::PATIENT},
-    manifest::{Manifest, SnapshotTrigger},
+    manifest::Manifest,
     observation::{DataIncarnation, Identity, MemberHost, PersistentState},
     pace::AgentPace,
     registry::{
@@ -252,26 +252,12 @@ impl World {
         self.objects.put_content(sha256, 1);
         let manifest = Manifest {
             uid: UID.to_owned(),
-            inc: 1,
             data: "inc/1/data/first.db".to_owned(),
             sha256,
-            size: 1,
-            revision: 10,
             live_keys: Some(1),
-            unleased_keys: None,
-            check: None,
             applied: 1,
-            term: 1,
             cluster_id: cluster,
-            taken_by: SeatId(0),
-            member: None,
-            etcd_version: "3.5.30".to_owned(),
-            reason: SnapshotTrigger::Timer,
-            needs: Vec::new(),
-            compact: None,
-            doubt: None,
-            taken: None,
-            min_etcd: None,
+            ..protocol::example::manifest(10)
         };
         self.buckets.put(Manifests::from([(manifest.key(), manifest)]))
     }

@@ -4,14 +4,13 @@
 //! applies from its commit on. A snapshot has what the member has applied, which may be less than its log.
 
 pub use super::log::{Entry, Peer};
-
 use super::{log::Log, stores::Content, unavailable};
 use protocol::{
-    cluster::{ClusterId, Digest, MemberId, SeatId, cluster_id, member_id},
+    cluster::{ClusterId, Digest, MemberId, cluster_id, member_id},
     effect::EtcdEffect,
     event::Outcome,
     limits::LOG_TERMS_MAX,
-    manifest::{Doubt, Manifest, SnapshotTrigger},
+    manifest::{Doubt, Manifest},
     observation::{Alarm, ContentCheck, EtcdStatus, LogSummary, LogTerms},
     plan::Plan,
 };
@@ -100,22 +99,14 @@ impl MemberState {
             data: format!("inc/{inc}/data/{}.db", sha256.short()),
             sha256,
             size: 8 * keys,
-            revision,
             live_keys: Some(keys),
-            unleased_keys: None,
-            check: None,
             applied,
             term,
             cluster_id: self.cluster,
-            taken_by: SeatId(0),
             member: Some(self.id),
             etcd_version: VERSION.to_owned(),
-            reason: SnapshotTrigger::Timer,
-            needs: Vec::new(),
-            compact: None,
             doubt,
-            taken: None,
-            min_etcd: None,
+            ..protocol::example::manifest(revision)
         }
     }
 
@@ -156,18 +147,14 @@ impl MemberState {
     ) -> EtcdStatus {
         EtcdStatus {
             cluster_id: self.cluster,
-            member_id: self.id,
             leader,
             term: self.term,
             applied: self.commit as u64,
-            revision: self.revision(),
             linearizable,
             learner: !self.log.is_empty() && !self.has_voter(self.id),
-            alarms: Vec::new(),
-            size: 0,
-            quota: None,
             version: VERSION.to_owned(),
             check: check_at.and_then(|revision| self.check(revision)),
+            ..protocol::example::status(self.id, self.revision())
         }
     }
 

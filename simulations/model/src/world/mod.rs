@@ -13,21 +13,8 @@ pub mod log;
 pub mod machine;
 pub mod stores;
 
-use protocol::{
-    cluster::{Seat, SeatId},
-    event::{Failure, FailureKind, Outcome},
-};
-
-/// The seats of members with these names.
-pub fn seats(names: &[impl AsRef<str>]) -> Vec<Seat> {
-    let seat = |(seat_id, name): (usize, &str)| Seat {
-        id: SeatId(u8::try_from(seat_id).expect("at most nine seats")),
-        name: name.to_owned(),
-        peer_url: format!("http://{name}:2380"),
-        client_url: format!("http://{name}:2379"),
-    };
-    names.iter().map(AsRef::as_ref).enumerate().map(seat).collect()
-}
+use protocol::event::{Failure, FailureKind, Outcome};
+pub use protocol::example::seats;
 
 /// The result of a call that got no answer, or that was refused for now.
 pub fn unavailable(text: &str) -> Outcome {

@@ -201,18 +201,7 @@ impl Etcd for FakePorts {
         let revision = self.state().revision;
         ProbeResult::Status(EtcdStatus {
             cluster_id: ClusterId(7),
-            member_id: MemberId(1),
-            leader: Some(MemberId(1)),
-            term: 1,
-            applied: revision,
-            revision,
-            linearizable: true,
-            learner: false,
-            alarms: Vec::new(),
-            size: 0,
-            quota: None,
-            version: "3.5.30".into(),
-            check: None,
+            ..protocol::example::status(MemberId(1), revision)
         })
     }
 
