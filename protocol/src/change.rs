@@ -7,8 +7,6 @@
 
 mod seats;
 
-pub use seats::*;
-
 use crate::{
     cluster::{ClusterId, Member, SeatId},
     fence::{is_misread, seats_concerned},
@@ -23,6 +21,7 @@ use crate::{
     },
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
+pub use seats::*;
 
 /// The name of the write that [`acquire`] makes.
 pub(crate) const ACQUIRE: &str = "acquire";

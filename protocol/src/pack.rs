@@ -13,10 +13,9 @@
 
 mod blocks;
 
-pub use blocks::Blocks;
-
 use crate::{cluster::Digest, limits::CHAIN_MAX, registry::ObjectRef};
 use alloc::vec::Vec;
+pub use blocks::Blocks;
 use core::fmt;
 
 /// The bytes of a block: the size of a bbolt page on machines with memory pages of 4 KiB. If memory pages are

@@ -11,12 +11,6 @@ mod question;
 mod records;
 
 pub use crate::plan::{ObjectRef, RestoreSource};
-pub use adoption::Adoption;
-pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
-pub use predecessor::{Predecessor, Survivor};
-pub use question::{Proposal, Question};
-pub use records::{Records, Saver};
-
 use crate::{
     cluster::{ClusterId, Digest, Instance, Member, MemberId, Nonce, Seat, SeatId},
     observation::{
@@ -26,7 +20,12 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
 };
+pub use adoption::Adoption;
 use alloc::{boxed::Box, string::String, vec::Vec};
+pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
+pub use predecessor::{Predecessor, Survivor};
+pub use question::{Proposal, Question};
+pub use records::{Records, Saver};
 
 /// What the cluster is doing (`docs/protocol.md#phases`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -10,14 +10,13 @@
 
 mod unneeded;
 
-pub use unneeded::{DataObject, GARBAGE_AFTER, garbage};
-
 use crate::registry::{ClusterRecord, Phase};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     string::String,
     vec::Vec,
 };
+pub use unneeded::{DataObject, GARBAGE_AFTER, garbage};
 
 /// Seconds of an hour. Hours and days begin at fixed times. If they were counted back from the present, each
 /// run would keep other snapshots, and in the end none would be left.

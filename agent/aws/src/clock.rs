@@ -3,7 +3,6 @@
 
 use crate::aws::time::StoreTime;
 use agent_ports::clock::Clock;
-
 use protocol::time::Moment;
 
 /// The kernel's boot-time clock, and how far this machine's date differs from the stores'.

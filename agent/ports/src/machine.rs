@@ -6,9 +6,9 @@
 //! `.requorum/old`.
 
 use async_trait::async_trait;
-use protocol::event::{Failure, FailureKind};
 use protocol::{
     cluster::{Digest, SeatId},
+    event::{Failure, FailureKind},
     observation::{
         AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, TableState,
     },

@@ -4,9 +4,9 @@
 
 use crate::chunk_source::ChunkSource;
 use async_trait::async_trait;
-use protocol::event::{Failure, FailureKind};
 use protocol::{
     cluster::{ClusterId, Digest},
+    event::{Failure, FailureKind},
     observation::{ContentCheck, EntryId},
     plan::Plan,
     version::{EtcdVersion, MIN_ETCDUTL},

@@ -4,10 +4,10 @@
 //! The observer reads the lock table and the votes, and stores commands, but never acts on the cluster. It
 //! has to watch for a while before it answers, because a vote counts only once its number was seen to rise.
 
-use super::waking::wake_agents;
 use super::{
     Context,
     agent::{identity, node_config, policy},
+    waking::wake_agents,
 };
 use crate::{
     driver::{

@@ -15,7 +15,6 @@ use crate::{
     ports::{permits::StartPermits, service::ServiceError},
     render,
 };
-
 use protocol::{
     boot::{self, StartDecision, StoredCluster, gate, permitted, unless_outdated},
     effect::{Effect, TableEffect},

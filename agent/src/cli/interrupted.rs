@@ -3,9 +3,8 @@
 //! Dropping the verb's work removes its files and child processes. `main` waits until its uploads are
 //! aborted.
 
-pub use agent_host::process::hangup::hung_up;
-
 use crate::exit::{Code, Problem};
+pub use agent_host::process::hangup::hung_up;
 use std::future::Future;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -11,7 +11,6 @@ use crate::{
     driver::stopped_node::StoppedNode,
     exit::Problem,
 };
-
 use protocol::{
     boot::{StartDecision, StoredCluster, gate},
     observation::{MemberData, PersistentState},

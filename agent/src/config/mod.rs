@@ -26,28 +26,27 @@ mod spelling;
 mod operating;
 pub(crate) mod snapshots;
 
+use crate::exit::{Code, Problem, SettingError};
+use agent_host::etcd::flags::DISCOVERY;
 pub use agent_host::{env_file, systemd::unit::EtcdUnit};
 pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file};
 pub use at_start::SettingsAtStart;
+use choices::{limited, number};
+pub(crate) use identity::boot_id;
 pub use operating::{LISTEN, WebhookSettings};
 pub use owner::EtcdOwner;
+use protocol::{limits::SLOTS_MAX, url::MemberUrl};
 pub use settings::Settings;
 pub use shown::{SettingDocument, shown};
 pub use snapshots::SnapshotKeySettings;
+use sources::Flaw;
 pub use sources::{
     ENV_FILE, LOG, SourcedValue, SourcedValues, add_unit_settings, empty_yaml, environment,
     merge_settings, missing_variables, unit_to_ask,
 };
 pub(crate) use sources::{stored_values, unit_of};
-pub use variables::Environment;
-
-use crate::exit::{Code, Problem, SettingError};
-use agent_host::etcd::flags::DISCOVERY;
-use choices::{limited, number};
-pub(crate) use identity::boot_id;
-use protocol::{limits::SLOTS_MAX, url::MemberUrl};
-use sources::Flaw;
 use std::path::PathBuf;
+pub use variables::Environment;
 use variables::{FILE_VARIABLE, required, wrong};
 
 /// Reads the settings for a command with these flags, or for the gate. Errors name the file of `--env-file`.

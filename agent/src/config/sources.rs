@@ -15,10 +15,11 @@ use crate::{
     config::variables::{Environment, FILE_VARIABLE},
     exit::{Code, Problem},
 };
-use agent_host::{env_file::OWN_FILE, etcd::flags as etcd_flags, process::etcd_settings::variable};
 use agent_host::{
-    env_file::{self, Assignment, EnvFileError},
+    env_file::{self, Assignment, EnvFileError, OWN_FILE},
+    etcd::flags as etcd_flags,
     etcd_file,
+    process::etcd_settings::variable,
     systemd::unit::EtcdUnit,
 };
 use agent_ports::limits;

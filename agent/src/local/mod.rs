@@ -12,7 +12,6 @@ pub mod http;
 pub mod client;
 
 pub use crate::report::rehearsed;
-
 use agent_ports::limits::TEXT_MAX;
 use protocol::manifest::Manifest;
 use serde::{Deserialize, Serialize};

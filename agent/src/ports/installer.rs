@@ -2,9 +2,8 @@
 //!
 //! Only [`Installer::write`] changes anything. It removes no line, and starts or stops no unit.
 
-pub use agent_host::systemd::installer::{AddedLines, UnitPlan};
-
 use crate::config::{EtcdUnit, Settings};
+pub use agent_host::systemd::installer::{AddedLines, UnitPlan};
 use agent_ports::service::{NotOwned, ServiceError};
 use async_trait::async_trait;
 

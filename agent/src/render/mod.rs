@@ -12,13 +12,6 @@ mod status;
 mod tables;
 mod terminal;
 
-pub use cost::cost_text;
-pub use doctor::doctor_text;
-pub use metrics::metrics_text;
-pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
-pub use status::{explain_text, status_text};
-pub use terminal::Colours;
-
 use crate::{
     config::SettingDocument,
     exit::{Code, Problem},
@@ -34,12 +27,18 @@ use crate::{
     },
     report::{cost::CostDocument, history::HistoryDocument, progress::ProgressDocument},
 };
+pub use cost::cost_text;
+pub use doctor::doctor_text;
+pub use metrics::metrics_text;
+pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
+pub use status::{explain_text, status_text};
 use std::{
     fmt::{Display, Write as _},
     io::{self, Write as _},
     process,
 };
 use tables::{Align, or_dash, table};
+pub use terminal::Colours;
 
 /// The format of answers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]

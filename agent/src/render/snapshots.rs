@@ -1,14 +1,16 @@
 //! The output of `snapshot ls`, `inspect`, `prune` and `rehearse` as text.
 
 use super::tables::{Align, or_dash, table};
-use crate::local::{
-    rehearsed::RehearsalDocument,
-    snapshots::{
-        AdoptionDocument, ListedSnapshot, PruneDocument, SnapshotListDocument,
-        SnapshotPartsDocument,
+use crate::{
+    local::{
+        rehearsed::RehearsalDocument,
+        snapshots::{
+            AdoptionDocument, ListedSnapshot, PruneDocument, SnapshotListDocument,
+            SnapshotPartsDocument,
+        },
     },
+    report::units::{moment, size},
 };
-use crate::report::units::{moment, size};
 use std::fmt::Write as _;
 
 /// `snapshot ls` as a table. A star marks the snapshot that a restore would use now.

@@ -33,19 +33,6 @@ pub(crate) mod member;
 pub(crate) mod restore;
 pub(crate) mod replace;
 
-pub use advice::{
-    Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Protection,
-};
-pub use alarms::RaisedAlarm;
-pub use known::commands::CommandReply;
-pub use member::takeover::THE_CLOUD;
-pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
-pub use policy::{CloudTrust, Mode, Policy, Threshold};
-pub use restore::preview::RestorePreview;
-pub use state::Coordinator;
-pub use status::{ClusterStatus, MemberStatus};
-pub use turn::{RequestedEffect, Turn};
-
 use crate::{
     change::ACQUIRE,
     cluster::Digest,
@@ -57,10 +44,22 @@ use crate::{
     registry::WriteOutcome,
     time::Moment,
 };
+pub use advice::{
+    Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Protection,
+};
+pub use alarms::RaisedAlarm;
 use alloc::{boxed::Box, string::String, vec::Vec};
 use cluster_view::{ClusterView, Step};
+pub use known::commands::CommandReply;
 use known::{commands::PendingCommands, lanes::Lanes, volatile_state::VolatileState};
+pub use member::takeover::THE_CLOUD;
+pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
 use pacing::Periods;
+pub use policy::{CloudTrust, Mode, Policy, Threshold};
+pub use restore::preview::RestorePreview;
+pub use state::Coordinator;
+pub use status::{ClusterStatus, MemberStatus};
+pub use turn::{RequestedEffect, Turn};
 
 impl Coordinator {
     /// An agent that has read nothing yet.

@@ -28,7 +28,6 @@ use crate::{
     time::Moment,
     vote::Health,
 };
-
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl Coordinator {

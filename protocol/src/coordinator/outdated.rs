@@ -9,7 +9,8 @@
 use crate::{
     change,
     coordinator::{
-        cluster_view::ClusterView, cluster_view::Step, known::contradictions::Contradictions,
+        cluster_view::{ClusterView, Step},
+        known::contradictions::Contradictions,
         state::Coordinator,
     },
     effect::TableEffect,

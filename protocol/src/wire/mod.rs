@@ -34,7 +34,9 @@ mod slot_v1;
 mod table;
 mod vote_v1;
 
+use alloc::{borrow::Cow, string::String, vec::Vec};
 pub use cluster_v1::{ClusterFile, encode_cluster, is_later_cluster, parse_cluster};
+use core::fmt;
 pub use ctrl_v1::{encode_ctrl, parse_ctrl};
 pub use fields::Rows;
 pub use lock_v1::{LockObject, encode_lock, parse_lock};
@@ -48,14 +50,11 @@ pub use pack_v2::{
 pub use plan_v1::{encode_plan, parse_plan, plan_digest};
 pub use registry_v1::{WireChange, changed, parse_records, repair_save};
 pub use save_v1::{encode_save, parse_save};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 pub use slot_v1::{encode_slot, parse_slot};
 pub use table::{InMemoryTable, guard_holds};
 pub use vote_v1::{encode_vote, parse_vote};
-
-use alloc::{borrow::Cow, string::String, vec::Vec};
-use core::fmt;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 /// Why stored data was refused: a sentence that names the record and the field.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,10 +1,12 @@
 //! Checks each rule of `retention.rs`: snapshots that a restore may need are never deleted.
 //! `retention_random.rs` checks the same with random buckets.
 
-use protocol::registry::{ClusterRecord, Phase, RestoreRequest};
-use protocol::retention::{
-    DataObject, GARBAGE_AFTER, KeepReason, ManifestDecision, ManifestEntry, Protected,
-    RetentionDecision, RetentionPolicy, garbage, judge, may_begin,
+use protocol::{
+    registry::{ClusterRecord, Phase, RestoreRequest},
+    retention::{
+        DataObject, GARBAGE_AFTER, KeepReason, ManifestDecision, ManifestEntry, Protected,
+        RetentionDecision, RetentionPolicy, garbage, judge, may_begin,
+    },
 };
 use std::collections::BTreeSet;
 

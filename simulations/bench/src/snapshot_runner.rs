@@ -9,7 +9,6 @@ use super::{
     cluster::{BUCKET, CREDENTIALS, Places},
     timed_etcd::TimedEtcd,
 };
-use agent::driver::lock::Locks;
 use agent::{
     adapters::{
         aws::{AwsClients, AwsOverrides, clients},
@@ -20,14 +19,14 @@ use agent::{
         process::{exec::Exec, exec_config::ExecConfig},
         s3::S3Store,
     },
-    driver::{NodeConfig, Ports, effect_runner::EffectRunner},
+    driver::{NodeConfig, Ports, effect_runner::EffectRunner, lock::Locks},
     ports::object_store::ObjectStore,
 };
-use protocol::lock::LockKind;
 use protocol::{
     cluster::{Digest, Instance, Seat, SeatId},
     effect::{DataEffect, Effect, SaveRequest},
     event::Outcome,
+    lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
     plan::Plan,
     registry::{ObjectRef, RestoreSource},

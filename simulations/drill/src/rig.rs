@@ -8,14 +8,13 @@
 mod disk;
 mod space;
 
-pub use space::enter;
-
 use crate::{
     process::GONE_WITHIN,
     trouble::{Trouble, block_until},
 };
 use disk::Disk;
 use rustix::process::{Pid, Signal, kill_process};
+pub use space::enter;
 use std::{
     fs,
     io::Write as _,

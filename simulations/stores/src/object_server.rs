@@ -6,7 +6,6 @@
 //! both succeed there.
 
 pub use super::object_access::{Callers, Credentials};
-
 use super::{
     object_access::Access,
     object_files::{Files, Piece, checksum, read},
@@ -21,8 +20,10 @@ use hyper_util::{
     server::conn::auto::Builder,
 };
 use s3s::{
-    S3, S3Request, S3Response, S3Result, dto::*, s3_error, service::S3Service,
-    service::S3ServiceBuilder,
+    S3, S3Request, S3Response, S3Result,
+    dto::*,
+    s3_error,
+    service::{S3Service, S3ServiceBuilder},
 };
 use std::{
     io,

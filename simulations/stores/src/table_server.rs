@@ -5,7 +5,11 @@
 //! It accepts any credentials; [`table_access`] checks what a caller may do.
 
 use super::{policy::Roles, relay::Relay, table_access, trouble::Trouble};
-use std::{fmt, io, net::Ipv4Addr, net::SocketAddr, path::Path};
+use std::{
+    fmt, io,
+    net::{Ipv4Addr, SocketAddr},
+    path::Path,
+};
 use tokio::{
     net::TcpListener,
     sync::oneshot,

@@ -4,7 +4,6 @@
 //! agent, the instance's metadata.
 
 use agent_ports::{limits, object_store::StoreError};
-
 use aws_config::{
     SdkConfig, default_provider::credentials::DefaultCredentialsChain, meta::ProviderChainError,
     provider_config::ProviderConfig,

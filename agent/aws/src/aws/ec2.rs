@@ -7,7 +7,6 @@
 use super::ec2_answers::{self, InstanceStates, is_instance_id};
 use crate::aws::{self, errors};
 use agent_ports::cloud::{Cloud, CloudError};
-
 use async_trait::async_trait;
 use aws_config::{BehaviorVersion, SdkConfig};
 use aws_runtime::{

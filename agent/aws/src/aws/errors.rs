@@ -6,7 +6,6 @@
 
 use crate::aws::credentials::{self, chain};
 use agent_ports::object_store::StoreError;
-
 use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_s3::error::{DisplayErrorContext, ProvideErrorMetadata, SdkError};
 use protocol::skew::CURE;

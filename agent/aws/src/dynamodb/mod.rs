@@ -21,7 +21,6 @@ use agent_ports::{
     object_store::StoreError,
     registry::{PROBE_ROW, Registry, RowWrite, TableRow},
 };
-
 use async_trait::async_trait;
 use aws_sdk_dynamodb::{
     Client,

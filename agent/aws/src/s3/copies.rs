@@ -15,7 +15,6 @@ use crate::{
     },
 };
 use agent_ports::object_store::{ObjectVersion, PutOutcome, StoreError};
-
 use aws_sdk_s3::types::CompletedPart;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::{future::Future, ops::Range};

@@ -42,7 +42,6 @@ use agent_ports::{
         StoreError, UploadedParts, too_large,
     },
 };
-
 use async_trait::async_trait;
 use aws_sdk_s3::{Client, operation::get_object::GetObjectOutput, primitives::ByteStream};
 use std::path::Path;

@@ -17,7 +17,6 @@ use crate::{
     },
 };
 use agent_ports::{chunk_source::ChunkSource, object_store::StoreError};
-
 use aws_sdk_s3::{primitives::ByteStream, types::CompletedPart};
 use bytes::Bytes;
 use std::{future::Future, sync::Arc};

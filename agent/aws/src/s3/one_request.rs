@@ -11,7 +11,6 @@ use crate::{
     },
 };
 use agent_ports::{chunk_source::ChunkSource, object_store::StoreError};
-
 use aws_sdk_s3::primitives::ByteStream;
 use aws_smithy_types::base64;
 use bytes::Bytes;

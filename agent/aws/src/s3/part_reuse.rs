@@ -16,7 +16,6 @@ use crate::s3::{
     target::{PART, TargetObject},
 };
 use agent_ports::object_store::{ObjectVersion, StoreError, UploadedPart, UploadedParts};
-
 use aws_sdk_s3::types::CompletedPart;
 use bytes::Bytes;
 use std::{

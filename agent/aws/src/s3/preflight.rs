@@ -16,7 +16,6 @@ use agent_ports::{
     object_store::{ObjectStore as _, ObjectVersion, PutOutcome, StoreError},
     preflight::{BucketChecks, ExpiryRule},
 };
-
 use async_trait::async_trait;
 
 /// Size of the test object: S3 copies ranges only of objects above 5 MB.

@@ -13,7 +13,6 @@ use crate::{
     },
 };
 use agent_ports::{local_file::FileWriter, object_store::StoreError};
-
 use aws_sdk_s3::primitives::ByteStream;
 use bytes::Bytes;
 use std::{collections::VecDeque, future::Future, ops::Range};

@@ -12,7 +12,6 @@ use crate::{
     s3::{S3Store, collect, etags::is_same_etag, stored, target::reading},
 };
 use agent_ports::object_store::{ObjectTail, StoreError};
-
 use aws_sdk_s3::operation::get_object::GetObjectOutput;
 use std::time::Duration;
 

@@ -8,7 +8,6 @@ use crate::{
     },
 };
 use agent_ports::object_store::StoreError;
-
 use aws_sdk_s3::{
     Client,
     config::{Builder, RequestChecksumCalculation},

@@ -7,7 +7,6 @@ use crate::{
     s3::target::{TargetObject, UploadOutcome, WriteCondition, bulk},
 };
 use agent_ports::object_store::StoreError;
-
 use aws_sdk_s3::{
     Client,
     types::{ChecksumAlgorithm, CompletedMultipartUpload, CompletedPart},

@@ -15,7 +15,6 @@ use crate::{
     },
 };
 use agent_ports::object_store::{PutOutcome, StoreError};
-
 use aws_sdk_s3::primitives::ByteStream;
 
 /// Size in bytes up to which a write has the timeouts of a small call.

@@ -15,7 +15,6 @@ use crate::{
     wal::{self, log::LogOwner, rewrite},
 };
 use agent_ports::machine::MachineError;
-
 use protocol::effect::ExpectedMember;
 use rustix::fs::{Access, access};
 use serde::{Deserialize, Serialize};

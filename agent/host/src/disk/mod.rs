@@ -13,8 +13,6 @@ pub mod log_dir;
 pub mod cluster_copy;
 pub mod swap;
 
-pub use agent_ports::local_file;
-
 use super::wal::{self, WalError};
 use crate::{
     disk::{
@@ -26,11 +24,11 @@ use crate::{
     etcd::bolt,
     wal::log,
 };
+pub use agent_ports::local_file;
 use agent_ports::{
     machine::{Machine, MachineError},
     preflight::DiskFacts,
 };
-
 use async_trait::async_trait;
 use protocol::{
     cluster::{Digest, SeatId},

@@ -18,7 +18,6 @@ use agent_ports::{
     limits::{self, FILE_MAX},
     machine::MachineError,
 };
-
 use protocol::observation::DataIncarnation;
 use serde::{Deserialize, Serialize};
 use std::{

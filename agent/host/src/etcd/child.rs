@@ -5,7 +5,6 @@
 
 use crate::process::process_table::{self, ProcessId};
 use agent_ports::snapshots::SnapshotError;
-
 use rustix::{
     io::Errno,
     process::{Pid, Signal, kill_process},

@@ -28,7 +28,6 @@ use agent_ports::{
         SnapshotError, Snapshots, VerifiedFile, supports_restore,
     },
 };
-
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, Digest, Seat},

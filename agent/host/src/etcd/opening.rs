@@ -14,7 +14,6 @@ use super::{
 };
 use crate::etcd::scratch_member::{ScratchDir, ScratchError, ScratchMember, clear};
 use agent_ports::snapshots::SnapshotError;
-
 use std::path::Path;
 
 /// Prefix of scratch directories, by which a later test finds what an earlier one left.

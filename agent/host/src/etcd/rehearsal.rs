@@ -17,7 +17,6 @@ use crate::etcd::scratch_member::{
     FirstRead, NAME, PEER_URL, ScratchDir, ScratchMember, clear, field,
 };
 use agent_ports::snapshots::{Comparison, RecordedContent, RehearsalResult, SnapshotError};
-
 use protocol::limits::BUMP_MIN;
 use serde::Deserialize;
 use std::{path::Path, process::Output};

@@ -19,7 +19,6 @@ use crate::{
     wal::{log, rewrite},
 };
 use agent_ports::snapshots::{SalvagedData, SnapshotError};
-
 use protocol::cluster::{ClusterId, Digest};
 use sha2::{Digest as _, Sha256};
 use std::{

@@ -11,7 +11,6 @@ use super::{
 };
 use crate::{disk::durable, process::process_table};
 use agent_ports::snapshots::SnapshotError;
-
 use std::{
     ffi::OsStr,
     fs::{self, DirBuilder, File},

@@ -11,7 +11,6 @@ use crate::{
     etcd_file,
 };
 use agent_ports::limits;
-
 use protocol::effect::{Join, StartEtcd};
 use std::{
     fs, io,

@@ -26,7 +26,6 @@ use agent_ports::{
     permits::StartPermits,
     service::{Service, ServiceError},
 };
-
 use async_trait::async_trait;
 use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
 use rustix::fs::{FlockOperation, flock};

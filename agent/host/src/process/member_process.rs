@@ -10,7 +10,6 @@ use crate::{
     wal::log,
 };
 use agent_ports::service::ServiceError;
-
 use protocol::{effect::StartEtcd, observation::Process, url::MemberUrl};
 use rustix::fs::{FlockOperation, flock};
 use std::{

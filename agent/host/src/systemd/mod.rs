@@ -42,7 +42,6 @@ use agent_ports::{
     permits::StartPermits,
     service::{NotOwned, Service, ServiceError},
 };
-
 use async_trait::async_trait;
 use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
 use std::{

@@ -16,7 +16,6 @@ use crate::{
     },
 };
 use agent_ports::{permits::StartPermits, service::ServiceError};
-
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, MemberId},

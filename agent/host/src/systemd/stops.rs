@@ -7,7 +7,6 @@
 
 use crate::disk::durable;
 use agent_ports::service::ServiceError;
-
 use std::{
     io,
     path::{Path, PathBuf},

@@ -12,7 +12,6 @@ use crate::{
     process::{etcd_settings::variable, exec_config::ExecConfig},
 };
 use agent_ports::limits;
-
 use std::{
     collections::BTreeMap,
     io::ErrorKind,

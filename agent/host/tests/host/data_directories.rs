@@ -4,7 +4,6 @@
 //! collects the facts, etcd opens a copy, and `protocol` classifies it.
 
 use crate::common;
-
 use agent_host::{
     disk::{Disk, log_dir::LogDir},
     etcd::etcdutl::Etcdutl,

@@ -3,7 +3,6 @@
 //! Needs etcd >= 3.5.10 in `REQUORUM_ETCD_DIR` (default `target/tools/etcd/bin`).
 
 use crate::common;
-
 use agent_host::etcd::client::EtcdClient;
 use agent_ports::{
     chunk_source::SizeAndDigest,

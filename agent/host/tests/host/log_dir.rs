@@ -2,7 +2,6 @@
 //! agent must read, stop, salvage, restore and replace them like any other member.
 
 use crate::common;
-
 use agent_host::{
     disk::{
         Disk,

@@ -1,7 +1,6 @@
 //! Tests the adapter for the data directory and the agent's own files on real directories.
 
 use crate::common;
-
 use agent_host::disk::{
     Disk,
     swap::{Swap, SwapStep},

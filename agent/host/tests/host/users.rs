@@ -2,7 +2,6 @@
 //! checked, and what happens when tokens are lost or there is no quorum.
 
 use crate::common;
-
 use agent_host::etcd::client::{EtcdClient, User};
 use agent_ports::etcd::{Etcd as _, MemberEndpoint};
 use common::{Cluster, http_get, serves, wait_until};

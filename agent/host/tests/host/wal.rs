@@ -4,7 +4,6 @@
 //! index and last term that it read.
 
 use crate::common;
-
 use agent_host::wal::{
     log::{head, last_index, summary},
     rewrite::commit_all,

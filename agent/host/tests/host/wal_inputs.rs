@@ -4,7 +4,6 @@
 //! reach the code behind the check. They are made from a fixed seed, so that a failure can be repeated.
 
 use crate::common;
-
 use agent_host::wal::{WalError, log::summary};
 use common::logs::{
     ENTRY, Record, SNAPSHOT, STATE, beginning, change, file, founded, number_of, put, put_snap,

@@ -38,14 +38,17 @@ mod listing_tests;
 #[cfg(test)]
 pub(crate) mod fakes;
 
-pub use crate::driver::snapshot::foreign_file::{CopiedFile, ForeignFile};
-pub use crate::driver::snapshot::{SnapshotStore, publish::SnapshotOrigin, upload::StoredData};
-
-pub use crate::driver::executor::Executor;
-pub use crate::driver::executor::{NodeConfig, Ports};
-pub use crate::driver::failures::store_failed;
-
 use crate::driver::failures::disk_failed;
+pub use crate::driver::{
+    executor::{Executor, NodeConfig, Ports},
+    failures::store_failed,
+    snapshot::{
+        SnapshotStore,
+        foreign_file::{CopiedFile, ForeignFile},
+        publish::SnapshotOrigin,
+        upload::StoredData,
+    },
+};
 use protocol::{event::Failure, manifest::Manifest};
 
 /// Downloads the file of a snapshot as a restore does. Only tests call it.

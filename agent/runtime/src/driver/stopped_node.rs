@@ -102,16 +102,15 @@ impl StoppedNode {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::driver::fakes::FakePorts;
-    use crate::driver::lock::Locks;
+    use crate::driver::{fakes::FakePorts, lock::Locks};
     use agent_ports::{
         object_store::StoreError,
         registry::{Registry, RowWrite, TableRow},
     };
     use async_trait::async_trait;
-    use protocol::lock::LockKind;
     use protocol::{
         cluster::{ClusterId, Instance, Member, MemberId, Nonce, Seat, SeatId},
+        lock::LockKind,
         observation::{LogState, MemberHost, OperatorStop},
         registry::{ClusterRecord, Guard, Phase, SeatRecord},
         wire::{self, WireChange},

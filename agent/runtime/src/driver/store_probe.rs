@@ -13,10 +13,12 @@ use agent_ports::{
     registry::{PROBE_ROW, Registry, RowWrite},
 };
 use futures_util::future::join_all;
-use protocol::cluster::Instance;
-use protocol::lock::LockKind;
-use protocol::registry::{Guard, Scalar, WriteOutcome};
-use protocol::wire::Keys;
+use protocol::{
+    cluster::Instance,
+    lock::LockKind,
+    registry::{Guard, Scalar, WriteOutcome},
+    wire::Keys,
+};
 use serde_json::{Map, Value};
 use std::{fmt, time::Duration};
 use tokio::time::{Instant, timeout};

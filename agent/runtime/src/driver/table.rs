@@ -8,7 +8,6 @@ use crate::driver::{
     store_probe::{self, ProbeError},
 };
 use agent_ports::object_store::{ListedObject, PutOutcome, StoreError};
-
 use protocol::{
     effect::NewCluster,
     event::{Failure, Outcome},

@@ -1,10 +1,9 @@
 //! Sums an agent's requests to the stores by the hour, and prices them for `status --cost`.
 
+pub use agent_ports::requests::{RequestCounter, RequestKind, Requests};
 use protocol::time::{Moment, Span};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-
-pub use agent_ports::requests::{RequestCounter, RequestKind, Requests};
 
 /// How far back requests are counted.
 const WINDOW: Span = Span::seconds(3600);

@@ -12,7 +12,6 @@ use crate::{
         documents::StatusDocument,
     },
 };
-
 use protocol::reason::ReasonCode;
 
 pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {

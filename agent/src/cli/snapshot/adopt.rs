@@ -16,7 +16,6 @@ use crate::{
     local::{AgentRequest, ReplyDocument, operator_name},
     render,
 };
-
 use protocol::{
     adopting,
     cluster::{ClusterId, Digest, SeatId},

@@ -21,7 +21,6 @@ use crate::{
     },
     render,
 };
-
 use clap::{Args, Subcommand};
 use names::SnapshotName;
 use protocol::{

@@ -17,7 +17,6 @@ use crate::{
     ports::object_store::StoreError,
     render,
 };
-
 use futures_util::future::join_all;
 use protocol::{
     effect::{DataEffect, Effect},

@@ -14,17 +14,16 @@ mod for_members;
 mod protection;
 mod reported;
 
-pub use action::{OperatorAction, Precondition, PreconditionKind};
-pub use backup::BackupState;
-pub use protection::Protection;
-pub use reported::AgentReports;
-
 use crate::{
     coordinator::state::Coordinator,
     reason::{Reason, ReasonCode},
     time::{Moment, Span},
 };
+pub use action::{OperatorAction, Precondition, PreconditionKind};
 use alloc::{vec, vec::Vec};
+pub use backup::BackupState;
+pub use protection::Protection;
+pub use reported::AgentReports;
 
 /// Whether the cluster is protected, and what an operator has to do.
 #[derive(Clone, Debug, PartialEq, Eq)]

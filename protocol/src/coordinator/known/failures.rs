@@ -13,7 +13,6 @@ use crate::{
     registry::{ObjectRef, Phase},
     time::Moment,
 };
-
 use alloc::vec::Vec;
 
 impl VolatileState {

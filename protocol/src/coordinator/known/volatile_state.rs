@@ -27,7 +27,6 @@ use crate::{
     time::Moment,
     vote::Vote,
 };
-
 use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
 
 /// After so many starts in vain, what a copy showed of the data no longer counts.

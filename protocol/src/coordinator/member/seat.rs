@@ -16,7 +16,6 @@ use crate::{
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Owner, Phase, Records},
 };
-
 use alloc::string::String;
 
 impl Coordinator {

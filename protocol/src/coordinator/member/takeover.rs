@@ -19,7 +19,6 @@ use crate::{
     reason::ReasonCode,
     registry::Attestation,
 };
-
 use alloc::{string::String, vec::Vec};
 
 /// Who attested it, if it was the cloud. Stored with the attestation.

@@ -11,7 +11,6 @@ use crate::{
     registry::Phase,
     vote::{Health, Vote},
 };
-
 use alloc::format;
 
 impl ClusterView<'_> {

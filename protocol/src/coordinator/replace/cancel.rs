@@ -22,7 +22,6 @@ use crate::{
     registry::{ClusterRecord, Operation, Stage},
     vote::Health,
 };
-
 use alloc::string::String;
 
 /// How many times `timers.replace` a replacement may stand still while its agent votes. Joining and the first

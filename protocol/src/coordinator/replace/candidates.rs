@@ -20,7 +20,6 @@ use crate::{
     time::Moment,
     vote::Health,
 };
-
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
 /// A seat to refill.

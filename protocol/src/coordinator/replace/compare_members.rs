@@ -17,7 +17,6 @@ use crate::{
     reason::ReasonCode,
     registry::{ClusterRecord, Phase, UnattendedMember},
 };
-
 use alloc::{string::String, vec::Vec};
 
 impl ClusterView<'_> {

@@ -19,7 +19,6 @@ use crate::{
     registry::{Change, ClusterRecord, Operation, Stage},
     vote::Health,
 };
-
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl ClusterView<'_> {

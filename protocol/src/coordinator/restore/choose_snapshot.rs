@@ -19,7 +19,6 @@ use crate::{
     version::EtcdVersion,
     vote::Health,
 };
-
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
 
 /// The most rejected snapshots that a plan names.

@@ -12,7 +12,6 @@ use crate::{
     version::EtcdVersion,
     vote::Health,
 };
-
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl<'a> ClusterView<'a> {

@@ -29,7 +29,6 @@ use crate::{
     time::{Moment, Span},
     vote::Health,
 };
-
 use alloc::{string::String, vec::Vec};
 
 impl ClusterView<'_> {

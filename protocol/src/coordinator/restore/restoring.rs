@@ -16,7 +16,6 @@ use crate::{
     reason::ReasonCode,
     registry::{ObjectRef, Phase, RestoreReport, StartReport},
 };
-
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 
 impl ClusterView<'_> {

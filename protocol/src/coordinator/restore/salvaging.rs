@@ -27,7 +27,6 @@ use crate::{
     time::Moment,
     vote::Vote,
 };
-
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl ClusterView<'_> {

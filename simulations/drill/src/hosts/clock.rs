@@ -9,7 +9,6 @@ use super::{
     node::{AGENT, Node},
 };
 use crate::{hosts::test_cluster::HostCluster, status::Status, trouble::Trouble};
-
 use std::{fs, time::Duration};
 
 /// The environment of all programs on a host. kube-aws's unit writes it at each boot.

@@ -16,8 +16,6 @@ mod setup;
 mod tls;
 mod scenarios;
 
-pub use crate::hosts::scenarios::{ALL, HostScenario, named, run};
-
 use super::{
     client_url::ClientUrl,
     cloud_server::CloudServer,
@@ -28,6 +26,7 @@ use super::{
     trouble::{Trouble, until},
     verdict,
 };
+pub use crate::hosts::scenarios::{ALL, HostScenario, named, run};
 use certificates::{Authority, OF_CLIENTS, Validity};
 use node::{AGENT, ETCD, HostSettings, Installed, Node};
 use sim_pace::Pace;

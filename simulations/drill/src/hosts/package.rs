@@ -10,7 +10,6 @@ use crate::{
     hosts::test_cluster::{EXPORTED, HostCluster},
     trouble::Trouble,
 };
-
 use std::{
     fs,
     path::{Path, PathBuf},

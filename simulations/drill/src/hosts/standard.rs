@@ -13,7 +13,6 @@ use crate::{
     trouble::Trouble,
     verdict,
 };
-
 use protocol::restart::RestartMeans;
 use std::time::Duration;
 

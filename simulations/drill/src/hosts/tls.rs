@@ -4,7 +4,6 @@
 
 use super::{Hosts, certificates::Validity, node::ETCD};
 use crate::{hosts::test_cluster::HostCluster, status::Status, trouble::Trouble};
-
 use std::time::Duration;
 
 impl HostCluster {

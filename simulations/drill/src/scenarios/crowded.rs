@@ -7,7 +7,6 @@ use crate::{
     scenarios::test_cluster::{LOAD, TestCluster},
     trouble::Trouble,
 };
-
 use protocol::{cluster::Digest, manifest::Manifest};
 
 const OBJECTS: u64 = 100_000;

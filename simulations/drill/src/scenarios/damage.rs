@@ -5,7 +5,6 @@
 
 use super::saved::Line;
 use crate::{scenarios::test_cluster::TestCluster, stores::Stores, trouble::Trouble};
-
 use agent_aws::s3::S3Store;
 use agent_ports::object_store::{ObjectStore as _, PutOutcome};
 use protocol::{

@@ -9,7 +9,6 @@ use crate::{
     },
     trouble::Trouble,
 };
-
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use tokio::process::Command;

@@ -11,7 +11,6 @@ use crate::{
     status::{RecoveryProgress, place},
     trouble::Trouble,
 };
-
 use std::fs;
 
 /// The last phase before the end.

@@ -11,7 +11,6 @@ use crate::{
     trouble::Trouble,
     writer::connect,
 };
-
 use etcd_client::PutOptions;
 use std::time::Duration;
 

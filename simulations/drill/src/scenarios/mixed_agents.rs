@@ -11,7 +11,6 @@ use crate::{
     trouble::Trouble,
     verdict::read_all,
 };
-
 use std::{collections::BTreeSet, path::Path};
 
 /// The machine whose agent shall lead. All others have the other kind of agent.

@@ -35,7 +35,6 @@ pub use self::{
     downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
     operator::OperatorDrill, patroni::PatroniDrill, prepared::Preparation,
 };
-
 use super::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
 use crate::scenarios::test_cluster::TestCluster;
 use protocol::lock::LockKind;

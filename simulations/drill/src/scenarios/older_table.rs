@@ -10,10 +10,9 @@ use crate::{
     trouble::Trouble,
     verdict,
 };
-use sim_pace::lasting;
-
 use agent_ports::object_store::{ObjectStore as _, PutOutcome};
 use protocol::lock::LockKind;
+use sim_pace::lasting;
 use std::path::PathBuf;
 
 const OUTDATED: &str = "REGISTRY_OUTDATED";

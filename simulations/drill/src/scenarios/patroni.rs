@@ -13,9 +13,8 @@ use crate::{
     trouble::Trouble,
     writer::connect,
 };
-use sim_pace::Pace;
-
 use etcd_client::KeyValue;
+use sim_pace::Pace;
 use std::time::Instant;
 
 /// What Patroni goes through.

@@ -8,10 +8,9 @@ use crate::{
     process,
     trouble::{Trouble, block_until},
 };
-use sim_pace::Pace;
-
 use rustix::process::{Signal, geteuid};
 use serde_json::{Value, json};
+use sim_pace::Pace;
 use std::{
     fs,
     os::unix::{fs::PermissionsExt as _, process::CommandExt as _},

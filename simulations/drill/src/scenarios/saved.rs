@@ -8,7 +8,6 @@ use crate::{
     trouble::Trouble,
     verdict::connect_patiently,
 };
-
 use etcd_client::{Txn, TxnOp};
 use serde_json::Value;
 

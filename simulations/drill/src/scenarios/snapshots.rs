@@ -20,7 +20,6 @@ use crate::{
     trouble::Trouble,
     verdict::connect_patiently,
 };
-
 use etcd_client::DeleteOptions;
 use rustix::process::Signal;
 use serde_json::Value;

@@ -7,7 +7,6 @@ use crate::{
     trouble::Trouble,
 };
 use sim_pace::lasting;
-
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {

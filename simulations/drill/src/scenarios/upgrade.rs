@@ -7,7 +7,6 @@ use crate::{
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     trouble::Trouble,
 };
-
 use serde_json::Value;
 use std::path::Path;
 use tokio::{

@@ -7,13 +7,11 @@ use super::{
     BUCKET, PREFIX, TABLE, database,
     files::{SingleThreadedStore, SnapshotBytes},
     transport,
-    world::Shared,
-    world::Store,
+    world::{Shared, Store},
 };
 use agent::{
     adapters::{aws, dynamodb::DynamoTable, s3::S3Store},
-    driver::lock::Locks,
-    driver::{NodeConfig, Ports, run::Agent},
+    driver::{NodeConfig, Ports, lock::Locks, run::Agent},
     ports::{
         chunk_source::ChunkSource,
         clock::Clock,

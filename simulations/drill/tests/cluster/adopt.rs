@@ -2,7 +2,6 @@
 //! one, and a copy of a member's `snap/db`.
 
 use crate::cluster;
-
 use agent::{
     adapters::{
         aws::{self, clients},

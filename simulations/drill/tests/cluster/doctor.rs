@@ -2,8 +2,7 @@
 //! time.
 
 use crate::cluster;
-use sim_stores::front;
-use sim_stores::moto;
+use sim_stores::{front, moto};
 mod protection;
 
 use agent::adapters::aws::{AwsOverrides, clients};

@@ -13,7 +13,6 @@ use super::{
 use crate::mutation_gate::{Layer, MutantFound, attack};
 use clap::Parser;
 use protocol::mutant::Mutant;
-
 use std::{
     process::ExitCode,
     sync::{

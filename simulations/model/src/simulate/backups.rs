@@ -5,7 +5,6 @@ use crate::{
     simulate::history::Decision,
     world::{machine::Machine, stores::LockTable},
 };
-
 use protocol::{
     effect::ListedMember,
     observation::{AttemptId, TableState},

@@ -40,9 +40,6 @@ pub mod run;
 pub mod shrink;
 
 pub use crate::simulate::history::EventCounts;
-pub use options::{Adopted, Options};
-pub use planned::{Fault, Planned};
-
 use crate::{
     simulate::{history::History, late_answers::Deferred},
     world::{
@@ -53,7 +50,8 @@ use crate::{
     },
 };
 use agents::Agent;
-
+pub use options::{Adopted, Options};
+pub use planned::{Fault, Planned};
 use protocol::{
     cluster::{ClusterId, MemberId, SeatId},
     coordinator::Policy,

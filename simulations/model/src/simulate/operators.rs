@@ -6,7 +6,6 @@
 
 use super::{Fault, Planned, Sim, faults::FollowUp};
 use crate::world::{machine::Machine, unavailable};
-
 use protocol::{
     cluster::{Instance, SeatId},
     coordinator::THE_CLOUD,

@@ -8,13 +8,12 @@ use crate::simulate::{
     planned::{Fault, Planned},
     scenarios::{FaultScenario, Kind},
 };
-use sim_pace::Pace;
-
 use protocol::{
     coordinator::{CloudTrust, Mode, Threshold},
     limits::Timers,
     lock::LockKind,
 };
+use sim_pace::Pace;
 use std::fmt;
 
 /// When the first fault may start, in milliseconds.

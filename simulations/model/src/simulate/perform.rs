@@ -11,7 +11,6 @@ use crate::{
         stores, unavailable,
     },
 };
-
 use protocol::{
     boot::{self, StartDecision},
     effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},

@@ -10,7 +10,6 @@ use crate::{
         unavailable,
     },
 };
-
 use protocol::{
     cluster::{Digest, MemberId},
     effect::{DataEffect, DraftEffect, EtcdEffect, ListedMember},

@@ -10,7 +10,6 @@ use crate::{
     simulate::history::Decision,
     world::etcd::{Entry, MemberState, voters},
 };
-
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId, quorum},
     manifest::Manifest,

@@ -9,7 +9,6 @@ use crate::{
         machine::Machine,
     },
 };
-
 use protocol::{
     cluster::{ClusterId, Instance, MemberId, quorum},
     effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd},

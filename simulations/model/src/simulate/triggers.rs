@@ -6,7 +6,6 @@ use crate::{
     simulate::scenarios::{ScenarioAction, Target, Trigger},
     world::etcd::Peer,
 };
-
 use protocol::{
     cluster::{MemberId, SeatId},
     event::Command,

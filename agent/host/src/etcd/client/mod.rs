@@ -19,6 +19,7 @@ pub mod pages;
 mod leased_keys;
 mod stored_users;
 
+pub use crate::etcd::client::{certificates::Certificates, connection::EtcdClient, user::User};
 use crate::etcd::client::{
     errors::{CallError, SLOW, at, in_time, is_denied, late},
     snapshot::Stream,
@@ -26,7 +27,6 @@ use crate::etcd::client::{
 };
 use agent_ports::etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream};
 use async_trait::async_trait;
-
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, Error, GetOptions,
     GetResponse, Member, MemberAddOptions, MemberListResponse, StatusResponse,
@@ -36,14 +36,9 @@ use protocol::{
     effect::ListedMember,
     observation::{Alarm, AlarmKind, ContentCheck, EtcdStatus, ProbeResult},
 };
-
 use std::path::Path;
 use tokio::time::timeout;
 use tonic::Code;
-
-pub use crate::etcd::client::certificates::Certificates;
-pub use crate::etcd::client::connection::EtcdClient;
-pub use crate::etcd::client::user::User;
 
 impl EtcdClient {
     /// Makes a linearizable read. It proves that there is a quorum, and its header contains the current

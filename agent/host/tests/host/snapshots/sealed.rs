@@ -13,23 +13,24 @@ use agent_host::{
     disk::{Disk, swap::Swap},
     etcd::client::EtcdClient,
 };
-use agent_ports::clock::Clock;
-use agent_ports::service::{Service, ServiceError};
-use agent_runtime::driver::lock::Locks;
+use agent_ports::{
+    clock::Clock,
+    service::{Service, ServiceError},
+};
 use agent_runtime::driver::{
-    NodeConfig, Ports, effect_runner::EffectRunner, snapshot::keys::SnapshotKeys,
+    NodeConfig, Ports, effect_runner::EffectRunner, lock::Locks, snapshot::keys::SnapshotKeys,
 };
 use async_trait::async_trait;
-use protocol::lock::LockKind;
-use protocol::time::Moment;
 use protocol::{
     cluster::{Digest, Instance, SeatId},
     effect::{DataEffect, Effect, SaveRequest, StartEtcd},
     event::{Failure, FailureKind, Outcome},
+    lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
     observation::Process,
     plan::Plan,
     source,
+    time::Moment,
 };
 use std::{sync::Arc, time::Duration};
 

@@ -11,10 +11,9 @@ mod removal;
 mod task;
 mod webhook;
 
-pub use task::{BackgroundSettings, WebhookTarget};
-
 use crate::driver::{executor::Executor, messages::AgentMessage};
 use task::BackgroundTask;
+pub use task::{BackgroundSettings, WebhookTarget};
 use tokio::{sync::mpsc, task::JoinSet};
 
 /// Starts all tasks. They end when the result is dropped.

@@ -1,8 +1,10 @@
 //! Writes this agent's events to the history, and reads it from time to time for what others wrote.
 
 use super::{task::BackgroundTask, webhook::next_call};
-use crate::driver::{events::event, executor::Executor};
-use crate::report::history::{EventKind, HistoryDocument, incidents::ObservedCluster};
+use crate::{
+    driver::{events::event, executor::Executor},
+    report::history::{EventKind, HistoryDocument, incidents::ObservedCluster},
+};
 use agent_ports::object_store::StoreError;
 
 /// After so many times `timers.lin` the history is read although nothing happens: five minutes.

@@ -7,15 +7,17 @@
 mod bucket;
 mod other_ports;
 
-pub(super) use bucket::Fault;
-
-use crate::driver::executor::{Executor, NodeConfig, Ports};
-use crate::driver::{lock::Locks, snapshot::SnapshotStore};
+use crate::driver::{
+    executor::{Executor, NodeConfig, Ports},
+    lock::Locks,
+    snapshot::SnapshotStore,
+};
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
     etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream, StreamFacts},
 };
 use async_trait::async_trait;
+pub(super) use bucket::Fault;
 use bucket::{Bucket, NoTable, moved};
 use protocol::{
     cluster::{ClusterId, Instance, MemberId},

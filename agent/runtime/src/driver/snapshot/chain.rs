@@ -321,8 +321,8 @@ impl SnapshotStore {
 mod tests {
     use super::*;
     use crate::driver::fakes::FakePorts;
-    use protocol::event::FailureKind;
     use protocol::{
+        event::FailureKind,
         pack::{BLOCK, BlockEncoding, BlockRange},
         wire::{Keys, encode_pack_tail},
     };

@@ -6,8 +6,11 @@
 
 use http_body_util::{BodyExt as _, Full};
 use hyper::{
-    Method, Request, Response, body::Bytes, body::Incoming, http::request::Parts,
-    server::conn::http1, service::service_fn,
+    Method, Request, Response,
+    body::{Bytes, Incoming},
+    http::request::Parts,
+    server::conn::http1,
+    service::service_fn,
 };
 use hyper_util::rt::TokioIo;
 use s3s::dto::{Timestamp, TimestampFormat};

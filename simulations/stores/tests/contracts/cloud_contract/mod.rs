@@ -4,8 +4,6 @@
 //! none may count. moto, an independent implementation, shows what EC2 answers.
 
 mod fake_ec2;
-use sim_stores::moto;
-
 use agent_aws::aws::{AwsClients, AwsOverrides, clients, ec2::Ec2};
 use agent_ports::cloud::{Cloud, CloudError};
 use aws_sdk_s3::config::timeout::TimeoutConfig;
@@ -14,6 +12,7 @@ use protocol::{
     cluster::Instance,
     observation::InstanceState::{self, Present, Terminated, Unlisted},
 };
+use sim_stores::moto;
 use std::time::Duration;
 
 const ME: &str = "i-0aaaaaaaaaaaaaaa0";

@@ -4,7 +4,6 @@
 use super::*;
 use crate::driver::snapshot::{apply::apply_pack, keys::tests::fresh, pack::PackUpload};
 use agent_ports::chunk_source::{ChunkSource, SizeAndDigest};
-
 use async_trait::async_trait;
 use proptest::{collection::vec, prelude::*, test_runner::RngSeed};
 use protocol::{
