@@ -40,7 +40,7 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
         ClusterState::Healthy if all == 1 => "etcd serves clients".into(),
         ClusterState::Healthy => format!("etcd serves clients with all {all} members"),
         ClusterState::Degraded if healthy + unseen.len() == all => format!(
-            "etcd serves clients; nothing is known of {}, and `requorum check` asks etcd directly",
+            "etcd serves clients; the state of {} is unknown, and `requorum check` asks etcd directly",
             listed(&unseen)
         ),
         ClusterState::Degraded if healthy == all / 2 + 1 => format!(
@@ -76,16 +76,16 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
     match (state, member.vote.filter(|_| member.fresh)) {
         (MemberState::Healthy, _) => "",
         (MemberState::NoQuorum, _) if is_mute => {
-            "etcd's process runs, but does not answer its agent; its data is there"
+            "etcd is running but not responding; its data is present"
         }
-        (MemberState::NoQuorum, _) => "etcd runs with its data, but reaches too few others",
+        (MemberState::NoQuorum, _) => "etcd is running with its data, but has no quorum",
         (MemberState::Dead, None) => "its machine was attested to be gone",
         (MemberState::Dead, Some(Health::DataLost)) => "its data is lost",
         (MemberState::Dead, Some(Health::NeverRan)) => "its machine has no data of this cluster",
         (MemberState::Dead, Some(Health::Unmounted)) => "its data volume is not mounted",
-        (MemberState::Dead, Some(_)) => "etcd does not run; its data is there",
-        (MemberState::Unreachable, _) => "its agent does not report; etcd there may still run",
-        (MemberState::Stopped, _) => "an operator stopped etcd; its data is there",
+        (MemberState::Dead, Some(_)) => "etcd is not running; its data is present",
+        (MemberState::Unreachable, _) => "no report from its agent; etcd may still be running",
+        (MemberState::Stopped, _) => "stopped by an operator; its data is present",
         (MemberState::Fenced, _) if has_lost_data => "kept down for the restore; its data is lost",
         (MemberState::Fenced, _) => "its agent keeps etcd down for the restore",
         (MemberState::Learning, _) => "a new member that receives its data from the others",
