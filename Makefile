@@ -3,11 +3,12 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help programs test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-processes test-hosts prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-code test-drills test-plain-drills test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
-drill: programs
-	@target/debug/drill quorum-lost
+drill: tools
+	cargo build --locked --profile quick -p requorum -p sim-drill --bins
+	@target/quick/drill quorum-lost
 
 # Lists the targets.
 help:
@@ -51,57 +52,72 @@ check: tools
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	cargo test --workspace --locked --lib --test walkthroughs --test tidy --test protocol --test program
-	$(MAKE) programs
+	cargo build --workspace --locked --bin requorum --bin drill
 	target/debug/drill quorum-lost
 
 # Runs the lints, the tests and the main drills. Needs no root, Go or Python.
-test: tools
+test: test-build
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --locked -- -D warnings
-	cargo test --workspace --locked
-	@for name in $(DRILLS); do target/debug/drill $$name || exit 1; done
+	$(MAKE) --jobs=2 --output-sync=line test-code test-drills
 
 # Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go and Python.
-test-system: tools
-	$(MAKE) --jobs=2 --output-sync=line test-tools test-build
-	$(MAKE) --jobs=2 --output-sync=line test-processes test-hosts
+test-system: test-build
+	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 
-test-tools:
-	.ci/tools-moto
-	.ci/tools-deploy
-	.ci/tools-etcd 3.6 3.7
-	.ci/tools-versitygw
-	.ci/tools-prometheus
-	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
-	test -e target/tools/deploy/absent || target/tools/deploy/bin/python3 -B deploy/check
+# The jobs of these two targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
+# More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
+# that make does not share.
 
-# MAKEFLAGS is unset because cargo would look for a job server that make does not share.
+JOB = env -u MAKEFLAGS
+IDLE = $(JOB) nice -n 19
 
-test-build:
-	env -u MAKEFLAGS cargo check --workspace --locked $(RELEASED)
-	env -u MAKEFLAGS cargo test --workspace --locked --no-run
+test-build: tools
+	$(JOB) cargo test --workspace --locked --no-run
 
-test-processes:
-	env -u MAKEFLAGS cargo test --workspace --locked -- --ignored --skip in_a_child_process
-	target/debug/drill --prometheus target/tools/prometheus operator
-	target/debug/drill lock-moved
-	.ci/drill-store versitygw snapshots:chain
-	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
+test-code:
+	ASYNC_SEEDS=10 ASYNC_SAVERS=2 ASYNC_TWICE=2 $(JOB) cargo test --workspace --locked
+
+test-drills:
+	for name in $(filter-out snapshots,$(DRILLS)); do target/debug/drill $$name || exit 1; done
+	$(IDLE) cargo clippy --workspace --all-targets --locked -- -D warnings
 
 test-hosts:
 	.ci/drill-hosts
-	env -u MAKEFLAGS $(MAKE) proof
-	target/proof/simulate --seeds 100
-	target/proof/simulate --seeds 40 --production --members 3
-	target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
-	target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
-	target/proof/simulate --seeds 50 --lock s3
-	target/proof/explore --members 3
-	target/proof/explore --mutants
-	target/debug/drill prepared
 	target/debug/drill slow-pace
+
+test-tools:
+	$(IDLE) .ci/tools-moto
+	$(IDLE) .ci/tools-deploy
+	$(IDLE) .ci/tools-etcd 3.6 3.7
+	$(IDLE) .ci/tools-versitygw
+	$(IDLE) .ci/tools-prometheus
+	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
+	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -B deploy/check
+
+test-plain-drills:
+	target/debug/drill snapshots
+	target/debug/drill prepared
+	target/debug/drill lock-moved
 	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
+
+test-processes: test-plain-drills test-tools
+	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process
+	target/debug/drill --prometheus target/tools/prometheus operator
+	.ci/drill-store versitygw snapshots:chain
+	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
+
+test-models: test-tools
+	$(IDLE) cargo check --workspace --locked $(RELEASED)
+	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
+	$(IDLE) $(MAKE) proof
+	$(IDLE) target/proof/simulate --seeds 100
+	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
+	$(IDLE) target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
+	$(IDLE) target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
+	$(IDLE) target/proof/simulate --seeds 50 --lock s3
+	$(IDLE) target/proof/explore --members 3
+	$(IDLE) target/proof/explore --mutants
 
 # Each commit tests new seeds, derived from its id. A failing seed prints the command that replays it.
 NEW_SEEDS = $$((0x$$(git rev-parse --short=12 HEAD 2>/dev/null || date +%s) % 1000000000000))
@@ -149,10 +165,6 @@ bench-cost: build
 	target/debug/bench-cost
 
 DRILLS = quorum-lost one-member-lost all-disks-lost snapshots
-
-# Builds the agent and the drills. With --workspace the dependencies get the features that the tests use.
-programs: tools
-	cargo build --workspace --locked --bin requorum --bin drill
 
 # Builds all programs.
 build: tools
