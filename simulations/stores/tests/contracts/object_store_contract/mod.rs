@@ -117,7 +117,7 @@ macro_rules! embedded {
         /// win on a busy machine. It also ignores If-Match when an upload is completed, and the condition on
         /// the version that a part is copied from.
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs moto"]
+        #[ignore = "needs moto"]
         async fn moto_passes_the_same_tests() {
             let (_moto, url) = moto::Moto::start();
             let s3 = client(&url, "secret").await.s3;
