@@ -83,7 +83,11 @@ pub(super) async fn rehearse(test: &mut TestCluster) -> Result<(), Trouble> {
     let status = host.run(&["-o", "json", "status"]).await?;
     let status: Value = serde_json::from_slice(&status.stdout).unwrap_or_default();
     let told = status["rehearsed"]["key"] == shown["key"];
-    let seen = format!("{}; HashKV {}", shown["key"], shown["hash_kv"]);
+    let seen = if output.status.success() {
+        format!("{}; HashKV {}", shown["key"], shown["hash_kv"])
+    } else {
+        format!("{shown} {}", String::from_utf8_lossy(&output.stderr).trim())
+    };
     test.checks.note("the end of a chain is rehearsed beside a running member", same && told, seen);
     Ok(())
 }
