@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-code test-drills test-plain-drills test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -62,6 +62,7 @@ test: test-build
 
 # Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go and Python.
 test-system: test-build
+	$(MAKE) --jobs=2 --output-sync=line test-tools test-disk proof
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 
 # The jobs of these two targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
@@ -81,6 +82,10 @@ test-drills:
 	for name in $(filter-out snapshots,$(DRILLS)); do target/debug/drill $$name || exit 1; done
 	$(IDLE) cargo clippy --workspace --all-targets --locked -- -D warnings
 
+# Set-up ends before the drills begin: its writes to the disk stall etcd, whatever its priority.
+test-disk:
+	.ci/drill-hosts --prepare
+
 test-hosts:
 	.ci/drill-hosts
 	target/debug/drill slow-pace
@@ -94,23 +99,20 @@ test-tools:
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -B deploy/check
 
-test-plain-drills:
+test-processes:
 	target/debug/drill snapshots
 	target/debug/drill prepared
 	target/debug/drill lock-moved
 	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
-
-test-processes: test-plain-drills test-tools
 	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process
 	target/debug/drill --prometheus target/tools/prometheus operator
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 
-test-models: test-tools
+test-models:
 	$(IDLE) cargo check --workspace --locked $(RELEASED)
 	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
-	$(IDLE) $(MAKE) proof
 	$(IDLE) target/proof/simulate --seeds 100
 	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
 	$(IDLE) target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
@@ -139,7 +141,7 @@ prove: tools proof
 
 # Builds the explorer and the simulator, optimized and with assertions.
 proof:
-	cargo build --locked --profile proof -p sim-model --bins
+	$(JOB) cargo build --locked --profile proof -p sim-model --bins
 
 # Draws the picture in README.md from a real run.
 picture: build

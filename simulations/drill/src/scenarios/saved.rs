@@ -64,6 +64,7 @@ pub(super) async fn end_of_a_chain(test: &TestCluster) -> Result<Line, Trouble> 
 /// All disks are lost. Checks that the end of a chain is restored, and that only later writes are lost.
 pub(super) async fn lose_all_disks(test: &mut TestCluster) -> Result<(), Trouble> {
     let folder = format!("inc/{}/", test.inc);
+    end_of_a_chain(test).await?; // the chain may have been renewed meanwhile
     let all: Vec<usize> = (0..test.cluster.hosts.len()).collect();
     test.lose_disks(&all, Wipe::Data)?;
     test.restored().await?;
