@@ -45,12 +45,14 @@ use agent::{
 use async_trait::async_trait;
 use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind, url::MemberUrl};
 use std::{
-    os::unix::process::CommandExt as _,
+    fs::Permissions,
+    os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
     path::PathBuf,
     process::{Command, ExitCode},
     sync::Arc,
     time::Duration,
 };
+use tempfile::TempDir;
 use tracing_subscriber::EnvFilter;
 
 /// How long the end of the process waits for calls that block, such as those to a disk that hangs.
@@ -146,7 +148,12 @@ async fn run(cli: Cli) -> Result<(), Problem> {
         values.insert(config::LISTEN.into(), SourcedValue::new(address.clone(), "flag"));
     }
     let env = values.iter().map(|(name, sourced)| (name.clone(), sourced.value.clone())).collect();
-    let settings = config::settings_for(&cli.flags, &values, gate);
+    let needs_dir = cli.verb.only_reads_the_bucket() && config::is_workstation(&values);
+    let dir = needs_dir.then(workstation_dir).transpose()?;
+    let settings = match &dir {
+        Some(dir) => config::workstation_settings(&cli.flags, &values, dir.path()),
+        None => config::settings_for(&cli.flags, &values, gate),
+    };
     if let (Verb::Agent { .. }, Some(warning)) = (&cli.verb, config::empty_yaml(&values)) {
         tracing::warn!("{}", warning.sentence);
     }
@@ -172,9 +179,24 @@ async fn run(cli: Cli) -> Result<(), Problem> {
             tracing::warn!(%error, "cannot record the settings; `requorum doctor` will not notice changes");
         }
     }
-    let done = act(cli, values, config::state_dir(&env), settings, &factory).await;
+    let state_dir = dir.as_ref().map_or_else(|| config::state_dir(&env), |dir| dir.path().into());
+    let done = act(cli, values, state_dir, settings, &factory).await;
     factory.unfinished.wait_until_done().await;
     done
+}
+
+/// A directory that takes the place of the state and data directories.
+fn workstation_dir() -> Result<TempDir, Problem> {
+    let made = tempfile::Builder::new()
+        .prefix("requorum-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir();
+    made.and_then(|dir| std::fs::create_dir(dir.path().join("data")).map(|()| dir)).map_err(
+        |error| {
+            let problem = Problem::new(Code::Failed, "no temporary directory can be created");
+            problem.because(error).next("set TMPDIR to a directory with space for the snapshot")
+        },
+    )
 }
 
 async fn act(
@@ -411,7 +433,7 @@ async fn prove_conditions(settings: &Settings, ports: &Ports) -> Result<bool, Pr
 }
 
 fn exec(settings: &Settings) -> ExecConfig {
-    let seat = settings.seats.iter().find(|seat| seat.name == settings.name);
+    let seat = settings.own_seat();
     ExecConfig {
         etcd_dir: settings.etcd_dir.clone(),
         data_dir: settings.data_dir.clone(),

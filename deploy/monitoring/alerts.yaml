@@ -44,7 +44,7 @@ groups:
         expr: max without (instance) (requorum_member_state{state="unreachable"})
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "The agent of {{ $labels.member }} sends no heartbeats", runbook: "docs/guides/recover-from-quorum-loss.md#attest-that-a-machine-is-gone" }
+        annotations: { summary: "The agent of {{ $labels.member }} sends no heartbeats", runbook: "docs/guides/a-machine-is-gone.md" }
       - alert: RequorumMemberNotRepaired
         expr: max without (instance, state) (requorum_member_state{state=~"dead|no-quorum|learning|unknown"})
         for: 30m
@@ -170,7 +170,7 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="SEATS_DIFFER"}[1m]))
         for: 15m
         labels: { severity: warning }
-        annotations: { summary: "A node's member list differs from the cluster's", runbook: "docs/reference/reason-codes.md#seats_differ" }
+        annotations: { summary: "A node's peer URL differs from its member's", runbook: "docs/reference/reason-codes.md#seats_differ" }
       - alert: RequorumSeatTaken
         expr: max without (instance) (max_over_time(requorum_reason{code="SEAT_TAKEN"}[1m]))
         for: 15m

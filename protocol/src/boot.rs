@@ -10,7 +10,7 @@
 
 use crate::{
     change,
-    cluster::{Instance, SeatId},
+    cluster::{Instance, Seat, SeatId},
     effect::StartEtcd,
     member_data::{DataState, ExpectedData, classify},
     mutant::{self, Mutant},
@@ -115,6 +115,45 @@ pub fn unless_outdated(
         data.last_index.unwrap_or(0),
         reached.map_or(0, |reached| reached.index)
     ))
+}
+
+/// Turns `Pending` into `Start` for a member that an operator added with `etcdctl`, while its node has no seat. No
+/// fence stands for such a member, and the quorum may depend on it. `joins`: etcd's settings say
+/// `initial-cluster-state=existing`, so an empty data dir founds no cluster.
+pub fn unless_added_by_hand(
+    decision: StartDecision,
+    (node, joins): (&Seat, bool),
+    data: &MemberData,
+    state: &PersistentState,
+    table: &StoredCluster,
+) -> StartDecision {
+    let (StartDecision::Pending(_), StoredCluster::Read(ctrl)) =
+        (&decision, unless_older_copy(table, state))
+    else {
+        return decision;
+    };
+    let has_seat = ctrl.seats.iter().any(|it| it.name == node.name || it.peer_url == node.peer_url);
+    let is_at_rest = matches!(ctrl.phase, Phase::Idle | Phase::Healing) && ctrl.request.is_none();
+    let is_added = match data.log {
+        LogState::Present { cluster_id, member_id } => {
+            let seated = ctrl.voters_with_agents().map(|member| member.id);
+            let recorded = state.ran.as_ref().map(|ran| ran.member_id);
+            let mut known = seated.chain(recorded).chain(ctrl.op.as_ref().and_then(|op| op.added));
+            Some(cluster_id) == ctrl.cluster_id && known.all(|id| id != member_id)
+        }
+        LogState::Missing => {
+            // under its old id a member that has run would have forgotten what it acknowledged
+            let has_run =
+                ctrl.unattended.iter().any(|it| it.started && it.peer_url == node.peer_url);
+            joins && !data.occupied && !has_run
+        }
+        LogState::Unreadable(_) => false,
+    };
+    let is_free = fenced_by(ctrl.inc, state).is_none() && data.swap.is_none();
+    if is_added && !has_seat && is_at_rest && is_free {
+        return StartDecision::Start("this node has no seat, so etcd's member list decides".into());
+    }
+    decision
 }
 
 /// The write before the first start of a member that an operator restored by hand, with the ids that it had. Its
@@ -341,9 +380,14 @@ fn forbidden_by_record(
     let held = data.log.owner().map(|(_, member_id)| member_id);
     // Before it is removed the member may still be needed for a quorum.
     let refilled = ctrl.op.as_ref().is_some_and(|op| {
-        op.stage != Stage::Intent && Some(op.seat_id) == state.seat_id && op.added != held
+        let is_removed = !matches!(op.stage, Stage::Intent | Stage::Leaving);
+        is_removed && Some(op.seat_id) == state.seat_id && op.added != held
     });
-    refilled.then(|| "its seat is getting a new member".into())
+    if refilled {
+        return Some("its seat is getting a new member".into());
+    }
+    let removed = held.filter(|id| ctrl.inc == inc && ctrl.has_removed(*id))?;
+    Some(format!("member {removed} was removed from the cluster"))
 }
 
 /// Boot rule 2: whether the root disk's record of the last start names this machine and this data.
@@ -358,10 +402,10 @@ fn covers(ran: &MemberHost, me: &Instance, inc: u64, data: &MemberData) -> bool 
 mod tests {
     use super::*;
     use crate::{
-        cluster::{ClusterId, MemberId, SeatId},
+        cluster::{ClusterId, Member, MemberId, SeatId},
         effect::{ExpectedMember, Join},
         observation::{AttemptId, DataIncarnation, TableState},
-        registry::{Operation, RestoreRequest},
+        registry::{Operation, RestoreRequest, UnattendedMember},
     };
     use alloc::vec::Vec;
 
@@ -394,9 +438,31 @@ mod tests {
             inc,
             phase,
             attempt: 9,
+            members: [Member { seat_id: SeatId(0), id: MemberId(2) }].into(),
             opened: phase != Phase::Restoring,
             ..seated
         })
+    }
+
+    #[test]
+    fn a_member_added_by_hand_starts_empty_only_once_and_only_to_join() {
+        let (name, peer_url) = ("d".into(), "http://d:2380".into());
+        let node = Seat { id: SeatId(3), name, peer_url, client_url: String::new() };
+        for (joins, started, phase, starts) in [
+            (true, false, Phase::Idle, true),
+            (false, false, Phase::Idle, false),
+            (true, true, Phase::Idle, false),
+            (true, false, Phase::Fencing, false),
+        ] {
+            let StoredCluster::Read(ctrl) = idle(3, phase) else { panic!("a record") };
+            let peer_url = node.peer_url.clone();
+            let listed = UnattendedMember { id: MemberId(4), peer_url, learner: false, started };
+            let table = StoredCluster::Read(ClusterRecord { unattended: [listed].into(), ..ctrl });
+            let (data, state) = (MemberData::empty(None), PersistentState::default());
+            let decision = gate(&me(), &data, &state, &table);
+            let decision = unless_added_by_hand(decision, (&node, joins), &data, &state, &table);
+            assert_eq!(matches!(decision, StartDecision::Start(_)), starts, "{decision:?}");
+        }
     }
 
     #[test]

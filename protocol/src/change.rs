@@ -8,7 +8,7 @@
 mod seats;
 
 use crate::{
-    cluster::{ClusterId, Member, SeatId},
+    cluster::{ClusterId, Instance, Member, Seat, SeatId},
     fence::{is_misread, seats_concerned},
     mutant::{self, Mutant},
     observation::{AttemptId, OperatorStop},
@@ -75,6 +75,11 @@ fn by_leader(
 pub fn genesis(ctrl: ClusterRecord) -> Change {
     let record = Box::new(RecordChange::Ctrl { before: None, after: ctrl });
     Change { name: "genesis", guard: Guard::Absent("uid"), record, checks: Vec::new() }
+}
+
+/// Writes the first record of a cluster that begins with a snapshot. Nothing has run, so its plan is committed at once.
+pub fn genesis_from(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> Change {
+    genesis(incarnation(ctrl, plan, plan_ref))
 }
 
 /// Takes the lease if there is none, if it was released, or if its `rvn` has not changed for long enough.
@@ -207,6 +212,8 @@ pub fn commit_first(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> 
 }
 
 fn incarnation(ctrl: &ClusterRecord, plan: &Plan, plan_ref: &ObjectRef) -> ClusterRecord {
+    let removed = ctrl.leaving().filter(|id| plan.seats.iter().all(|seat| seat.id != *id));
+    let ctrl = &removed.map_or_else(|| ctrl.clone(), |id| ctrl.clone().without_seat(id));
     ClusterRecord {
         inc: plan.inc,
         token: plan.token.clone(),
@@ -381,13 +388,20 @@ pub fn pace(ctrl: &ClusterRecord, pace: AgentPace) -> Change {
     Change { name: "pace", ..operator_command(ctrl, ClusterRecord { pace, ..ctrl.clone() }) }
 }
 
-/// Gives a seat to a voter that has none. No agent may have claimed its number.
+/// Adds a seat. No agent may have claimed its number.
 pub fn add_seat(ctrl: &ClusterRecord, after: ClusterRecord, seat_id: SeatId) -> Change {
     let checks = vec![(Row::Seat(seat_id), Guard::Absent("owner"))];
     Change { name: "add seat", checks, ..operator_command(ctrl, after) }
 }
 
-/// The same for a restore that a start of etcd requests. It is applied only if each of these seats is still
+/// Gives a seat the name of the machine that has claimed it.
+pub(crate) fn hand_over(ctrl: &ClusterRecord, seat: Seat, machine: &Instance) -> Change {
+    let checks = vec![(Row::Seat(seat.id), text("owner.instance", &machine.0))];
+    let after = ClusterRecord { seats: ctrl.seats_with(&[seat]), ..ctrl.clone() };
+    Change { name: "hand over", checks, ..operator_command(ctrl, after) }
+}
+
+/// Writes the request for a restore that a start of etcd requests. It is applied only if each of these seats is still
 /// stopped by an operator, in the same boot of its machine.
 pub fn restore_by_stops(
     ctrl: &ClusterRecord,

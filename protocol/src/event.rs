@@ -12,7 +12,7 @@ use crate::{
     version::EtcdVersion,
     vote::Vote,
 };
-use alloc::{string::String, sync::Arc, vec::Vec};
+use alloc::{boxed::Box, string::String, sync::Arc, vec::Vec};
 
 /// Something that the coordinator must react to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -147,6 +147,38 @@ pub enum Command {
         /// How they know.
         because: String,
     },
+    /// The same by the seat's name, for a node that has no seat itself.
+    AttestNamed {
+        /// The seat's name.
+        name: String,
+        /// Who states it.
+        by: String,
+        /// How they know.
+        because: String,
+    },
+    /// Attest that these members' machines are gone, and restore the cluster on the others.
+    RestoreWithout {
+        /// The members' names.
+        names: Vec<String>,
+        /// The restore.
+        request: RestoreRequest,
+    },
+    /// Make this node a member.
+    Join {
+        /// The member whose place it takes.
+        replaces: Option<String>,
+        /// Why.
+        because: String,
+    },
+    /// Take a member out of the cluster.
+    Remove {
+        /// Its name.
+        name: String,
+        /// Why.
+        because: String,
+    },
+    /// Check a command and reply as usual, but record nothing.
+    DryRun(Box<Self>),
     /// Let the attempt that waits for the operator go on.
     Approve {
         /// The attempt's number. It keeps an operator from approving another attempt than the one they read
@@ -209,11 +241,31 @@ pub enum Command {
 }
 
 impl Command {
+    /// Whether it depends on which agents are silent, so that all must be at the fast pace. A node without a seat may
+    /// give these commands too.
+    pub const fn needs_silence(&self) -> bool {
+        if let Self::DryRun(command) = self {
+            return command.needs_silence();
+        }
+        matches!(
+            self,
+            Self::Attest { .. }
+                | Self::AttestNamed { .. }
+                | Self::RestoreWithout { .. }
+                | Self::Join { .. }
+                | Self::Remove { .. }
+                | Self::Rename { .. }
+        )
+    }
+
     /// The verb of the command line.
     pub const fn name(&self) -> &'static str {
         match self {
-            Self::Restore(_) => "restore",
-            Self::Attest { .. } => "attest",
+            Self::Restore(_) | Self::RestoreWithout { .. } => "restore",
+            Self::Attest { .. } | Self::AttestNamed { .. } => "attest",
+            Self::Join { .. } => "join",
+            Self::Remove { .. } => "remove",
+            Self::DryRun(command) => command.name(),
             Self::Approve { .. } | Self::ApproveQuestion { .. } => "approve",
             Self::Abort => "abort",
             Self::Replace { .. } => "replace",

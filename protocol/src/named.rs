@@ -166,6 +166,7 @@ names!(Stage {
     Added = "added",
     Promoting = "promoting",
     CalledOff = "called-off",
+    Leaving = "leaving",
 });
 
 names!(WaitingFor {

@@ -55,6 +55,8 @@ pub struct NodeObservation {
     pub versions: InstalledVersions,
     /// The error with which etcd ended, if it does not run.
     pub etcd_error: Option<String>,
+    /// The host names and addresses in etcd's peer certificate; `None` if there is none, or it can't be read.
+    pub peer_names: Option<Vec<String>>,
 }
 
 /// Whether etcd runs on this machine (A3).

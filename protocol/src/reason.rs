@@ -72,7 +72,7 @@ pub enum ReasonCode {
     MembershipDrift,
     /// etcd has a member without an agent.
     UnattendedMember,
-    /// This node's settings name other seats than the cluster has.
+    /// This node has another peer URL than its seat, whose machine is not proven gone.
     SeatsDiffer,
     /// A member has another peer URL than before.
     AddressChanged,
@@ -211,7 +211,8 @@ impl ReasonCode {
             | Self::EtcdTooOld
             | Self::StoreUnreachable
             | Self::StoresUnproven => EndedBy::Operator(Remedy::Run(&["requorum", "doctor"])),
-            Self::Foreign | Self::NoSeat | Self::SeatTaken | Self::SeatsDiffer => {
+            Self::NoSeat => EndedBy::Operator(Remedy::Run(&["requorum", "join", "--dry-run"])),
+            Self::Foreign | Self::SeatTaken | Self::SeatsDiffer => {
                 EndedBy::Operator(Remedy::FixThenRun(&["systemctl", "restart", "requorum"]))
             }
             Self::SaveFailed => EndedBy::Operator(Remedy::FixThenRun(&["requorum", "save"])),

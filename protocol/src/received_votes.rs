@@ -229,6 +229,12 @@ impl ReceivedVotes {
         last.since(since.max(self.woken))
     }
 
+    /// How long votes have been read at the fast pace without a gap.
+    pub(crate) fn watched_for(&self) -> Span {
+        let reads = self.read_at.zip(self.reading_since).filter(|_| !self.may_be_slow);
+        reads.map_or(Span(0), |(last, first)| last.since(first.max(self.woken)))
+    }
+
     fn reads_of(&self, seat_id: SeatId) -> Option<(Moment, Moment)> {
         *self.seat_reads.get(usize::from(seat_id.0))?
     }

@@ -6,6 +6,7 @@
 
 pub mod adoption;
 mod conditional;
+mod membership;
 mod predecessor;
 mod question;
 mod records;
@@ -23,6 +24,7 @@ use crate::{
 pub use adoption::Adoption;
 use alloc::{boxed::Box, string::String, vec::Vec};
 pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
+pub(crate) use membership::seat_numbers;
 pub use predecessor::{Predecessor, Survivor};
 pub use question::{Proposal, Question};
 pub use records::{Records, Saver};
@@ -76,7 +78,8 @@ pub struct ClusterRecord {
     pub members: Vec<Member>,
     /// etcd's members without an agent, for operators to see.
     pub unattended: Vec<UnattendedMember>,
-    /// The voters after the membership change that is under way (`docs/protocol.md#replacing-one-member`).
+    /// Another set of voters that fences must block: those after the membership change that is under way, or those
+    /// before the last removal (`docs/protocol.md#active-configurations`).
     pub intent: Option<Vec<Member>>,
     /// Which agent leads.
     pub lease: Option<Lease>,
@@ -165,7 +168,7 @@ pub struct RestoreRequest {
     pub rollback: bool,
     /// The key of the manifest to restore; `None`: the newest snapshot.
     pub source: Option<String>,
-    /// The seats that must be fenced before the restore is committed.
+    /// The seats that must be fenced before the restore is committed. Set by a rollback and by `restore --without`.
     pub scope: Vec<SeatId>,
     /// Who asked.
     pub by: String,
@@ -175,7 +178,7 @@ pub struct RestoreRequest {
     pub attempt: Option<u64>,
 }
 
-/// The replacement of one member (`docs/protocol.md#replacing-one-member`).
+/// The replacement or removal of one member (`docs/protocol.md#replacing-one-member`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Operation {
     /// The seat that gets a new member.
@@ -207,6 +210,8 @@ pub enum Stage {
     /// The replacement was cancelled: the new member is removed from etcd, and the seat stays without a
     /// voter.
     CalledOff,
+    /// The only stage of a removal: the member is removed from etcd, and then its seat from the record.
+    Leaving,
 }
 
 impl Stage {
@@ -214,7 +219,7 @@ impl Stage {
     pub const fn may_start(self) -> bool {
         match self {
             Self::Added | Self::Promoting => true,
-            Self::Intent | Self::Removed | Self::CalledOff => false,
+            Self::Intent | Self::Removed | Self::CalledOff | Self::Leaving => false,
         }
     }
 }
@@ -309,6 +314,9 @@ pub struct Owner {
     pub rvn: String,
     /// Where the agent's member is; `None` if an earlier version wrote the record.
     pub location: Option<MemberLocation>,
+    /// The client URL of the agent's member. Only agents that follow etcd's member list record it
+    /// (`docs/protocol.md#mixed-agents`).
+    pub client_url: Option<String>,
 }
 
 /// The statement that a machine never runs a member again (A7).

@@ -1,5 +1,6 @@
 //! The parts of a member's URL. Nothing is normalized, because member ids are hashes of URLs as they are written.
 
+use alloc::string::String;
 use core::{
     fmt,
     net::{IpAddr, Ipv6Addr},
@@ -58,6 +59,28 @@ impl<'a> MemberUrl<'a> {
     /// The host, if it is an address without a zone.
     pub fn ip(self) -> Option<IpAddr> {
         self.name().parse().ok()
+    }
+
+    /// Why the other members would refuse a peer certificate with these names at this URL.
+    pub fn why_uncovered(self, names: &[String]) -> Option<String> {
+        (!names.iter().any(|name| self.is_covered_by(name))).then(|| {
+            alloc::format!(
+                "its peer certificate is for [{}], not for {}: issue one for that address (ETCD_PEER_CERT_FILE)",
+                names.join(", "),
+                self.name()
+            )
+        })
+    }
+
+    /// `*` stands for the first label only (RFC 6125).
+    fn is_covered_by(self, name: &str) -> bool {
+        if let Some(ip) = self.ip() {
+            return name.parse() == Ok(ip);
+        }
+        let host = self.name().trim_end_matches('.');
+        let below = name.strip_prefix("*.").zip(host.split_once('.'));
+        name.eq_ignore_ascii_case(host)
+            || below.is_some_and(|(domain, (_, rest))| domain.eq_ignore_ascii_case(rest))
     }
 
     /// Whether the host is a name of the loopback interface.

@@ -62,6 +62,11 @@ pub trait Etcd: Send + Sync {
     async fn refusal_after_restore(&self, _snapshot: &Path) -> Result<Option<String>, EtcdError> {
         Ok(None)
     }
+    /// The name, peer URL and first client URL of each member, as this one knows them. It needs no quorum. A member
+    /// that never started has its id as its name, and an empty client URL.
+    async fn addresses(&self, _endpoint: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
+        Ok(Vec::new())
+    }
     /// HashKV and the number of keys at a revision. etcd reads its whole database for this.
     async fn check(
         &self,

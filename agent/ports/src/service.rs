@@ -38,6 +38,10 @@ pub trait Service: Send + Sync {
     async fn conflict(&self) -> Option<String> {
         None
     }
+    /// The host names and addresses in etcd's peer certificate, if it has one that can be read.
+    fn peer_names(&self) -> Option<Vec<String>> {
+        None
+    }
     /// The versions of the etcd that the next start runs, and of etcdutl.
     async fn versions(&self) -> InstalledVersions {
         InstalledVersions::default()

@@ -210,6 +210,7 @@ pub(super) fn policy(settings: &Settings, bootstrap: bool, proven: bool) -> Poli
         prepares: settings.prepares,
         slows: settings.slows,
         cloud: settings.cloud,
+        joins: settings.joins,
         seats: settings.seats.clone(),
         bootstrap,
         proven,
@@ -217,7 +218,7 @@ pub(super) fn policy(settings: &Settings, bootstrap: bool, proven: bool) -> Poli
 }
 
 pub(super) fn identity(settings: &Settings) -> Identity {
-    let seat = settings.seats.iter().find(|seat| seat.name == settings.name);
+    let seat = settings.own_seat();
     // agents compare this text, so a slash at the end must not make a difference
     let data_dir = settings.data_dir.components().collect::<PathBuf>().display().to_string();
     Identity {
@@ -254,7 +255,7 @@ pub(super) fn node_config_with_keys(settings: &Settings) -> Result<NodeConfig, P
 
 /// The configuration of this node without the keys that decrypt snapshots.
 pub(super) fn node_config(settings: &Settings) -> NodeConfig {
-    let seat = settings.seats.iter().find(|seat| seat.name == settings.name);
+    let seat = settings.own_seat();
     NodeConfig {
         prefix: settings.prefix.clone(),
         name: settings.name.clone(),

@@ -11,13 +11,15 @@ use crate::{
     ports::etcd::{EtcdError, MemberEndpoint},
     render,
 };
-use protocol::observation::{EtcdStatus, ProbeResult};
-use std::sync::Arc;
-use tokio::task::JoinSet;
+use futures_util::future::join_all;
+use protocol::{
+    cluster::Seat,
+    observation::{EtcdStatus, ProbeResult},
+};
 
 fn own_url<'a>(context: &'a Context<'_>) -> Result<&'a str, Problem> {
     let settings = context.settings()?;
-    let seat = settings.seats.iter().find(|seat| seat.name == settings.name);
+    let seat = settings.own_seat();
     seat.map(|seat| seat.client_url.as_str())
         .ok_or_else(|| Problem::new(Code::Usage, "ETCD_NAME is not in ETCD_INITIAL_CLUSTER"))
 }
@@ -55,19 +57,47 @@ fn refused_by_a_member(check: &CheckDocument) -> Option<Problem> {
     Some(not_allowed(&member.client_url, member.refused.as_deref()?))
 }
 
-/// Asks all members for their status at the same time.
+/// Asks all members for their status: those that etcd lists, or else those in the settings.
 pub(super) async fn check_members(context: &Context<'_>) -> Result<CheckDocument, Problem> {
-    let mut tasks = JoinSet::new();
-    for seat in context.settings()?.seats.clone() {
-        let etcd = Arc::clone(&context.etcd);
-        tasks.spawn(async move {
-            let answer = etcd.probe(&MemberEndpoint::Client(seat.client_url.clone())).await;
-            (seat.id, MemberCheckDocument::new(seat.name, seat.client_url, &answer))
-        });
-    }
-    let mut members = tasks.join_all().await;
-    members.sort_by_key(|(seat_id, _)| *seat_id);
-    Ok(CheckDocument::new(members.into_iter().map(|(_, member)| member).collect()))
+    let seats = &context.settings()?.seats;
+    let configured = seats.iter().map(|seat| (seat.name.clone(), seat.client_url.clone()));
+    let mut members = probe_all(context, configured).await;
+    let answering = members.iter().filter(|member| member.answers && member.refused.is_none());
+    let Some(best) = answering.max_by_key(|member| member.linearizable) else {
+        return Ok(CheckDocument::new(members));
+    };
+    let listed = context.etcd.addresses(&MemberEndpoint::Client(best.client_url.clone())).await;
+    let Some(listed) = listed.ok().filter(|listed| !listed.is_empty()) else {
+        return Ok(CheckDocument::new(members));
+    };
+    // The settings may have a client URL that suits this node better than the advertised one.
+    let configured_as = |[name, peer_url, client_url]: &[String; 3]| {
+        let same = |seat: &&Seat| {
+            seat.peer_url == *peer_url || (seat.name == *name && seat.client_url == *client_url)
+        };
+        seats.iter().find(same).map(|seat| &seat.name)
+    };
+    members.retain(|member| listed.iter().any(|it| configured_as(it) == Some(&member.name)));
+    let others = listed.iter().filter(|it| configured_as(it).is_none());
+    members
+        .extend(probe_all(context, others.map(|[name, _, url]| (name.clone(), url.clone()))).await);
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    Ok(CheckDocument::new(members))
+}
+
+/// Asks members, given by name and client URL, at the same time.
+async fn probe_all(
+    context: &Context<'_>,
+    members: impl Iterator<Item = (String, String)>,
+) -> Vec<MemberCheckDocument> {
+    let probe = async |(name, url): (String, String)| {
+        let answer = match url.is_empty() {
+            true => ProbeResult::NoAnswer,
+            false => context.etcd.probe(&MemberEndpoint::Client(url.clone())).await,
+        };
+        MemberCheckDocument::new(name, url, &answer)
+    };
+    join_all(members.map(probe)).await
 }
 
 /// etcd has a quorum but accepts no writes, because of an alarm.

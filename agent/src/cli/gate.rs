@@ -86,7 +86,12 @@ async fn decide_once(
     state: &PersistentState,
 ) -> StartDecision {
     if settings.restart_means == RestartMeans::Restore {
-        return restarting::decide_start(context, settings, data, state).await;
+        let decision = restarting::decide_start(context, settings, data, state).await;
+        if state.seat_id.is_some() || !matches!(decision, StartDecision::Pending(_)) {
+            return decision;
+        }
+        let (table, _) = read_table(context, settings, state).await;
+        return unless_added_by_hand(decision, settings, data, state, &table);
     }
     decide(context, settings, data, state).await
 }
@@ -99,7 +104,23 @@ async fn decide(
 ) -> StartDecision {
     let (table, records) = read_table(context, settings, state).await;
     let decision = gate(&settings.instance, data, state, &table);
-    unless_outdated(decision, data, state, &records)
+    let decision = unless_outdated(decision, data, state, &records);
+    unless_added_by_hand(decision, settings, data, state, &table)
+}
+
+fn unless_added_by_hand(
+    decision: StartDecision,
+    settings: &Settings,
+    data: &MemberData,
+    state: &PersistentState,
+    table: &StoredCluster,
+) -> StartDecision {
+    let Some(node) = settings.own_seat() else { return decision };
+    let joins = |(name, value): &(String, String)| {
+        name == "ETCD_INITIAL_CLUSTER_STATE" && value == "existing"
+    };
+    let joins = settings.etcd_environment.iter().any(joins);
+    boot::unless_added_by_hand(decision, (node, joins), data, state, table)
 }
 
 /// If an operator has restored this member by hand, records that its log was reset. An agent does that too,

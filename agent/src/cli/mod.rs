@@ -6,6 +6,7 @@
 //! may start. [`etcdadm`] accepts the verbs by their old names.
 
 pub mod etcdadm;
+mod confirm;
 mod direct;
 mod cluster_client;
 mod operator_commands;
@@ -123,7 +124,7 @@ pub enum Verb {
     /// List, inspect, verify, get, adopt, prune and rehearse snapshots
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
-    /// Restore the cluster from a snapshot, preview a restore, or undo the last one
+    /// Restore the cluster from a snapshot, on fewer nodes or as a new cluster; preview or undo a restore
     Restore(restore::RestoreFlags),
     /// Replace one member while etcd has a quorum
     Replace {
@@ -132,6 +133,23 @@ pub enum Verb {
         /// Reason to record with the command
         #[arg(long, value_parser = reason(), default_value = "asked for by an operator")]
         because: String,
+    },
+    /// Add this node to the cluster: first as a learner, then as a voter
+    Join {
+        /// Take the place of this member; without a quorum, its machine must be attested first
+        #[arg(long, value_name = "NAME")]
+        replaces: Option<String>,
+        /// Reason and dry run.
+        #[command(flatten)]
+        flags: MemberFlags,
+    },
+    /// Take a member out of the cluster, unless that would cost the quorum; its data is kept
+    Remove {
+        /// Name of the member
+        name: String,
+        /// Reason and dry run.
+        #[command(flatten)]
+        flags: MemberFlags,
     },
     /// Record that this node's ETCD_NAME has changed
     Rename {
@@ -216,6 +234,24 @@ pub enum Verb {
     Compact,
     /// Defragment this node's member
     Defrag,
+}
+
+impl Verb {
+    /// Whether it works with the settings of the bucket alone.
+    pub const fn only_reads_the_bucket(&self) -> bool {
+        matches!(self, Self::History(_)) || matches!(self, Self::Snapshot(verb) if !verb.writes())
+    }
+}
+
+/// The flags of `join` and `remove`.
+#[derive(Debug, clap::Args)]
+pub struct MemberFlags {
+    /// Reason to record with the command
+    #[arg(long, value_parser = reason(), default_value = "asked for by an operator")]
+    because: String,
+    /// Only show what would happen, or what would prevent it
+    #[arg(long)]
+    dry_run: bool,
 }
 
 /// Repeats a verb.
@@ -370,6 +406,8 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
         Verb::Snapshot(what) => context.with_progress(snapshot::run(context, what)).await,
         Verb::Restore(flags) => context.with_progress(restore::run(context, flags)).await,
         Verb::Replace { .. }
+        | Verb::Join { .. }
+        | Verb::Remove { .. }
         | Verb::Rename { .. }
         | Verb::Attest { .. }
         | Verb::Approve { .. }

@@ -1,7 +1,7 @@
 //! Verbs that show the state of the cluster (`status`, `explain`, `metrics`), and operators' commands such as
 //! `restore` and `pause`. All of them go through [`ClusterClient`].
 
-use super::{Context, Verb, direct::alarm_problem};
+use super::{Context, MemberFlags, Verb, direct::alarm_problem};
 use crate::{
     cli::cluster_client::{ClusterClient, WatchTime},
     exit::{Code, Problem},
@@ -129,7 +129,11 @@ pub(super) fn check_texts(request: &AgentRequest) -> Result<(), Problem> {
 
 /// Sends an operator's command and prints the reply.
 pub(super) async fn send(context: &Context<'_>, request: &AgentRequest) -> Result<(), Problem> {
-    show_reply(context, command(context, request).await?)
+    let mut reply = command(context, request).await?;
+    if request.is_dry_run() {
+        reply.sentence.insert_str(0, "dry run, nothing was changed. Otherwise: ");
+    }
+    show_reply(context, reply)
 }
 
 /// Sends an operator's command, and returns the reply if it was accepted.
@@ -138,9 +142,7 @@ pub(super) async fn command(
     request: &AgentRequest,
 ) -> Result<ReplyDocument, Problem> {
     check_texts(request)?;
-    let needs_silence =
-        matches!(request, AgentRequest::Attest { .. } | AgentRequest::Rename { .. });
-    let watch = if needs_silence {
+    let watch = if !request.names().is_empty() {
         WatchTime::MissingVotes
     } else if matches!(request, AgentRequest::Restore { .. }) {
         WatchTime::AfterWaking
@@ -153,8 +155,8 @@ pub(super) async fn command(
         client.write_history(context).await;
         return Ok(reply);
     }
-    let is_unknown = matches!(request, AgentRequest::Rename { old, .. }
-        if reply.sentence == Reason::unknown_seat(old).text);
+    let is_unknown =
+        request.names().iter().any(|name| reply.sentence == Reason::unknown_seat(name).text);
     if is_unknown || reply.sentence == NO_SUCH_MEMBER {
         return Err(Problem::new(Code::Usage, reply.sentence)
             .because(reply.code)
@@ -174,7 +176,7 @@ async fn ask_when_awake(
     let is_early = |reply: &ReplyDocument| reply.code == "PACE";
     if is_early(&reply) {
         render::notice(
-            "switching the agents to the fast pace; this takes about a minute",
+            "waiting until the votes show which agents run; at the slow pace this takes about a minute",
             context.output,
         );
     }
@@ -199,6 +201,7 @@ pub(super) fn show_reply(context: &Context<'_>, reply: ReplyDocument) -> Result<
 fn refusal(reply: ReplyDocument) -> Problem {
     let code = match reply.code.as_str() {
         "LEASE_HELD" => Code::Held,
+        "OBSERVING" => Code::NoAgent,
         "BUSY" | "ENDING" | "BAD_REQUEST" | "RETRYING" | "PACE" | "UNABLE" | "BLIND" => {
             Code::Failed
         }
@@ -218,6 +221,12 @@ fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
         },
         Verb::Attest { name, because } => {
             AgentRequest::Attest { name, by: operator_name(), because }
+        }
+        Verb::Join { replaces, flags: MemberFlags { because, dry_run } } => {
+            AgentRequest::Join { replaces, because, dry_run }
+        }
+        Verb::Remove { name, flags: MemberFlags { because, dry_run } } => {
+            AgentRequest::Remove { name, because, dry_run }
         }
         Verb::Rename { old, new } => AgentRequest::Rename { old, new },
         Verb::Approve { attempt, question: None } => AgentRequest::Approve { attempt },

@@ -13,7 +13,6 @@ use crate::{
     },
     render::{self, OutputFormat},
 };
-use std::io::{self, IsTerminal as _};
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
 const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
@@ -58,7 +57,7 @@ pub async fn run(
         "nothing was written (--dry-run)"
     } else {
         if !flags.yes {
-            ask(output)?;
+            super::confirm::confirm("write these lines?", "nothing was written", output)?;
         }
         installer.write(&unit, &document.files).await.map_err(|why| {
             Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))
@@ -74,19 +73,6 @@ pub async fn run(
         render::setup(&document, output);
     }
     Ok(())
-}
-
-fn ask(output: OutputFormat) -> Result<(), Problem> {
-    if output == OutputFormat::Json || !io::stdin().is_terminal() {
-        let sentence = "nothing was written: cannot prompt for confirmation without a terminal or with `-o json`";
-        return Err(Problem::new(Code::Usage, sentence).next("add --yes, or --dry-run"));
-    }
-    render::notice("write these lines? [y/N]", output);
-    let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
-    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(Problem::new(Code::Refused, "nothing was written, because the answer was not `y`"))
 }
 
 async fn plan(

@@ -45,7 +45,7 @@ pub use sources::{
     merge_settings, missing_variables, unit_to_ask,
 };
 pub(crate) use sources::{stored_values, unit_of};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 pub use variables::Environment;
 use variables::{FILE_VARIABLE, required, wrong};
 
@@ -90,6 +90,37 @@ pub fn settings_of(values: &SourcedValues) -> Result<Settings, Problem> {
         };
         problem.next(next)
     })
+}
+
+/// Whether the settings name no member, as on a workstation.
+pub fn is_workstation(values: &SourcedValues) -> bool {
+    !values.contains_key("ETCD_NAME")
+}
+
+/// The settings for a command that only reads the bucket, on a machine without a member. It keeps its files in `dir`.
+///
+/// # Errors
+/// As [`settings_for`].
+pub fn workstation_settings(
+    flags: &flags::Flags,
+    values: &SourcedValues,
+    dir: &Path,
+) -> Result<Settings, Problem> {
+    let below = |name: &str| dir.join(name).display().to_string();
+    let own = [
+        ("ETCD_NAME", "workstation".into()),
+        ("ETCD_INITIAL_CLUSTER", "workstation=http://127.0.0.1:1".into()),
+        ("ETCD_ADVERTISE_CLIENT_URLS", "http://127.0.0.1:2".into()),
+        ("ETCD_DATA_DIR", below("data")),
+        ("REQUORUM_STATE_DIR", dir.display().to_string()),
+        ("REQUORUM_INSTANCE", "workstation".into()),
+        ("REQUORUM_CLOUD", "off".into()),
+    ];
+    let mut values = values.clone();
+    // other tools' variables may describe members
+    values.retain(|name, _| !name.starts_with("ETCD_") && name != "REQUORUM_CLIENT_URLS");
+    values.extend(own.map(|(name, value)| (name.into(), SourcedValue::new(value, "-"))));
+    settings_for(flags, &values, false)
 }
 
 /// Rejects lines that would be misread.
@@ -173,12 +204,12 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         export: snapshots::export(env, &snapshot_keys)?,
         snapshot_keys,
         mode: table::MODE.read(env)?,
+        joins: table::JOIN.read(env)?,
         restart_means: table::RESTART_MEANS.read(env)?,
         prepares: table::PREPARE.read(env)?,
         slows: table::PACE.read(env)?,
         threshold: table::THRESHOLD.read(env)?,
-        min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=seats.len() as u64)?
-            .map(|n| n as usize),
+        min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=SLOTS_MAX as u64)?.map(|n| n as usize),
         max_loss: number(env, "REQUORUM_MAX_LOSS", 0..=u64::MAX)?,
         listen: operating::listen(env)?,
         webhook: operating::webhook(env)?,

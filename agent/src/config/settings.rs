@@ -84,6 +84,8 @@ pub struct Settings {
     pub export: bool,
     /// `REQUORUM_MODE`: `automatic` (default), `ask`, `off`.
     pub mode: Mode,
+    /// `REQUORUM_JOIN`: `off` (default), `automatic`.
+    pub joins: bool,
     /// `REQUORUM_RESTART_MEANS`: `resume` (default), `restore`.
     pub restart_means: RestartMeans,
     /// `REQUORUM_PREPARE`: `on` (default), `off`.
@@ -110,5 +112,10 @@ impl Settings {
     /// The unix socket by which the agent reaches etcd in quarantine.
     pub fn socket(&self) -> PathBuf {
         self.owner.kind().socket(&self.state_dir)
+    }
+
+    /// This node, as `ETCD_INITIAL_CLUSTER` describes it.
+    pub fn own_seat(&self) -> Option<&Seat> {
+        self.seats.iter().find(|seat| seat.name == self.name)
     }
 }

@@ -16,6 +16,8 @@ pub(super) const RECOVERY: &str = "etcd.disasterRecovery";
 
 pub(super) const FORMAT: Choice<bool> =
     Choice("REQUORUM_SNAPSHOT_FORMAT", &[("incremental", true), ("full", false)]);
+pub(super) const JOIN: Choice<bool> =
+    Choice("REQUORUM_JOIN", &[("off", false), ("automatic", true)]);
 pub(super) const MODE: Choice<Mode> = Choice(
     "REQUORUM_MODE",
     &[("automatic", Mode::Automatic), ("ask", Mode::Ask), ("off", Mode::Off)],
@@ -84,6 +86,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     list("REQUORUM_SNAPSHOT_RECIPIENTS").yaml(SNAPSHOT, "recipients"),
     // repairs
     word("REQUORUM_CLOUD").yaml(RECOVERY, "cloud").shown(|s| cloud_name(s.cloud).into()),
+    word(JOIN.0).shown(|s| JOIN.word(s.joins)),
     text("REQUORUM_MAX_LOSS").yaml(RECOVERY, "maxLoss"),
     text("REQUORUM_MIN_MEMBERS").yaml(RECOVERY, "minMembers"),
     word(MODE.0).flag(|f| &f.mode).yaml(RECOVERY, "mode").shown(|s| MODE.word(s.mode)),

@@ -44,6 +44,37 @@ pub enum AgentRequest {
         /// How the operator knows it.
         because: String,
     },
+    /// Attests that these members' machines are gone, and asks for a restore on the others.
+    RestoreWithout {
+        /// The members' names.
+        names: Vec<String>,
+        /// Key of the snapshot's manifest; by default the newest.
+        source: Option<String>,
+        /// The operator's name.
+        by: String,
+        /// How the operator knows it.
+        because: String,
+        /// Only check it.
+        dry_run: bool,
+    },
+    /// Makes the agent's node a member.
+    Join {
+        /// The member whose place it takes.
+        replaces: Option<String>,
+        /// The operator's reason.
+        because: String,
+        /// Only check it.
+        dry_run: bool,
+    },
+    /// Takes a member out of the cluster.
+    Remove {
+        /// The member's name.
+        name: String,
+        /// The operator's reason.
+        because: String,
+        /// Only check it.
+        dry_run: bool,
+    },
     /// Approves the attempt that waits for an operator.
     Approve {
         /// The attempt's number.
@@ -141,6 +172,39 @@ pub(crate) fn operator_name() -> String {
 }
 
 impl AgentRequest {
+    /// Whether it is a command that is only checked.
+    pub(crate) const fn is_dry_run(&self) -> bool {
+        matches!(
+            self,
+            Self::RestoreWithout { dry_run: true, .. }
+                | Self::Join { dry_run: true, .. }
+                | Self::Remove { dry_run: true, .. }
+        )
+    }
+
+    /// The members that it names, if the coordinator looks them up.
+    pub(crate) fn names(&self) -> &[String] {
+        match self {
+            Self::RestoreWithout { names, .. } => names,
+            Self::Join { replaces, .. } => replaces.as_slice(),
+            Self::Attest { name, .. }
+            | Self::Remove { name, .. }
+            | Self::Rename { old: name, .. } => std::slice::from_ref(name),
+            Self::Status
+            | Self::Restore { .. }
+            | Self::Approve { .. }
+            | Self::ApproveQuestion { .. }
+            | Self::Abort
+            | Self::Replace { .. }
+            | Self::Save
+            | Self::Adopt { .. }
+            | Self::Pause { .. }
+            | Self::PauseFor { .. }
+            | Self::Resume
+            | Self::Preview { .. } => &[],
+        }
+    }
+
     /// Refuses texts that are too long. They are stored in the lock table, which every agent reads all the
     /// time.
     ///
@@ -150,7 +214,8 @@ impl AgentRequest {
         let (member, reason) = ("the member's name", "the reason");
         let operator = "your name ($SUDO_USER or $USER)";
         let texts: [(&str, &str); 3] = match self {
-            Self::Restore { source, by, because, .. } => {
+            Self::Restore { source, by, because, .. }
+            | Self::RestoreWithout { source, by, because, .. } => {
                 let source = source.as_deref().unwrap_or_default();
                 [("the manifest's key", source), (operator, by), (reason, because)]
             }
@@ -158,11 +223,13 @@ impl AgentRequest {
                 [(member, name), (operator, by), (reason, because)]
             }
             Self::Adopt { by, because, .. } => [(member, ""), (operator, by), (reason, because)],
-            Self::Replace { name, because } => [(member, name), (operator, ""), (reason, because)],
-            Self::Rename { old, new } => [(member, old), (member, new), (reason, "")],
-            Self::Pause { because } | Self::PauseFor { because, .. } => {
-                [(member, ""), (operator, ""), (reason, because)]
+            Self::Replace { name, because } | Self::Remove { name, because, .. } => {
+                [(member, name), (operator, ""), (reason, because)]
             }
+            Self::Rename { old, new } => [(member, old), (member, new), (reason, "")],
+            Self::Pause { because }
+            | Self::PauseFor { because, .. }
+            | Self::Join { because, .. } => [(member, ""), (operator, ""), (reason, because)],
             Self::Status
             | Self::Preview { .. }
             | Self::Approve { .. }

@@ -15,7 +15,11 @@ use crate::{
 };
 use agent_ports::limits::REQUEST_MAX;
 use protocol::{
-    cluster::Digest, coordinator as core, event::Command, reason::Reason, registry,
+    cluster::Digest,
+    coordinator as core,
+    event::Command,
+    reason::{Reason, ReasonCode},
+    registry,
     version::EtcdVersion,
 };
 use std::{
@@ -206,6 +210,10 @@ pub(crate) async fn ask(
         now = view.overview.map_or(0, |overview| overview.now);
         match view.status {
             Ok(status) => seats = status.members,
+            // a new node may attest the machine that it replaces
+            Err(reason)
+                if reason.code == ReasonCode::NoSeat
+                    && matches!(request, AgentRequest::Attest { .. }) => {}
             Err(reason) => return refused(reason.code.name(), reason.text),
         }
     }
@@ -246,7 +254,22 @@ fn document(reply: core::CommandReply) -> ReplyDocument {
 /// The coordinator's command for a request; `None` if it names no member.
 fn command(request: AgentRequest, seats: &[core::MemberStatus], now: u64) -> Option<Command> {
     let seat_id = |name: &str| seats.iter().find(|seat| seat.name == name).map(|seat| seat.seat_id);
+    let tried =
+        |dry_run, command| if dry_run { Command::DryRun(Box::new(command)) } else { command };
     Some(match request {
+        AgentRequest::RestoreWithout { names, source, by, because, dry_run } => {
+            let request = restore_request(false, source, by, because);
+            tried(dry_run, Command::RestoreWithout { names, request })
+        }
+        AgentRequest::Join { replaces, because, dry_run } => {
+            tried(dry_run, Command::Join { replaces, because })
+        }
+        AgentRequest::Remove { name, because, dry_run } => {
+            tried(dry_run, Command::Remove { name, because })
+        }
+        AgentRequest::Attest { name, by, because } if seats.is_empty() => {
+            Command::AttestNamed { name, by, because }
+        }
         AgentRequest::Restore { rollback, source, by, because } => {
             Command::Restore(restore_request(rollback, source, by, because))
         }

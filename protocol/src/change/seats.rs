@@ -8,7 +8,7 @@ use crate::{
     observation::{LogSummary, MemberHost, MemberProgress, OperatorStop},
     registry::{
         Attestation, Change, ClusterRecord, Evidence, Fence, Guard, Owner, RecordChange,
-        RestoreReport, Salvage, SeatRecord,
+        RestoreReport, Row, Salvage, SeatRecord,
     },
 };
 use alloc::{boxed::Box, vec, vec::Vec};
@@ -58,6 +58,15 @@ pub fn claim(
         ..before.clone()
     };
     slot_change("claim", seat_id, before, guard, after)
+}
+
+/// Empties the record of a number that has no seat, so that the next seat with this number inherits nothing.
+pub(crate) fn vacate(ctrl: &ClusterRecord, seat_id: SeatId, before: &SeatRecord) -> Change {
+    assert!(ctrl.seat(seat_id).is_none(), "the record of a seat is never emptied");
+    let after =
+        SeatRecord { gen_: before.gen_ + 1, op_id: before.op_id.clone(), ..SeatRecord::default() };
+    let checks = vec![(Row::Ctrl, number("v", ctrl.version))];
+    Change { checks, ..slot_change("vacate", seat_id, before, number("gen", before.gen_), after) }
 }
 
 /// Records that this machine runs a member of the present incarnation, before the member's first start. The

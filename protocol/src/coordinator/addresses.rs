@@ -8,8 +8,9 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     effect::ListedMember,
     fence::FenceStatus,
-    reason::ReasonCode,
+    reason::{Reason, ReasonCode},
     registry::{ApprovalReason, ClusterRecord, Evidence, Proposal},
+    url::MemberUrl,
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -19,26 +20,93 @@ impl<'a> ClusterView<'a> {
         Some(&self.records.seat(seat_id).owner.as_ref()?.location.as_ref()?.peer_url)
     }
 
-    /// The URL to which a node has moved without etcd. Only the machine that ran the seat's member can move it:
-    /// another one may belong to a second cluster under this prefix.
+    /// The URL of a seat's owner, if etcd does not know it.
+    fn unknown_url(&self, seat: &Seat) -> Option<&'a str> {
+        let url = self.configured_url(seat.id).filter(|url| !self.ctrl.knows_url(seat, url));
+        url.filter(|_| !self.records.seat(seat.id).is_vacant())
+    }
+
+    /// The URL to which the machine that ran the seat's member has moved without etcd.
     fn new_url(&self, seat: &Seat) -> Option<&'a str> {
-        let url = self.configured_url(seat.id).filter(|url| !self.ctrl.knows_url(seat, url))?;
-        let record = self.records.seat(seat.id);
+        let (url, record) = (self.unknown_url(seat)?, self.records.seat(seat.id));
         (record.owner.as_ref()?.instance == record.ran.as_ref()?.instance).then_some(url)
+    }
+
+    /// The seat at the URLs of another machine that has succeeded its own. An older agent records no client URL, and may
+    /// be a stray: it claims a seat without [`Self::why_stray`].
+    pub(crate) fn successor(&self, seat: &Seat) -> Option<Seat> {
+        let peer_url = self.unknown_url(seat).filter(|_| self.new_url(seat).is_none())?.into();
+        let client_url = self.records.seat(seat.id).owner.as_ref()?.client_url.clone()?;
+        Some(Seat { peer_url, client_url, ..seat.clone() })
+    }
+
+    /// Why this node may not claim its seat: it has another URL, and the seat's machine is not proven gone. It may belong
+    /// to a second cluster under this prefix.
+    pub(crate) fn why_stray(&self) -> Option<Reason> {
+        let (me, seat) = (&self.core.me, self.ctrl.seat(self.seat_id)?);
+        let (url, holder) = (&me.location.as_ref()?.peer_url, self.mine.starter(self.ctrl.inc));
+        let has_run = self.mine.ran.as_ref().is_some_and(|ran| ran.instance == me.instance);
+        let held = self.data().log.owner().map(|(cluster_id, _)| cluster_id);
+        let is_adopted = holder.is_none()
+            && held.is_some_and(|held| self.ctrl.cluster_id.is_none_or(|id| id == held));
+        if self.ctrl.knows_url(seat, url) || holder == Some(&me.instance) || has_run || is_adopted {
+            return None;
+        }
+        let Seat { name, peer_url, .. } = seat;
+        let next = match holder {
+            Some(old) if self.mine.is_gone(old) || self.is_terminated(old) => {
+                return self.check_agents(&[seat.id]).err();
+            }
+            Some(old) => format!(
+                "If it replaces machine {old}, which is permanently gone, run `requorum attest {name} --because TEXT`"
+            ),
+            None => {
+                format!("To use this URL, run `requorum remove {name}` and then `requorum join`")
+            }
+        };
+        let text = format!(
+            "the cluster has {name} at {peer_url}, but this node has {url}, so it takes no part. {next}; \
+             otherwise correct its settings"
+        );
+        Some(Reason::new(ReasonCode::SeatsDiffer, text))
     }
 
     /// All seats at the URLs that their nodes have now; those on record if two would have the same.
     pub(crate) fn present_seats(&self) -> Vec<Seat> {
         let moved = |seat: &Seat| Some(seat.moved_to(self.new_url(seat)?, &self.policy().seats));
-        self.seats_moved(&self.ctrl.seats.iter().filter_map(moved).collect::<Vec<_>>())
+        let mut moved: Vec<Seat> = self.ctrl.seats.iter().filter_map(moved).collect();
+        let mut successors =
+            Vec::from_iter(self.ctrl.seats.iter().filter_map(|it| self.successor(it)));
+        let wanted = self.ctrl.seats_with(&[&moved[..], &successors].concat());
+        successors.retain(|seat| !is_shared(seat, &wanted));
+        moved.extend(successors);
+        self.seats_moved(&moved)
+    }
+
+    /// Why no new member can start at this node's address. A machine that has run at the URL on record is not checked.
+    pub(crate) fn address_conflict(&self) -> Option<String> {
+        let seat = self.ctrl.seat(self.seat_id)?;
+        let has_run = self.observation.persistent_state.ran.is_some() || self.held().is_some();
+        let Some(url) = self.unknown_url(seat).filter(|_| self.owner().is_some()) else {
+            return self.certificate_conflict(&seat.peer_url).filter(|_| !has_run);
+        };
+        if self.successor(seat).is_some() && self.present_seats().contains(seat) {
+            return Some(format!(
+                "another seat has its peer URL {url}: give it another address, or `requorum remove` that seat"
+            ));
+        }
+        self.certificate_conflict(url)
+    }
+
+    /// Why the other members would refuse this node's peer certificate at this URL.
+    pub(crate) fn certificate_conflict(&self, peer_url: &str) -> Option<String> {
+        let (names, url) = (self.observation.peer_names.as_ref()?, MemberUrl::new(peer_url));
+        url.why_uncovered(names).filter(|_| url.is_secure())
     }
 
     fn seats_moved(&self, moved: &[Seat]) -> Vec<Seat> {
         let seats = self.ctrl.seats_with(moved);
-        let is_shared = |one: &Seat| {
-            seats.iter().any(|other| other.id != one.id && other.peer_url == one.peer_url)
-        };
-        if moved.iter().any(is_shared) { self.ctrl.seats.clone() } else { seats }
+        if moved.iter().any(|it| is_shared(it, &seats)) { self.ctrl.seats.clone() } else { seats }
     }
 
     /// The seats for a replacement whose old member is removed: the learner is added where its node is now.
@@ -149,7 +217,7 @@ impl<'a> ClusterView<'a> {
         let lines = self.about_seats(|seat_id| {
             let seat = self.ctrl.seat(seat_id)?;
             let (recorded, configured) = (&seat.peer_url, self.configured_url(seat_id)?);
-            if configured == recorded {
+            if configured == recorded || self.records.seat(seat_id).is_vacant() {
                 return None;
             }
             if self.ctrl.knows_url(seat, configured) {
@@ -180,4 +248,8 @@ None if self.ctrl.aborts > 0 => "if restarts do not restore quorum, run `requoru
             lines,
         )
     }
+}
+
+fn is_shared(seat: &Seat, all: &[Seat]) -> bool {
+    all.iter().any(|other| other.id != seat.id && other.peer_url == seat.peer_url)
 }

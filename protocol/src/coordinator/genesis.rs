@@ -227,6 +227,22 @@ impl ClusterView<'_> {
         )
     }
 
+    /// Why this machine takes no seat in a cluster that is just beginning. One that begins with a snapshot must not
+    /// replace an etcd that has data here.
+    pub(crate) fn refuse_first_seat(&self) -> Option<Step> {
+        let is_imported = self.ctrl.inc == 1
+            && self.ctrl.source.as_ref().is_some_and(|source| source.object.is_some())
+            && self.mine.ran.is_none();
+        let text = "this cluster began with `restore --new-cluster`, but the data dir holds another etcd's data, \
+                    which is never overwritten: stop that etcd and move its data away";
+        let is_ours =
+            self.data().log.owner().is_some_and(|(id, _)| Some(id) == self.ctrl.cluster_id);
+        if is_imported && self.data().log != LogState::Missing && !is_ours {
+            return Step::wait(ReasonCode::Foreign, text);
+        }
+        self.refuse_earlier_state(1).filter(|_| is_imported || self.ctrl.phase == Phase::Genesis)
+    }
+
     /// Fence markers of an earlier cluster would forbid this machine to run its member as soon as the cluster
     /// is created or adopted.
     pub(crate) fn refuse_earlier_state(&self, inc: u64) -> Option<Step> {

@@ -3,7 +3,7 @@
 
 use crate::{
     change,
-    cluster::{Seat, SeatId},
+    cluster::SeatId,
     coordinator::{
         cluster_view::{ClusterView, Step},
         policy::{Mode, Threshold},
@@ -41,9 +41,6 @@ impl ClusterView<'_> {
     /// The leader's steps, or those of an agent that may become the leader.
     pub(crate) fn leader_part(&self) -> Option<Step> {
         let Some(owner) = self.owner() else { return self.lost_seat() };
-        if let Some(step) = self.seats_differ() {
-            return Some(step);
-        }
         if self.ctrl.pace != AgentPace::Fast && !mutant::is(Mutant::SlowIsSilent) {
             return self.report_cluster_state(); // a healthy vote may still be to come (S26)
         }
@@ -84,38 +81,6 @@ impl ClusterView<'_> {
     fn lost_seat(&self) -> Option<Step> {
         let lost = self.core.known.cluster.owned_seat && self.mine.owner.is_some();
         lost.then(|| Step::Wait(Reason::new(ReasonCode::SeatTaken, self.who_owns_seat())))
-    }
-
-    /// The seats on record count; those in the settings may be as old as the node. But an agent does not lead if they
-    /// hint at members that the record lacks, or if it may belong to another cluster: it never ran a member here, and
-    /// has another URL than its seat.
-    fn seats_differ(&self) -> Option<Step> {
-        let configured = &self.policy().seats;
-        let me = &self.core.me;
-        let seat = self.ctrl.seat(self.seat_id)?;
-        let belongs = self.mine.ran.as_ref().is_some_and(|ran| ran.instance == me.instance)
-            || configured
-                .iter()
-                .any(|own| own.name == me.name && self.ctrl.knows_url(seat, &own.peer_url));
-        if belongs && configured.len() <= self.ctrl.seats.len().max(self.ctrl.members.len()) {
-            return None;
-        }
-        let list = |seats: &[Seat]| {
-            let pairs: alloc::vec::Vec<_> = seats
-                .iter()
-                .map(|seat| alloc::format!("{}={}", seat.name, seat.peer_url))
-                .collect();
-            pairs.join(",")
-        };
-        let text = alloc::format!(
-            "ETCD_INITIAL_CLUSTER of this node names {} members ({}), but the cluster has {} ({}): \
-             correct it and restart the agent; until then this agent does not lead",
-            configured.len(),
-            list(configured),
-            self.ctrl.seats.len(),
-            list(&self.ctrl.seats)
-        );
-        Step::wait(ReasonCode::SeatsDiffer, text)
     }
 
     fn renew_or_release(&self, lease: &Lease) -> Option<Step> {
@@ -191,7 +156,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the remaining work needs etcd's quorum, which exists but which this agent's own member does
-    /// not reach. That is the case for replacing a member and for the first snapshot.
+    /// not reach, or is leaving. That is the case for replacing a member and for the first snapshot.
     fn is_left_to_others(&self) -> bool {
         if self.ctrl.phase == Phase::Genesis {
             // To adopt a running cluster the leader lists its members, which needs an etcd of
@@ -204,7 +169,8 @@ impl ClusterView<'_> {
             self.core.known.etcd.reached.filter(|(id, _)| Some(*id) == self.ctrl.cluster_id);
         let lately = reached.is_some_and(|(_, at)| self.now.since(at) <= self.timers().lin);
         let fences = self.wants_fencing() && !self.request_cannot_begin();
-        asks_etcd && !fences && !lately && self.quorum_is_proven()
+        let leaves = self.ctrl.leaving() == Some(self.seat_id);
+        asks_etcd && !fences && (leaves || !lately) && self.quorum_is_proven()
     }
 
     fn cause(&self) -> &'static str {
@@ -400,6 +366,17 @@ impl ClusterView<'_> {
             })
             .map(|member| self.name(member.seat_id))
             .collect();
+        let is_missing = |id| self.is_vacant(id) && !self.ctrl.is_member(id);
+        if failing.is_empty()
+            && let Some(seats) =
+                self.about_seats(|id| is_missing(id).then_some("its machine is gone"))
+        {
+            let text = alloc::format!(
+                "redundancy is missing ({seats}): run `requorum join --replaces NAME` on a new node, or \
+                 `requorum remove NAME`"
+            );
+            return Step::wait(ReasonCode::Degraded, text);
+        }
         if failing.is_empty() {
             return Step::wait(ReasonCode::AllWell, "all members are healthy");
         }

@@ -20,6 +20,7 @@ mod outdated;
 mod genesis;
 mod addresses;
 mod without_seat;
+mod joining;
 mod pacing;
 mod leading;
 mod saving;
@@ -35,7 +36,7 @@ pub(crate) mod replace;
 
 use crate::{
     change::ACQUIRE,
-    cluster::Digest,
+    cluster::{Digest, Seat},
     effect::{Effect, EtcdEffect, Lane, TableEffect},
     event::{Event, Outcome},
     mutant::{self, Mutant},
@@ -231,13 +232,10 @@ impl Coordinator {
                     reason.as_ref().filter(|reason| reason.code == ReasonCode::RegistryOutdated);
                 let older = outdated.and_then(|_| self.last_view(now).ok());
                 let stated = older.and_then(|older| older.record_member_again());
-                let no_seat = reason.as_ref().filter(|reason| reason.code == ReasonCode::NoSeat);
-                let added = no_seat.and_then(|_| self.add_own_seat(now));
-                let woken = self
-                    .records_without_seat(now)
-                    .and_then(|(ctrl, _)| self.wake_for_command(now, ctrl));
-                let steps = [alone, stated, woken, added, first, reason.map(Step::Wait)];
-                return steps.into_iter().flatten().collect();
+                let seatless = self.view_without_seat(now).map(|view| view.seatless_steps());
+                let steps = [alone, stated].into_iter().chain(seatless.into_iter().flatten());
+                let steps = steps.chain([first, reason.map(Step::Wait)]);
+                return steps.flatten().collect();
             }
         };
         let mut steps = Vec::new();
@@ -325,9 +323,9 @@ impl Coordinator {
                         agent changes nothing here: check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
             return Err(Reason::new(ReasonCode::Foreign, text));
         }
-        let seat = self.own_seat(ctrl, observation)?;
-        if let Some(held) = observation.persistent_state.seat_id.filter(|held| *held != seat.id) {
-            let held = ctrl.seat(held).map_or("another seat", |seat| seat.name.as_str());
+        let held = records.seat_of(&self.me.instance, &observation.persistent_state);
+        let seat = self.own_seat(ctrl, held, observation)?;
+        if let Some(Seat { name: held, .. }) = held.filter(|held| held.id != seat.id) {
             let text = alloc::format!(
                 "this machine belongs to {held}, but ETCD_NAME says {}: correct ETCD_NAME; until \
                  then the agent changes nothing here",

@@ -36,8 +36,8 @@ impl Coordinator {
         for mut pending in core::mem::take(&mut self.commands.open) {
             if pending.state != CommandState::Saving && pending.state != CommandState::Waiting {
                 self.commands.open.push(pending); // its record is being written
-            } else if let Some(refusal) = self.start_command(now, &mut pending, turn) {
-                self.commands.replies.push((pending.ticket, CommandReply::Refused(refusal)));
+            } else if let Some(reply) = self.start_command(now, &mut pending, turn) {
+                self.commands.replies.push((pending.ticket, reply));
             } else {
                 self.commands.open.push(pending);
             }
@@ -45,54 +45,47 @@ impl Coordinator {
         turn.replies = core::mem::take(&mut self.commands.replies);
     }
 
-    /// Checks a command against the present view and begins it. Returns the reason if it is refused. Without
-    /// a view the command waits for a moment, because a read is usually under way.
+    /// Checks a command against the present view and begins it. Returns the reply if there is nothing to wait for.
+    /// Without a view the command waits for a moment, because a read is usually under way.
     fn start_command(
         &mut self,
         now: Moment,
         pending: &mut PendingCommand,
         turn: &mut Turn,
-    ) -> Option<Reason> {
+    ) -> Option<CommandReply> {
         let running = self.lanes.running(Lane::Data);
         if matches!(running, Some(Effect::Data(DataEffect::Save(save))) if save.reason == SnapshotTrigger::Hand)
         {
             return None; // the running save gives the reply
         }
-        // These rest on silence. The wake-up comes first, so that they succeed when they are given again.
-        let needs_silence =
-            matches!(pending.command, Command::Attest { .. } | Command::Rename { .. });
-        if needs_silence
+        // The wake-up comes first, so that these commands succeed when they are given again.
+        if pending.command.needs_silence()
             && self.known.pace.recorded.0.is_slow()
             && now.since(pending.received_at) < COMMAND_TIMEOUT
         {
             return None;
         }
-        if let Command::Rename { old, new } = &pending.command
-            && let Some(records) = self.records_without_seat(now)
-        {
-            let decided = self.decide_rename(now, records, old, new);
-            return self.record_command(now, decided, pending, turn);
-        }
-        let view = match self.view(now) {
+        let seatless = || self.view_without_seat(now).filter(|_| pending.command.needs_silence());
+        let view = match self.view(now).or_else(|reason| seatless().ok_or(reason)) {
             Ok(view) => view,
             Err(_) if pending.state == CommandState::Saving => return None,
             Err(reason) => {
                 let passing =
                     matches!(reason.code, ReasonCode::Blind | ReasonCode::StoreUnreachable);
                 let waits = passing && now.since(pending.received_at) < COMMAND_TIMEOUT;
-                return (!waits).then_some(reason);
+                return (!waits).then_some(CommandReply::Refused(reason));
             }
         };
         if pending.command == Command::Save {
             let refused = view.why_no_save();
             self.known.saves.requested = refused.is_none();
             pending.state = CommandState::Saving;
-            return refused;
+            return refused.map(CommandReply::Refused);
         }
         // If the manifest can't be read soon, the request is recorded, and the leader compares the versions.
         if let Command::Restore(request) = &pending.command {
             match view.check_rollback(request, pending.received_at) {
-                Some(Step::Wait(refusal)) => return Some(refusal),
+                Some(Step::Wait(refusal)) => return Some(CommandReply::Refused(refusal)),
                 Some(Step::Do(read, reason))
                     if now.since(pending.received_at) < COMMAND_TIMEOUT.half() =>
                 {
@@ -102,32 +95,17 @@ impl Coordinator {
                 Some(Step::Do(..)) | None => {}
             }
         }
-        let decided = view.decide_command(pending.command.clone());
-        self.record_command(now, decided, pending, turn)
-    }
-
-    /// Begins the write of a command, or returns why it is refused.
-    fn record_command(
-        &mut self,
-        now: Moment,
-        decided: CommandResult,
-        pending: &mut PendingCommand,
-        turn: &mut Turn,
-    ) -> Option<Reason> {
-        match decided {
-            Ok((change, reason)) => {
-                if self.begin(
-                    now,
-                    Effect::Table(TableEffect::Write(change.clone())),
-                    Some(&reason),
-                    turn,
-                ) {
-                    pending.state = CommandState::Writing(change, reason);
-                }
-                None
-            }
-            Err(reason) => Some(reason),
+        let (change, reason) = match view.decide_command(pending.command.clone()) {
+            Ok(decided) => decided,
+            Err(refusal) => return Some(CommandReply::Refused(refusal)),
+        };
+        if matches!(pending.command, Command::DryRun(_)) {
+            return Some(CommandReply::Accepted(reason));
         }
+        if self.begin(now, TableEffect::Write(change.clone()).into(), Some(&reason), turn) {
+            pending.state = CommandState::Writing(change, reason);
+        }
+        None
     }
 }
 
@@ -152,9 +130,18 @@ impl ClusterView<'_> {
             Command::Restore(request) => self.decide_restore(request),
             Command::Attest { seat_id, by, because } => self.decide_attest(seat_id, by, because),
             Command::Replace { seat_id, because } => self.decide_replace(seat_id, because),
-            Command::Rename { old, new } => {
-                self.core.decide_rename(self.now, (self.ctrl, self.records), &old, &new)
+            Command::AttestNamed { name, by, because } => {
+                let seat =
+                    self.ctrl.seat_named(&name).ok_or_else(|| Reason::unknown_seat(&name))?;
+                self.decide_attest(seat.id, by, because)
             }
+            Command::RestoreWithout { names, request } => {
+                self.decide_restore_without(&names, request)
+            }
+            Command::Join { replaces, because } => self.decide_join(replaces.as_deref(), because),
+            Command::Remove { name, because } => self.decide_remove(&name, because),
+            Command::DryRun(command) => self.decide_command(*command),
+            Command::Rename { old, new } => self.decide_rename(&old, &new),
             Command::Approve { attempt } => self.decide_approval(attempt, None),
             Command::ApproveQuestion { attempt, question } => {
                 self.decide_approval(attempt, Some(question))
@@ -197,6 +184,12 @@ impl ClusterView<'_> {
                 recorded(after, "automation is on again")
             }
         }
+    }
+
+    /// The result of a command that has been carried out before. The write confirms that the record is current.
+    pub(crate) fn unchanged(&self, text: String) -> (Change, Reason) {
+        let change = change::operator_command(self.ctrl, self.ctrl.clone());
+        (change, Reason::new(ReasonCode::Requested, text))
     }
 
     fn refuse_abort(&self) -> Option<Reason> {
@@ -263,7 +256,7 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }
 
-    fn check_named_source(&self, request: &RestoreRequest) -> Result<(), Reason> {
+    pub(crate) fn check_named_source(&self, request: &RestoreRequest) -> Result<(), Reason> {
         let inc = source::lineage(self.ctrl);
         let folder = Manifest::folder(inc);
         let Some(named) = request.source.as_ref().filter(|key| !key.starts_with(&folder)) else {
@@ -337,7 +330,12 @@ impl ClusterView<'_> {
 
     /// Records that a seat's machine is gone for good. Refused while a fresh vote shows
     /// that the machine runs.
-    fn decide_attest(&self, seat_id: SeatId, by: String, because: String) -> CommandResult {
+    pub(crate) fn decide_attest(
+        &self,
+        seat_id: SeatId,
+        by: String,
+        because: String,
+    ) -> CommandResult {
         if self.ctrl.inc == 0 {
             let text = alloc::format!(
                 "no incarnation is running yet: bring {} back. To adopt a running etcd without that machine, \
@@ -410,7 +408,7 @@ impl ClusterView<'_> {
 }
 
 /// The cluster record after a change.
-fn change_target(change: Change) -> ClusterRecord {
+pub(crate) fn change_target(change: Change) -> ClusterRecord {
     match *change.record {
         crate::registry::RecordChange::Ctrl { after, .. } => after,
         crate::registry::RecordChange::Seat { .. } | crate::registry::RecordChange::Save { .. } => {

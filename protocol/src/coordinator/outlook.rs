@@ -190,7 +190,7 @@ impl ClusterView<'_> {
         let is_fenced = fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt));
         let Some(vote) = self.vote(seat_id) else {
             let unchanged = self.core.known.votes.unchanged_for(seat_id);
-            return if self.records.is_attested(seat_id, ctrl.inc) {
+            return if self.records.is_attested(seat_id, ctrl.inc) || self.is_vacant(seat_id) {
                 MemberState::Dead
             } else if unchanged > self.timers().vote + self.timers().vote.half() {
                 MemberState::Unreachable

@@ -26,6 +26,8 @@ pub struct Policy {
     pub slows: bool,
     /// Which of the cloud's answers prove that a silent machine is gone.
     pub cloud: CloudTrust,
+    /// A node without a seat takes that of a machine that is proven gone (`REQUORUM_JOIN`).
+    pub joins: bool,
     /// The seats of a cluster that does not exist yet.
     pub seats: Vec<Seat>,
     /// Create an empty cluster if none exists.
@@ -48,6 +50,7 @@ impl Policy {
             prepares: true,
             slows: true,
             cloud: CloudTrust::Off,
+            joins: false,
             seats,
             bootstrap,
             proven: true,

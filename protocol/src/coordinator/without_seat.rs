@@ -1,143 +1,249 @@
-//! Adds and renames seats (docs/protocol.md#added-and-renamed-seats). Both happen on a node whose `ETCD_NAME` is no
-//! seat's, so they go by the records and need no view.
+//! What a node does whose `ETCD_NAME` is no seat's (docs/protocol.md#membership): it stops a member that was removed,
+//! adds a seat for one that was added with `etcdctl`, or renames its seat. `joining` makes it a new member.
 
 use crate::{
     change,
     cluster::{Seat, SeatId},
-    coordinator::{cluster_view::Step, operator::CommandResult, state::Coordinator},
-    effect::TableEffect,
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        operator::CommandResult,
+        state::Coordinator,
+    },
+    effect::{MachineEffect, TableEffect},
     limits::SLOTS_MAX,
-    observation::{NodeObservation, ProbeResult},
+    observation::{LogState, NodeObservation, Process},
     reason::{Reason, ReasonCode},
-    registry::{ClusterRecord, Phase, Records},
+    registry::{Change, ClusterRecord, Phase, seat_numbers},
     time::Moment,
 };
 use alloc::{format, string::String};
 
+/// The number in the view of a node without a seat. No seat or voter has it.
+const NO_SEAT: SeatId = SeatId(SLOTS_MAX as u8);
+
 impl Coordinator {
-    /// This node's seat, or why it has none and what to do.
+    /// This node's seat, or why it has none and what to do. `held`: the seat that the machine had.
     pub(crate) fn own_seat<'a>(
         &self,
         ctrl: &'a ClusterRecord,
+        held: Option<&'a Seat>,
         observation: &NodeObservation,
     ) -> Result<&'a Seat, Reason> {
         let name = &self.me.name;
         if let Some(seat) = ctrl.seat_named(name) {
             return Ok(seat);
         }
-        let held = observation.persistent_state.seat_id.and_then(|held| ctrl.seat(held));
+        let had = observation.persistent_state.seat_id;
         if let Some(outdated) = self.outdated(ctrl) {
-            return held.ok_or(outdated); // a backup of the table may be older than the name
+            // a backup of the table may be older than the name
+            return had.and_then(|had| ctrl.seat(had)).ok_or(outdated);
         }
         let url = self.me.location.as_ref().map(|location| &location.peer_url);
-        let text = match held.or_else(|| ctrl.seats.iter().find(|seat| Some(&seat.peer_url) == url))
-        {
-            Some(Seat { name: old, .. }) => format!(
+        let text = match (held, ctrl.seats.iter().find(|seat| Some(&seat.peer_url) == url)) {
+            (Some(Seat { name: old, .. }), _) => format!(
                 "this node is on record as {old}, but ETCD_NAME says {name}: if the node was renamed, run \
                  `requorum rename {old} {name}`; otherwise correct ETCD_NAME"
             ),
-            None => format!(
-                "this cluster has no seat named {name}: check ETCD_NAME. A node that was added with `etcdctl member \
-                 add` gets one once its etcd is a voter and the cluster is idle"
+            (None, Some(Seat { name: old, .. })) => format!(
+                "this node has the peer URL of {old}, but ETCD_NAME says {name}: if it replaces that machine, \
+                 run `requorum join --replaces {old}`; if it was renamed, `requorum rename {old} {name}`"
+            ),
+            (None, None) if had.is_some() => format!(
+                "{name} was removed from the cluster, so its etcd stays stopped: to add it again, run `requorum \
+                 join` on this node"
+            ),
+            (None, None) => format!(
+                "this cluster has no member named {name}: to add this node, run `requorum join` on it; otherwise \
+                 check ETCD_NAME. A member that was added with `etcdctl` needs no command"
             ),
         };
         Err(Reason::new(ReasonCode::NoSeat, text))
     }
 
-    /// The records, if they may be acted on, and a view lacks only this node's seat.
-    pub(crate) fn records_without_seat(&self, now: Moment) -> Option<(&ClusterRecord, &Records)> {
+    /// A view that may be acted on, and lacks only this node's seat.
+    pub(crate) fn view_without_seat(&self, now: Moment) -> Option<ClusterView<'_>> {
         let is_current = self.view(now).is_err_and(|why| why.code == ReasonCode::NoSeat);
         let (_, records) = self.known.table.records.as_ref().filter(|_| is_current)?;
-        Some((records.ctrl.as_ref()?, records))
+        let (observed_at, observation) = self.known.machine.observation.as_ref()?;
+        Some(ClusterView {
+            now,
+            core: self,
+            ctrl: records.ctrl.as_ref()?,
+            records,
+            observation,
+            observed_at: *observed_at,
+            seat_id: NO_SEAT,
+            mine: records.seat(NO_SEAT),
+        })
+    }
+}
+
+impl<'a> ClusterView<'a> {
+    /// The steps of a node without a seat.
+    pub(crate) fn seatless_steps(&self) -> [Option<Step>; 3] {
+        [
+            self.stop_former_member(),
+            self.core.wake_for_command(self.now, self.ctrl),
+            self.add_own_seat().or_else(|| self.join_unattended()),
+        ]
     }
 
-    /// Adds a seat for this node if it holds a voter that has none. The voter counts as before until its agent has
-    /// put it on record.
-    pub(crate) fn add_own_seat(&self, now: Moment) -> Option<Step> {
-        let (ctrl, records) = self.records_without_seat(now)?;
-        let (_, observation) = self.known.machine.observation.as_ref()?;
-        let (cluster_id, member_id) = observation.data.log.owner()?;
-        let mut recorded = records.seats.iter().filter_map(|(_, record)| record.ran.as_ref());
-        let has_seat = recorded
-            .any(|ran| ran.member_id == member_id || ran.instance == self.me.instance)
-            || ctrl.voters_with_agents().any(|voter| voter.id == member_id);
+    /// The seat that this machine had, whatever `ETCD_NAME` says.
+    pub(crate) fn held_seat(&self) -> Option<&'a Seat> {
+        self.records.seat_of(&self.core.me.instance, &self.observation.persistent_state)
+    }
+
+    /// This node as its settings describe it.
+    pub(crate) fn configured_seat(&self) -> Option<&'a Seat> {
+        self.policy().seats.iter().find(|seat| seat.name == self.core.me.name)
+    }
+
+    /// Applies boot rule 1 to a machine that has lost its seat, and stops a member that was removed. One that was cut
+    /// off does not learn of its removal, and goes on serving old data.
+    fn stop_former_member(&self) -> Option<Step> {
+        let (ran, inc) = (self.observation.persistent_state.ran.as_ref()?, self.ctrl.inc);
+        let mut attestations = self.records.seats.iter().filter_map(|(_, it)| it.attest.as_ref());
+        let attested = attestations.any(|it| it.inc == inc && it.instance == self.core.me.instance);
+        if let Some(step) = self.retire(attested) {
+            return Some(step);
+        }
+        let runs = matches!(self.observation.process, Process::Running { .. });
+        let is_over = self.is_forbidden(ran.inc) || self.ctrl.has_removed(ran.member_id);
+        (runs && is_over && self.held() == Some(ran.member_id)).then_some(())?;
+        Step::act(
+            MachineEffect::Stop,
+            ReasonCode::NoSeat,
+            "stops etcd, which is no longer a member",
+        )
+    }
+
+    /// Adds a seat for this node if etcd lists a member for it: a voter whose data it holds, or one at its URL that
+    /// never started. A voter counts as before until its agent has put it on record.
+    fn add_own_seat(&self) -> Option<Step> {
+        let (ctrl, configured) = (self.ctrl, self.configured_seat()?);
         let at_rest = matches!(ctrl.phase, Phase::Idle | Phase::Healing)
             && ctrl.op.is_none()
             && ctrl.request.is_none();
-        if has_seat || !at_rest || ctrl.cluster_id != Some(cluster_id) {
+        let runs_here = |seat: &Seat| {
+            let ran = self.records.seat(seat.id).ran.as_ref();
+            ran.is_some_and(|ran| {
+                Some(ran.member_id) == self.held() || ran.instance == self.core.me.instance
+            })
+        };
+        if !at_rest || ctrl.seats.iter().any(runs_here) {
             return None;
         }
-        if let Some(reason) = await_upgrade(ctrl, records) {
+        let (id, peer_url) = match self.data().log {
+            LogState::Present { cluster_id, member_id } if Some(cluster_id) == ctrl.cluster_id => {
+                let serves =
+                    self.answer().is_some_and(|it| it.linearizable && it.member_id == member_id);
+                match ctrl.unattended.iter().find(|member| member.id == member_id) {
+                    Some(member) if !member.learner => (member_id, &member.peer_url),
+                    // beside older agents, a voter that was added by hand is only a difference
+                    None if serves
+                        && ctrl.drift.is_some()
+                        && !self.is_recorded_voter(member_id) =>
+                    {
+                        (member_id, &configured.peer_url)
+                    }
+                    Some(_) | None => return None,
+                }
+            }
+            LogState::Missing if self.is_stopped() => {
+                let mut unstarted = ctrl.unattended.iter().filter(|member| !member.started);
+                let member = unstarted.find(|member| member.peer_url == configured.peer_url)?;
+                (member.id, &member.peer_url)
+            }
+            LogState::Present { .. } | LogState::Missing | LogState::Unreadable(_) => return None,
+        };
+        if let Some(reason) = self.await_upgrade() {
             return Some(Step::Wait(reason));
         }
-        let configured = self.policy.seats.iter().find(|seat| seat.name == self.me.name)?;
-        let serves = matches!(&observation.etcd, ProbeResult::Status(status)
-            if status.linearizable && status.member_id == member_id);
-        let peer_url = match ctrl.unattended.iter().find(|member| member.id == member_id) {
-            Some(member) if !member.learner => &member.peer_url,
-            None if serves && ctrl.drift.is_some() => &configured.peer_url,
-            Some(_) | None => return None,
-        };
-        let id = free_number(ctrl, records, peer_url, observation.persistent_state.seat_id)?;
-        let seat = Seat { id, peer_url: peer_url.clone(), ..configured.clone() };
-        let mut after = ClusterRecord { seats: ctrl.seats_with(&[seat]), ..ctrl.clone() };
-        if *peer_url != configured.peer_url {
+        let change = self.add_seat(ctrl.clone(), configured, peer_url)?;
+        let text = format!("adds a seat for {}, which is etcd's member {id}", configured.name);
+        Step::act(TableEffect::Write(change), ReasonCode::NoSeat, text)
+    }
+
+    /// The next write that adds this node's seat to `after`; `None` if no number is free.
+    pub(crate) fn add_seat(
+        &self,
+        mut after: ClusterRecord,
+        configured: &Seat,
+        peer_url: &str,
+    ) -> Option<Change> {
+        let id = self.free_number(peer_url)?;
+        if self.records.seat(id).owner.is_some() {
+            return Some(change::vacate(self.ctrl, id, self.records.seat(id)));
+        }
+        after.seats =
+            after.seats_with(&[Seat { id, peer_url: peer_url.into(), ..configured.clone() }]);
+        if peer_url != configured.peer_url {
             after.outdated_urls.push((id, configured.peer_url.clone()));
         }
-        let text = format!("adds a seat for {}, which is etcd's voter {member_id}", self.me.name);
-        Step::act(TableEffect::Write(change::add_seat(ctrl, after, id)), ReasonCode::NoSeat, text)
+        // No fence of the new seat may stand for a removed member that had this number.
+        after.intent = after.intent.filter(|intent| intent.iter().all(|it| it.seat_id != id));
+        Some(change::add_seat(self.ctrl, after, id))
+    }
+
+    /// The number for a new seat at this URL; that of a seat that was removed is used again. A seat that no agent has
+    /// claimed and that etcd does not list comes from an old `ETCD_INITIAL_CLUSTER`, or from a `join` a moment ago. So a
+    /// node that joins takes it only if nothing else is free.
+    fn free_number(&self, peer_url: &str) -> Option<SeatId> {
+        let ctrl = self.ctrl;
+        let is_claimed = |id: SeatId| self.records.seat(id).owner.is_some();
+        let is_taken = |seat: &Seat| {
+            let is_listed = ctrl.unattended.iter().any(|member| member.peer_url == seat.peer_url);
+            is_claimed(seat.id) || (is_listed && seat.peer_url != peer_url)
+        };
+        let joins =
+            ctrl.drift.is_none() && ctrl.unattended.iter().all(|it| it.peer_url != peer_url);
+        let at_url = ctrl.seats.iter().find(|seat| seat.peer_url == peer_url).map(|seat| seat.id);
+        let free = seat_numbers().filter(|id| {
+            !ctrl.is_member(*id)
+                && !ctrl.seat(*id).is_some_and(is_taken)
+                && at_url.is_none_or(|wanted| wanted == *id)
+        });
+        free.min_by_key(|id| {
+            let is_blocked = ctrl.intent.iter().flatten().any(|member| member.seat_id == *id);
+            let displaces = joins && ctrl.seat(*id).is_some();
+            let is_other = self.observation.persistent_state.seat_id != Some(*id);
+            (displaces, is_blocked, is_other, is_claimed(*id))
+        })
     }
 
     /// Renames a seat. No agent does that by itself: a copy of a machine that got another name looks the same.
-    pub(crate) fn decide_rename(
-        &self,
-        now: Moment,
-        (ctrl, records): (&ClusterRecord, &Records),
-        old: &str,
-        new: &str,
-    ) -> CommandResult {
+    pub(crate) fn decide_rename(&self, old: &str, new: &str) -> CommandResult {
+        let (ctrl, me) = (self.ctrl, &self.core.me);
         let refuse = |code, text: String| Err(Reason::new(code, text));
         let seat = ctrl.seat_named(old).ok_or_else(|| Reason::unknown_seat(old))?;
-        if new != self.me.name {
+        if new != me.name {
             let text = format!(
                 "ETCD_NAME is {} here: set it to {new} on {old}, restart the agent, and run this command there",
-                self.me.name
+                me.name
             );
             return refuse(ReasonCode::NoSeat, text);
         }
         if ctrl.seat_named(new).is_some() {
             return refuse(ReasonCode::SeatTaken, format!("a seat named {new} already exists"));
         }
-        let held = self
-            .known
-            .machine
-            .observation
-            .as_ref()
-            .and_then(|(_, seen)| seen.persistent_state.seat_id);
-        if let Some(other) = held.and_then(|held| ctrl.seat(held)).filter(|held| held.id != seat.id)
-        {
-            return refuse(
-                ReasonCode::Foreign,
-                format!("this machine belongs to {}, not to {old}", other.name),
-            );
+        let held = self.held_seat();
+        if let Some(other) = held.filter(|held| held.id != seat.id) {
+            let text = format!("this machine belongs to {}, not to {old}", other.name);
+            return refuse(ReasonCode::Foreign, text);
         }
-        if let Some(reason) = await_upgrade(ctrl, records) {
+        if let Some(reason) = self.await_upgrade().or_else(|| self.core.await_fast_pace(ctrl)) {
             return Err(reason);
         }
-        if let Some(reason) = self.await_fast_pace(ctrl) {
-            return Err(reason);
-        }
-        let (votes, timers) = (&self.known.votes, &self.policy.timers);
-        let is_silent = held == Some(seat.id) || votes.unchanged_for(seat.id) >= timers.lin;
-        if !is_silent || votes.fresh(seat.id, now, timers).is_some() {
+        let (votes, timers) = (&self.core.known.votes, self.timers());
+        let is_silent = held.is_some() || votes.unchanged_for(seat.id) >= timers.lin;
+        if !is_silent || votes.fresh(seat.id, self.now, timers).is_some() {
             let seconds = timers.lin.0.div_ceil(1000);
             let text = format!(
                 "an agent may still vote as {old}: stop it, and run this again after {seconds} s"
             );
-            return refuse(self.not_silent(now, ReasonCode::SeatTaken), text);
+            return refuse(self.core.not_silent(self.now, ReasonCode::SeatTaken), text);
         }
-        let has_run = records.seat(seat.id).ran.as_ref().is_some_and(|ran| ran.inc >= ctrl.inc);
-        if ctrl.is_member(seat.id) && !has_run {
+        if self.is_planned(seat.id) {
             let text = format!(
                 "a restore is in progress whose plan names {old}: let the node finish it under that name"
             );
@@ -147,37 +253,23 @@ impl Coordinator {
         let change = change::operator_command(ctrl, ClusterRecord { seats, ..ctrl.clone() });
         Ok((change, Reason::new(ReasonCode::Requested, format!("{old} is now called {new}"))))
     }
-}
 
-/// Agents of the first release number the seats by the names in their own settings. After a change of the seats,
-/// `attest` and `replace` would hit another member there than the one that was named.
-fn await_upgrade(ctrl: &ClusterRecord, records: &Records) -> Option<Reason> {
-    let is_old = |seat: &&Seat| {
-        records.seat(seat.id).owner.as_ref().is_some_and(|owner| owner.location.is_none())
-    };
-    let name = &ctrl.seats.iter().find(is_old)?.name;
-    let text = format!(
-        "seats can't be added or renamed until all agents are upgraded: upgrade and restart the agent on {name}"
-    );
-    Some(Reason::new(ReasonCode::NoSeat, text))
-}
+    /// Whether the plan has a member for this seat that no machine has started yet.
+    pub(crate) fn is_planned(&self, seat_id: SeatId) -> bool {
+        let ran = self.records.seat(seat_id).ran.as_ref();
+        self.ctrl.is_member(seat_id) && ran.is_none_or(|ran| ran.inc < self.ctrl.inc)
+    }
 
-/// The number for a new seat at this URL. A seat that no agent ever claimed and that etcd does not list comes from an
-/// old `ETCD_INITIAL_CLUSTER`, and is used again. `held`: the machine's seat before the lock table was put back.
-fn free_number(
-    ctrl: &ClusterRecord,
-    records: &Records,
-    peer_url: &str,
-    held: Option<SeatId>,
-) -> Option<SeatId> {
-    let is_other_member = |seat: &Seat| {
-        seat.peer_url != peer_url
-            && ctrl.unattended.iter().any(|member| member.peer_url == seat.peer_url)
-    };
-    let at_url = ctrl.seats.iter().find(|seat| seat.peer_url == peer_url).map(|seat| seat.id);
-    (0..SLOTS_MAX as u8).map(SeatId).find(|id| {
-        let is_unused = records.seat(*id).owner.is_none() && !ctrl.is_member(*id);
-        let is_wanted = [held, at_url].iter().flatten().all(|wanted| wanted == id);
-        is_unused && is_wanted && !ctrl.seat(*id).is_some_and(is_other_member)
-    })
+    /// Agents of the first release number the seats by the names in their own settings. After a change of the seats,
+    /// `attest` and `replace` would hit another member there than the one that was named.
+    fn await_upgrade(&self) -> Option<Reason> {
+        let is_old = |seat: &&Seat| {
+            self.records.seat(seat.id).owner.as_ref().is_some_and(|owner| owner.location.is_none())
+        };
+        let name = &self.ctrl.older_agents(self.records).find(is_old)?.name;
+        let text = format!(
+            "seats can't be added or renamed until all agents are upgraded: upgrade and restart the agent on {name}"
+        );
+        Some(Reason::new(ReasonCode::NoSeat, text))
+    }
 }

@@ -55,6 +55,8 @@ struct OwnerV1<'a> {
     data_dir: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     peer_url: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    client_url: Option<&'a str>,
 }
 
 #[derive(Serialize)]
@@ -222,6 +224,7 @@ fn owner(owner: &Owner) -> OwnerV1<'_> {
         rvn: &owner.rvn,
         data_dir: location.map(|location| location.data_dir.as_str()),
         peer_url: location.map(|location| location.peer_url.as_str()),
+        client_url: owner.client_url.as_deref(),
     }
 }
 
@@ -235,6 +238,7 @@ fn read_owner(node: &Node<'_>) -> Result<Owner, WireError> {
         nonce: Nonce(at.get("nonce").text()?),
         rvn: at.get("rvn").text()?,
         location: location.map(|(data_dir, peer_url)| MemberLocation { data_dir, peer_url }),
+        client_url: at.get("client_url").optional(Node::text)?,
     })
 }
 

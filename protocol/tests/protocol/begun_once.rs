@@ -65,6 +65,7 @@ fn look(process: Process, memory: Option<u64>, data: Option<u64>) -> NodeObserva
         member_id: MemberId(id),
     });
     NodeObservation {
+        peer_names: None,
         process,
         etcd: ProbeResult::NoAnswer,
         data: MemberData {
@@ -89,7 +90,7 @@ fn look(process: Process, memory: Option<u64>, data: Option<u64>) -> NodeObserva
 
 fn records(ctrl: ClusterRecord, ran: Option<MemberHost>) -> Outcome {
     let (instance, nonce) = (Instance("a1".into()), Nonce("a1-1".into()));
-    let owner = Owner { instance, nonce, rvn: String::new(), location: None };
+    let owner = Owner { instance, nonce, rvn: String::new(), location: None, client_url: None };
     let mine = SeatRecord { gen_: 1, owner: Some(owner), ran, ..SeatRecord::default() };
     Outcome::Records(
         Records { ctrl: Some(ctrl), seats: vec![(SeatId(0), mine)], ..Records::default() }.into(),

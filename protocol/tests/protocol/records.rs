@@ -328,6 +328,7 @@ pub(crate) fn full_slot() -> SeatRecord {
             nonce: Nonce(text("n1")),
             rvn: text("r1"),
             location: None,
+            client_url: None,
         }),
         ran: Some(MemberHost {
             inc: 1,

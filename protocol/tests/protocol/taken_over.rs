@@ -27,7 +27,7 @@ fn ran(machine: &str) -> MemberHost {
 
 fn new_owner() -> Owner {
     let (instance, nonce) = (Instance("i-2".into()), Nonce("n".into()));
-    Owner { instance, nonce, rvn: "r".into(), location: None }
+    Owner { instance, nonce, rvn: "r".into(), location: None, client_url: None }
 }
 
 fn fence(attempt: u64) -> Fence {

@@ -114,6 +114,7 @@ fn each_record_can_be_changed_into_each_other() {
 fn a_claim_keeps_a_fence_that_was_written_after_its_read() {
     let read = SeatRecord { fence: None, ..records::full_slot() };
     let owner = Owner {
+        client_url: None,
         instance: Instance("new".to_owned()),
         nonce: Nonce("n2".to_owned()),
         rvn: "r2".to_owned(),

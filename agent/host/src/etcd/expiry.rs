@@ -1,9 +1,9 @@
-//! Finds out when the certificates of etcd and of its agent expire. Implements the port [`CertificateFiles`].
+//! Reads the certificates of etcd and of its agent: when they expire ([`CertificateFiles`]), and which hosts they name.
 
 use super::x509::X509;
 use agent_ports::{certificates::CertificateFiles, limits};
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Files in PEM.
 #[derive(Clone, Debug, Default)]
@@ -12,6 +12,13 @@ pub struct PemFiles {
     pub chains: Vec<PathBuf>,
     /// Each has authorities, of which one is enough: it expires with the last of them.
     pub authorities: Vec<PathBuf>,
+}
+
+/// The names in the peer certificate of an etcd with these variables.
+pub(crate) fn peer_names(environment: &[(String, String)]) -> Option<Vec<String>> {
+    let (_, file) = environment.iter().find(|(name, _)| name == "ETCD_PEER_CERT_FILE")?;
+    let text = limits::read_pem(Path::new(file)).ok()?;
+    X509::parse(&CertificateDer::from_pem_slice(text.as_bytes()).ok()?).ok()?.names()
 }
 
 impl CertificateFiles for PemFiles {

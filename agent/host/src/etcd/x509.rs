@@ -2,6 +2,7 @@
 //! written ([SRC] Go crypto/x509 `isValid`, `CheckSignatureFrom`, `checkChainForKeyUsage`).
 
 use rustls::pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
+use std::net::IpAddr;
 use webpki::RawPublicKeyEntity;
 use x509_cert::{
     Version,
@@ -13,7 +14,7 @@ use x509_cert::{
             db::{rfc4519, rfc5280 as oid},
         },
     },
-    ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage},
+    ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName, name::GeneralName},
 };
 
 /// An extended key usage, and openssl's name for it.
@@ -52,6 +53,21 @@ impl X509 {
         let parts = self.0.tbs_certificate.subject.0.iter().flat_map(|part| part.0.as_slice());
         let name = parts.rev().find(|part| part.oid == rfc4519::COMMON_NAME)?;
         String::from_utf8(name.value.value().to_vec()).ok()
+    }
+
+    /// The host names and addresses that it is for. Go ignores the common name.
+    pub(super) fn names(&self) -> Option<Vec<String>> {
+        let names = self.extension::<SubjectAltName>().ok()?.map(|all| all.0).unwrap_or_default();
+        let text = |name: GeneralName| {
+            if let GeneralName::DnsName(name) = name {
+                return Some(name.to_string());
+            }
+            let GeneralName::IpAddress(bytes) = name else { return None };
+            let short = <[u8; 4]>::try_from(bytes.as_bytes()).map(IpAddr::from);
+            let ip = short.or_else(|_| <[u8; 16]>::try_from(bytes.as_bytes()).map(IpAddr::from));
+            Some(ip.ok()?.to_canonical().to_string())
+        };
+        Some(names.into_iter().filter_map(text).collect())
     }
 
     pub(super) fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'static>> {

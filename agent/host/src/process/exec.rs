@@ -155,6 +155,10 @@ impl Service for Exec {
         observed.map_or(Process::Unknown, |observed| observed.process())
     }
 
+    fn peer_names(&self) -> Option<Vec<String>> {
+        crate::etcd::expiry::peer_names(&self.inner.config.environment)
+    }
+
     async fn conflict(&self) -> Option<String> {
         let conflict = self
             .inner

@@ -347,6 +347,10 @@ impl Service for Systemd {
         }
     }
 
+    fn peer_names(&self) -> Option<Vec<String>> {
+        crate::etcd::expiry::peer_names(&self.inner.config.environment)
+    }
+
     async fn conflict(&self) -> Option<String> {
         let inner = &self.inner;
         let command = inner.bus.command(inner.permits.member_file()).await;

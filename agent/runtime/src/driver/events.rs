@@ -99,7 +99,7 @@ pub(super) fn of_command(command: &Command, status: &ClusterStatus) -> Option<(E
         members.find(|member| member.seat_id == seat_id).map_or("a member", |member| &member.name)
     };
     let text = match command {
-        Command::Save => return None,
+        Command::Save | Command::DryRun(_) => return None,
         Command::EndPause { .. } => {
             return Some((EventKind::Expiry, "ends the pause because it has expired".into()));
         }
@@ -112,6 +112,14 @@ pub(super) fn of_command(command: &Command, status: &ClusterStatus) -> Option<(E
         Command::Attest { seat_id, because, .. } => {
             format!("attests that the machine of {} is gone: {because}", name(*seat_id))
         }
+        Command::AttestNamed { name, because, .. } => {
+            format!("attests that the machine of {name} is gone: {because}")
+        }
+        Command::RestoreWithout { names, request } => {
+            format!("requests a restore without {}: {}", names.join(", "), request.because)
+        }
+        Command::Join { because, .. } => format!("adds this node: {because}"),
+        Command::Remove { name, because } => format!("removes {name}: {because}"),
         Command::Approve { attempt } => format!("approves attempt {attempt}"),
         Command::ApproveQuestion { attempt, question } => {
             format!("approves question {question} of attempt {attempt}")

@@ -45,6 +45,7 @@ pub use crate::driver::{
     snapshot::{
         SnapshotStore,
         foreign_file::{CopiedFile, ForeignFile},
+        import::ImportedFile,
         publish::SnapshotOrigin,
         upload::StoredData,
     },

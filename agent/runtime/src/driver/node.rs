@@ -61,6 +61,7 @@ impl Executor {
             conflict,
             versions: self.ports.service.versions().await,
             etcd_error,
+            peer_names: self.ports.service.peer_names(),
         }))
     }
 

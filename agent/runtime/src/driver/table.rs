@@ -25,6 +25,8 @@ use std::cmp::Reverse;
 /// How many objects are read at most to find a valid record, those with the highest names first. It also
 /// limits how many uids are looked up in the lock table.
 const RECORDS_TRIED: usize = 64;
+/// How many folders of incarnations are listed at most.
+const INCARNATIONS_MAX: usize = 10_000;
 
 impl Executor {
     /// Tests whether both stores honour conditional writes. Each machine tests in rows of its own.
@@ -85,6 +87,21 @@ impl Executor {
                 }
             });
         }
+    }
+
+    /// The uid of the cluster under this prefix and its incarnations that have objects, the latest first. It only reads
+    /// the bucket, so the cluster may be another one's, or have lost its lock table.
+    pub async fn cluster_in_bucket(&self) -> Result<Option<(String, Vec<u64>)>, Failure> {
+        let (store, key) = (&*self.ports.store, Keys::cluster_json(&self.config.prefix));
+        let Some(object) = store.get(&key, CLUSTER_BYTES).await.map_err(store_failed)? else {
+            return Ok(None);
+        };
+        let uid = parse_cluster(&object.bytes).map_err(|why| bad(format!("{key}: {why}")))?.uid;
+        let folders = subfolders(store, &self.keys(&uid).under("inc/"), INCARNATIONS_MAX).await;
+        let folders = folders.map_err(store_failed)?;
+        let mut incs: Vec<u64> = folders.iter().filter_map(|name| name.parse().ok()).collect();
+        incs.sort_unstable_by_key(|inc| Reverse(*inc));
+        Ok(Some((uid, incs)))
     }
 
     /// The uid that has both objects under this prefix and a cluster record in the lock table. `None` if

@@ -54,7 +54,7 @@ pub struct ActionDocument {
     pub code: String,
     /// The problem in a sentence.
     pub text: String,
-    /// The member on whose node to run it; null: any node.
+    /// The member on whose node to run it; null: any node, or for `join` the new one.
     pub node: Option<String>,
     /// The program and its arguments.
     pub argv: Vec<String>,
@@ -93,8 +93,10 @@ impl ActionDocument {
     pub fn sentence(&self) -> String {
         let run = self.precondition.as_ref().map(|it| format!("Only if {}, run", it.text));
         let words: Vec<String> = self.argv.iter().map(|word| quoted(word)).collect();
+        let joins = self.argv.get(1).is_some_and(|verb| verb == "join");
+        let anywhere = if joins { "the new node" } else { "any node" };
         let (run, node) =
-            (run.as_deref().unwrap_or("Run"), self.node.as_deref().unwrap_or("any node"));
+            (run.as_deref().unwrap_or("Run"), self.node.as_deref().unwrap_or(anywhere));
         format!("{}. {run} `{}` on {node}", self.text, words.join(" "))
     }
 }

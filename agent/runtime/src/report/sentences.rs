@@ -32,6 +32,8 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
     let named = |state| names(status, outlook, &[state]);
     let (all, healthy) = (status.members.len(), named(MemberState::Healthy).len());
     let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
+    let mut gone = named(MemberState::Dead);
+    gone.retain(|name| status.members.iter().any(|it| it.name == *name && !it.member && !it.fresh));
     match outlook.state {
         ClusterState::Founding => "the agents are setting the cluster up".into(),
         ClusterState::Healthy if status.drift.is_some() => {
@@ -39,6 +41,10 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
         }
         ClusterState::Healthy if all == 1 => "etcd serves clients".into(),
         ClusterState::Healthy => format!("etcd serves clients with all {all} members"),
+        ClusterState::Degraded if !gone.is_empty() && healthy + gone.len() == all => format!(
+            "etcd serves clients, but redundancy is missing: it runs without {}",
+            listed(&gone)
+        ),
         ClusterState::Degraded if healthy + unseen.len() == all => format!(
             "etcd serves clients; the state of {} is unknown, and `requorum check` asks etcd directly",
             listed(&unseen)

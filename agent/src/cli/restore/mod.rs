@@ -1,12 +1,15 @@
-//! `restore`: asks the agents for a restore, shows what one would do (`dry_run`), or takes the last one back (`undo`).
+//! `restore`: asks the agents for a restore, shows what one would do (`dry_run`), takes the last one back (`undo`), or
+//! begins another cluster (`new_cluster`).
 
 mod dry_run;
+mod new_cluster;
 mod undo;
 
 use super::{
     Context,
+    confirm::confirm,
     interrupted::unless_interrupted,
-    operator_commands::{check_texts, send},
+    operator_commands::{check_texts, command, send},
     snapshot::{SnapshotCatalog, names::SnapshotName},
 };
 use crate::{
@@ -20,7 +23,8 @@ use protocol::{manifest::Manifest, source};
 /// What to restore.
 #[derive(Debug, Args)]
 pub struct RestoreFlags {
-    /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, or a key
+    /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, or a key. With
+    /// --new-cluster: another cluster's s3://BUCKET/PREFIX, or a snapshot file, local or in S3
     #[arg(long, value_name = "SNAPSHOT")]
     pub from: Option<String>,
     /// Restore even if etcd has a quorum; writes since the snapshot are lost
@@ -29,15 +33,34 @@ pub struct RestoreFlags {
     /// Go back to the state that the last restore set aside; writes since that restore are lost
     #[arg(long, conflicts_with = "from")]
     pub undo: bool,
+    /// Attest that these members' machines are permanently gone, and restore on the remaining nodes
+    #[arg(long, value_name = "NAMES", value_delimiter = ',', conflicts_with_all = ["rollback", "undo"])]
+    pub without: Vec<String>,
+    /// Do not ask before a restore with --without
+    #[arg(long, requires = "without")]
+    pub yes: bool,
+    /// Begin a new cluster under this node's prefix, with the members of ETCD_INITIAL_CLUSTER and the data of --from
+    #[arg(long, requires = "from", conflicts_with_all = ["rollback", "undo", "without"])]
+    pub new_cluster: bool,
+    /// With --new-cluster: which snapshot of the other cluster to use (default: latest)
+    #[arg(long, value_name = "SNAPSHOT", requires = "new_cluster")]
+    pub snapshot: Option<String>,
     /// Only show what would happen, what would be lost, and what would prevent it
     #[arg(long)]
     pub dry_run: bool,
     /// Reason to record with the command
-    #[arg(long, value_parser = super::reason(), required_unless_present = "dry_run")]
+    #[arg(long, value_parser = super::reason(), required_unless_present_any = ["dry_run", "new_cluster"])]
     pub because: Option<String>,
 }
 
 pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<(), Problem> {
+    if flags.new_cluster {
+        let done = "run it again: it continues, or reports that the cluster exists";
+        return unless_interrupted(new_cluster::run(context, &flags), done).await;
+    }
+    if !flags.without.is_empty() {
+        return restore_without(context, flags).await;
+    }
     if flags.dry_run {
         let work = async {
             let catalog = SnapshotCatalog::open(context).await?;
@@ -66,15 +89,36 @@ pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<()
         return unless_interrupted(work, "`requorum status` shows whether a restore is requested")
             .await;
     }
-    let source = match flags.from.as_deref().map(SnapshotName::parse) {
-        None => None,
-        Some(SnapshotName::Key(key)) => Some(key), // the agent needs no settings for that
-        Some(_) => Some(resolve(context, flags.from.as_deref()).await?),
-    };
+    let source = source_key(context, flags.from.as_deref()).await?;
     send(context, &request(flags.rollback, source)).await
 }
 
-/// The key of the snapshot that a short name means.
+/// The agent's answer to a dry run names the risk and the loss, so it is the question too.
+async fn restore_without(context: &Context<'_>, flags: RestoreFlags) -> Result<(), Problem> {
+    let source = source_key(context, flags.from.as_deref()).await?;
+    let request = |dry_run| AgentRequest::RestoreWithout {
+        names: flags.without.iter().map(|name| name.trim().to_owned()).collect(),
+        source: source.clone(),
+        by: operator_name(),
+        because: flags.because.clone().unwrap_or_default(),
+        dry_run,
+    };
+    if !flags.dry_run && !flags.yes {
+        render::notice(&command(context, &request(true)).await?.sentence, context.output);
+        confirm("can these machines never boot again?", "nothing was changed", context.output)?;
+    }
+    send(context, &request(flags.dry_run)).await
+}
+
+/// The key of the snapshot that a name means.
+async fn source_key(context: &Context<'_>, name: Option<&str>) -> Result<Option<String>, Problem> {
+    match name.map(SnapshotName::parse) {
+        None => Ok(None),
+        Some(SnapshotName::Key(key)) => Ok(Some(key)), // the agent needs no settings for that
+        Some(_) => resolve(context, name).await.map(Some),
+    }
+}
+
 async fn resolve(context: &Context<'_>, name: Option<&str>) -> Result<String, Problem> {
     let catalog = SnapshotCatalog::open(context).await?;
     let manifest = catalog.find(name).await?;

@@ -12,7 +12,7 @@ use crate::{
     cli::without_agent::{
         discover, failed, known_cluster, not_founded, read_records, registry_lost, unless_failed,
     },
-    config::snapshots::seconds,
+    config::{is_workstation, snapshots::seconds},
     driver::{Executor, perform, snapshot::temporary_file::DownloadedSnapshot},
     exit::{Code, Problem},
     local::snapshots::{
@@ -111,6 +111,13 @@ pub enum SnapshotVerb {
     },
 }
 
+impl SnapshotVerb {
+    /// Whether it changes anything in the stores.
+    pub(super) const fn writes(&self) -> bool {
+        matches!(self, Self::Adopt { .. } | Self::Prune(_))
+    }
+}
+
 /// Runs one of the verbs. If it is interrupted, it removes its files and ends what it started. All of them
 /// can be repeated.
 pub(super) async fn run(context: &Context<'_>, what: SnapshotVerb) -> Result<(), Problem> {
@@ -166,12 +173,71 @@ impl SnapshotCatalog {
         let settings = context.settings()?;
         let node_config = node_config_with_keys(settings)?;
         let executor = context.executor(node_config).await?;
+        if is_workstation(&context.values) {
+            return Self::of_bucket(executor).await?.ok_or_else(|| not_founded(settings, None));
+        }
         let Some(uid) = discover(&executor).await? else {
             return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
         };
         let records = read_records(&executor, uid.clone()).await?;
         let ctrl = records.ctrl.clone().ok_or_else(|| registry_lost(&executor, settings, &uid))?;
         Ok(Self { executor, uid, records, ctrl })
+    }
+
+    /// The snapshots under a prefix, without the lock table. The latest incarnation with a snapshot counts as the
+    /// present one, and nothing as adopted.
+    pub(super) async fn of_bucket(executor: Executor) -> Result<Option<Self>, Problem> {
+        let found = executor.cluster_in_bucket().await;
+        let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
+        let Some((uid, incs)) = found else { return Ok(None) };
+        let ctrl = ClusterRecord { opened: true, ..ClusterRecord::new(uid.clone(), Vec::new()) };
+        let mut catalog = Self { executor, uid, records: Arc::default(), ctrl };
+        for inc in incs {
+            catalog.ctrl.inc = inc;
+            if !catalog.manifests(inc, 1).await?.0.is_empty() {
+                break;
+            }
+        }
+        Ok(Some(catalog))
+    }
+
+    /// Like [`Self::find`], but `latest` and an age pass over snapshots with missing objects. In a replicated bucket
+    /// manifests arrive before their data. Also returns how many were passed over.
+    pub(super) async fn find_complete(
+        &self,
+        name: Option<&str>,
+    ) -> Result<(Manifest, usize), Problem> {
+        let wanted = match name.map_or(SnapshotName::Latest, SnapshotName::parse) {
+            SnapshotName::Latest => None,
+            SnapshotName::Age(wanted) => Some(wanted),
+            SnapshotName::Id(_) | SnapshotName::Key(_) => return Ok((self.find(name).await?, 0)),
+        };
+        let is_complete = async |it: &Manifest| {
+            let missing =
+                self.executor.snapshots.first_missing(&self.uid, &it.needs, &it.data).await;
+            missing
+                .map(|key| key.is_none())
+                .map_err(|failure| failed(failure, "looking for a snapshot"))
+        };
+        if let Ok(found) = self.find(name).await
+            && is_complete(&found).await?
+        {
+            return Ok((found, 0));
+        }
+        let mut passed = 0;
+        for inc in (1..=self.ctrl.inc).rev() {
+            for (key, _) in self.keys(inc..=inc).await?.iter().filter(|(_, age)| *age >= wanted) {
+                let manifest = self.at_key(key).await?;
+                if snapshot_checks::is_trusted(&manifest, &[]) && is_complete(&manifest).await? {
+                    return Ok((manifest, passed));
+                }
+                passed += 1;
+            }
+        }
+        let text =
+            format!("the source has no such snapshot that is complete; {passed} were passed over");
+        Err(Problem::new(Code::NoSnapshot, text)
+            .next("requorum snapshot ls --all, with the source's prefix"))
     }
 
     /// Reads the records again.

@@ -65,13 +65,13 @@ impl ClusterView<'_> {
         self.ctrl.pace == AgentPace::Fast || (saves && !self.core.observes)
     }
 
-    fn latest_revision(&self) -> u64 {
+    pub(crate) fn latest_revision(&self) -> u64 {
         let votes = self.ctrl.seats.iter().filter_map(|seat| self.core.known.votes.last(seat.id));
         let voted = votes.filter(|vote| vote.inc == self.ctrl.inc).map(|vote| vote.revision);
         voted.chain(self.answer().map(|status| status.revision)).max().unwrap_or(0)
     }
 
-    fn saved_revision(&self) -> Option<u64> {
+    pub(crate) fn saved_revision(&self) -> Option<u64> {
         let known = &self.core.known;
         let votes = self.ctrl.seats.iter().filter_map(|seat| known.votes.last(seat.id));
         let voted = votes.filter_map(|vote| Some((vote.manifest.clone()?, vote.doubt)));

@@ -8,6 +8,7 @@ use crate::{
     cluster::{Seat, SeatId},
     coordinator::{cluster_view::ClusterView, outlook::MemberState, policy::Mode},
     reason::ReasonCode,
+    registry::RestoreRequest,
     vote::{Health, Vote},
 };
 use alloc::{format, string::String, vec, vec::Vec};
@@ -43,7 +44,10 @@ impl ClusterView<'_> {
         let (name, inc) = (&seat.name, self.ctrl.inc);
         let state = self.member_state(seat.id);
         if state == MemberState::Dead {
-            return vec![new_machine(name, "start")];
+            return [new_machine(name, "start")]
+                .into_iter()
+                .chain(self.for_vacant_seat(seat))
+                .collect();
         }
         if let Some(why) = self.unreadable_vote(seat.id).filter(|_| state == MemberState::Unknown) {
             let argv = ["requorum", "doctor"];
@@ -68,6 +72,57 @@ impl ClusterView<'_> {
             actions.extend(self.attest_action(seat, code, format!("or continue without {name}")));
         }
         actions
+    }
+
+    /// A node of another name may take the seat, or the cluster may do without it.
+    fn for_vacant_seat(&self, seat: &Seat) -> impl Iterator<Item = OperatorAction> {
+        let name = &seat.name;
+        let text = format!("or let a node with another name take the seat of {name}");
+        let join = OperatorAction::new(
+            ReasonCode::Fenced,
+            text,
+            &["requorum", "join", "--replaces", name],
+        )
+        .only_if(
+            PreconditionKind::MachineReplaced,
+            Some(name),
+            "the agent of that node is running",
+        );
+        let text = format!("or do without {name}, and with less redundancy");
+        let remove = OperatorAction::new(ReasonCode::Fenced, text, &["requorum", "remove", name])
+            .only_if(PreconditionKind::MemberUnwanted, Some(name), "no machine will replace it");
+        let may_remove = self.removal_of(seat, String::new()).is_ok();
+        [join].into_iter().chain(may_remove.then_some(remove))
+    }
+
+    /// `restore --without`, if the nodes that are left would otherwise wait for machines.
+    pub(super) fn for_missing_machines(&self) -> Option<OperatorAction> {
+        let is_missing = |seat: &&Seat| {
+            let state = self.member_state(seat.id);
+            self.vote(seat.id).is_none()
+                && matches!(state, MemberState::Unreachable | MemberState::Dead)
+        };
+        self.too_few_nodes(None).filter(|_| self.ctrl.inc > 0 && !self.quorum_is_proven())?;
+        let names =
+            Vec::from_iter(self.ctrl.seats.iter().filter(is_missing).map(|it| it.name.clone()));
+        let (list, because) = (names.join(","), "the machines are gone");
+        let request = RestoreRequest {
+            rollback: false,
+            source: None,
+            scope: Vec::new(),
+            by: String::new(),
+            because: because.into(),
+            attempt: None,
+        };
+        self.decide_restore_without(&names, request).ok().filter(|_| !names.is_empty())?;
+        let argv = ["requorum", "restore", "--without", &list, "--because", because];
+        let text = "or restore the cluster on the nodes that are left";
+        let machines = self.ctrl.seats.iter().filter(is_missing);
+        let machines = machines.filter_map(|it| self.records.seat(it.id).starter(self.ctrl.inc));
+        let machines = Vec::from_iter(machines.map(|it| it.0.as_str())).join(" and ");
+        let condition = format!("{machines} can never boot again");
+        let action = OperatorAction::new(ReasonCode::MinMembers, text, &argv);
+        Some(action.only_if(PreconditionKind::MachineGone, None, condition))
     }
 
     fn attest_action(&self, seat: &Seat, code: ReasonCode, text: String) -> Option<OperatorAction> {

@@ -44,6 +44,7 @@ impl Coordinator {
         };
         let mut actions = view.cluster_actions(reports);
         actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
+        actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
         actions.sort_by_key(OperatorAction::only_diagnoses);
         Advice { protection: view.protection(reports), actions }

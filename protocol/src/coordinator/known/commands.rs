@@ -5,7 +5,7 @@ use crate::{
     event::{Command, Outcome, Ticket},
     manifest::{Manifest, SnapshotTrigger},
     reason::{Reason, ReasonCode},
-    registry::{Change, WriteOutcome},
+    registry::{Change, Row, WriteOutcome},
     time::Moment,
 };
 use alloc::{boxed::Box, vec::Vec};
@@ -78,8 +78,11 @@ impl PendingCommand {
             (CommandState::Writing(change, reason), Effect::Table(TableEffect::Write(written)))
                 if change == written =>
             {
-                let reason = reason.clone();
-                self.written(outcome, reason)
+                // These commands may write to seats first. Their last write is to the cluster record.
+                let has_steps =
+                    matches!(self.command, Command::Join { .. } | Command::RestoreWithout { .. });
+                let is_last = !has_steps || change.record.row() == Row::Ctrl;
+                self.written(outcome, is_last.then(|| reason.clone()))
             }
             (CommandState::Saving, Effect::Data(DataEffect::Save(save)))
                 if save.reason == SnapshotTrigger::Hand =>
@@ -90,11 +93,13 @@ impl PendingCommand {
         }
     }
 
-    fn written(&mut self, outcome: &Outcome, reason: Reason) -> Option<CommandReply> {
-        if *outcome == Outcome::Written(WriteOutcome::Applied) {
-            return Some(CommandReply::Accepted(reason));
+    /// `reply`: `None` if more writes follow.
+    fn written(&mut self, outcome: &Outcome, reply: Option<Reason>) -> Option<CommandReply> {
+        let is_applied = *outcome == Outcome::Written(WriteOutcome::Applied);
+        if let Some(reply) = reply.filter(|_| is_applied) {
+            return Some(CommandReply::Accepted(reply));
         }
-        if *outcome == Outcome::Written(WriteOutcome::Refused) {
+        if is_applied || *outcome == Outcome::Written(WriteOutcome::Refused) {
             self.state = CommandState::Waiting;
             return None;
         }

@@ -55,8 +55,13 @@ impl InstanceHistory {
 
     /// Takes the records, and forgets machines that are no longer in them.
     pub(crate) fn see(&mut self, now: Moment, records: &Records) {
-        let ran = records.seats.iter().filter_map(|(_, record)| record.ran.as_ref());
-        let on_record: BTreeSet<&Instance> = ran.map(|ran| &ran.instance).collect();
+        let machines = records.seats.iter().flat_map(|(_, record)| {
+            [
+                record.ran.as_ref().map(|it| &it.instance),
+                record.owner.as_ref().map(|it| &it.instance),
+            ]
+        });
+        let on_record: BTreeSet<&Instance> = machines.flatten().collect();
         self.recorded.retain(|machine, _| on_record.contains(machine));
         self.unlisted.retain(|machine, _| on_record.contains(machine));
         self.terminated.retain(|machine| on_record.contains(machine));

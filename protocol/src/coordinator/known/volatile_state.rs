@@ -294,7 +294,7 @@ impl VolatileState {
                 self.etcd.progress.recorded(asked);
             }
             (RecordChange::Seat { before, after, .. }, WriteOutcome::Applied)
-                if before.owner != after.owner =>
+                if before.owner != after.owner && after.owner.is_some() =>
             {
                 self.cluster.owned_seat = true;
             }
@@ -424,6 +424,7 @@ mod tests {
     #[test]
     fn after_a_change_the_machine_is_observed_again() {
         let observation = || NodeObservation {
+            peer_names: None,
             process: Process::Stopped,
             etcd: ProbeResult::NoAnswer,
             data: MemberData::empty(None).into(),

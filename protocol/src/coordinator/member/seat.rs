@@ -15,6 +15,7 @@ use crate::{
     observation::{AttemptId, MemberHost, MemberLocation, NodeObservation},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Owner, Phase, Records},
+    time::Span,
 };
 use alloc::string::String;
 
@@ -164,11 +165,8 @@ impl ClusterView<'_> {
     /// Retires old incarnations, stops etcd if a fence marker forbids its data, and removes markers of
     /// aborted attempts.
     fn enforce_fence_markers(&self) -> Option<Step> {
-        let attested = self.this_machine_is_attested();
-        let over = if attested { self.ctrl.inc } else { self.ctrl.inc.saturating_sub(1) };
-        if self.observation.persistent_state.retired < over {
-            let text = alloc::format!("retires incarnation {over}: it must never start here again");
-            return Step::act(MachineEffect::Retire(over), ReasonCode::Fenced, text);
+        if let Some(step) = self.retire(self.this_machine_is_attested()) {
+            return Some(step);
         }
         // The disk was emptied since the marker was written, and only this process still has it.
         if self.marker() > self.observation.persistent_state.fence_marker {
@@ -194,6 +192,14 @@ impl ClusterView<'_> {
             );
         }
         self.unmark()
+    }
+
+    /// Retires the incarnations that are over, and the present one if this machine is `attested`.
+    pub(crate) fn retire(&self, attested: bool) -> Option<Step> {
+        let over = if attested { self.ctrl.inc } else { self.ctrl.inc.saturating_sub(1) };
+        (self.observation.persistent_state.retired < over).then_some(())?;
+        let text = alloc::format!("retires incarnation {over}: it must never start here again");
+        Step::act(MachineEffect::Retire(over), ReasonCode::Fenced, text)
     }
 
     /// Whether this machine was attested to be gone, so that it may no longer run the seat's member.
@@ -245,9 +251,7 @@ impl ClusterView<'_> {
         if self.owner().is_some() {
             return None;
         }
-        if self.ctrl.phase == Phase::Genesis
-            && let Some(step) = self.refuse_earlier_state(1)
-        {
+        if let Some(step) = self.refuse_first_seat().or_else(|| self.why_stray().map(Step::Wait)) {
             return Some(step);
         }
         let free = match &self.mine.owner {
@@ -266,12 +270,7 @@ impl ClusterView<'_> {
             // The machine that ran the member may fence and run it without owning the seat.
             return if self.ran_here() { None } else { self.waits_for_seat() };
         }
-        let owner = Owner {
-            instance: self.core.me.instance.clone(),
-            nonce: self.core.me.nonce.clone(),
-            rvn: self.core.fresh("owner"),
-            location: self.core.me.location.clone(),
-        };
+        let owner = self.as_owner(self.ctrl.seat(self.seat_id)?);
         let ran = match self.member_before_founding() {
             Ok(ran) => ran,
             Err(wait) => return Some(wait),
@@ -282,6 +281,19 @@ impl ClusterView<'_> {
         };
         let claim = change::claim(self.seat_id, self.mine, owner, ran);
         Step::act(TableEffect::Write(claim), ReasonCode::Leading, text)
+    }
+
+    /// This process as the owner of a seat.
+    pub(crate) fn as_owner(&self, seat: &Seat) -> Owner {
+        let me = &self.core.me;
+        let here = me.location.as_ref().map(|it| seat.moved_to(&it.peer_url, &self.policy().seats));
+        Owner {
+            instance: me.instance.clone(),
+            nonce: me.nonce.clone(),
+            rvn: self.core.fresh("owner"),
+            location: me.location.clone(),
+            client_url: here.map(|seat| seat.client_url),
+        }
     }
 
     fn waits_for_seat(&self) -> Option<Step> {
@@ -334,9 +346,13 @@ impl ClusterView<'_> {
         if mutant::is(Mutant::SeatForEver) {
             return false;
         }
+        self.core.known.votes.unchanged_for(self.seat_id) >= self.abandoned_after()
+    }
+
+    /// For how long an owner must be silent before another machine takes its seat.
+    pub(crate) fn abandoned_after(&self) -> Span {
         let timers = self.timers();
-        let watch = timers.lease_ttl + timers.lease_margin;
-        self.core.known.votes.unchanged_for(self.seat_id) >= watch.max(timers.lin)
+        (timers.lease_ttl + timers.lease_margin).max(timers.lin)
     }
 
     /// The fence that binds this seat's member: of the present incarnation, and of no aborted attempt.

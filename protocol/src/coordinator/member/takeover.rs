@@ -50,23 +50,36 @@ impl ClusterView<'_> {
 
     /// Asks the cloud about machines that may be gone.
     pub(crate) fn ask_cloud(&self) -> Option<Step> {
+        if self.owner().is_none() {
+            let holder = self.mine.starter(self.ctrl.inc).filter(|it| !self.mine.is_gone(it));
+            return self.ask_cloud_about(holder.into_iter()).filter(|_| self.why_stray().is_some());
+        }
+        let silent = self.silent_hosts().map(|(_, ran)| ran);
+        self.ask_cloud_about(
+            self.previous_host().into_iter().chain(silent).map(|ran| &ran.instance),
+        )
+    }
+
+    pub(crate) fn ask_cloud_about<'m>(
+        &self,
+        doubted: impl Iterator<Item = &'m Instance>,
+    ) -> Option<Step> {
         let known = &self.core.known;
         let again =
             known.asked.cloud.is_none_or(|at| self.now.since(at) >= self.timers().reconcile);
-        if self.policy().cloud == CloudTrust::Off || self.owner().is_none() || !again {
+        if self.policy().cloud == CloudTrust::Off || !again {
             return None;
         }
-        let silent = self.silent_hosts().map(|(_, ran)| ran);
-        let doubted = self.previous_host().into_iter().chain(silent).map(|ran| &ran.instance);
         // Only `terminated` is final: an unlisted machine may be listed again.
         let is_final = |at| known.instance_history.is_gone(at, self.now, CloudTrust::Terminated);
-        let doubted: Vec<Instance> = doubted.filter(|at| !is_final(at)).cloned().collect();
+        let mut doubted: Vec<Instance> = doubted.filter(|at| !is_final(at)).cloned().collect();
+        doubted.dedup();
         let first = doubted.first()?;
         let text = alloc::format!("asks the cloud whether machine {first} is terminated");
         Step::act(Effect::ReadInstanceStates(doubted), ReasonCode::WaitingForMachine, text)
     }
 
-    fn is_terminated(&self, machine: &Instance) -> bool {
+    pub(crate) fn is_terminated(&self, machine: &Instance) -> bool {
         self.core.known.instance_history.is_gone(machine, self.now, self.policy().cloud)
     }
 

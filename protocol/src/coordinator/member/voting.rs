@@ -38,7 +38,7 @@ impl ClusterView<'_> {
             },
             manifest: known.saves.last.as_ref().map(|(_, manifest)| manifest.key()),
             doubt: known.saves.last.as_ref().and_then(|(_, manifest)| manifest.doubt),
-            conflict: self.observation.conflict.clone(),
+            conflict: self.my_conflict().map(Into::into),
             full: known.shortage().map(Into::into),
             versions: self.my_versions(),
             etcd_error: self.observation.etcd_error.clone(),

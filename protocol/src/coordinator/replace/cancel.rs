@@ -118,6 +118,10 @@ impl ClusterView<'_> {
                 "the old member of {name} is being removed, which can't be undone: run `requorum \
                  abort` again once it is gone (`requorum status` shows what this waits for)"
             )),
+            Stage::Leaving => refused(alloc::format!(
+                "{name} is being removed, which can't be undone: to add it again, run `requorum join` there \
+                 once it is gone"
+            )),
             Stage::CalledOff => refused(alloc::format!(
                 "the replacement of {name} is already being cancelled; `requorum status` \
                  shows what this waits for"

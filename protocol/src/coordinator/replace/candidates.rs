@@ -72,6 +72,11 @@ impl ClusterView<'_> {
             (Some(_), Health::NeverRan) if self.records.is_attested(seat_id, self.ctrl.inc) => {
                 "its machine was attested to be gone"
             }
+            (Some(_), Health::NeverRan)
+                if self.is_planned(seat_id) && self.successor(seat).is_some() =>
+            {
+                "its machine was replaced before it started the member"
+            }
             (None, Health::DataLost | Health::NeverRan | Health::Stopped) => {
                 "the seat holds no voter"
             }
@@ -185,7 +190,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether a seat's member is healthy and serves clients. One in quarantine is about to be restarted.
-    fn is_healthy(&self, seat_id: SeatId) -> bool {
+    pub(crate) fn is_healthy(&self, seat_id: SeatId) -> bool {
         self.vote(seat_id).is_some_and(|vote| {
             let healthy = vote.inc == self.ctrl.inc && vote.health == Health::Healthy;
             healthy && !vote.quarantined
@@ -198,7 +203,7 @@ impl ClusterView<'_> {
         let elsewhere = self.vote(seat_id).is_some_and(|vote| vote.health == Health::Unmounted);
         let its = self.ctrl.op.as_ref().filter(|op| op.seat_id == seat_id);
         let waits =
-            its.filter(|op| op.stage != Stage::CalledOff && elsewhere && !op.on_other_volume);
+            its.filter(|op| op.stage < Stage::CalledOff && elsewhere && !op.on_other_volume);
         if let Some(refusal) = self.why_no_replacement(seat_id, waits.is_some()) {
             return Err(refusal);
         }

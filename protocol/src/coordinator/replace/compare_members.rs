@@ -1,21 +1,20 @@
-//! Compares etcd's voters with those on record (docs/protocol.md#active-configurations).
+//! Makes the cluster record follow etcd's member list (docs/protocol.md#membership).
 //!
-//! In: etcd's member list, from a linearizable read. Out: `ctrl.drift`, the differences. While there are any,
-//! no restore begins by itself, because a member without a readable log can't show a change that was made by
-//! hand. An operator may still ask for a restore.
+//! In: the list, from a linearizable read. Out: the voters, and the seats without those of removed members.
 //!
-//! A voter without an agent that existed when the cluster was adopted is on record, so it is no difference.
+//! During a replacement, or beside older agents, the differences are only noted in `ctrl.drift`. While there are any,
+//! no restore begins by itself, because a member without a readable log can't show a change that was made by hand.
 
 use crate::{
     change,
+    closure::ids_of,
     cluster::{Member, MemberId, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
     effect::{EtcdEffect, ListedMember, TableEffect},
     fence,
-    limits::SLOTS_MAX,
     mutant::{self, Mutant},
     reason::ReasonCode,
-    registry::{ClusterRecord, Phase, UnattendedMember},
+    registry::{ClusterRecord, Phase, UnattendedMember, seat_numbers},
 };
 use alloc::{string::String, vec::Vec};
 
@@ -38,6 +37,9 @@ impl ClusterView<'_> {
                 _ if after == (ClusterRecord { aborts: after.aborts, ..self.ctrl.clone() }) => {
                     "resets the abort count, because every seat has served clients for long enough"
                         .into()
+                }
+                _ if ids_of(&after.members) != ids_of(&self.ctrl.members) => {
+                    self.describe_voters(&after)
                 }
                 None if after.members_seen != self.ctrl.members_seen => {
                     "etcd's members match the records".into()
@@ -88,25 +90,44 @@ impl ClusterView<'_> {
         let well =
             self.in_phase() >= self.timers().permanent && self.seat_without_service().is_none();
         let aborts = if well { 0 } else { self.ctrl.aborts };
-        ClusterRecord {
-            members,
+        let after = ClusterRecord {
             unattended,
             drift,
             members_seen,
             aborts,
             ..self.with_listed_urls(listed)
+        };
+        match self.follows_list() {
+            true => after.with_voters(self.records, members),
+            false => ClusterRecord { members, ..after },
         }
     }
 
-    /// The voters that should be on record, and etcd's members without an agent. A recorded voter of a seat
-    /// stays on record. If etcd does not list it, that is a difference, and so is a voter that was added by
-    /// hand after the cluster was adopted. A voter that its own agent recorded gets that agent's seat; one
-    /// without an agent gets a number that no seat has.
+    /// Whether the record takes all changes of voters from etcd's list.
+    fn follows_list(&self) -> bool {
+        self.ctrl.inc > 0
+            && self.ctrl.op.is_none()
+            && self.ctrl.older_agents(self.records).next().is_none()
+    }
+
+    fn describe_voters(&self, after: &ClusterRecord) -> String {
+        let removed =
+            self.about_seats(|id| after.seat(id).is_none().then_some("its seat is removed"));
+        let removed = removed.map(|seats| alloc::format!("; {seats}")).unwrap_or_default();
+        alloc::format!("records the voters that etcd lists, now {}{removed}", after.members.len())
+    }
+
+    /// The voters that should be on record, and etcd's members without an agent. A voter that its own agent recorded
+    /// gets that agent's seat; one without an agent gets a number that no seat has. Unless the record follows the
+    /// list, voters that were removed by hand stay on record, and those that were added by hand stay out.
     pub(crate) fn membership(
         &self,
         listed: &[ListedMember],
     ) -> (Vec<Member>, Vec<UnattendedMember>) {
         let mut members: Vec<Member> = self.ctrl.voters_with_agents().collect();
+        let is_listed = |id| listed.iter().any(|member| member.id == id);
+        let follows = self.follows_list() && members.iter().any(|voter| is_listed(voter.id));
+        members.retain(|voter| !follows || is_listed(voter.id));
         let mut listed: Vec<&ListedMember> = listed.iter().collect();
         listed.sort_by_key(|member| member.id); // the record must not depend on the list's order
         let mut unattended = Vec::new();
@@ -121,6 +142,7 @@ impl ClusterView<'_> {
                 Some(_) if learner => {}
                 Some(seat_id) => members.push(Member { seat_id, id }),
                 None if learner
+                    || follows
                     || self.ctrl.phase == Phase::Genesis
                     || known(&self.ctrl.members) =>
                 {
@@ -130,7 +152,7 @@ impl ClusterView<'_> {
                 None => {}
             }
         }
-        let numbers = (0..SLOTS_MAX as u8).rev().map(SeatId);
+        let numbers = seat_numbers().rev();
         let counts = |_: &SeatId| !mutant::is(Mutant::VoterUncounted);
         let numbers = numbers.filter(|number| self.ctrl.seat(*number).is_none()).filter(counts);
         let voters = unattended.iter().filter(|member| !member.learner);

@@ -1,6 +1,7 @@
-//! Replaces single members while the others have a quorum.
+//! Replaces and removes single members while the others have a quorum.
 
 pub(crate) mod replacing;
 pub(crate) mod compare_members;
 pub(crate) mod cancel;
 pub(crate) mod candidates;
+pub(crate) mod removing;

@@ -188,8 +188,16 @@ impl ClusterView<'_> {
         if let Some(step) = self.begin_after_removal(op, listed) {
             return Some(step);
         }
+        if let Some(added) = op.added.filter(|_| op.stage.may_start())
+            && self.successor(seat).is_some()
+            && self.seats_for_learner(seat.id, listed) != self.ctrl.seats
+        {
+            let text =
+                "the learner's machine was replaced; another learner is added at the new URL";
+            return self.write_operation(self.begun_again(op, added), text);
+        }
         match op.stage {
-            Stage::Intent => self.take_out(op, listed),
+            Stage::Intent | Stage::Leaving => self.take_out(op, listed),
             Stage::Removed => self.add_learner(op, seat, listed),
             Stage::Added => {
                 self.give_way(op, listed).or_else(|| self.await_learner(op, seat, at_seat))
@@ -200,7 +208,7 @@ impl ClusterView<'_> {
     }
 
     /// The voters beside the one that is being replaced.
-    fn others(&self, op: &Operation) -> impl Iterator<Item = Member> {
+    pub(crate) fn others(&self, op: &Operation) -> impl Iterator<Item = Member> {
         let stays = |member: &Member| member.seat_id != op.seat_id && Some(member.id) != op.removed;
         self.ctrl.members.iter().copied().filter(stays)
     }
@@ -222,6 +230,9 @@ impl ClusterView<'_> {
                 ReasonCode::Replacing,
                 "removes the old member from etcd",
             );
+        }
+        if op.stage == Stage::Leaving {
+            return self.finish_removal(op);
         }
         let members = self.others(op).collect();
         let seats = self.seats_for_learner(op.seat_id, listed);
@@ -369,7 +380,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::ReplaceWaits, text);
         }
         let (holds_it, empty) = (self.held() == Some(added), self.data().log == LogState::Missing);
-        if !holds_it && let Some(conflict) = self.conflict_here() {
+        if !holds_it && let Some(conflict) = self.conflict_here().or_else(|| self.await_own_url()) {
             return Some(conflict);
         }
         let record = |record: fn(Change) -> Change| {

@@ -351,10 +351,14 @@ impl ClusterView<'_> {
     }
 
     /// The seats of the new members: those whose agents vote, whose volume is mounted, whose settings
-    /// allow a restore, and whose etcd is `min_etcd` or newer.
+    /// allow a restore, and whose etcd is `min_etcd` or newer. A node that is being removed takes part only if the
+    /// others are too few.
     pub(crate) fn new_seats(&self, min_etcd: Option<EtcdVersion>) -> Vec<Seat> {
         let mut seats = self.present_seats();
         seats.retain(|seat| self.why_left_out(seat.id, min_etcd).is_none());
+        if seats.len() > self.members_needed() {
+            seats.retain(|seat| self.ctrl.leaving() != Some(seat.id));
+        }
         seats
     }
 
@@ -370,8 +374,8 @@ impl ClusterView<'_> {
             return None;
         }
         let text = alloc::format!(
-            "a restore needs {needed} nodes, and only {live} can take part. {}. Or set \
-             REQUORUM_MIN_MEMBERS lower",
+            "a restore needs {needed} nodes, and only {live} can take part. {}. To go on without machines \
+             that are permanently gone, run `requorum restore --without NAMES --because TEXT`",
             self.left_out(min_etcd)
         );
         Some(Reason::new(ReasonCode::MinMembers, text))

@@ -9,6 +9,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     mutant::{self, Mutant},
     reason::ReasonCode,
+    registry::RestoreRequest,
     version::EtcdVersion,
     vote::Health,
 };
@@ -16,14 +17,20 @@ use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl<'a> ClusterView<'a> {
     /// Why a restore can't use a node, according to its agent.
-    pub(crate) fn conflict_of(&self, seat_id: SeatId) -> Option<&'a str> {
+    pub(crate) fn conflict_of(&self, seat_id: SeatId) -> Option<Cow<'a, str>> {
         if mutant::is(Mutant::ConflictIgnored) {
             return None;
         }
         if seat_id == self.seat_id {
-            return self.observation.conflict.as_deref();
+            return self.my_conflict();
         }
-        self.vote(seat_id)?.conflict.as_deref()
+        self.vote(seat_id)?.conflict.as_deref().map(Cow::from)
+    }
+
+    /// Why a restore can't use this node.
+    pub(crate) fn my_conflict(&self) -> Option<Cow<'a, str>> {
+        let observed = self.observation.conflict.as_deref().map(Cow::from);
+        observed.or_else(|| self.address_conflict().map(Cow::from))
     }
 
     /// All such nodes with their reasons, for a message.
@@ -59,7 +66,7 @@ impl<'a> ClusterView<'a> {
         let away = (vote.health == Health::Unmounted)
             .then_some("its data volume is not mounted: mount it");
         let too_old = || Some((self.too_old(seat_id, min_etcd)? + ": upgrade it").into());
-        self.conflict_of(seat_id).or(away).map(Cow::from).or_else(too_old)
+        self.conflict_of(seat_id).or_else(|| away.map(Cow::from)).or_else(too_old)
     }
 
     /// The same for all such nodes.
@@ -71,9 +78,17 @@ impl<'a> ClusterView<'a> {
         lines.collect::<Vec<String>>().join("; ")
     }
 
-    /// How many nodes a restore needs.
+    /// How many nodes a restore needs. A seat whose machine is gone counts until the cluster has gone on without it, or
+    /// an operator says that it should.
     pub(crate) fn members_needed(&self) -> usize {
-        self.policy().min_members.unwrap_or_else(|| quorum(self.ctrl.seats.len())).max(1)
+        let ctrl = self.ctrl;
+        if ctrl.request.as_ref().is_some_and(RestoreRequest::accepts_fewer) {
+            return 1;
+        }
+        let is_out = |id| self.is_vacant(id) && !ctrl.is_member(id);
+        let seats = ctrl.seats.iter().filter(|seat| !is_out(seat.id)).count();
+        let configured = self.policy().min_members;
+        configured.map_or_else(|| quorum(seats), |least| least.min(ctrl.seats.len())).max(1)
     }
 
     /// Waits if too few nodes could take part. Otherwise their etcds would be stopped and stay down until

@@ -64,13 +64,16 @@ impl ClusterView<'_> {
         })
     }
 
-    /// A seat without a voter that serves clients.
+    /// A seat without a voter that serves clients. One whose machine is gone is not waited for.
     pub(crate) fn seat_without_service(&self) -> Option<&Seat> {
         let serves = |seat_id| {
             self.vote(seat_id).is_some_and(|vote| {
                 vote.inc == self.ctrl.inc && vote.health == Health::Healthy && !vote.quarantined
             })
         };
-        self.ctrl.seats.iter().find(|seat| !self.ctrl.is_member(seat.id) || !serves(seat.id))
+        self.ctrl.seats.iter().find(|seat| match self.ctrl.is_member(seat.id) {
+            true => !serves(seat.id),
+            false => !self.is_vacant(seat.id),
+        })
     }
 }

@@ -11,3 +11,4 @@ pub(crate) mod restoring;
 pub(crate) mod versions;
 mod preparing;
 pub(crate) mod preview;
+pub(crate) mod without;

@@ -250,7 +250,10 @@ impl<'a> ClusterView<'a> {
         let known = &self.core.known;
         self.draft().filter(|draft| {
             self.may_prepare()
-                && draft.seats.iter().any(|seat| seat.id == self.seat_id)
+                && draft
+                    .seats
+                    .iter()
+                    .any(|it| (it.id, &it.name) == (self.seat_id, &self.core.me.name))
                 && known.preparation.failed != Some(draft.draft_digest())
                 && known.shortage().is_none()
                 && !self.is_volume_away()

@@ -97,7 +97,8 @@ impl ClusterView<'_> {
             let why = self.too_old(self.seat_id, plan.source.min_etcd)?;
             Step::wait(ReasonCode::Unable, alloc::format!("this machine keeps its old data: {why}"))
         };
-        if let Some(conflict) = self.conflict_here().or_else(too_old) {
+        let conflict = self.conflict_here().or_else(too_old).or_else(|| self.await_own_url());
+        if let Some(conflict) = conflict {
             // The leader may have written the plan without knowing of these settings or this version.
             let reported = self.mine.restore.as_ref().filter(|it| it.plan == digest && it.failed);
             let reports = restoring && reported.is_none();
@@ -156,6 +157,12 @@ impl ClusterView<'_> {
             });
         }
         None
+    }
+
+    /// Waits if this machine has succeeded the seat's at another URL, because the seat's member is still at the old one.
+    pub(crate) fn await_own_url(&self) -> Option<Step> {
+        let url = self.successor(self.ctrl.seat(self.seat_id)?)?.peer_url;
+        Step::wait(ReasonCode::Replacing, alloc::format!("waits for a new member at {url}"))
     }
 
     fn report(&self, restored: RestoreReport) -> Option<Step> {

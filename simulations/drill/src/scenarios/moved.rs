@@ -60,7 +60,7 @@ pub(super) async fn run(test: &mut TestCluster, change: MembersChange) -> Result
         MembersChange::Updated => update_one(test).await?,
         MembersChange::Renamed => rename_one(test).await?,
         MembersChange::Grown => {
-            doctor_says(test, "only the cluster record has etcd2=").await?;
+            doctor_says(test, "the cluster record has this node").await?;
             replace(test, 1).await?;
         }
     }
@@ -89,7 +89,7 @@ async fn move_all(test: &mut TestCluster) -> Result<(), Trouble> {
         }
     }
     test.print(format!("the machines come back at {ips:?}"));
-    doctor_says(test, "only the cluster record has etcd1=").await?;
+    doctor_says(test, "but the cluster record has etcd1=").await?;
     test.writer.move_to(&test.cluster.urls()).await?;
     test.cluster.hosts.iter_mut().try_for_each(Host::start_agent)
 }
@@ -107,7 +107,7 @@ async fn update_one(test: &mut TestCluster) -> Result<(), Trouble> {
     host.start_agent()?;
     test.explains("ADDRESS_CHANGED", &format!("the agents use {url}")).await?;
     test.healed_without_restore().await?;
-    doctor_says(test, &format!("only etcd's member list has {url}")).await?;
+    doctor_says(test, "but etcd's member list has").await?;
     replace(test, 0).await
 }
 
@@ -157,7 +157,7 @@ async fn doctor_says(test: &mut TestCluster, words: &str) -> Result<(), Trouble>
     let printed = String::from_utf8_lossy(&output.stdout);
     let line = printed.lines().find(|line| line.contains(words));
     test.checks.note(
-        "`doctor` names the difference",
+        format!("`doctor` says \"{words}\""),
         line.is_some(),
         line.unwrap_or(&printed).trim(),
     );

@@ -61,6 +61,10 @@ pub(super) enum Raft {
 pub(super) enum OperatorCommand {
     /// State that the machine of this seat is gone for good.
     Attest(usize),
+    /// Restore the cluster without the first seats; the number says how many.
+    RestoreWithout(usize),
+    /// Take this seat's member out of the cluster.
+    Remove(usize),
     /// Pause: begin no attempt.
     Pause,
     /// Resume after a pause.

@@ -38,6 +38,10 @@ pub enum Coverage {
     Reseated,
     /// A member runs on another machine than before, because its volume was moved there.
     TakenOver,
+    /// The cluster was restored on fewer nodes than a quorum of its seats.
+    FewerNodes,
+    /// An attempt began while a member was being removed.
+    LeavingInterrupted,
 }
 
 impl Coverage {

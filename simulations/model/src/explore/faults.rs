@@ -24,6 +24,10 @@ pub enum FaultKind {
     RepeatedWrite,
     /// An operator attests that a machine is gone, although it still runs or may run again.
     Attest,
+    /// An operator asks for a restore without the machines that are gone.
+    RestoreWithout,
+    /// An operator begins the removal of a member. etcd is never told, so both sets of voters stay on record.
+    Remove,
     /// An operator pauses the agents, and may resume them.
     Pause,
     /// An agent can't reach the stores for longer than any timeout.

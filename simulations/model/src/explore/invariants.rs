@@ -72,6 +72,11 @@ impl World {
             | bit_if(Coverage::LostData, fenced(Evidence::DataLost))
             | bit_if(Coverage::Acknowledged, state.acked > 0)
             | bit_if(Coverage::Paused, ctrl.paused.is_some())
+            | bit_if(Coverage::FewerNodes, ctrl.members.len() < quorum(ctrl.seats.len()))
+            | bit_if(
+                Coverage::LeavingInterrupted,
+                ctrl.op.is_some() && ctrl.phase == Phase::Fencing,
+            )
             | bit_if(Coverage::TakenOver, taken_over)
             | bit_if(Coverage::Reseated, records.seats.iter().any(|(_, record)| record.gen_ > 1))
     }

@@ -130,6 +130,7 @@ impl ModelMachine {
             (_, _) => (Process::Stopped, ProbeResult::NoAnswer),
         };
         NodeObservation {
+            peer_names: None,
             process,
             etcd,
             data: self.data().into(),

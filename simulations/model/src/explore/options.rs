@@ -9,6 +9,7 @@ use super::{
 };
 use protocol::{
     boot::{self, StartDecision, StoredCluster},
+    cluster::blocking,
     effect::{Effect, TableEffect},
 };
 
@@ -74,6 +75,9 @@ impl World {
         for seat in 0..self.sub.members {
             may(state.left.has(FaultKind::Attest), OperatorCommand::Attest(seat));
         }
+        let gone = blocking(self.sub.members);
+        may(state.left.has(FaultKind::RestoreWithout), OperatorCommand::RestoreWithout(gone));
+        may(state.left.has(FaultKind::Remove), OperatorCommand::Remove(0));
         let paused = self.ctrl(state).paused.is_some();
         may(!paused && state.left.has(FaultKind::Pause), OperatorCommand::Pause);
         may(paused, OperatorCommand::Resume);

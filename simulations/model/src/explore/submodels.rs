@@ -86,6 +86,8 @@ pub enum StartingPoint {
     /// The first seat's member is etcd's leader and its agent has ended. The last seats have lost their
     /// data, one fewer than would destroy the quorum.
     LeaderCutOff,
+    /// The machines of the first seats are terminated, just enough to destroy the quorum. New ones may start.
+    MachinesGone,
 }
 
 impl StartingPoint {
@@ -96,6 +98,9 @@ impl StartingPoint {
         match self {
             Self::Settled => Vec::new(),
             Self::QuorumLost => (0..lost).map(wipe).collect(),
+            Self::MachinesGone => {
+                (0..lost).map(|seat| Action::Mishap(Mishap::Terminate(seat))).collect()
+            }
             Self::OneLessLost => (0..lost - 1).map(wipe).collect(),
             Self::LeaderCutOff => {
                 let last = members - (lost - 1)..members;
@@ -108,6 +113,7 @@ impl StartingPoint {
         match self {
             Self::Settled => "all members are healthy",
             Self::QuorumLost => "a quorum's data is lost",
+            Self::MachinesGone => "a quorum's machines are gone",
             Self::OneLessLost => "one member fewer has lost its data than would destroy the quorum",
             Self::LeaderCutOff => {
                 "etcd's leader has no agent, one member fewer lost than destroys the quorum"
@@ -302,6 +308,21 @@ pub const ALL: &[SubModel] = &[
         begins: StartingPoint::QuorumLost,
         faults: &[(FaultKind::Pause, 1)],
         must_reach: &[Coverage::Paused],
+        ..BASE
+    },
+    SubModel {
+        name: "without",
+        covers: "an operator runs `restore --without` at any time, while new machines claim the seats",
+        begins: StartingPoint::MachinesGone,
+        faults: &[(FaultKind::RestoreWithout, 1)],
+        must_reach: &[Coverage::FewerNodes],
+        ..BASE
+    },
+    SubModel {
+        name: "leaving",
+        covers: "an operator runs `remove`, and a quorum's data volumes are emptied at any time",
+        faults: &[(FaultKind::Remove, 1), (FaultKind::Wipe, A_QUORUM)],
+        must_reach: &[Coverage::LeavingInterrupted],
         ..BASE
     },
     SubModel {

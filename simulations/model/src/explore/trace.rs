@@ -136,6 +136,8 @@ fn order(command: OperatorCommand) -> String {
         OperatorCommand::Attest(seat) => {
             format!("attest that {}'s machine is gone", seat_name(seat))
         }
+        OperatorCommand::RestoreWithout(gone) => format!("restore without the first {gone} seats"),
+        OperatorCommand::Remove(seat) => format!("remove {}", seat_name(seat)),
         OperatorCommand::Pause => "pause".to_owned(),
         OperatorCommand::Resume => "resume".to_owned(),
     }

@@ -105,6 +105,12 @@ impl World {
             OperatorCommand::Attest(_) => {
                 (spend(before, FaultKind::Attest)?, TurnConditions::NoVotes)
             }
+            OperatorCommand::RestoreWithout(_) => {
+                (spend(before, FaultKind::RestoreWithout)?, TurnConditions::Hasty)
+            }
+            OperatorCommand::Remove(_) => {
+                (spend(before, FaultKind::Remove)?, TurnConditions::Hasty)
+            }
             OperatorCommand::Pause => (spend(before, FaultKind::Pause)?, TurnConditions::Hasty),
             OperatorCommand::Resume => (before.clone(), TurnConditions::Hasty),
         };

@@ -5,13 +5,13 @@
 
 use super::{
     action::{OperatorCommand, TurnConditions},
-    machine::{ModelMachine, instance, seat_of},
+    machine::{ModelMachine, instance, seat_name, seat_of},
     world::{MACHINES, State, TurnKey, World},
 };
 use protocol::{
     cluster::{Instance, MemberId, SeatId, quorum},
     event::Command,
-    registry::SeatRecord,
+    registry::{RestoreRequest, SeatRecord},
     vote::{Health, Vote},
 };
 
@@ -119,6 +119,12 @@ pub(super) fn command(command: OperatorCommand) -> Command {
         OperatorCommand::Attest(seat) => {
             Command::Attest { seat_id: SeatId(seat as u8), by, because }
         }
+        OperatorCommand::RestoreWithout(gone) => {
+            let (source, scope, attempt) = (None, Vec::new(), None);
+            let request = RestoreRequest { rollback: false, source, scope, by, because, attempt };
+            Command::RestoreWithout { names: (0..gone).map(seat_name).collect(), request }
+        }
+        OperatorCommand::Remove(seat) => Command::Remove { name: seat_name(seat), because },
         OperatorCommand::Pause => Command::Pause { because, until: None },
         OperatorCommand::Resume => Command::Resume,
     }

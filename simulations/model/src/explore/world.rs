@@ -227,6 +227,7 @@ impl World {
             nonce: machine.nonce.clone(),
             rvn: "first".to_owned(),
             location: None,
+            client_url: Some(self.seats[at].client_url.clone()),
         };
         let record =
             SeatRecord { gen_: 1, owner: Some(owner), ran: Some(ran), ..SeatRecord::default() };

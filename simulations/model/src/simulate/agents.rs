@@ -62,7 +62,7 @@ impl Sim {
         }
         self.count += 1;
         let process = self.count;
-        let coordinator = Coordinator::new(self.policy.clone(), here.identity(process));
+        let coordinator = Coordinator::new(here.policy(&self.policy), here.identity(process));
         let wake_at = self.now;
         let reasons = Vec::new();
         let (vote, read) = (None, None);
@@ -248,7 +248,15 @@ impl Sim {
 
     /// An operator sends a command to a random agent that can answer. Returns whether there was one.
     pub(super) fn send_command(&mut self, command: Command) -> bool {
-        let can_answer = |agent: &Agent| !agent.paused && !self.machines[agent.machine].frozen;
+        self.send_command_at(None, command)
+    }
+
+    /// The same on one machine, or on any.
+    pub(super) fn send_command_at(&mut self, machine: Option<usize>, command: Command) -> bool {
+        let can_answer = |agent: &Agent| {
+            let is_meant = machine.is_none_or(|at| at == agent.machine);
+            is_meant && !agent.paused && !self.machines[agent.machine].frozen
+        };
         let reachable: Vec<usize> =
             (0..self.agents.len()).filter(|at| can_answer(&self.agents[*at])).collect();
         let Some(index) = self.rng.choice(&reachable).copied() else { return false };
@@ -263,7 +271,9 @@ impl Sim {
         let text = match reply {
             CommandReply::Accepted(reason) => format!("accepted {}", reason.code.name()),
             CommandReply::Saved(manifest) => format!("saved: {}", manifest.key()),
-            CommandReply::Refused(reason) => format!("refused {}", reason.code.name()),
+            CommandReply::Refused(reason) => {
+                format!("refused {}: {}", reason.code.name(), reason.text)
+            }
         };
         self.say("op", &text);
     }

@@ -196,10 +196,10 @@ impl Sim {
         })
     }
 
-    /// Whether another machine with this name exists.
+    /// Whether a machine exists in the place of this one.
     pub(super) fn is_copied(&self, machine: usize) -> bool {
-        let name = &self.machines[machine].name;
-        self.machines.iter().any(|other| !other.terminated && other.name == *name)
+        let place = &self.machines[machine].place;
+        self.machines.iter().any(|other| !other.terminated && other.place == *place)
     }
 
     /// Starts a copy of a machine, with both disks and an instance id of its own.
@@ -208,7 +208,7 @@ impl Sim {
             return;
         }
         let mut copy = self.machines[machine].clone();
-        copy.instance = self.next_instance(&copy.name);
+        copy.instance = self.next_instance(&copy.place);
         copy.clock = Clock { offset: self.rng.u64(1..1_000_000), pace: 1000 };
         if let Some(volume) = &mut copy.volume {
             volume.fs = format!("fs-{}", copy.instance);
@@ -229,6 +229,7 @@ impl Sim {
         }
         let (name, instance) = (here.name.clone(), here.instance.0.clone());
         let mut second = Machine::new(&name, &instance, here.clock);
+        second.place.clone_from(&here.place);
         second.peer_url = format!("http://{name}:3380");
         second.data_dir = "/var/lib/second".to_owned();
         second.volume = Some(Volume { fs: format!("fs-{instance}-second"), ..Volume::default() });
@@ -239,12 +240,12 @@ impl Sim {
     }
 
     fn is_copied_twice(&self, machine: usize) -> bool {
-        let name = &self.machines[machine].name;
-        self.machines.iter().filter(|other| !other.terminated && other.name == *name).count() > 1
+        let place = &self.machines[machine].place;
+        self.machines.iter().filter(|other| !other.terminated && other.place == *place).count() > 1
     }
 
-    pub(super) fn next_instance(&self, name: &str) -> protocol::cluster::Instance {
-        let known = self.machines.iter().filter(|machine| machine.name == name).count();
-        protocol::cluster::Instance(format!("{name}{}", known + 1))
+    pub(super) fn next_instance(&self, place: &str) -> protocol::cluster::Instance {
+        let known = self.machines.iter().filter(|machine| machine.place == place).count();
+        protocol::cluster::Instance(format!("{place}{}", known + 1))
     }
 }

@@ -44,6 +44,8 @@ pub(super) enum FollowUp {
     /// An operator removes the member that was added by hand.
     RemoveAddedMember(String),
     Unpause,
+    /// An operator restores the cluster without the machines that are gone.
+    RestoreWithout,
 }
 
 /// A copy of a machine's disks.
@@ -109,6 +111,9 @@ impl Sim {
             }
             Fault::TablePutBack => self.copy_table(planned.duration),
             Fault::AlarmRaised => self.inject_alarm(machine, planned),
+            Fault::Remove | Fault::Join | Fault::RestoreWithout => {
+                self.inject_turnover(machine, planned)
+            }
             Fault::MemberAdded => self.add_by_hand(planned),
             Fault::MemberRemoved => self.remove_one_by_hand(machine),
             Fault::CutFromPeers
@@ -390,6 +395,7 @@ impl Sim {
             FollowUp::CompactDatabase(machine) => self.machines[machine].at_quota = false,
             FollowUp::RemoveOverride(machine) => self.machines[machine].overridden = false,
             FollowUp::RemoveAddedMember(url) => self.take_out_url(&url),
+            FollowUp::RestoreWithout => self.restore_without_the_gone(),
             FollowUp::Unpause => {
                 self.send_command(protocol::event::Command::Resume);
             }
@@ -410,12 +416,16 @@ impl Sim {
             // a new machine could not tell either that the lock table is outdated
             return self.follow_up(5_000, FollowUp::Replace(machine, volume));
         }
-        let name = self.machines[machine].name.clone();
-        let instance = self.next_instance(&name);
+        let place = self.machines[machine].place.clone();
+        let instance = self.next_instance(&place);
         let clock = Clock { offset: self.rng.u64(1..1_000_000), pace: 1000 };
-        let mut new = Machine::new(&name, &instance.0, clock);
-        if let Some(volume) = volume {
-            new.volume = Some(*volume);
+        let mut new = Machine::new(&place, &instance.0, clock);
+        let last = self.machines.iter().rfind(|it| it.place == place && !it.is_second());
+        let last = last.expect("the place had a machine");
+        (new.name, new.peer_url) = (last.name.clone(), last.peer_url.clone());
+        match volume {
+            Some(volume) => new.volume = Some(*volume),
+            None => self.give_other_address(&mut new),
         }
         self.say(&instance.0, "a new machine takes the place");
         self.machines.push(new);

@@ -167,7 +167,7 @@ impl Sim {
         }
     }
 
-    fn empty(&mut self, machine: usize) {
+    pub(super) fn empty(&mut self, machine: usize) {
         let here = &mut self.machines[machine];
         here.etcd = None;
         let dir = here.dir_mut();
@@ -188,7 +188,7 @@ impl Sim {
         }
         for (at, name) in seats.iter().enumerate() {
             let here: Vec<usize> = (0..self.machines.len())
-                .filter(|machine| self.machines[*machine].name == *name)
+                .filter(|machine| self.machines[*machine].place == *name)
                 .collect();
             let living: Vec<usize> =
                 here.iter().copied().filter(|at| !self.machines[*at].terminated).collect();
@@ -237,6 +237,7 @@ impl Sim {
         // what the agents did not solve in this time is done by hand
         let waited =
             self.now >= self.operator_acted_at + MANUAL_AFTER * self.options.pace.stretch();
+        self.seat_all_machines(lost, waited);
         let unhealthy = self.unhealthy_seats();
         // a lost machine is attested only if no quorum lives, or if its member is being replaced or should be
         let replaced = |seat_id: &SeatId| ctrl.op.as_ref().is_some_and(|op| op.seat_id == *seat_id);
@@ -331,7 +332,8 @@ impl Sim {
             return Vec::new();
         }
         let living = (0..self.machines.len()).filter(|at| !self.machines[*at].terminated);
-        living.filter(|at| !serves(at)).map(|at| self.seat_of(at)).collect()
+        let seated = living.filter(|at| self.has_seat(*at));
+        seated.filter(|at| !serves(at)).map(|at| self.seat_of(at)).collect()
     }
 
     /// Runs until the cluster has recovered. If that takes too long, returns what is missing.
@@ -372,7 +374,7 @@ impl Sim {
                     Some(state.cluster) == ctrl.cluster_id && !etcd.quarantined
                 })
             })
-            .map(|at| self.machines[at].name.as_str())
+            .map(|at| self.machines[at].place.as_str())
             .collect();
         if healthy.len() < wanted.max(quorum(ctrl.members.len())) {
             let name = if ctrl.phase == Phase::Healing { "L5" } else { "L7" };

@@ -57,8 +57,8 @@ impl Sim {
     /// it, and that is not needed: it was added by hand, or it is a learner.
     pub(super) fn left_over(&self) -> Option<String> {
         let (_, peers) = self.listed_members()?;
-        let seats = &self.policy.seats;
-        let is_ours = |peer: &Peer| seats.iter().any(|seat| seat.peer_url == peer.peer_url);
+        let seats = self.seats();
+        let is_ours = |peer: &Peer| self.machines.iter().any(|it| it.peer_url == peer.peer_url);
         let records = self.records();
         let named = || records.ctrl.iter().flat_map(|ctrl| &ctrl.unattended);
         let op = records.ctrl.as_ref().and_then(|ctrl| ctrl.op.as_ref());
@@ -95,7 +95,7 @@ impl Sim {
 
     /// Whether etcd lists a member with the peer URL of this seat.
     pub(super) fn lists(&self, seat_id: SeatId) -> bool {
-        let seat = self.policy.seats.iter().find(|seat| seat.id == seat_id);
+        let seat = self.seats().into_iter().find(|seat| seat.id == seat_id);
         let listed = self.listed_members().map(|(_, peers)| peers);
         seat.zip(listed)
             .is_some_and(|(seat, peers)| peers.iter().any(|peer| peer.peer_url == seat.peer_url))
@@ -103,9 +103,8 @@ impl Sim {
 
     /// Removes the member of a seat.
     pub(super) fn take_out_by_hand(&mut self, seat_id: SeatId) {
-        let Some(seat) = self.policy.seats.iter().find(|seat| seat.id == seat_id) else { return };
-        let url = seat.peer_url.clone();
-        self.take_out_url(&url);
+        let Some(seat) = self.seats().into_iter().find(|seat| seat.id == seat_id) else { return };
+        self.take_out_url(&seat.peer_url);
     }
 
     pub(super) fn take_out(&mut self, via: usize, mut peers: Vec<Peer>, url: &str) {

@@ -24,6 +24,7 @@ mod backups;
 mod alarms;
 mod manual_changes;
 mod operators;
+mod turnover;
 mod history;
 mod closure;
 mod safety;
@@ -53,9 +54,10 @@ use agents::Agent;
 pub use options::{Adopted, Options};
 pub use planned::{Fault, Planned};
 use protocol::{
-    cluster::{ClusterId, MemberId, SeatId},
+    cluster::{ClusterId, MemberId, Seat, SeatId},
     coordinator::Policy,
     effect::{Effect, Lane},
+    limits::SLOTS_MAX,
     observation::{Alarm, TableState},
     registry::{Change, Records},
     time::Moment,
@@ -170,6 +172,7 @@ impl Sim {
             prepares: !options.is_plain(),
             slows: !options.is_plain(),
             cloud: options.cloud,
+            joins: options.has_turnover() && options.seed.is_multiple_of(2),
             ..Policy::new(options.timers(), seats, true)
         };
         let mut sim = Self {
@@ -369,9 +372,14 @@ impl Sim {
         }
     }
 
+    /// The seat that has a machine's name, or a number that no seat has.
     fn seat_of(&self, machine: usize) -> SeatId {
-        let name = &self.machines[machine].name;
-        let seat = self.policy.seats.iter().find(|seat| seat.name == *name);
-        seat.expect("each machine has the name of a seat").id
+        let seat = self.seats().into_iter().find(|seat| seat.name == self.machines[machine].name);
+        seat.map_or(SeatId(SLOTS_MAX as u8), |seat| seat.id)
+    }
+
+    /// The seats on record, or those with which the cluster will be founded.
+    fn seats(&self) -> Vec<Seat> {
+        self.records().ctrl.as_ref().map_or(&self.policy.seats, |ctrl| &ctrl.seats).clone()
     }
 }

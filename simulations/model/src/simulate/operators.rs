@@ -98,7 +98,7 @@ impl Sim {
     /// The seats whose machine the cloud's API reports as gone. Some of these reports are false, either way.
     fn reported_gone(&mut self) -> Vec<SeatId> {
         let (gone, error_rate) = (self.gone_for_good(), self.options.rates.cloud);
-        let seats: Vec<SeatId> = self.policy.seats.iter().map(|seat| seat.id).collect();
+        let seats: Vec<SeatId> = self.seats().iter().map(|seat| seat.id).collect();
         seats
             .into_iter()
             .filter(|seat_id| gone.contains(seat_id) != self.chance(error_rate))
@@ -139,8 +139,8 @@ impl Sim {
             };
             self.machines.iter().find(is_it).is_some_and(|machine| machine.terminated)
         };
-        let seats = records.seats.iter().filter(|(_, record)| gone(record));
-        seats.map(|(seat_id, _)| *seat_id).collect()
+        let seats = self.seats().into_iter().map(|seat| seat.id);
+        seats.filter(|seat_id| gone(records.seat(*seat_id))).collect()
     }
 
     /// An attestation was recorded. If the machine still exists, it is destroyed.
@@ -167,11 +167,11 @@ impl Sim {
     }
 }
 
-fn because() -> String {
+pub(super) fn because() -> String {
     "the simulator says so".to_owned()
 }
 
-fn request(rollback: bool) -> RestoreRequest {
+pub(super) fn request(rollback: bool) -> RestoreRequest {
     RestoreRequest {
         rollback,
         source: None,

@@ -123,6 +123,12 @@ impl Options {
         self.seed % 5 == 3
     }
 
+    /// Whether machines come and go, as in about one seed of four: successors have other addresses and names, and operators
+    /// add and remove members.
+    pub fn has_turnover(&self) -> bool {
+        has_turnover(self.seed)
+    }
+
     /// Draws the options of a seed. `minutes` is how long faults happen with the quick timers.
     pub fn drawn(seed: u64, members: usize, pace: Pace, minutes: u64) -> Self {
         let safety = minutes * 60_000;
@@ -148,6 +154,7 @@ impl Options {
         let stretch = pace.stretch();
         let faults = faults(&mut rng, safety);
         let faults = with_second_cluster(seed, safety, with_rarer(seed, safety, faults));
+        let faults = with_turnover(seed, safety, faults);
         let slower = |planned: Planned| Planned {
             at: planned.at * stretch,
             duration: planned.duration * stretch,
@@ -275,6 +282,26 @@ fn with_second_cluster(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec
     planned
 }
 
+fn has_turnover(seed: u64) -> bool {
+    !has_scenario(seed) && fastrand::Rng::with_seed(seed ^ 0x70E2).u8(0..10) < 3
+}
+
+/// Adds the faults by which machines come and go, with random numbers of their own.
+fn with_turnover(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
+    let mut rng = fastrand::Rng::with_seed(seed ^ 0x70E3);
+    if has_turnover(seed) && safety > FIRST_FAULT {
+        for fault in Fault::TURNOVER {
+            let most = if matches!(fault, Fault::Join | Fault::Attest) { 30 } else { 4 };
+            for _ in 0..rng.usize(0..most) {
+                let (at, duration) = (rng.u64(FIRST_FAULT..safety), 50 << rng.u64(0..11));
+                planned.push(Planned { at, fault, pick: rng.u64(..), duration });
+            }
+        }
+        planned.sort_by_key(|planned| planned.at);
+    }
+    planned
+}
+
 /// Chooses which faults happen, how often, and when.
 fn faults(rng: &mut fastrand::Rng, safety: u64) -> Vec<Planned> {
     let mut kinds = Fault::ALL.to_vec();
@@ -352,7 +379,7 @@ impl fmt::Display for Options {
         let mut kinds: Vec<(Fault, usize)> = Fault::ALL
             .iter()
             .chain(&Fault::RARER)
-            .chain(&[Fault::SecondCluster])
+            .chain(&[Fault::SecondCluster, Fault::Remove, Fault::Join, Fault::RestoreWithout])
             .map(|fault| {
                 (*fault, self.faults.iter().filter(|planned| planned.fault == *fault).count())
             })

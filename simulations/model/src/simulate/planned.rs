@@ -91,6 +91,12 @@ pub enum Fault {
     /// On the same machine runs the agent of another cluster, configured with this cluster's prefix by
     /// mistake.
     SecondCluster,
+    /// An operator runs `requorum remove`.
+    Remove,
+    /// An operator runs `requorum join` on a machine without a seat.
+    Join,
+    /// A majority of the machines is destroyed, and an operator runs `requorum restore --without`.
+    RestoreWithout,
 }
 
 impl Fault {
@@ -104,6 +110,7 @@ impl Fault {
                 | Self::MemberSpoilt
                 | Self::VolumeReplaced
                 | Self::PutBack
+                | Self::RestoreWithout
         )
     }
 
@@ -119,6 +126,10 @@ impl Fault {
         Self::MemberAdded,
         Self::MemberRemoved,
     ];
+
+    /// The faults of seeds in which machines come and go.
+    pub const TURNOVER: [Self; 5] =
+        [Self::Remove, Self::Join, Self::RestoreWithout, Self::Destroyed, Self::Attest];
 
     /// All others but [`SecondCluster`](Self::SecondCluster), which one seed in sixteen has.
     pub const ALL: [Self; 33] = [

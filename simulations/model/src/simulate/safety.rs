@@ -59,8 +59,17 @@ impl Sim {
     /// S9: no write of a leader is applied after another one took the lease.
     fn check_token(&mut self, name: &str, read: Option<&ClusterRecord>, old: &ClusterRecord) {
         let epoch = |ctrl: &ClusterRecord| ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
-        let leads =
-            !matches!(name, "acquire" | "operator" | "draft" | "pace" | "genesis" | "repair");
+        let leads = !matches!(
+            name,
+            "acquire"
+                | "operator"
+                | "draft"
+                | "pace"
+                | "genesis"
+                | "repair"
+                | "add seat"
+                | "hand over"
+        );
         if leads && read.is_some_and(|read| epoch(read) != epoch(old)) {
             self.fail(format!(
                 "S9: the write `{name}` was applied after its leader's epoch had ended"

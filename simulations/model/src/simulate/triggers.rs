@@ -50,7 +50,7 @@ impl Sim {
         let seats = &self.options.scenario.as_ref()?.seats;
         let seat = seats[role % seats.len()];
         let living = |at: &usize| !self.machines[*at].terminated;
-        let here = |at: &usize| usize::from(self.seat_of(*at).0) == seat;
+        let here = |at: &usize| self.machines[*at].place == self.policy.seats[seat].name;
         (0..self.machines.len()).rev().filter(living).find(here)
     }
 

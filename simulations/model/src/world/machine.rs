@@ -7,6 +7,7 @@ use super::etcd::MemberState;
 use protocol::{
     boot::{self, StartDecision, StoredCluster},
     cluster::{Digest, Instance, MemberId, Nonce},
+    coordinator::Policy,
     effect::{MachineEffect, StartEtcd},
     event::Outcome,
     mutant::{self, Mutant},
@@ -84,6 +85,8 @@ const DATA_DIR: &str = "/var/lib/etcd";
 pub struct Machine {
     /// `ETCD_NAME`.
     pub name: String,
+    /// The name of the first machine in its place. A successor may have another one.
+    pub place: String,
     /// Its instance id.
     pub instance: Instance,
     /// The peer URL of its member.
@@ -133,11 +136,23 @@ pub struct Machine {
 }
 
 impl Machine {
+    /// The settings of its agent: those of the cluster, with its own name and address.
+    pub fn policy(&self, shared: &Policy) -> Policy {
+        let mut policy = shared.clone();
+        if policy.seats.iter().all(|seat| seat.name != self.name) {
+            policy.seats = super::seats(&[&self.name]);
+        }
+        let own = policy.seats.iter_mut().filter(|seat| seat.name == self.name);
+        own.for_each(|seat| *seat = seat.moved_to(&self.peer_url, &[]));
+        policy
+    }
+
     /// A new machine with an empty volume of its own.
     pub fn new(name: &str, instance: &str, clock: Clock) -> Self {
         let volume = |fs: String| Volume { fs, ..Volume::default() };
         Self {
             name: name.to_owned(),
+            place: name.to_owned(),
             instance: Instance(instance.to_owned()),
             peer_url: format!("http://{name}:2380"),
             data_dir: DATA_DIR.to_owned(),
@@ -309,6 +324,7 @@ impl Machine {
             .overridden
             .then(|| "etcd.service sets --listen-client-urls: take it out".to_owned());
         NodeObservation {
+            peer_names: None,
             process,
             etcd,
             data,

@@ -3,6 +3,7 @@
 use super::World;
 use protocol::{
     cluster::Instance,
+    coordinator::Policy,
     observation::{
         Identity, LogState, MemberLocation, NodeObservation, PersistentState, ProbeResult,
     },
@@ -38,6 +39,8 @@ pub(super) struct Faults {
     pub(super) mute: bool,
     /// Its etcd still reads a large database and does not answer.
     opening: bool,
+    /// The names in its peer certificate, if it has one.
+    pub(super) peer_names: Option<Vec<String>>,
     /// How often it lost power.
     pub(super) boots: u32,
     /// A copy of both disks.
@@ -64,6 +67,14 @@ impl World {
                 peer_url: faults.outdated_url.as_ref().unwrap_or(&here.peer_url).clone(),
             }),
             ..here.identity(process)
+        }
+    }
+
+    /// The settings of a machine's agent.
+    pub(super) fn policy_of(&self, machine: usize) -> Policy {
+        match self.faults[machine].outdated_url {
+            Some(_) => self.policy.clone(),
+            None => self.machines[machine].policy(&self.policy),
         }
     }
 
@@ -165,6 +176,7 @@ impl World {
         let mut observed = self.machines[machine].observe(answer);
         let faults = &self.faults[machine];
         observed.versions.etcd = faults.version;
+        observed.peer_names.clone_from(&faults.peer_names);
         observed.etcd_error = faults.broken.then(|| "bind: address already in use".to_owned());
         if faults.opening || faults.log_deleted {
             let data = Arc::make_mut(&mut observed.data);

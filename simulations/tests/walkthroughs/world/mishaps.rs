@@ -4,10 +4,11 @@
 use super::World;
 use protocol::{
     boot::{self, StartDecision, StoredCluster},
+    change,
     cluster::{Digest, member_id},
     event::Command,
     manifest::{Manifest, SnapshotTrigger},
-    registry::WriteOutcome,
+    registry::{Owner, WriteOutcome},
     restart::{self, RestartMeans, StartOutcome},
     wire,
 };
@@ -64,6 +65,16 @@ impl World {
         let seat = self.policy.seats.iter().find(|seat| seat.name == name).expect("a seat");
         self.truncated_votes.insert(seat.id);
         self.print(name, "!! truncate-vote");
+    }
+
+    /// Makes a seat's record that of an agent that does not follow etcd's member list.
+    pub(super) fn record_older_agent(&mut self, name: &str) {
+        let records = self.records();
+        let seat = records.ctrl.as_ref().and_then(|ctrl| ctrl.seat_named(name)).expect("a seat");
+        let record = records.seat(seat.id);
+        let owner = Owner { client_url: None, ..record.owner.clone().expect("it is claimed") };
+        let claim = change::claim(seat.id, record, owner, None);
+        assert_eq!(self.write_table(&self.uid(), &claim), WriteOutcome::Applied);
     }
 
     fn member_mut(&mut self, name: &str) -> &mut MemberState {

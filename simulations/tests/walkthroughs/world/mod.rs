@@ -165,7 +165,7 @@ impl World {
         self.agents.push(Agent {
             process,
             machine,
-            core: Coordinator::new(self.policy.clone(), me),
+            core: Coordinator::new(self.policy_of(machine), me),
             paused: false,
             held: Vec::new(),
             wake_at: self.now,

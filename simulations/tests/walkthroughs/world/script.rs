@@ -59,6 +59,7 @@ impl World {
             ("exports", "no") => self.policy.exports = false,
             ("proven", "no") => self.policy.proven = false,
             ("seats", names) => self.policy.seats = seats(&names.split(',').collect::<Vec<_>>()),
+            ("join", "automatic") => self.policy.joins = true,
             ("bootstrap", "no") => self.policy.bootstrap = false,
             _ => panic!("no such policy: {setting}"),
         }

@@ -121,6 +121,7 @@ impl World {
             ("old-manifests", []) => self.old_manifests = true,
             ("address", [name, host]) => self.change_address(name, host, true),
             ("address", [name, host, "settings=old"]) => self.change_address(name, host, false),
+            ("older-agent", [name]) => self.record_older_agent(name),
             ("seats", []) => self.show_seats(),
             ("mend", ["snapshots"]) => self.repair_snapshots(),
             ("by-hand", [how, name]) => self.change_by_hand(how, name),
@@ -253,6 +254,10 @@ impl World {
                     let machine = at.expect("a machine of that name");
                     name.clone_into(&mut self.machines[machine].name);
                 }
+                ("url", url) => url.clone_into(&mut self.machines[at.expect("a machine")].peer_url),
+                ("certificate", name) => {
+                    self.faults[at.expect("a machine")].peer_names = Some(vec![name.to_owned()]);
+                }
                 ("root", "lost") => {
                     let machine = at.expect("a machine of that name");
                     self.machines[machine].root = PersistentState::default();
@@ -306,7 +311,7 @@ impl World {
         let Some(ctrl) = &records.ctrl else { return false };
         let record = |name| records.seat(ctrl.seat_named(name).expect("a seat").id);
         match what.split_once('=') {
-            None if what == "serving" => self.serves() == self.policy.seats.len(),
+            None if what == "serving" => self.serves() == ctrl.seats.len(),
             None if what == "asking" => {
                 ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
             }
@@ -333,8 +338,10 @@ impl World {
             Some(("started", name)) => {
                 record(name).restore.as_ref().is_some_and(|it| it.started.is_some())
             }
+            Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,
             Some(("attested", name)) => record(name).attest.is_some(),
             Some(("serving", count)) => self.serves() >= number(count) as usize,
+            Some(("seats", count)) => ctrl.seats.len() == number(count) as usize,
             Some(("pace", pace)) => ctrl.pace.name() == pace,
             Some(("inc", inc)) => ctrl.inc == number(inc),
             Some(("attempt", attempt)) => ctrl.attempt == number(attempt),
@@ -430,11 +437,9 @@ impl World {
         let at = rest.iter().find_map(|word| word.strip_prefix("at="));
         let because = "the walkthrough says so".to_owned();
         let file = (verb == "adopt-file").then(|| self.copy_oldest_file(number(rest[0])));
-        let seat_id = || {
-            let seat =
-                self.policy.seats.iter().find(|seat| Some(&seat.name.as_str()) == rest.first());
-            seat.expect("a seat").id
-        };
+        let records = self.records();
+        let seats = records.ctrl.as_ref().map_or(&self.policy.seats, |ctrl| &ctrl.seats);
+        let seat_id = || seats.iter().find(|seat| seat.name == rest[0]).expect("a seat").id;
         let by = "op".to_owned();
         let until = rest.iter().find_map(|word| word.strip_prefix("until="));
         let request = |rollback| RestoreRequest {
@@ -466,6 +471,15 @@ impl World {
                 Command::Adopt { sha256, inc, by, because, unix_time: None }
             }
             "rename" => Command::Rename { old: rest[0].to_owned(), new: rest[1].to_owned() },
+            "join" => {
+                let replaces = rest.iter().find_map(|word| word.strip_prefix("replaces="));
+                Command::Join { replaces: replaces.map(Into::into), because }
+            }
+            "remove" => Command::Remove { name: rest[0].to_owned(), because },
+            "restore-without" => {
+                let names = rest[0].split(',').map(Into::into).collect();
+                Command::RestoreWithout { names, request: request(false) }
+            }
             "abort" => Command::Abort,
             "save" => Command::Save,
             "pause" => Command::Pause { because, until: until.map(number) },
@@ -475,6 +489,8 @@ impl World {
             "rollback" => Command::Restore(request(true)),
             _ => panic!("no such verb: {verb}"),
         };
+        let command =
+            if rest.contains(&"dry-run") { Command::DryRun(command.into()) } else { command };
         let machine = at.map(|name| self.machine(name));
         let index = self
             .agents

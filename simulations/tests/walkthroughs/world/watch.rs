@@ -14,6 +14,7 @@ use protocol::{
     },
     wire,
 };
+use simulations::world::etcd::MemberState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What was printed or checked last.
@@ -247,7 +248,12 @@ impl World {
             }
             let exists = |id: &&MemberId| {
                 let mut states = self.machines.iter().filter_map(|it| it.dir().member.as_ref());
-                states.any(|state| state.id == **id)
+                // A removed member never gets the vote of another removed one whose log is later.
+                let is_removed = |id| old.members.iter().all(|member| member.id != id);
+                let refuses = |other: &MemberState| {
+                    is_removed(state.id) && is_removed(other.id) && other.last() > state.last()
+                };
+                states.any(|other| other.id == **id && !refuses(other))
             };
             for voters in state.summary().configs {
                 let unfenced = voters.iter().filter(|id| !fenced.contains(id));

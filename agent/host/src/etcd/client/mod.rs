@@ -195,6 +195,20 @@ impl Etcd for EtcdClient {
         self.list(address, &mut client).await
     }
 
+    async fn addresses(&self, address: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
+        let mut client = self.open(address).await?;
+        let answer = in_time(address, "member list", self.call, client.member_list()).await?;
+        let first = |urls: &[String]| urls.first().cloned().unwrap_or_default();
+        let of = |member: &Member| {
+            let name = match member.name() {
+                "" => MemberId(member.id()).to_string(),
+                name => name.to_owned(),
+            };
+            [name, first(member.peer_urls()), first(member.client_urls())]
+        };
+        Ok(answer.members().iter().map(of).collect())
+    }
+
     async fn add_learner(
         &self,
         address: &MemberEndpoint,

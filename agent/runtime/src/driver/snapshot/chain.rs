@@ -114,7 +114,7 @@ impl SnapshotStore {
     /// Returns the first of these objects that is no longer in the bucket. It must be called right before the
     /// manifest is written: if a save takes very long, another member may begin a chain of its own, and
     /// retention then deletes the old chain, or new data that has no manifest yet.
-    pub(crate) async fn first_missing(
+    pub async fn first_missing(
         &self,
         uid: &str,
         needs: &[String],
@@ -200,7 +200,7 @@ impl SnapshotStore {
     }
 
     /// Size and digest of a file.
-    async fn hash_file(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
+    pub(super) async fn hash_file(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
         let mut chunks = self.ports.snapshots.read_chunks(file).await?;
         let mut chunk = Vec::new();
         while chunks.next(&mut chunk).await.map_err(unavailable)? {

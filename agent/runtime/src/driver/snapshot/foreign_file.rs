@@ -36,6 +36,13 @@ pub struct ForeignFile {
     pub packer: Option<&'static str>,
 }
 
+impl ForeignFile {
+    /// Where it is on this machine.
+    pub fn path(&self) -> &Path {
+        &self.file.0
+    }
+}
+
 /// The copy among the cluster's own snapshots.
 pub struct CopiedFile {
     /// Where the copy is stored.
@@ -77,9 +84,7 @@ impl SnapshotStore {
         let inspected = snapshots.inspect(file).await?;
         let (revision, had_digest) = (inspected.revision, inspected.trailer_matches);
         if revision == 0 {
-            return Err(bad(
-                "etcd's tools find no revision in the file, so it is not an etcd database",
-            ));
+            return Err(bad(NO_REVISION));
         }
         if !had_digest {
             append(file, &found.sha256)
@@ -106,13 +111,16 @@ impl SnapshotStore {
     }
 }
 
-fn packer(file: &Path) -> std::io::Result<Option<&'static str>> {
+pub(super) const NO_REVISION: &str =
+    "etcd's tools find no revision in the file, so it is not an etcd database";
+
+pub(super) fn packer(file: &Path) -> std::io::Result<Option<&'static str>> {
     let mut head = Vec::new();
     File::open(file)?.take(512).read_to_end(&mut head)?;
     let has = |at: usize, magic| head.get(at..).is_some_and(|it| it.starts_with(magic));
     Ok(PACKERS.into_iter().find(|(_, at, magic)| has(*at, magic)).map(|(name, ..)| name))
 }
 
-fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {
+pub(super) fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {
     File::options().append(true).open(file)?.write_all(&sha256.0)
 }

@@ -5,6 +5,7 @@ mod save;
 mod salvage;
 mod old_member;
 pub(super) mod foreign_file;
+pub(super) mod import;
 pub(super) mod upload;
 mod content;
 pub(super) mod publish;

@@ -1,0 +1,23 @@
+//! Asks the operator at the terminal before a command changes something.
+
+use crate::{
+    exit::{Code, Problem},
+    render::{self, OutputFormat},
+};
+use std::io::{self, IsTerminal as _};
+
+/// Succeeds if the answer is yes. `undone`: what is true otherwise, such as "nothing was written".
+pub(super) fn confirm(question: &str, undone: &str, output: OutputFormat) -> Result<(), Problem> {
+    if output == OutputFormat::Json || !io::stdin().is_terminal() {
+        let sentence = format!(
+            "{undone}: cannot prompt for confirmation without a terminal or with `-o json`"
+        );
+        return Err(Problem::new(Code::Usage, sentence).next("add --yes, or --dry-run"));
+    }
+    render::notice(&format!("{question} [y/N]"), output);
+    let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
+        return Ok(());
+    }
+    Err(Problem::new(Code::Refused, format!("{undone}, because the answer was not `y`")))
+}

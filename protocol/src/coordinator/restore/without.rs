@@ -1,0 +1,122 @@
+//! `requorum restore --without`: attests machines that are gone, and restores the cluster on the others
+//! (docs/protocol.md#restoring-on-fewer-nodes).
+//!
+//! Everything is checked before the first write. The attestations come first, and the request last.
+
+use crate::{
+    change,
+    cluster::{Seat, SeatId},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        operator::{CommandResult, change_target},
+    },
+    plan::loss_text,
+    reason::{Reason, ReasonCode},
+    registry::{ClusterRecord, Phase, RestoreRequest},
+    vote::Health,
+};
+use alloc::{format, string::String, vec::Vec};
+
+impl ClusterView<'_> {
+    /// The next write of the command.
+    pub(crate) fn decide_restore_without(
+        &self,
+        names: &[String],
+        request: RestoreRequest,
+    ) -> CommandResult {
+        let (ctrl, list) = (self.ctrl, names.join(", "));
+        let seat_id =
+            |name: &String| Ok(ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?.id);
+        let gone = names.iter().map(seat_id).collect::<Result<Vec<SeatId>, Reason>>()?;
+        let is_out = |id: &SeatId| self.is_vacant(*id) && !ctrl.is_member(*id);
+        if gone.iter().all(is_out) && ctrl.parked.is_none() && request.source.is_none() {
+            return Ok(self.unchanged(format!("the agents already go on without {list}")));
+        }
+        self.await_votes()?;
+        let rest = self.check_rest(&gone, &request)?;
+        let is_open = |id: &&SeatId| !is_out(id) && !self.records.is_attested(**id, ctrl.inc);
+        let attest =
+            |id: &SeatId| self.decide_attest(*id, request.by.clone(), request.because.clone());
+        let attestations =
+            gone.iter().filter(is_open).map(attest).collect::<Result<Vec<_>, _>>()?;
+        let source = request.source.or_else(|| ctrl.named_source().cloned());
+        let text = format!(
+            "the cluster is restored on {}, without {list}. If one of those machines runs etcd again, there \
+             may be two clusters. {}",
+            Vec::from_iter(rest.iter().map(|seat| seat.name.as_str())).join(", "),
+            self.loss_without(&rest, source.as_deref())
+        );
+        let change = match attestations.into_iter().next() {
+            Some((attestation, _)) => attestation,
+            None => change::operator_command(
+                ctrl,
+                self.with_request(RestoreRequest { source, ..request }),
+            ),
+        };
+        Ok((change, Reason::new(ReasonCode::Requested, text)))
+    }
+
+    /// The nodes on which the cluster would be restored, or why it would not be.
+    fn check_rest(&self, gone: &[SeatId], request: &RestoreRequest) -> Result<Vec<Seat>, Reason> {
+        if self.quorum_is_proven() {
+            let text = "etcd has a quorum, so nothing has to be restored: to take a member out, run `requorum \
+                        remove NAME`";
+            return Err(Reason::new(ReasonCode::QuorumAlive, text));
+        }
+        if let Some(Step::Wait(paused)) = self.paused() {
+            return Err(paused);
+        }
+        self.check_agents(gone)?;
+        self.check_named_source(request)?;
+        let is_silent = |id: SeatId| {
+            let is_gone = gone.contains(&id) || self.records.is_attested(id, self.ctrl.inc);
+            self.ctrl.is_member(id) && !is_gone && self.vote(id).is_none()
+        };
+        let silent = self.about_seats(|id| is_silent(id).then_some("its agent is not voting"));
+        if let Some(silent) = silent {
+            let text = format!("{silent}. Bring these nodes back, or name them in --without too");
+            return Err(Reason::new(ReasonCode::EvidenceMissing, text));
+        }
+        if self.ctrl.opened && self.is_restart_enough() {
+            let text = "enough members have their data, so the agents start them again and restore nothing";
+            return Err(Reason::new(ReasonCode::Recoverable, text));
+        }
+        let rest = self.new_seats(None);
+        if rest.is_empty() {
+            let text = format!("no node is left for a restore. {}", self.left_out(None));
+            return Err(Reason::new(ReasonCode::MinMembers, text));
+        }
+        Ok(rest)
+    }
+
+    /// The request joins an attempt that is open. A committed restore that waits for the machines gets another attempt.
+    fn with_request(&self, request: RestoreRequest) -> ClusterRecord {
+        let after = if self.ctrl.opened || self.ctrl.phase == Phase::Fencing {
+            ClusterRecord { parked: None, ..self.ctrl.clone() }
+        } else {
+            change_target(change::start_fencing(self.ctrl))
+        };
+        let scope = after.voters_with_agents().map(|member| member.seat_id).collect();
+        let attempt = (after.phase == Phase::Fencing).then_some(after.attempt);
+        let request = Some(RestoreRequest { rollback: false, scope, attempt, ..request });
+        ClusterRecord { request, ..after }
+    }
+
+    /// What is lost, as far as the last votes show.
+    fn loss_without(&self, rest: &[Seat], named: Option<&str>) -> String {
+        if let Some(key) = named {
+            return format!("All writes after the snapshot {key} are lost");
+        }
+        let votes = rest.iter().filter_map(|seat| self.vote(seat.id));
+        let has_data = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
+        let survivors = votes.filter(|it| it.inc == self.ctrl.inc && has_data.contains(&it.health));
+        let Some(kept) = survivors.map(|vote| vote.revision).max().max(self.saved_revision())
+        else {
+            return "No remaining node has data, so the newest snapshot is restored".into();
+        };
+        format!(
+            "Writes up to revision {kept} are kept; later ones that reached only those machines are lost ({})",
+            loss_text(self.latest_revision().saturating_sub(kept))
+        )
+    }
+}

@@ -1,0 +1,130 @@
+//! Lets machines come and go: successors have other addresses and names, and operators run `join`, `remove` and
+//! `restore --without`.
+
+use super::{
+    Fault, Planned, Sim,
+    faults::FollowUp,
+    operators::{because, request},
+};
+use crate::world::machine::Machine;
+use protocol::{
+    cluster::{Seat, blocking},
+    event::Command,
+    reason::ReasonCode,
+};
+
+impl Sim {
+    pub(super) fn inject_turnover(&mut self, machine: usize, planned: Planned) {
+        let living =
+            Vec::from_iter((0..self.machines.len()).filter(|at| !self.machines[*at].terminated));
+        match planned.fault {
+            Fault::Remove => {
+                let name = self.machines[machine].name.clone();
+                self.send_command(Command::Remove { name, because: because() });
+            }
+            Fault::Join => {
+                let seatless = Vec::from_iter(living.into_iter().filter(|at| !self.has_seat(*at)));
+                if let Some(machine) = self.rng.choice(seatless) {
+                    self.join(machine, planned.pick.is_multiple_of(3));
+                }
+            }
+            _ if self.would_hide_old_table(Fault::Destroyed) => {}
+            _ => {
+                let mut seated = Vec::from_iter(living.into_iter().filter(|at| self.has_seat(*at)));
+                self.rng.shuffle(&mut seated);
+                let duration = 60_000 * self.options.pace.stretch() + planned.duration;
+                for machine in seated.iter().take(blocking(self.seats().len())) {
+                    self.inject(*machine, Planned { fault: Fault::Destroyed, duration, ..planned });
+                }
+                (1..6).for_each(|tries| {
+                    self.follow_up(duration / 6 * tries, FollowUp::RestoreWithout)
+                });
+            }
+        }
+    }
+
+    /// Of three successors, one keeps the address, one has another, and one has another name too.
+    pub(super) fn give_other_address(&mut self, new: &mut Machine) {
+        if !self.options.has_turnover() || self.present() == 0 {
+            return;
+        }
+        let kind = self.rng.u8(0..3);
+        if kind > 0 {
+            new.peer_url = format!("http://{}:2380", new.instance);
+        }
+        if kind > 1 {
+            new.name.clone_from(&new.instance.0);
+        }
+    }
+
+    pub(super) fn has_seat(&self, machine: usize) -> bool {
+        self.seats().iter().any(|seat| seat.name == self.machines[machine].name)
+    }
+
+    fn has_no_machine(&self, seat: &Seat) -> bool {
+        self.machines.iter().all(|it| it.name != seat.name || it.terminated)
+    }
+
+    fn holds_a_voter(&self, machine: usize) -> bool {
+        let (records, held) = (self.records(), self.machines[machine].dir().member.as_ref());
+        let mut voters = records.ctrl.iter().flat_map(|ctrl| &ctrl.members);
+        held.is_some_and(|held| voters.any(|voter| voter.id == held.id))
+    }
+
+    /// Runs `join`, with `--replaces` if a predecessor has a seat. `any`: or if any seat has no machine.
+    fn join(&mut self, machine: usize, any: bool) {
+        let named = |seat: &Seat| self.machines.iter().rfind(|it| it.name == seat.name);
+        let is_before =
+            |seat: &&Seat| named(seat).is_some_and(|it| it.place == self.machines[machine].place);
+        let is_empty = |seat: &&Seat| any && self.has_no_machine(seat);
+        let seats = self.seats();
+        let at_url = seats.iter().find(|seat| seat.peer_url == self.machines[machine].peer_url);
+        let old =
+            at_url.or_else(|| seats.iter().find(is_before)).or_else(|| seats.iter().find(is_empty));
+        let replaces = old.map(|seat| seat.name.clone());
+        self.send_command_at(Some(machine), Command::Join { replaces, because: because() });
+    }
+
+    pub(super) fn restore_without_the_gone(&mut self) {
+        let names = Vec::from_iter(
+            self.seats().into_iter().filter(|seat| self.has_no_machine(seat)).map(|seat| seat.name),
+        );
+        if !names.is_empty() {
+            self.send_command(Command::RestoreWithout { names, request: request(false) });
+        }
+    }
+
+    /// Does what the agents of machines without a seat ask for. `lost`: no member has a quorum.
+    pub(super) fn seat_all_machines(&mut self, lost: bool, waited: bool) {
+        for machine in 0..self.machines.len() {
+            let agent = self.agents.iter().find(|agent| agent.machine == machine);
+            let says =
+                |code| agent.is_some_and(|agent| agent.reasons.iter().any(|it| it.code == code));
+            if says(ReasonCode::NoSeat) {
+                if waited && !lost && !self.holds_a_voter(machine) {
+                    self.empty(machine); // `join` asks for that if the data is not known to be the cluster's
+                }
+                if waited
+                    && !lost
+                    && self.records().ctrl.as_ref().is_some_and(|it| it.request.is_some())
+                {
+                    self.send_command(Command::Abort); // no node can join while a request waits
+                }
+                self.join(machine, lost);
+            } else if says(ReasonCode::SeatsDiffer) && waited {
+                let name = self.machines[machine].name.clone();
+                self.send_command(Command::Remove { name, because: because() });
+            }
+        }
+        let records = self.records();
+        let has_no_voter = |seat: &Seat| records.ctrl.iter().all(|ctrl| !ctrl.is_member(seat.id));
+        let unused =
+            self.seats().into_iter().find(|seat| has_no_voter(seat) && self.has_no_machine(seat));
+        if let Some(Seat { name, .. }) = unused.filter(|_| waited && self.options.has_turnover()) {
+            self.send_command(Command::Remove { name, because: because() });
+        }
+        if lost && waited && self.seats() != self.policy.seats {
+            self.restore_without_the_gone();
+        }
+    }
+}
