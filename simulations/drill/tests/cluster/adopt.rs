@@ -1,37 +1,17 @@
 //! Tests `requorum snapshot adopt` in a cluster that began empty, with files that it did not make: a damaged
 //! one, and a copy of a member's `snap/db`.
 
-use crate::cluster;
+use crate::cluster::{self, bucket, run};
 use agent::{
-    adapters::{
-        aws::{self, clients},
-        s3::S3Store,
-    },
+    adapters::s3::S3Store,
     ports::object_store::{ObjectStore as _, PutOutcome},
 };
 use protocol::wire::Keys;
-use sim_drill::{
-    cluster::Cluster,
-    host::Host,
-    stores::{BUCKET, Client, PREFIX},
-};
+use sim_drill::{host::Host, stores::PREFIX};
 use std::process::Command;
 
 /// Length of the digest at the end of a snapshot from etcd's API.
 const DIGEST: usize = 32;
-
-/// The bucket, with the rights of its owner.
-async fn bucket(cluster: &Cluster) -> S3Store {
-    let env = cluster.stores.env(Client::Owner);
-    let value = |key: &str| env.get(key).cloned();
-    let settings = aws::AwsOverrides {
-        region: value("AWS_REGION"),
-        s3_endpoint: value("AWS_ENDPOINT_URL_S3"),
-        credentials: value("AWS_ACCESS_KEY_ID").zip(value("AWS_SECRET_ACCESS_KEY")),
-        ..aws::AwsOverrides::default()
-    };
-    S3Store::new(clients(&settings).await.expect("a client").s3, BUCKET)
-}
 
 /// A snapshot of a member's database, made with `etcdctl snapshot save`.
 fn snapshot(host: &Host) -> Vec<u8> {
@@ -59,13 +39,6 @@ async fn put(bucket: &S3Store, file: &[u8]) {
             return;
         }
     }
-}
-
-/// Runs a command. Returns its exit code and its output.
-async fn run(host: &Host, words: &[&str]) -> (i32, String) {
-    let output = host.run(words).await.expect("the program runs");
-    let text = [output.stdout, output.stderr].concat();
-    (output.status.code().expect("it ended by itself"), String::from_utf8_lossy(&text).into_owned())
 }
 
 #[tokio::test(flavor = "multi_thread")]

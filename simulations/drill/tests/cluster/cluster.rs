@@ -3,7 +3,15 @@
 //! Needs etcd in `REQUORUM_ETCD_DIR` (default `target/tools/etcd/bin`) and the built program. Without a full
 //! build of the workspace, run `cargo build --workspace --bins` first.
 
-use sim_drill::cluster::{Cluster, DrillOptions};
+use agent::adapters::{
+    aws::{self, clients},
+    s3::S3Store,
+};
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::Host,
+    stores::{BUCKET, Client},
+};
 use std::path::{Path, PathBuf};
 
 pub(crate) fn etcd_dir() -> PathBuf {
@@ -25,4 +33,24 @@ pub(crate) async fn cluster() -> Cluster {
     let cluster = Cluster::start(&options).await.expect("it starts");
     cluster.ready().await.expect("it serves");
     cluster
+}
+
+/// The bucket, with the rights of its owner.
+pub(crate) async fn bucket(cluster: &Cluster) -> S3Store {
+    let env = cluster.stores.env(Client::Owner);
+    let value = |key: &str| env.get(key).cloned();
+    let settings = aws::AwsOverrides {
+        region: value("AWS_REGION"),
+        s3_endpoint: value("AWS_ENDPOINT_URL_S3"),
+        credentials: value("AWS_ACCESS_KEY_ID").zip(value("AWS_SECRET_ACCESS_KEY")),
+        ..aws::AwsOverrides::default()
+    };
+    S3Store::new(clients(&settings).await.expect("a client").s3, BUCKET)
+}
+
+/// Runs a command. Returns its exit code and its output.
+pub(crate) async fn run(host: &Host, words: &[&str]) -> (i32, String) {
+    let output = host.run(words).await.expect("the program runs");
+    let text = [output.stdout, output.stderr].concat();
+    (output.status.code().expect("it ended by itself"), String::from_utf8_lossy(&text).into_owned())
 }

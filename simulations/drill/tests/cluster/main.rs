@@ -6,4 +6,5 @@ mod credentials;
 mod doctor;
 mod drill_parts;
 mod drill_signals;
+mod new_cluster;
 mod released_stores;

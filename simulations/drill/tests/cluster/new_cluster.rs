@@ -1,0 +1,147 @@
+//! Tests `restore --new-cluster` with each kind of source, and the commands that need only the bucket's settings.
+
+use crate::cluster::{self, bucket, etcd_dir, program, run};
+use agent::ports::object_store::ObjectStore as _;
+use protocol::wire::parse_manifest;
+use sim_drill::{
+    cluster::{Cluster, free_ips},
+    host::Host,
+    stores::{BUCKET, Client, PREFIX},
+    verdict,
+    writer::connect,
+};
+use std::{path::Path, process::Command};
+
+const KEY: &str = "/registry/namespaces/shop";
+const URI: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
+
+async fn put_and_save(host: &Host, value: &str) {
+    connect(&host.client_url).await.expect("etcd").put(KEY, value, None).await.expect("written");
+    let (code, text) = run(host, &["save"]).await;
+    assert_eq!(code, 0, "{text}");
+}
+
+/// Runs a command on a machine that has no member, and no access to the lock table.
+fn on_a_workstation(cluster: &Cluster, words: &[&str]) -> String {
+    let mut command = Command::new(program());
+    command.args(words).env_clear().envs(cluster.stores.env(Client::Node));
+    command.env(URI, format!("s3://{BUCKET}/{PREFIX}")).env("REQUORUM_ETCD_DIR", etcd_dir());
+    command.env("AWS_ENDPOINT_URL_DYNAMODB", "http://127.0.0.1:1").env("TMPDIR", cluster.dir());
+    let output = command.output().expect("the program runs");
+    assert!(output.status.success(), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).into_owned()
+}
+
+/// Empty hosts for a cluster under another prefix.
+fn new_hosts(cluster: &Cluster, folder: &str, count: usize) -> Vec<Host> {
+    let ips = free_ips(count).expect("addresses");
+    let members = ips.iter().enumerate().map(|(at, ip)| format!("n{at}=http://{ip}:2380"));
+    let mut env = cluster.hosts[0].env().clone();
+    env.remove("REQUORUM_CLIENT_URLS");
+    env.insert("ETCD_INITIAL_CLUSTER".into(), Vec::from_iter(members).join(","));
+    env.insert(URI.into(), format!("s3://{BUCKET}/{PREFIX}/{folder}"));
+    let host = |(at, ip): (usize, _)| {
+        let dir = cluster.dir().join(format!("{folder}{at}"));
+        let host = Host::new(format!("n{at}"), &format!("{ip}"), dir, program(), env.clone());
+        let mut host = host.expect("its directories");
+        host.is_founded();
+        host
+    };
+    ips.iter().enumerate().map(host).collect()
+}
+
+async fn begin(host: &Host, source: &str, more: &[&str]) -> (i32, String) {
+    run(host, &[&["restore", "--new-cluster", "--from", source], more].concat()).await
+}
+
+/// Starts the agents, and returns the value of [`KEY`] and the revision.
+async fn serve(cluster: &Cluster, hosts: &mut [Host]) -> (String, i64) {
+    hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    let urls = Vec::from_iter(hosts.iter().map(|host| host.client_url.clone()));
+    let serves = async |_: &Cluster| verdict::all_serve(&urls, urls.len()).await.then_some(());
+    let served = cluster.until("the new cluster serves", serves).await;
+    served.unwrap_or_else(|_| panic!("the new cluster does not serve: {}", hosts[0].log_tail()));
+    let found = connect(&urls[0]).await.expect("etcd").get(KEY, None).await.expect("read");
+    let value = found.kvs()[0].value_str().expect("text").to_owned();
+    (value, found.header().expect("a header").revision())
+}
+
+fn text(path: &Path) -> &str {
+    path.to_str().expect("a temporary path is text")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_workstation_gets_a_file_and_new_clusters_begin_with_it() {
+    let mut cluster = cluster::cluster().await;
+    put_and_save(&cluster.hosts[0], "old").await;
+    let [old, new, junk] = ["old.db", "new.db", "junk"].map(|name| cluster.dir().join(name));
+    on_a_workstation(&cluster, &["snapshot", "get", "latest", text(&old)]);
+    put_and_save(&cluster.hosts[0], "new").await;
+    on_a_workstation(&cluster, &["snapshot", "get", "latest", text(&new)]);
+    for verb in ["ls", "inspect", "verify", "rehearse"] {
+        assert!(!on_a_workstation(&cluster, &["snapshot", verb]).is_empty(), "{verb}");
+    }
+    let has_steps = |it: &Cluster| on_a_workstation(it, &["history", "--all"]).contains(" step ");
+    let written = cluster.until("the history is written", async |it| has_steps(it).then_some(()));
+    written.await.expect("a workstation reads the history");
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it stops"));
+
+    let (mut hosts, store) = (new_hosts(&cluster, "a", 2), bucket(&cluster).await);
+    std::fs::write(&junk, "not a database").expect("written");
+    assert_eq!(begin(&hosts[0], text(&junk), &[]).await.0, 10);
+    let (code, said) = begin(&hosts[0], text(&old), &["--dry-run"]).await;
+    assert!(code == 0 && said.contains("sa.key") && said.contains("does not stop"), "{said}");
+    assert_eq!(store.list(&format!("{PREFIX}/a/")).await.expect("listed"), [""; 0]);
+
+    // two hosts race with different files: one decides, and the other refuses
+    let raced = tokio::join!(begin(&hosts[0], text(&old), &[]), begin(&hosts[1], text(&new), &[]));
+    let (won, value) = match (raced.0.0, raced.1.0) {
+        (0, 17) => (&old, "old"),
+        (17, 0) => (&new, "new"),
+        _ => panic!("exactly one must win: {raced:?}"),
+    };
+    assert!(Command::new("gzip").args(["-k", text(won)]).status().expect("gzip").success());
+    let packed = format!("{}.gz", text(won));
+    for host in &hosts {
+        let (code, said) = begin(host, &packed, &[]).await;
+        assert!(code == 0 && said.contains("already begun"), "{said}");
+    }
+    let (found, revision) = serve(&cluster, &mut hosts).await;
+    assert!(found == value && revision > 1_000_000, "{found} at {revision}");
+    drop(hosts);
+
+    let key = format!("{PREFIX}/files/etcd.db.gz");
+    store.put_if_absent(&key, std::fs::read(packed).expect("read")).await.expect("stored");
+    let mut hosts = new_hosts(&cluster, "b", 1);
+    let (code, said) = begin(&hosts[0], &format!("s3://{BUCKET}/{key}"), &[]).await;
+    assert_eq!(code, 0, "{said}");
+    assert_eq!(serve(&cluster, &mut hosts).await.0, value);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prefix_is_only_read_and_snapshots_without_data_are_skipped() {
+    let mut cluster = cluster::cluster().await;
+    put_and_save(&cluster.hosts[0], "arrived").await;
+    let store = bucket(&cluster).await;
+    let arrived = store.list(PREFIX).await.expect("listed");
+    put_and_save(&cluster.hosts[0], "on its way").await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it stops"));
+    for key in store.list(PREFIX).await.expect("listed") {
+        if let Some((folder, _)) = key.split_once("inc/").filter(|_| key.contains("/snap/")) {
+            let object = store.get(&key, usize::MAX).await.expect("read").expect("it is there");
+            let data = format!("{folder}{}", parse_manifest(&object.bytes).expect("valid").data);
+            if !arrived.contains(&data) {
+                store.delete(&data).await.expect("deleted");
+            }
+        }
+    }
+    let before = store.list(PREFIX).await.expect("listed");
+
+    let mut hosts = new_hosts(&cluster, "clone", 1);
+    let (code, said) = begin(&hosts[0], &format!("s3://{BUCKET}/{PREFIX}"), &[]).await;
+    assert!(code == 0 && said.contains("are incomplete"), "{said}");
+    assert_eq!(serve(&cluster, &mut hosts).await.0, "arrived");
+    let mut after = store.list(PREFIX).await.expect("listed");
+    after.retain(|key| !key.contains("/clone/"));
+    assert_eq!(after, before);
+}
