@@ -37,6 +37,11 @@ impl Round {
             Injection::DamageObject(key) => return self.damage_object(key).await,
             Injection::Command(at, line) => return self.interfere(*at, line).await,
             Injection::RollBack(at) => return self.roll_back(*at).await,
+            Injection::Remove(at) if self.removed.insert(*at) => {
+                let line = format!("remove {}", self.cluster.hosts[*at].name);
+                return self.interfere(*at, &line).await;
+            }
+            Injection::Remove(_) => return Ok(()), // the name may be unknown by now
             Injection::CutTable if stores.lock() == LockKind::DynamoDb => stores.tables.cut(true),
             Injection::CutTable | Injection::CutBucket => stores.cut_bucket(true),
             Injection::LoseAnswers(count) => self.lose_answers(*count),
@@ -198,7 +203,7 @@ impl Round {
             return Ok(());
         }
         match words {
-            ["replace", rest @ ..] => {
+            ["replace" | "remove", rest @ ..] => {
                 let named =
                     self.cluster.hosts.iter().position(|it| rest.contains(&it.name.as_str()));
                 self.ledger.disks.retain(|disk| disk.machine != named.unwrap_or(machine));

@@ -40,6 +40,7 @@ impl Operator {
         if self.looked.is_some_and(|at| at.elapsed() < round.seconds(1)) {
             return Ok(());
         }
+        self.join_again(round).await?;
         // Starting the program is expensive, so the sockets tell where it is worth it.
         let asking =
             round.statuses.iter().filter(|(_, it)| !it.0["overview"]["actions"][0].is_null());
@@ -63,6 +64,23 @@ impl Operator {
             if run(round, action, at).await? {
                 self.seen.clear();
                 break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs `join` on the removed nodes, where `status` shows no cluster.
+    async fn join_again(&mut self, round: &mut Round) -> Result<(), Trouble> {
+        for at in round.removed.clone() {
+            let name = round.cluster.hosts[at].name.clone();
+            let has_seat = round.statuses.get(&at).is_some_and(|it| it.0["members"][0].is_object());
+            let command = (Some(name), vec!["join".to_owned()]);
+            let is_recent =
+                self.ran.get(&command).is_some_and(|at| at.elapsed() < round.seconds(4));
+            if !has_seat && !is_recent && !round.is_out(Outage::Agent(at)) {
+                self.ran.insert(command, Instant::now());
+                let code = round.command(at, &["join"]).await?;
+                round.count("removed nodes that joined again", (code == Some(0)).into());
             }
         }
         Ok(())
@@ -98,14 +116,17 @@ fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Troubl
         return Ok(false);
     }
     let Some(precondition) = &action.precondition else { return Ok(true) };
-    let member = precondition.member.as_deref().map(|name| machine(round, name)).transpose()?;
+    let without = action.argv.iter().skip_while(|word| *word != "--without").nth(1);
+    let names = without.or(precondition.member.as_ref()).map(|names| names.split(','));
+    let members = names.into_iter().flatten().map(|name| machine(round, name));
+    let members = members.collect::<Result<Vec<usize>, Trouble>>()?;
+    let is_gone = |at: &usize| {
+        // The successor may have the seat by now, and be silent for a moment.
+        let successor = &round.cluster.hosts[*at].env()["REQUORUM_INSTANCE"];
+        round.destroyed.contains(at) && !precondition.text.split(' ').any(|word| word == successor)
+    };
     Ok(match precondition.kind.as_str() {
-        "machine-gone" | "volume-gone" => member.is_some_and(|at| {
-            // The successor may have the seat by now, and be silent for a moment.
-            let successor = &round.cluster.hosts[at].env()["REQUORUM_INSTANCE"];
-            round.destroyed.contains(&at)
-                && !precondition.text.split(' ').any(|word| word == successor)
-        }),
+        "machine-gone" | "volume-gone" => !members.is_empty() && members.iter().all(is_gone),
         "cause-fixed" => round.outages.is_empty(),
         // The load never deletes or overwrites a key.
         "data-correct" => true,
@@ -116,12 +137,17 @@ fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Troubl
 
 /// Returns whether the command succeeded.
 async fn run(round: &mut Round, action: &Action, at: usize) -> Result<bool, Trouble> {
-    let words: Vec<&str> = action.argv[1..].iter().map(String::as_str).collect();
+    let mut words: Vec<&str> = action.argv[1..].iter().map(String::as_str).collect();
+    let asks = words.contains(&"--without");
+    words.extend(asks.then_some("--yes")); // its question is the precondition
     let serving = round.writer.so_far().acks.last().map_or(0, |ack| ack.cluster);
     round.print(&format!("advice for {}: {:?}", action.code, action.precondition));
     let code = round.command(at, &words).await?;
     round
         .count(format!("advice `{}`{}", words[0], if code == Some(0) { "" } else { " failed" }), 1);
+    if asks {
+        round.note_command(at, &words, code).await?;
+    }
     // Only a loss that the advice named counts as accepted.
     if let Some(loss) =
         action.precondition.as_ref().filter(|it| it.kind == "accepts-loss" && code != Some(12))

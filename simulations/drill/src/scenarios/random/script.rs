@@ -52,6 +52,8 @@ pub(super) enum Injection {
     Command(usize, String),
     /// A rollback to the newest snapshot, which discards the writes since.
     RollBack(usize),
+    /// `requorum remove`. The operator lets the node join again.
+    Remove(usize),
 }
 
 /// A fault, and the seconds until it ends if it is temporary.
@@ -161,6 +163,7 @@ impl Dice {
             12 => Injection::DamageObject(
                 self.one_of(&[format!("votes/{one}.json"), "history.json".into()]),
             ),
+            13 => Injection::Remove(one),
             _ => Injection::Command(
                 one,
                 self.one_of(&[

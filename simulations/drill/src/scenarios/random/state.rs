@@ -42,6 +42,8 @@ pub(super) struct Round {
     pub(super) outages: BTreeMap<Outage, Instant>,
     /// Destroyed machines whose successors have no member yet.
     pub(super) destroyed: BTreeSet<usize>,
+    /// The machines for which `remove` was run in this round.
+    pub(super) removed: BTreeSet<usize>,
     /// The agents that were killed in this episode before a plan recorded the loss.
     pub(super) killed: BTreeSet<usize>,
     /// The last answer of each agent that gave one when it was last asked.
@@ -66,6 +68,7 @@ impl Round {
             start,
             outages,
             destroyed,
+            removed: BTreeSet::new(),
             killed,
             statuses,
             counts,
