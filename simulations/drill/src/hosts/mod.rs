@@ -14,6 +14,7 @@ mod layouts;
 mod getting_started;
 mod setup;
 mod tls;
+mod machines;
 mod scenarios;
 
 use super::{
@@ -50,8 +51,9 @@ struct Hosts {
     /// A server for EC2's API, in which the hosts are instances.
     cloud: CloudServer,
     pace: Pace,
-    /// Signs the certificates; `None`: no TLS.
-    authority: Option<Authority>,
+    settings: HostSettings,
+    /// How many hosts there have been.
+    launched: usize,
     /// `None`: the scenario has not begun.
     recorder: Option<Recorder>,
     dir: tempfile::TempDir,
@@ -84,20 +86,22 @@ impl Hosts {
             env.insert(name.into(), file.into());
         }
         let settings = HostSettings {
-            dir: dir.path(),
-            base,
-            binary: &options.binary,
-            installed,
-            etcd_dir: &options.etcd_dir,
-            authority: authority.as_ref(),
-            stores: &env,
+            dir: dir.path().into(),
+            base: base.into(),
+            binary: options.binary.clone(),
+            installed: installed.clone(),
+            etcd_dir: options.etcd_dir.clone(),
+            authority,
+            stores: env,
             timers: options.pace.name(),
         };
-        let nodes: Result<Vec<Node>, Trouble> = (0..options.members)
-            .map(|index| Node::new(index, options.members, &settings))
-            .collect();
-        let (nodes, pace) = (nodes?, options.pace);
-        let mut hosts = Self { nodes, stores, cloud, pace, authority, recorder: None, dir };
+        let founders = node::founders(options.members);
+        let nodes =
+            founders.iter().map(|(name, index)| Node::new(*index, (name, &founders), &settings));
+        let (nodes, pace, launched) =
+            (nodes.collect::<Result<_, _>>()?, options.pace, founders.len());
+        let mut hosts =
+            Self { nodes, stores, cloud, pace, settings, launched, recorder: None, dir };
         for node in &mut hosts.nodes {
             hosts.cloud.run(&node.instance);
             node.set_up(installed).await?;

@@ -10,11 +10,7 @@ use super::{
 use crate::{
     client_url::ClientUrl, cluster::name, host::empty, rig::HostMachine, trouble::Trouble,
 };
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    process::Output,
-};
+use std::{collections::BTreeMap, path::PathBuf, process::Output};
 
 /// The unit of etcd.
 pub(super) const ETCD: &str = "etcd-member.service";
@@ -115,7 +111,7 @@ pub(super) const CLUSTER_YAML: &str = "clusterName: drill\netcd:\n  count: 3\n  
     disasterRecovery:\n    automated: true\n";
 
 /// What the hosts have when a drill begins.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Installed {
     /// etcd as kube-aws runs it, and all files of requorum.
     All,
@@ -153,28 +149,27 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// A host that is off, with all files in place.
+    /// A host that is off, with all files in place. `index` gives its address, `founders` its `ETCD_INITIAL_CLUSTER`.
     ///
     /// # Errors
     /// If its directories can't be created.
     pub(super) fn new(
         index: usize,
-        members: usize,
-        settings: &HostSettings<'_>,
+        (name, founders): (&str, &[(String, usize)]),
+        settings: &HostSettings,
     ) -> Result<Self, Trouble> {
-        let name = name(index);
-        let number = number(index);
+        let (host, name, number) = (crate::cluster::name(index), name.to_owned(), number(index));
         let mut machine =
-            HostMachine::new(&name, number, &settings.dir.join(&name), settings.base)?;
-        let ours = if let Installed::BeforePackage(package) = settings.installed {
+            HostMachine::new(&host, number, &settings.dir.join(&host), &settings.base)?;
+        let ours = if let Installed::BeforePackage(package) = &settings.installed {
             machine.bind(package, PACKAGE)?;
             &BEFORE_US[..]
-        } else if let Installed::Package(package) = settings.installed {
+        } else if let Installed::Package(package) = &settings.installed {
             machine.bind(package, PACKAGE)?;
             &BEFORE_US[..1] // only etcd's user
         } else {
             for file in ["/opt/bin/requorum", "/opt/bin/etcdadm"] {
-                machine.bind(settings.binary, file)?;
+                machine.bind(&settings.binary, file)?;
             }
             &SHIPPED[..]
         };
@@ -186,8 +181,8 @@ impl Node {
             machine.put(file, text, if *file == SCRIPT { 0o755 } else { 0o644 })?;
         }
         let (scheme, more) =
-            settings.authority.map_or(("http", ""), |_| ("https", certificates::OF_ETCD));
-        let tls = settings.authority.map(Authority::client).transpose()?;
+            settings.authority.as_ref().map_or(("http", ""), |_| ("https", certificates::OF_ETCD));
+        let tls = settings.authority.as_ref().map(Authority::client).transpose()?;
         let client_url = ClientUrl { url: format!("{scheme}://{}:2379", machine.ip), tls };
         let instance = format!("i-{number:08x}");
         let timers = settings.timers.to_owned();
@@ -198,19 +193,19 @@ impl Node {
         for (file, text) in OPERATORS {
             node.machine.put(file, text, 0o644)?;
         }
-        let environment = etcd_environment(&node.machine, members, scheme) + more;
+        let environment = etcd_environment(&node, founders, scheme) + more;
         node.machine.put("/etc/etcd-environment", environment, 0o644)?;
-        node.machine.put("/etc/cfn/etcdadm-environment", lines(settings.stores), 0o600)?;
-        if *settings.installed == Installed::All {
+        node.machine.put("/etc/cfn/etcdadm-environment", lines(&settings.stores), 0o600)?;
+        if settings.installed == Installed::All {
             node.write_settings()?;
         }
         Ok(node)
     }
 
     /// Puts the programs where packages and installers have them, and writes the settings that only a drill needs.
-    fn put_programs(&mut self, settings: &HostSettings<'_>) -> Result<(), Trouble> {
-        if *settings.installed == Installed::Program {
-            self.machine.bind(settings.binary, "/usr/bin/requorum")?;
+    fn put_programs(&mut self, settings: &HostSettings) -> Result<(), Trouble> {
+        if settings.installed == Installed::Program {
+            self.machine.bind(&settings.binary, "/usr/bin/requorum")?;
         }
         for tool in ["etcd", "etcdctl", "etcdutl"] {
             for dir in ["/usr/bin", "/usr/local/bin"] {
@@ -239,7 +234,7 @@ impl Node {
         let layout = layout
             .replace("{name}", &self.name)
             .replace("{url}", &format!("{scheme}://{}", self.machine.ip))
-            .replace("{cluster}", &initial_cluster(members, scheme))
+            .replace("{cluster}", &initial_cluster(&founders(members), scheme))
             .replace("{certificates}", &files);
         for (file, text) in layouts::files(&layout) {
             self.machine.put(file, text, if text.starts_with("#!") { 0o755 } else { 0o644 })?;
@@ -418,23 +413,24 @@ impl Node {
 }
 
 /// The settings that all nodes of a drill share.
-pub(super) struct HostSettings<'a> {
+#[derive(Debug)]
+pub(super) struct HostSettings {
     /// The directory of their disks.
-    pub(super) dir: &'a Path,
+    pub(super) dir: PathBuf,
     /// The base disk.
-    pub(super) base: &'a Path,
+    pub(super) base: PathBuf,
     /// The agent's binary.
-    pub(super) binary: &'a Path,
+    pub(super) binary: PathBuf,
     /// What they have from the start.
-    pub(super) installed: &'a Installed,
+    pub(super) installed: Installed,
     /// The directory of etcd and its tools.
-    pub(super) etcd_dir: &'a Path,
+    pub(super) etcd_dir: PathBuf,
     /// Signs certificates for members and clients; `None`: no TLS.
-    pub(super) authority: Option<&'a Authority>,
+    pub(super) authority: Option<Authority>,
     /// The environment variables for the stores.
-    pub(super) stores: &'a BTreeMap<String, String>,
+    pub(super) stores: BTreeMap<String, String>,
     /// The name of the timers.
-    pub(super) timers: &'a str,
+    pub(super) timers: &'static str,
 }
 
 fn number(index: usize) -> u8 {
@@ -442,20 +438,27 @@ fn number(index: usize) -> u8 {
 }
 
 /// The environment of etcd. kube-aws keeps name, URLs and data dir in this file.
-fn etcd_environment(machine: &HostMachine, members: usize, scheme: &str) -> String {
-    let ip = &machine.ip;
+fn etcd_environment(node: &Node, founders: &[(String, usize)], scheme: &str) -> String {
+    let ip = &node.machine.ip;
     format!(
         "ETCD_NAME={}\nETCD_DATA_DIR={DATA}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_CLUSTER_STATE=new\n\
          ETCD_LISTEN_PEER_URLS={scheme}://0.0.0.0:2380\nETCD_INITIAL_ADVERTISE_PEER_URLS={scheme}://{ip}:2380\n\
          ETCD_LISTEN_CLIENT_URLS={scheme}://0.0.0.0:2379\nETCD_ADVERTISE_CLIENT_URLS={scheme}://{ip}:2379\n",
-        machine.name,
-        initial_cluster(members, scheme)
+        node.name,
+        initial_cluster(founders, scheme)
     )
 }
 
-fn initial_cluster(members: usize, scheme: &str) -> String {
-    let seat = |index| format!("{}={scheme}://10.77.0.{}:2380", name(index), 10 + number(index));
-    (0..members).map(seat).collect::<Vec<_>>().join(",")
+/// The names and indexes of the first hosts.
+pub(super) fn founders(members: usize) -> Vec<(String, usize)> {
+    (0..members).map(|index| (name(index), index)).collect()
+}
+
+fn initial_cluster(founders: &[(String, usize)], scheme: &str) -> String {
+    let seat = |(name, index): &(String, usize)| {
+        format!("{name}={scheme}://10.77.0.{}:2380", 10 + number(*index))
+    };
+    founders.iter().map(seat).collect::<Vec<_>>().join(",")
 }
 
 fn own_environment(timers: &str, instance: &str) -> String {

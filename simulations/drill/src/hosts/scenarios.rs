@@ -64,10 +64,22 @@ pub enum HostScenario {
     Packaged,
     /// Members and clients use TLS with certificates.
     Tls,
+    /// Hosts with other addresses take the names of one, two and all hosts.
+    Successors,
+    /// Two instances are terminated, and two with other names boot.
+    AutoScaling,
+    /// Two hosts are gone, and there is no spare.
+    Without,
+    /// The cluster grows and shrinks.
+    Resized,
+    /// Twelve hosts are replaced in a row.
+    Turnover,
+    /// All hosts are gone, and new ones begin under another prefix.
+    NewCluster,
 }
 
 /// All drills on hosts.
-pub const ALL: [HostScenario; 26] = [
+pub const ALL: [HostScenario; 32] = [
     HostScenario::Saved,
     HostScenario::Automated,
     HostScenario::Replaced,
@@ -94,6 +106,12 @@ pub const ALL: [HostScenario; 26] = [
     HostScenario::ClockStepped,
     HostScenario::Packaged,
     HostScenario::Tls,
+    HostScenario::Successors,
+    HostScenario::AutoScaling,
+    HostScenario::Without,
+    HostScenario::Resized,
+    HostScenario::Turnover,
+    HostScenario::NewCluster,
 ];
 
 impl HostScenario {
@@ -126,10 +144,17 @@ impl HostScenario {
             Self::ClockStepped => "clock-stepped",
             Self::Packaged => "packaged",
             Self::Tls => "tls",
+            Self::Successors => "successors",
+            Self::AutoScaling => "auto-scaling",
+            Self::Without => "without",
+            Self::Resized => "resized",
+            Self::Turnover => "turnover",
+            Self::NewCluster => "new-cluster",
         }
     }
 
     /// A description.
+    #[expect(clippy::too_many_lines, reason = "a table")]
     pub const fn shows(self) -> &'static str {
         match self {
             Self::Saved => "`etcdadm save` exports a plain snapshot, with and without an agent",
@@ -189,6 +214,24 @@ impl HostScenario {
             }
             Self::EnvironmentFile => "etcd as Kubespray runs it, with TLS, is set up and restored",
             Self::Container => "etcd in a container of Podman is set up and restored",
+            Self::Successors => {
+                "one, two and all hosts are replaced at other addresses; an old host returns with its disk"
+            }
+            Self::AutoScaling => {
+                "two instances are terminated and two with new names boot; no command is typed"
+            }
+            Self::Without => {
+                "two hosts are gone: `restore --without`, then `join --replaces` and `remove`"
+            }
+            Self::Resized => {
+                "3, 5, 3, 1 and 3 members, by `join`, `remove` and etcdctl, with a lost quorum at each size"
+            }
+            Self::Turnover => {
+                "twelve replacements under new names and addresses, then a lost quorum"
+            }
+            Self::NewCluster => {
+                "all hosts are gone: `restore --new-cluster` from the old prefix, on new hosts"
+            }
             Self::Setup => "`setup` reads the units of packages, installers and guides",
             Self::Flags => {
                 "all of etcd's settings are flags in its unit; a lost quorum is restored all the same"
@@ -205,7 +248,22 @@ impl HostScenario {
 
     /// Whether it runs only by its name or with `--all`, so that continuous integration stays short.
     pub const fn is_extra(self) -> bool {
-        matches!(self, Self::EnvironmentFile | Self::Container)
+        matches!(self, Self::EnvironmentFile | Self::Container | Self::Turnover)
+    }
+
+    /// Plain HTTP hides wrong peer URLs, so all drills in which addresses change use TLS.
+    const fn uses_tls(self) -> bool {
+        matches!(
+            self,
+            Self::Tls
+                | Self::EnvironmentFile
+                | Self::Successors
+                | Self::AutoScaling
+                | Self::Without
+                | Self::Resized
+                | Self::Turnover
+                | Self::NewCluster
+        )
     }
 
     async fn run(self, test: &mut HostCluster) -> Result<(), Trouble> {
@@ -236,13 +294,19 @@ impl HostScenario {
             Self::ClockStepped => test.clock_stepped().await,
             Self::Packaged => test.packaged().await,
             Self::Tls => test.tls().await,
+            Self::Successors => test.successors().await,
+            Self::AutoScaling => test.auto_scaling().await,
+            Self::Without => test.without().await,
+            Self::Resized => test.resized().await,
+            Self::Turnover => test.turnover().await,
+            Self::NewCluster => test.new_cluster().await,
         }
     }
 }
 
 /// Runs a drill on hosts of its own. They have ended when this returns or is dropped.
 pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> Report {
-    use HostScenario::{ConfigFile, Container, EnvironmentFile, Packaged, Setup, Tls};
+    use HostScenario::{ConfigFile, Container, EnvironmentFile, Packaged, Setup};
     let members = if scenario == Setup { 1 } else { options.members };
     let options = &DrillOptions { members, ..options.clone() };
     let report = Report::empty(format!("hosts:{}", scenario.name()), scenario.shows(), options);
@@ -257,8 +321,7 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
         } else {
             Installed::All
         };
-        let authority =
-            matches!(scenario, Tls | EnvironmentFile).then(Authority::new).transpose()?;
+        let authority = scenario.uses_tls().then(Authority::new).transpose()?;
         Hosts::start(options, &base, &installed, authority).await
     };
     let (mut hosts, inc) = match started.await {

@@ -88,7 +88,7 @@ impl Hosts {
     /// # Errors
     /// If they can't be written.
     pub(super) async fn certify(&self, validity: Validity) -> Result<(), Trouble> {
-        let Some(authority) = &self.authority else { return Ok(()) };
+        let Some(authority) = &self.settings.authority else { return Ok(()) };
         for node in &self.nodes {
             node.certify(authority, validity).await?;
         }

@@ -5,7 +5,8 @@ set -e
 # The drill creates the hosts' disks, and not only root reads them.
 umask 022
 ip link set lo up
-ip link add br0 type bridge
+# Without an address of its own, a bridge takes that of a port, and changes it when that host goes.
+ip link add br0 address 02:00:0a:4d:00:01 type bridge
 ip addr add 10.77.0.1/24 dev br0
 ip link set br0 up
 set +e
