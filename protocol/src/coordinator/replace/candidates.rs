@@ -199,6 +199,8 @@ impl ClusterView<'_> {
 
     /// Begins a replacement for an operator, or lets one continue without the member's old volume.
     pub(crate) fn decide_replace(&self, seat_id: SeatId, because: String) -> CommandResult {
+        // The seat may have been removed since the operator's name for it was looked up.
+        self.ctrl.seat(seat_id).ok_or_else(|| Reason::unknown_seat(&self.name(seat_id)))?;
         // The operator saw that the volume is not mounted, so the new member may use what is mounted now.
         let elsewhere = self.vote(seat_id).is_some_and(|vote| vote.health == Health::Unmounted);
         let its = self.ctrl.op.as_ref().filter(|op| op.seat_id == seat_id);

@@ -245,15 +245,16 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// The draft that this machine should have restored. Other work that lacks space goes first.
+    /// The draft that this machine should have restored. One with its seat's former name or URL is of no use. Other work
+    /// that lacks space goes first.
     fn wanted_draft(&self) -> Option<&'a Plan> {
         let known = &self.core.known;
         self.draft().filter(|draft| {
             self.may_prepare()
-                && draft
-                    .seats
+                && self
+                    .present_seats()
                     .iter()
-                    .any(|it| (it.id, &it.name) == (self.seat_id, &self.core.me.name))
+                    .any(|it| it.id == self.seat_id && draft.seats.contains(it))
                 && known.preparation.failed != Some(draft.draft_digest())
                 && known.shortage().is_none()
                 && !self.is_volume_away()

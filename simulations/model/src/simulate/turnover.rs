@@ -11,6 +11,7 @@ use protocol::{
     cluster::{Seat, blocking},
     event::Command,
     reason::ReasonCode,
+    registry::Phase,
 };
 
 impl Sim {
@@ -117,9 +118,11 @@ impl Sim {
             }
         }
         let records = self.records();
-        let has_no_voter = |seat: &Seat| records.ctrl.iter().all(|ctrl| !ctrl.is_member(seat.id));
+        let is_awaited = |seat: &Seat| {
+            records.ctrl.iter().all(|it| !it.is_member(seat.id) || it.phase == Phase::Healing)
+        };
         let unused =
-            self.seats().into_iter().find(|seat| has_no_voter(seat) && self.has_no_machine(seat));
+            self.seats().into_iter().find(|seat| is_awaited(seat) && self.has_no_machine(seat));
         if let Some(Seat { name, .. }) = unused.filter(|_| waited && self.options.has_turnover()) {
             self.send_command(Command::Remove { name, because: because() });
         }
