@@ -19,7 +19,7 @@ use crate::{
     },
     exit::{Code, Problem},
     local::operator_name,
-    render,
+    render::{self, OutputFormat},
 };
 use protocol::{
     change,
@@ -57,9 +57,8 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
     }
     let login = executor.snapshots.login_refusal(&imported.file.0).await;
     let kubernetes = imported.is_kubernetes.then_some(KUBERNETES);
-    for warning in [Some(SOURCE_RUNS_ON), kubernetes, login.as_deref()].into_iter().flatten() {
-        render::notice(&format!("warning: {warning}"), context.output);
-    }
+    let warnings = [Some(SOURCE_RUNS_ON), kubernetes, login.as_deref()];
+    let unshown = warn(context, warnings.into_iter().flatten());
     let (revision, members) = (imported.revision, list(&settings.seats));
     let result = if flags.dry_run {
         format!(
@@ -74,8 +73,18 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
             "a new cluster of {members} begins with revision {revision}; start the agent on each node"
         )
     };
-    render::message(&result, context.output);
+    render::message(&(result + &unshown), context.output);
     Ok(())
+}
+
+/// Prints warnings before anything is written. `-o json` has no notices, so it returns them for the result's sentence.
+fn warn<'a>(context: &Context<'_>, warnings: impl Iterator<Item = &'a str>) -> String {
+    let warnings = Vec::from_iter(warnings.map(|it| format!("warning: {it}")));
+    warnings.iter().for_each(|warning| render::notice(warning, context.output));
+    match context.output {
+        OutputFormat::Table => String::new(),
+        OutputFormat::Json => format!("; {}", warnings.join("; ")),
+    }
 }
 
 fn refused(sentence: impl Into<String>) -> Problem {
@@ -313,9 +322,9 @@ async fn follow(
             check_node(context, executor, cluster.uid.as_deref()).await?;
         }
     }
-    render::notice(&format!("warning: {SOURCE_RUNS_ON}"), context.output);
+    let unshown = warn(context, [SOURCE_RUNS_ON].into_iter());
     let text = format!(
-        "this cluster was already begun with revision {}; start the agent on this node",
+        "this cluster was already begun with revision {}; start the agent on this node{unshown}",
         plan.source.revision
     );
     render::message(&text, context.output);
