@@ -46,6 +46,12 @@ impl Hosts {
         self.named(name)?.must(&["systemctl", "enable", "--now", AGENT]).await.map(drop)
     }
 
+    /// Starts only the agent, as the guides say.
+    async fn start_agent(&self, name: &str) -> Result<(), Trouble> {
+        self.named(name)?.must(&["systemctl", "enable", ETCD]).await?;
+        self.named(name)?.must(&["systemctl", "enable", "--now", AGENT]).await.map(drop)
+    }
+
     fn named(&self, name: &str) -> Result<&Node, Trouble> {
         let node = self.nodes.iter().find(|node| node.name == name);
         node.ok_or_else(|| Trouble(format!("no host is called {name}")))
@@ -268,7 +274,7 @@ impl HostCluster {
         let other = format!("requorum restore --new-cluster --from {source}/none.db");
         self.check_shows("c", &other, "can't be used").await?;
         for name in names {
-            self.hosts.start_units(name).await?;
+            self.hosts.start_agent(name).await?;
         }
         self.inc = 1;
         self.whole().await?;
@@ -286,7 +292,8 @@ impl HostCluster {
     }
 
     async fn join(&mut self, name: &str, flags: &str) -> Result<(), Trouble> {
-        self.hosts.add(name).await?;
+        self.hosts.launch(&[name]).await?;
+        self.hosts.start_agent(name).await?;
         self.hosts.accepted(name, &format!("requorum join {flags} --dry-run")).await?;
         self.hosts.accepted(name, &format!("requorum join {flags}")).await?;
         self.whole().await
