@@ -72,7 +72,7 @@ impl ClusterView<'_> {
             "a restore is in progress; wait until it has ended".into()
         } else if let Some(op) = &self.ctrl.op {
             format!(
-                "the member of {} is being changed; wait until that is done",
+                "the member of {} is being changed; wait until that is done, or run `requorum abort`",
                 self.name(op.seat_id)
             )
         } else {

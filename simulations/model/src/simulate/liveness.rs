@@ -259,7 +259,9 @@ impl Sim {
         self.operator_acted_at = self.now;
         let because = "it does not come back".to_owned();
         // a healthy member is not removed while another one is missing, so the missing one is removed by hand
-        let stays = |op: &Operation| op.stage == Stage::Intent && !unhealthy.contains(&op.seat_id);
+        let stays = |op: &Operation| {
+            matches!(op.stage, Stage::Intent | Stage::Leaving) && !unhealthy.contains(&op.seat_id)
+        };
         if ctrl.op.as_ref().is_some_and(stays) {
             // a seat that etcd lists no member for can't be the missing one
             let mut missing = unhealthy.iter().copied().chain(self.gone_for_good());

@@ -95,6 +95,14 @@ impl Sim {
         }
     }
 
+    /// Whether a request or a replacement keeps nodes from joining.
+    fn waits_for_a_lost_machine(&self) -> bool {
+        self.records().ctrl.as_ref().is_some_and(|ctrl| {
+            let replaced = ctrl.op.as_ref().and_then(|op| ctrl.seat(op.seat_id));
+            ctrl.request.is_some() || replaced.is_some_and(|seat| self.has_no_machine(seat))
+        })
+    }
+
     /// Does what the agents of machines without a seat ask for. `lost`: no member has a quorum.
     pub(super) fn seat_all_machines(&mut self, lost: bool, waited: bool) {
         for machine in 0..self.machines.len() {
@@ -105,11 +113,8 @@ impl Sim {
                 if waited && !lost && !self.holds_a_voter(machine) {
                     self.empty(machine); // `join` asks for that if the data is not known to be the cluster's
                 }
-                if waited
-                    && !lost
-                    && self.records().ctrl.as_ref().is_some_and(|it| it.request.is_some())
-                {
-                    self.send_command(Command::Abort); // no node can join while a request waits
+                if waited && !lost && self.waits_for_a_lost_machine() {
+                    self.send_command(Command::Abort);
                 }
                 self.join(machine, lost);
             } else if says(ReasonCode::SeatsDiffer) && waited {
