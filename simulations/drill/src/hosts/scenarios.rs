@@ -248,7 +248,7 @@ impl HostScenario {
 
     /// Whether it runs only by its name or with `--all`, so that continuous integration stays short.
     pub const fn is_extra(self) -> bool {
-        matches!(self, Self::EnvironmentFile | Self::Container | Self::Turnover)
+        matches!(self, Self::EnvironmentFile | Self::Container | Self::Resized | Self::Turnover)
     }
 
     /// Plain HTTP hides wrong peer URLs, so all drills in which addresses change use TLS.
