@@ -21,9 +21,8 @@ pub fn refusal(ctrl: &ClusterRecord, inc: u64) -> Option<Reason> {
         return None;
     } else if inc < lineage {
         alloc::format!(
-            "incarnation {inc} has ended, and its snapshots can no longer be restored directly; to go back to \
-             one, adopt its file like that of another cluster: `requorum snapshot adopt OBJECT --because \
-             TEXT` with an object of a full snapshot, as `requorum snapshot inspect KEY` shows it"
+            "incarnation {inc} has ended; to go back to one of its snapshots, run `requorum restore --rollback \
+             --from KEY --because TEXT`"
         )
     } else {
         alloc::format!(

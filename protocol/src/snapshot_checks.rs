@@ -88,6 +88,12 @@ pub fn is_trusted(manifest: &Manifest, adopted: &[Adoption]) -> bool {
     of_its_own || adoption::find(adopted, &manifest.sha256).is_some()
 }
 
+/// Whether the earlier revisions in a snapshot are this cluster's real past. They are after a mistaken delete too.
+pub fn holds_the_past(manifest: &Manifest) -> bool {
+    let is_real = matches!(manifest.doubt, None | Some(Doubt::Shrunk | Doubt::Empty));
+    is_real && manifest.reason != SnapshotTrigger::Adopted
+}
+
 /// Whether two members hold different data. Only hashes of the same revisions can be compared.
 fn contradicts(one: &MemberContent, other: &MemberContent) -> bool {
     let same = (one.revision, one.compact) == (other.revision, other.compact);

@@ -5,7 +5,7 @@
 //! (docs/protocol.md#failure-detection). Alarms are read from `Status.errors`: the requests for alarms and
 //! for the state of authentication are Raft proposals, so agents never send them regularly.
 
-use crate::chunk_source::ChunkSource;
+use crate::{chunk_source::ChunkSource, keys::LiveKeys};
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
@@ -66,6 +66,10 @@ pub trait Etcd: Send + Sync {
     /// that never started has its id as its name, and an empty client URL.
     async fn addresses(&self, _endpoint: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
         Ok(Vec::new())
+    }
+    /// Connects to a member to read and write keys.
+    async fn keys(&self, _endpoint: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
+        Err(EtcdError("this client does not read keys".into()))
     }
     /// HashKV and the number of keys at a revision. etcd reads its whole database for this.
     async fn check(

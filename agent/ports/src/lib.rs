@@ -13,6 +13,7 @@ pub mod object_store;
 pub mod chunk_source;
 pub mod registry;
 pub mod etcd;
+pub mod keys;
 pub mod service;
 pub mod permits;
 pub mod preflight;

@@ -2,7 +2,7 @@
 //!
 //! If a tool panics on a file, the file is bad. Only copies of a member's data are opened for writing.
 
-use crate::chunk_source::ChunkSource;
+use crate::{chunk_source::ChunkSource, keys::KeyHistory};
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, Digest},
@@ -184,6 +184,15 @@ pub trait Snapshots: Send + Sync {
         file: &Path,
         expected: &RecordedContent,
     ) -> Result<RehearsalResult, SnapshotError>;
+    /// Opens a file to read its keys. No tool of etcd is needed.
+    async fn keys(&self, _file: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
+        Err(SnapshotError::Failed("these tools do not read keys".into()))
+    }
+    /// Changes `file`, below [`Snapshots::scratch`], into a snapshot of its keys at an earlier revision. Keys whose lease
+    /// it no longer has would never expire, so they are left out. Returns their number.
+    async fn rewind(&self, _file: &Path, _revision: u64) -> Result<u64, SnapshotError> {
+        Err(SnapshotError::Failed("these tools do not rewind snapshots".into()))
+    }
     /// Reads a file in chunks.
     async fn read_chunks(&self, file: &Path) -> Result<Box<dyn ChunkSource>, SnapshotError>;
     /// Free bytes where temporary files are written; `None` if unknown.

@@ -20,6 +20,7 @@ mod doctor;
 pub mod interrupted;
 mod progress;
 pub mod history;
+pub mod keys;
 pub mod restore;
 pub mod generating;
 pub mod snapshot;
@@ -124,6 +125,9 @@ pub enum Verb {
     /// List, inspect, verify, get, adopt, prune and rehearse snapshots
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotVerb),
+    /// Show the keys of past revisions, and write them back without downtime
+    #[command(subcommand)]
+    Keys(keys::KeysVerb),
     /// Restore the cluster from a snapshot, on fewer nodes or as a new cluster; preview or undo a restore
     Restore(restore::RestoreFlags),
     /// Replace one member while etcd has a quorum
@@ -239,7 +243,9 @@ pub enum Verb {
 impl Verb {
     /// Whether it works with the settings of the bucket alone.
     pub const fn only_reads_the_bucket(&self) -> bool {
-        matches!(self, Self::History(_)) || matches!(self, Self::Snapshot(verb) if !verb.writes())
+        matches!(self, Self::History(_))
+            || matches!(self, Self::Keys(verb) if verb.is_offline())
+            || matches!(self, Self::Snapshot(verb) if !verb.writes())
     }
 }
 
@@ -404,6 +410,7 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
         Verb::MemberStatusSetStarted => Ok(()),
         Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
         Verb::Snapshot(what) => context.with_progress(snapshot::run(context, what)).await,
+        Verb::Keys(what) => context.with_progress(keys::run(context, what)).await,
         Verb::Restore(flags) => context.with_progress(restore::run(context, flags)).await,
         Verb::Replace { .. }
         | Verb::Join { .. }

@@ -246,6 +246,7 @@ fn request(context: &Context<'_>, verb: Verb) -> Result<AgentRequest, Problem> {
         | Verb::Doctor
         | Verb::Generate(_)
         | Verb::Snapshot(_)
+        | Verb::Keys(_)
         | Verb::Status { .. }
         | Verb::Explain(_)
         | Verb::History(_)

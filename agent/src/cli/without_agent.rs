@@ -80,6 +80,24 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
     unless_interrupted(work, done).await
 }
 
+/// Saves a snapshot for another command, and returns the key of its manifest.
+pub(super) async fn save_silently(
+    context: &Context<'_>,
+    executor: &Executor,
+    uid: &str,
+) -> Result<String, Problem> {
+    match ask_if_there::<ReplyDocument>(&context.socket(), &AgentRequest::Save).await? {
+        Some(ReplyDocument { saved: Some(saved), .. }) => Ok(saved.key),
+        Some(reply) => Err(Problem::new(
+            Code::Failed,
+            "nothing was changed, because no snapshot could be saved",
+        )
+        .because(reply.sentence)
+        .next("requorum save")),
+        None => Ok(save_directly(context.settings()?, executor, uid.into()).await?.key()),
+    }
+}
+
 /// Whether a save failed because the bucket can't be used. The agent's reply does not distinguish that from an etcd failure.
 async fn is_bucket_silent(context: &Context<'_>, problem: &Problem) -> bool {
     let Some(settings) = context.settings().ok().filter(|_| problem.code == Code::Failed) else {

@@ -4,6 +4,7 @@
 pub mod check;
 pub mod documents;
 pub mod doctor;
+pub mod keys;
 pub mod setup;
 pub mod snapshots;
 pub mod preview;

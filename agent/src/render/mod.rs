@@ -4,6 +4,7 @@
 
 mod cost;
 mod doctor;
+mod keys;
 mod metrics;
 mod recoveries;
 mod setup;
@@ -20,6 +21,7 @@ use crate::{
         check::{CheckDocument, MemberCheckDocument},
         doctor::DoctorDocument,
         documents::StatusDocument,
+        keys::{KeyLogDocument, KeysDocument, RestoredKeysDocument, escaped},
         preview::DryRunDocument,
         rehearsed::RehearsalDocument,
         setup::SetupDocument,
@@ -34,7 +36,7 @@ pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
 pub use status::{explain_text, status_text};
 use std::{
     fmt::{Display, Write as _},
-    io::{self, Write as _},
+    io::{self, IsTerminal as _, Write as _},
     process,
 };
 use tables::{Align, or_dash, table};
@@ -54,9 +56,13 @@ const UNREAD: i32 = 128 + 13;
 
 /// Writes a text to stdout as it is. If that fails, the program ends.
 pub fn raw(text: &str) {
+    raw_bytes(text.as_bytes());
+}
+
+fn raw_bytes(bytes: &[u8]) {
     terminal::end_progress();
     let mut out = io::stdout().lock();
-    let Err(why) = out.write_all(text.as_bytes()).and_then(|()| out.flush()) else { return };
+    let Err(why) = out.write_all(bytes).and_then(|()| out.flush()) else { return };
     if why.kind() == io::ErrorKind::BrokenPipe {
         process::exit(UNREAD);
     }
@@ -209,6 +215,38 @@ pub fn metrics(status: &StatusDocument, output: OutputFormat) {
 /// Prints why the agent acts or waits.
 pub fn explain(status: &StatusDocument, output: OutputFormat) {
     show(status, |status| explain_text(status, Colours::of_stdout()), output);
+}
+
+/// Prints keys, or how they differ.
+pub fn keys(document: &KeysDocument, output: OutputFormat) {
+    show(document, keys::keys_text, output);
+}
+
+/// Prints the value of one key: escaped on a terminal, and otherwise as it is.
+pub fn value(document: &KeysDocument, output: OutputFormat) {
+    let value = document.keys.first().and_then(|key| key.value_base64.as_ref());
+    let value = value.map_or(&[][..], |it| &it.0);
+    if output == OutputFormat::Table && !io::stdout().is_terminal() {
+        return raw_bytes(value);
+    }
+    show(document, |_| escaped(value), output);
+}
+
+/// Prints the changes of keys.
+pub fn key_log(log: &KeyLogDocument, output: OutputFormat) {
+    show(log, keys::log_text, output);
+}
+
+/// Prints what `keys restore` will write. With `-o json` the result has that.
+pub fn key_plan(plan: &RestoredKeysDocument, output: OutputFormat) {
+    if output == OutputFormat::Table {
+        print(keys::plan_text(plan));
+    }
+}
+
+/// Prints what `keys restore` has written.
+pub fn restored_keys(done: &RestoredKeysDocument, output: OutputFormat) {
+    show(done, keys::restored_text, output);
 }
 
 /// Prints the list of snapshots.

@@ -1,8 +1,8 @@
 //! Reads etcd's database file: the layout of its pages, and the small buckets `meta`, `members` and `cluster`.
 //! From the `snap/db` of a stopped member, or a copy, it returns the last raft log entry that the database
 //! contains, the members, the versions, and the number of bytes in use. For that it reads at most [`PAGES_MAX`] pages
-//! of a damaged file. It also walks through a large bucket. It writes only versions and the state of a downgrade, into
-//! copies. Layout: bbolt `internal/common`, page.go, meta.go, inode.go.
+//! of a damaged file. It also walks through a large bucket. It writes only into copies: versions, the state of a
+//! downgrade, and leaves without some of their elements. Layout: bbolt `internal/common`, page.go, meta.go, inode.go.
 
 use protocol::{
     cluster::MemberId,
@@ -253,20 +253,72 @@ impl Database {
         self.root_of(name)?.map_or_else(|| Ok(BTreeMap::new()), |root| self.elements(root))
     }
 
-    /// Passes each key and value of a top-level bucket of any size to `take`, in the order of the keys.
+    /// Passes each key and value of a top-level bucket of any size to `take`, in the order of the keys, and where the
+    /// value begins in the file.
     ///
     /// # Errors
     /// As [`Self::open`], or the first error of `take`.
     pub(crate) fn for_each_in(
         &self,
         name: &[u8],
-        mut take: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
+        mut take: impl FnMut(&[u8], &[u8], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.walk_bucket(name, |page, _, key, value| {
+            take(&page.bytes[key], &page.bytes[value.clone()], page.at + value.start as u64)
+        })
+    }
+
+    /// Removes the elements of a top-level bucket that `keep` refuses. It may leave empty leaves, which bbolt can read but
+    /// never writes, so the file must be defragmented afterwards.
+    ///
+    /// # Errors
+    /// As [`Self::lower_versions`].
+    pub(crate) fn retain_in(
+        &self,
+        name: &[u8],
+        mut keep: impl FnMut(&[u8], &[u8]) -> io::Result<bool>,
+    ) -> io::Result<()> {
+        let (file, mut kept) = (File::options().write(true).open(&self.path)?, Vec::new());
+        self.walk_bucket(name, |page, index, key, value| {
+            if keep(&page.bytes[key.clone()], &page.bytes[value])? {
+                let mut element = page.bytes[HEADER + ELEMENT * index..][..ELEMENT].to_vec();
+                // the position of its key counts from the element
+                let position = key.start - HEADER - kept.len();
+                element[4..8].copy_from_slice(&(position as u32).to_le_bytes());
+                kept.extend(element);
+            }
+            let count = usize::from(short(&page.bytes, 10));
+            if index + 1 == count {
+                if kept.len() < count * ELEMENT {
+                    file.write_all_at(&kept, page.at + HEADER as u64)?;
+                    file.write_all_at(
+                        &((kept.len() / ELEMENT) as u16).to_le_bytes(),
+                        page.at + 10,
+                    )?;
+                }
+                kept.clear();
+            }
+            Ok(())
+        })
+    }
+
+    /// The bytes at a place that [`Self::for_each_in`] has named.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub(crate) fn bytes(&self, place: Range<u64>) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; (place.end - place.start) as usize];
+        self.read(&mut bytes, place.start).map(|()| bytes)
+    }
+
+    fn walk_bucket(
+        &self,
+        name: &[u8],
+        take: impl FnMut(&Page, usize, Range<usize>, Range<usize>) -> io::Result<()>,
     ) -> io::Result<()> {
         let Some(root) = self.root_of(name)? else { return Ok(()) };
         let pages = self.file.metadata()?.len() / self.meta.page as u64;
-        self.walk(root, pages as usize, |page, _, key, value| {
-            take(&page.bytes[key], &page.bytes[value])
-        })
+        self.walk(root, pages as usize, take)
     }
 
     fn root_of(&self, name: &[u8]) -> io::Result<Option<Page>> {

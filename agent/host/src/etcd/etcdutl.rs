@@ -8,6 +8,7 @@ use super::{
     bolt::Database,
     child::run,
     key_space, opening,
+    past_keys::{self, FileKeys},
     rehearsal::{self, RehearsalRun},
     salvage::{self, StoppedMember},
     tools::{blocking, reported_version, tool_error},
@@ -18,10 +19,11 @@ use crate::{
         log_dir::LogDir,
         swap::{SwapPaths, is_restored_for},
     },
-    etcd::scratch_member,
+    etcd::scratch_member::{self, ScratchDir},
 };
 use agent_ports::{
     chunk_source::ChunkSource,
+    keys::KeyHistory,
     local_file::LocalFile,
     snapshots::{
         InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
@@ -38,7 +40,7 @@ use sha2::{Digest as _, Sha256};
 use std::{
     ffi::OsStr,
     fs::{self, File},
-    io::{self, BufReader, Read},
+    io::{self, BufReader, Read, Write as _},
     path::{Path, PathBuf},
     process::Output,
     sync::Arc,
@@ -177,6 +179,38 @@ impl Snapshots for Etcdutl {
             trailer_matches: trailer == Trailer::Valid,
             min_etcd: versions.ok().and_then(|versions| versions.min_etcd()),
         })
+    }
+
+    async fn keys(&self, file: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
+        let path = file.path().to_owned();
+        Ok(Box::new(FileKeys(Arc::new(blocking(move || Database::open(&path)).await?))))
+    }
+
+    async fn rewind(&self, file: &Path, revision: u64) -> Result<u64, SnapshotError> {
+        let dir = ScratchDir::make(&self.scratch(), "rewind-")?;
+        let (file, snap) = (file.to_owned(), dir.path().join("member/snap"));
+        let (from, database) = (file.clone(), snap.join("db"));
+        let rewound = blocking(move || {
+            fs::create_dir_all(&snap)?;
+            fs::rename(from, snap.join("db"))?;
+            past_keys::rewind(&snap.join("db"), revision)
+        });
+        let left_out = rewound.await?;
+        let arguments = ["defrag", "--data-dir"].map(OsStr::new);
+        let out = self.etcdutl(arguments.into_iter().chain([dir.path().as_os_str()])).await?;
+        if !out.status.success() {
+            return Err(tool_error("etcdutl defrag", &out));
+        }
+        let finished = blocking(move || {
+            let used = Database::open(&database)?.used();
+            let mut whole = File::options().read(true).write(true).open(&database)?;
+            whole.set_len(used)?;
+            let mut digest = Sha256::new();
+            io::copy(&mut whole, &mut digest)?;
+            whole.write_all(&digest.finalize())?;
+            fs::rename(database, file)
+        });
+        finished.await.map(|()| left_out)
     }
 
     async fn restore(

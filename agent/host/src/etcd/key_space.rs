@@ -28,7 +28,7 @@ impl Entries {
 /// The entries up to revision `last`, and those after it.
 fn read(database: &Database, last: u64, caller: &Weak<()>) -> io::Result<[Entries; 2]> {
     let mut parts: [Entries; 2] = Default::default();
-    database.for_each_in(b"key", |key, value| {
+    database.for_each_in(b"key", |key, value, _| {
         let revision = key.first_chunk().map_or(0, |main| u64::from_be_bytes(*main));
         parts[usize::from(revision > last)].add(revision, key, value);
         if caller.strong_count() == 0 { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }

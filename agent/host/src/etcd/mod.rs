@@ -2,6 +2,7 @@
 
 pub(crate) mod opening;
 mod key_space;
+mod past_keys;
 pub(crate) mod child;
 pub mod flags;
 pub mod flags_as_file;

@@ -2,9 +2,10 @@
 
 use crate::{
     driver::executor::Executor,
-    report::history::{HISTORY_BYTES, HistoryDocument, SCHEMA},
+    report::history::{EventKind, HISTORY_BYTES, HistoryDocument, HistoryEvent, SCHEMA},
 };
 use agent_ports::object_store::{PutOutcome, StoreError};
+use protocol::registry::ClusterRecord;
 use std::time::Duration;
 
 /// Its key below the cluster's prefix.
@@ -46,6 +47,31 @@ impl Executor {
         }
         let history = serde_json::from_value(any).map_err(|why| format!("{key} is damaged: {why}"));
         Ok(StoredHistory { history, etag: Some(object.etag) })
+    }
+
+    /// Adds an operator's command that no agent takes part in.
+    pub async fn record_command(
+        &self,
+        ctrl: &ClusterRecord,
+        verb: &str,
+        by: String,
+        text: String,
+    ) -> Result<(), StoreError> {
+        let event = HistoryEvent {
+            id: uuid::Uuid::new_v4().simple().to_string(),
+            at: self.ports.clock.unix(),
+            kind: EventKind::Command,
+            by,
+            text,
+            code: Some(verb.into()),
+            inc: ctrl.inc,
+            attempt: ctrl.attempt,
+            version: ctrl.version,
+            revision: None,
+            revisions_lost: None,
+            webhook: None,
+        };
+        self.change_history(&ctrl.uid, |history| history.add(event.clone())).await.map(drop)
     }
 
     /// Changes the history and returns the result. `change` may be called several times, also on its own result. A

@@ -131,12 +131,12 @@ pub(super) async fn show(
     catalog: &SnapshotCatalog,
     source: TriedSource,
     rollback: bool,
-    is_undo: bool,
+    is_unstored: bool,
 ) -> Result<(), Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
-    // An undo names a snapshot too, which gets its key only when it is stored.
-    let unstored = is_undo.then(|| Manifest::folder(source::lineage(&catalog.ctrl)));
+    // An undo or an earlier state names a snapshot too, which gets its key only when it is stored.
+    let unstored = is_unstored.then(|| Manifest::folder(source::lineage(&catalog.ctrl)));
     let named = source.named.clone().or(unstored);
     let request = AgentRequest::Preview { rollback, source: named.clone(), min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;

@@ -1,7 +1,8 @@
-//! `restore`: asks the agents for a restore, shows what one would do (`dry_run`), takes the last one back (`undo`), or
-//! begins another cluster (`new_cluster`).
+//! `restore`: asks the agents for a restore, shows what one would do (`dry_run`), takes the last one back (`undo`), goes
+//! back further (`earlier`), or begins another cluster (`new_cluster`).
 
 mod dry_run;
+mod earlier;
 mod new_cluster;
 mod undo;
 
@@ -9,6 +10,7 @@ use super::{
     Context,
     confirm::confirm,
     interrupted::unless_interrupted,
+    keys::past::{self, PastFlags, Time},
     operator_commands::{check_texts, command, send},
     snapshot::{SnapshotCatalog, names::SnapshotName},
 };
@@ -30,6 +32,14 @@ pub struct RestoreFlags {
     /// Restore even if etcd has a quorum; writes since the snapshot are lost
     #[arg(long)]
     pub rollback: bool,
+    /// With --rollback: roll all keys back to exactly this revision
+    #[arg(long, value_name = "N", requires = "rollback", conflicts_with = "undo")]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..1 << 63))]
+    pub revision: Option<u64>,
+    /// With --rollback: to the last revision known to be at or before this time, such as 2h or 2026-01-31T12:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = past::time, requires = "rollback")]
+    #[arg(conflicts_with_all = ["undo", "from", "revision"])]
+    pub at: Option<Time>,
     /// Go back to the state that the last restore set aside; writes since that restore are lost
     #[arg(long, conflicts_with = "from")]
     pub undo: bool,
@@ -61,36 +71,39 @@ pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<()
     if !flags.without.is_empty() {
         return restore_without(context, flags).await;
     }
+    let past = PastFlags { revision: flags.revision, at: flags.at, from: flags.from.clone() };
     if flags.dry_run {
         let work = async {
             let catalog = SnapshotCatalog::open(context).await?;
-            let source = if flags.undo {
-                undo::try_out(context, &catalog).await?
-            } else {
-                dry_run::try_out(&catalog, flags.from.as_deref()).await?
+            let earlier = earlier::EarlierState::find(context, &past, false).await?;
+            let source = match &earlier {
+                Some(state) => state.tried(&catalog).await,
+                None if flags.undo => undo::try_out(context, &catalog).await?,
+                None => dry_run::try_out(&catalog, flags.from.as_deref()).await?,
             };
-            dry_run::show(context, &catalog, source, flags.rollback || flags.undo, flags.undo).await
+            let is_unstored = flags.undo || earlier.is_some();
+            dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored)
+                .await
         };
         return unless_interrupted(work, "nothing was changed").await;
     }
     let because = flags.because.unwrap_or_default();
-    let request = |rollback, source| AgentRequest::Restore {
-        rollback,
+    let request = |source| AgentRequest::Restore {
+        rollback: flags.rollback || flags.undo,
         source,
         by: operator_name(),
         because: because.clone(),
     };
-    check_texts(&request(flags.rollback, flags.from.clone()))?;
-    if flags.undo {
-        let work = async {
-            let key = undo::prepare(context, &because).await?;
-            send(context, &request(true, Some(key))).await
+    check_texts(&request(flags.from.clone()))?;
+    let work = async {
+        let source = match earlier::EarlierState::find(context, &past, true).await? {
+            Some(state) => Some(state.adopt(context, &because).await?),
+            None if flags.undo => Some(undo::prepare(context, &because).await?),
+            None => source_key(context, flags.from.as_deref()).await?,
         };
-        return unless_interrupted(work, "`requorum status` shows whether a restore is requested")
-            .await;
-    }
-    let source = source_key(context, flags.from.as_deref()).await?;
-    send(context, &request(flags.rollback, source)).await
+        send(context, &request(source)).await
+    };
+    unless_interrupted(work, "`requorum status` shows whether a restore is requested").await
 }
 
 /// The agent's answer to a dry run names the risk and the loss, so it is the question too.
@@ -132,5 +145,5 @@ fn refuse_ended(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Pr
         return Ok(());
     }
     Err(Problem::new(Code::NoSnapshot, format!("{} predates a restore", manifest.key()))
-        .next("requorum restore --undo --dry-run, or see docs/guides/manage-snapshots.md#import-a-snapshot"))
+        .next("restore without --from first, and then roll back to it"))
 }

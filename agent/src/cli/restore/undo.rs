@@ -12,20 +12,18 @@ use crate::{
         snapshot::{SnapshotCatalog, adopt},
         without_agent::failed,
     },
-    driver::{CopiedFile, snapshot::temporary_file::TemporaryFile},
+    driver::snapshot::temporary_file::TemporaryFile,
     exit::{Code, Problem},
     ports::snapshots::{InspectedSnapshot, SalvagedData},
     render,
 };
 use protocol::{
     event::FailureKind,
-    limits::BECAUSE_MAX,
     manifest::Manifest,
     old_members::{is_undo_useless, last_state},
-    source::lineage,
     time::Span,
 };
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The state that was put aside.
 enum AsideState {
@@ -168,30 +166,17 @@ pub(super) async fn try_out(
 /// Adopts the state among the snapshots that a restore chooses from, and returns the key of its manifest there.
 pub(super) async fn prepare(context: &Context<'_>, because: &str) -> Result<String, Problem> {
     let catalog = SnapshotCatalog::open(context).await?;
-    let (snapshots, inc) = (&catalog.executor.snapshots, lineage(&catalog.ctrl));
-    let (name, stored) = match find(context, &catalog).await? {
+    let adopt = async |file: &Path, name: String| {
+        let why = format!("to undo a restore: {because}");
+        let manifest = adopt::adopt_file(context, &catalog, file, why).await?;
+        let text = format!("going back to revision {}: {name}", manifest.revision);
+        render::notice(&text, context.output);
+        Ok(manifest.key())
+    };
+    match find(context, &catalog).await? {
         AsideState::Snapshot(manifest) => {
-            let file = catalog.download(&manifest).await?;
-            (manifest.key(), snapshots.store_file(&catalog.uid, inc, file.verified.path()).await)
+            adopt(catalog.download(&manifest).await?.verified.path(), manifest.key()).await
         }
-        AsideState::OldMember(dir, file, ..) => {
-            (dir.display().to_string(), snapshots.store_file(&catalog.uid, inc, &file.0).await)
-        }
-    };
-    let (data, inspected) =
-        stored.map_err(|failure| failed(failure, &format!("copying {name}")))?;
-    render::notice(
-        &format!("going back to revision {}: {name}", inspected.revision),
-        context.output,
-    );
-    let mut why = format!("to undo a restore: {because}");
-    why.truncate(why.floor_char_boundary(BECAUSE_MAX));
-    adopt::permit(context, &catalog, inc, data.file.sha256, why).await?;
-    let copied = CopiedFile {
-        data,
-        revision: inspected.revision,
-        had_digest: true,
-        min_etcd: inspected.min_etcd,
-    };
-    Ok(adopt::publish(context, &catalog, inc, &copied).await?.key())
+        AsideState::OldMember(dir, file, ..) => adopt(&file.0, dir.display().to_string()).await,
+    }
 }

@@ -24,8 +24,9 @@ use protocol::{
     manifest::{Manifest, SnapshotTrigger},
     observation::EntryId,
     registry::adoption,
-    source,
+    snapshot_checks, source,
 };
+use std::path::Path;
 
 pub(crate) async fn adopt(
     context: &Context<'_>,
@@ -44,13 +45,48 @@ pub(crate) async fn adopt(
     let with_id = if is_id { catalog.find(Some(key)).await.ok().map(|it| it.key()) } else { None };
     let key = with_id.as_deref().unwrap_or(key);
     let of = Manifest::inc_of(key).filter(|inc| key.starts_with(&Manifest::folder(*inc)));
-    if let Some(inc) = of {
-        check_incarnation(&catalog, inc)?;
-        let manifest = catalog.find(Some(key)).await?;
-        check_doubt(&catalog, &manifest, force)?;
+    let Some(inc) = of else { return adopt_foreign(context, &catalog, key, because).await };
+    check_incarnation(&catalog, inc.max(source::lineage(&catalog.ctrl)))?;
+    let manifest = catalog.find(Some(key)).await?;
+    check_doubt(&catalog, &manifest, force)?;
+    if inc == source::lineage(&catalog.ctrl) {
         return record(context, &catalog, inc, manifest.sha256, because).await;
     }
-    adopt_foreign(context, &catalog, key, because).await
+    let file = catalog.download(&manifest).await?;
+    let copy = adopt_file(context, &catalog, file.verified.path(), because).await?.key();
+    render::message(&format!("recorded: this snapshot may be restored, as {copy}"), context.output);
+    Ok(())
+}
+
+/// Refuses a snapshot that an operator has to adopt first. `reads_the_past`: a doubt about its last state does not matter.
+pub(in crate::cli) fn check_trusted(
+    catalog: &SnapshotCatalog,
+    manifest: &Manifest,
+    reads_the_past: bool,
+) -> Result<(), Problem> {
+    let is_trusted = snapshot_checks::is_trusted(manifest, &catalog.ctrl.adopted);
+    if is_trusted || (reads_the_past && snapshot_checks::holds_the_past(manifest)) {
+        return Ok(());
+    }
+    check_doubt(catalog, manifest, None)?;
+    Err(Problem::new(Code::Refused, format!("{} is not adopted any more", manifest.key()))
+        .next(format!("requorum snapshot adopt {} --because TEXT", manifest.key())))
+}
+
+/// Stores an earlier state of this cluster among the snapshots that a restore chooses from, and adopts it.
+pub(in crate::cli) async fn adopt_file(
+    context: &Context<'_>,
+    catalog: &SnapshotCatalog,
+    file: &Path,
+    mut because: String,
+) -> Result<Manifest, Problem> {
+    let inc = source::lineage(&catalog.ctrl);
+    let stored = catalog.executor.snapshots.store_file(&catalog.uid, inc, file).await;
+    let (data, inspected) = stored.map_err(|failure| failed(failure, "copying the snapshot"))?;
+    because.truncate(because.floor_char_boundary(BECAUSE_MAX));
+    permit(context, catalog, inc, data.file.sha256, because).await?;
+    let (revision, min_etcd) = (inspected.revision, inspected.min_etcd);
+    publish(context, catalog, inc, &CopiedFile { data, revision, had_digest: true, min_etcd }).await
 }
 
 /// Checks that a restore can still choose among the snapshots of this incarnation.
@@ -98,7 +134,7 @@ async fn record(
 }
 
 /// Records the digest of the snapshot.
-pub(in crate::cli) async fn permit(
+async fn permit(
     context: &Context<'_>,
     catalog: &SnapshotCatalog,
     inc: u64,
@@ -111,7 +147,7 @@ pub(in crate::cli) async fn permit(
 }
 
 /// Writes the manifest of a file that was copied into incarnation `inc`.
-pub(in crate::cli) async fn publish(
+async fn publish(
     context: &Context<'_>,
     catalog: &SnapshotCatalog,
     inc: u64,

@@ -271,7 +271,10 @@ impl SnapshotCatalog {
     }
 
     /// The keys and ages of the manifests of these incarnations, the newest first. None of them is read.
-    async fn keys(&self, incs: RangeInclusive<u64>) -> Result<Vec<(String, Option<u64>)>, Problem> {
+    pub(super) async fn keys(
+        &self,
+        incs: RangeInclusive<u64>,
+    ) -> Result<Vec<(String, Option<u64>)>, Problem> {
         let (keys, mut all) = (self.executor.keys(&self.uid), Vec::new());
         for inc in incs {
             let listed =
@@ -340,7 +343,7 @@ impl SnapshotCatalog {
         Ok(SnapshotNeeds { min_etcd, login_refusal: None })
     }
 
-    async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
+    pub(super) async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
         let full = self.executor.keys(&self.uid).under(key);
         let found = self.executor.snapshots.manifest_at(&full).await;
         let found = found.map_err(|failure| failed(failure, &format!("reading {key}")))?;

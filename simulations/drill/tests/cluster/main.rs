@@ -6,5 +6,6 @@ mod credentials;
 mod doctor;
 mod drill_parts;
 mod drill_signals;
+mod keys;
 mod new_cluster;
 mod released_stores;

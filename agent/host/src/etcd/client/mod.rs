@@ -17,6 +17,7 @@ pub(crate) mod errors;
 pub(crate) mod connection;
 pub mod pages;
 mod leased_keys;
+mod live_keys;
 mod stored_users;
 
 pub use crate::etcd::client::{certificates::Certificates, connection::EtcdClient, user::User};
@@ -25,7 +26,10 @@ use crate::etcd::client::{
     snapshot::Stream,
     user::PROOF_KEY,
 };
-use agent_ports::etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream};
+use agent_ports::{
+    etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream},
+    keys::LiveKeys,
+};
 use async_trait::async_trait;
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, Error, GetOptions,
@@ -193,6 +197,10 @@ impl Etcd for EtcdClient {
     async fn members(&self, address: &MemberEndpoint) -> Result<Vec<ListedMember>, EtcdError> {
         let mut client = self.open(address).await?;
         self.list(address, &mut client).await
+    }
+
+    async fn keys(&self, address: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
+        Ok(Box::new(live_keys::MemberKeys::new(address.clone(), &self.open(address).await?)))
     }
 
     async fn addresses(&self, address: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {

@@ -65,7 +65,7 @@ fn root_password(database: &Database, name: &str) -> io::Result<Option<String>> 
 /// Empty if there is no such key.
 fn value(database: &Database, bucket: &[u8], key: &str) -> io::Result<Vec<u8>> {
     let mut found = Vec::new();
-    database.for_each_in(bucket, |other, value| {
+    database.for_each_in(bucket, |other, value, _| {
         if other == key.as_bytes() {
             found = value.to_vec();
         }

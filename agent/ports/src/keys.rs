@@ -1,0 +1,113 @@
+//! The keys of etcd at past revisions, from a running member or from a snapshot file.
+//!
+//! Both hold every revision since the last compaction, and both give the same answers for it. Keys and values are
+//! bytes.
+
+use async_trait::async_trait;
+use std::ops::{Range, RangeInclusive};
+
+/// The most writes in one transaction that etcd accepts by default (`--max-txn-ops`).
+pub const WRITES_MAX: usize = 128;
+
+/// Which keys are meant.
+#[derive(Clone, Debug)]
+pub struct KeySelection {
+    /// They begin with this.
+    pub prefix: Vec<u8>,
+    /// The rest of the test, which gets the key and [`Self::argument`].
+    pub test: fn(&[u8], &[u8]) -> bool,
+    /// What [`Self::test`] compares with.
+    pub argument: Vec<u8>,
+}
+
+impl KeySelection {
+    /// All keys that begin with `prefix`.
+    pub fn below(prefix: &[u8]) -> Self {
+        Self { prefix: prefix.into(), test: |_, _| true, argument: Vec::new() }
+    }
+
+    /// One key.
+    pub fn only(key: &[u8]) -> Self {
+        Self { prefix: key.into(), test: |key, wanted| key == wanted, argument: key.into() }
+    }
+
+    /// Whether this key is meant.
+    pub fn has(&self, key: &[u8]) -> bool {
+        key.starts_with(&self.prefix) && (self.test)(key, &self.argument)
+    }
+}
+
+/// A key as it was at some revision, without its value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredKey {
+    /// The key.
+    pub key: Vec<u8>,
+    /// The revision that created it.
+    pub created: u64,
+    /// The revision that wrote its value.
+    pub modified: u64,
+    /// Whether it has a lease.
+    pub is_leased: bool,
+    /// Where a file has its value.
+    pub place: Range<u64>,
+}
+
+/// One write or deletion.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyChange {
+    /// Its revision. All changes of a transaction have the same.
+    pub revision: u64,
+    /// The key.
+    pub key: Vec<u8>,
+    /// Whether the key was deleted.
+    pub is_deletion: bool,
+}
+
+/// A write that is made only if the key is as it was seen.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyWrite {
+    /// The key.
+    pub key: Vec<u8>,
+    /// Its new value.
+    pub value: Vec<u8>,
+    /// The revision of its present value; 0 if it must not exist.
+    pub over: u64,
+}
+
+/// Why keys could not be read or written.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum KeysError {
+    /// etcd has compacted the revision meanwhile.
+    #[error("etcd has compacted that revision meanwhile")]
+    Compacted,
+    /// The request is larger than etcd allows.
+    #[error("{0}")]
+    TooLarge(String),
+    /// Anything else. A write may have been made all the same.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// The past of a key space.
+#[async_trait]
+pub trait KeyHistory: Send + Sync {
+    /// The revisions whose state can be read. The changes of the first one are incomplete.
+    async fn revisions(&self, keys: &KeySelection) -> Result<RangeInclusive<u64>, KeysError>;
+    /// The keys that existed at a revision, in order.
+    async fn list(&self, keys: &KeySelection, revision: u64) -> Result<Vec<StoredKey>, KeysError>;
+    /// The value of a key that [`Self::list`] returned for this revision.
+    async fn value(&self, key: &StoredKey, revision: u64) -> Result<Vec<u8>, KeysError>;
+    /// The changes in these revisions, in order.
+    async fn changes(
+        &self,
+        keys: &KeySelection,
+        revisions: RangeInclusive<u64>,
+    ) -> Result<Vec<KeyChange>, KeysError>;
+}
+
+/// The key space of a running etcd.
+#[async_trait]
+pub trait LiveKeys: KeyHistory {
+    /// Makes all of these writes in one transaction, or none. Returns whether it made them.
+    async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError>;
+}

@@ -1,0 +1,79 @@
+//! `keys log`: goes back from source to source, each as far as its last compaction.
+
+use super::past::{PastFlags, Sources, Time, problem};
+use crate::{
+    exit::Problem,
+    local::keys::{KeyLogDocument, RevisionDocument},
+    render,
+};
+
+/// How many seconds the log covers by default.
+const SPAN: u64 = 15 * 60;
+
+pub(super) async fn run(
+    sources: &Sources<'_>,
+    flags: &PastFlags,
+    since: Option<Time>,
+) -> Result<(), Problem> {
+    let mut named = match flags.from {
+        Some(_) => Some(sources.find(flags).await?),
+        None => None,
+    };
+    let mut last = match &named {
+        Some(past) => past.revision,
+        None => sources.revision(flags).await?,
+    };
+    let known = match (since, &named) {
+        (None, Some(past)) => *past.revisions.start(),
+        (since, _) => {
+            let [_, end] = sources.around(last).await?;
+            let is_now = flags.revision.is_none() && flags.at.is_none();
+            let end = end
+                .filter(|_| !is_now)
+                .map_or_else(|| sources.unix(Time::Ago(0)), |(_, time)| time);
+            let since = since.map_or_else(|| end.saturating_sub(SPAN), |since| sources.unix(since));
+            sources.revision_at(since).await?.map_or(1, |(revision, _)| revision)
+        }
+    };
+    let mut log = KeyLogDocument::new(known + 1, last);
+    while last > known {
+        let past = match named.take() {
+            Some(past) => Ok(past),
+            None => sources.holding(last - 1..=last).await?,
+        };
+        let next = match past {
+            Ok(past) => {
+                let next = known.max(*past.revisions.start());
+                let changes = past.history.changes(&sources.keys, next + 1..=last).await;
+                let changes = changes.map_err(problem)?;
+                let revisions = changes.chunk_by(|one, other| one.revision == other.revision);
+                log.revisions.extend(revisions.rev().map(RevisionDocument::new));
+                next
+            }
+            Err(nearest) => {
+                let next = nearest.below.unwrap_or(0).max(known);
+                log.missing.insert(0, [next + 1, last]);
+                next
+            }
+        };
+        last = next;
+    }
+    log.revisions.reverse();
+    date(sources, &mut log.revisions).await?;
+    render::key_log(&log, sources.context.output);
+    Ok(())
+}
+
+/// etcd records no times, so a change is dated by the snapshots before and after it.
+async fn date(sources: &Sources<'_>, revisions: &mut [RevisionDocument]) -> Result<(), Problem> {
+    let (mut times, mut valid_to) = ([None; 2], 0);
+    for it in revisions {
+        if it.revision > valid_to {
+            let around = sources.around(it.revision).await?;
+            valid_to = around[1].map_or(u64::MAX, |(revision, _)| revision);
+            times = around.map(|saved| saved.map(|(_, time)| time));
+        }
+        [it.after, it.before] = times;
+    }
+    Ok(())
+}
