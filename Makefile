@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-kubernetes test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -46,6 +46,11 @@ drill-stores: build
 drill-patroni: build
 	.ci/tools-patroni
 	target/debug/drill --patroni target/tools/patroni patroni
+
+# Deletes a namespace in a real Kubernetes control plane, and brings it back. Needs micromamba and openssl.
+test-kubernetes: build
+	.ci/tools-kubernetes
+	cargo test --workspace --locked --test cluster -- --ignored kubernetes::
 
 # Runs the quick checks before a commit.
 check: tools
@@ -105,7 +110,7 @@ test-processes:
 	target/debug/drill lock-moved
 	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
-	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process
+	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes::
 	target/debug/drill --prometheus target/tools/prometheus operator
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost

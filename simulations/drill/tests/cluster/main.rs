@@ -7,5 +7,6 @@ mod doctor;
 mod drill_parts;
 mod drill_signals;
 mod keys;
+mod kubernetes;
 mod new_cluster;
 mod released_stores;
