@@ -7,7 +7,11 @@ use crate::{
 use std::io::{self, IsTerminal as _};
 
 /// Succeeds if the answer is yes. `undone`: what is true otherwise, such as "nothing was written".
-pub(super) fn confirm(question: &str, undone: &str, output: OutputFormat) -> Result<(), Problem> {
+pub(super) async fn confirm(
+    question: &str,
+    undone: &str,
+    output: OutputFormat,
+) -> Result<(), Problem> {
     if output == OutputFormat::Json || !io::stdin().is_terminal() {
         let sentence = format!(
             "{undone}: cannot prompt for confirmation without a terminal or with `-o json`"
@@ -15,7 +19,10 @@ pub(super) fn confirm(question: &str, undone: &str, output: OutputFormat) -> Res
         return Err(Problem::new(Code::Usage, sentence).next("add --yes, or --dry-run"));
     }
     render::notice(&format!("{question} [y/N]"), output);
-    let answer = io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    // on a thread of its own, so that Ctrl-C still ends the command
+    let (send, typed) = tokio::sync::oneshot::channel();
+    std::thread::spawn(|| send.send(io::stdin().lines().next().and_then(Result::ok)));
+    let answer = typed.await.ok().flatten().unwrap_or_default();
     if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
         return Ok(());
     }

@@ -57,7 +57,7 @@ pub async fn run(
         "nothing was written (--dry-run)"
     } else {
         if !flags.yes {
-            super::confirm::confirm("write these lines?", "nothing was written", output)?;
+            super::confirm::confirm("write these lines?", "nothing was written", output).await?;
         }
         installer.write(&unit, &document.files).await.map_err(|why| {
             Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))

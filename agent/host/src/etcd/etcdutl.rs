@@ -187,7 +187,7 @@ impl Snapshots for Etcdutl {
     }
 
     async fn rewind(&self, file: &Path, revision: u64) -> Result<u64, SnapshotError> {
-        let dir = ScratchDir::make(&self.scratch(), "rewind-")?;
+        let dir = ScratchDir::make(&self.scratch(), past_keys::PREFIX)?;
         let (file, snap) = (file.to_owned(), dir.path().join("member/snap"));
         let (from, database) = (file.clone(), snap.join("db"));
         let rewound = blocking(move || {
@@ -314,7 +314,7 @@ impl Snapshots for Etcdutl {
 /// Deletes what agents left in the scratch directory. An operator may have put a link to another disk in its
 /// place, so anything else stays.
 fn clear_scratch(dir: &Path) -> io::Result<()> {
-    for prefix in [salvage::PREFIX, opening::PREFIX, rehearsal::PREFIX] {
+    for prefix in [salvage::PREFIX, opening::PREFIX, rehearsal::PREFIX, past_keys::PREFIX] {
         scratch_member::clear(dir, prefix)?;
     }
     if !durable::exists(dir)? {

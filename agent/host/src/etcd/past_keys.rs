@@ -15,6 +15,8 @@ use std::{
     sync::Arc,
 };
 
+/// The beginning of the name of a directory in which a snapshot is rewound.
+pub(super) const PREFIX: &str = "rewind-";
 /// Length of an entry's name without the mark of a deletion.
 const NAME: usize = 17;
 

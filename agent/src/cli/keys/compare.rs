@@ -3,6 +3,7 @@
 use super::past::Past;
 use crate::exit::Problem;
 use agent_ports::keys::{KeySelection, StoredKey};
+use protocol::snapshot_checks::holds_the_past;
 use std::collections::BTreeMap;
 
 /// A key that is not as it was.
@@ -25,6 +26,8 @@ pub(super) async fn differences(
             sides[side] = Some(stored);
         }
     }
+    // only in this cluster's real past does a revision stand for one value
+    let is_own = past.snapshot.as_ref().is_none_or(|(manifest, _)| holds_the_past(manifest));
     let mut found = Vec::new();
     for sides in both.into_values() {
         found.push(match sides {
@@ -32,7 +35,7 @@ pub(super) async fn differences(
             [None, Some(now)] => Difference::Created(now),
             // a key that was written back has its old value at a new revision
             [Some(then), Some(now)]
-                if (then.created, then.modified) != (now.created, now.modified)
+                if (!is_own || then.modified != now.modified)
                     && past.value(&then).await? != present.value(&now).await? =>
             {
                 Difference::Changed { then, now }

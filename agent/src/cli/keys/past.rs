@@ -16,8 +16,14 @@ use agent_ports::{
     keys::{KeyHistory, KeySelection, KeysError, LiveKeys, StoredKey},
 };
 use clap::Args;
-use protocol::{manifest::Manifest, snapshot_checks::holds_the_past};
-use std::{ops::RangeInclusive, sync::Arc};
+use protocol::{
+    manifest::{
+        Manifest,
+        SnapshotTrigger::{Hand, Opened, Timer},
+    },
+    snapshot_checks::holds_the_past,
+};
+use std::{cmp::Reverse, ops::RangeInclusive, sync::Arc};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::sync::OnceCell;
 
@@ -156,7 +162,8 @@ impl<'a> Sources<'a> {
                 let revision = key.rsplit('/').next()?.split('-').next()?.parse().ok()?;
                 Some(Listed { revision, key, age })
             }));
-            listed.sort_by_key(|it| it.revision);
+            // a compaction alone causes another snapshot of the same revision, which has less history
+            listed.sort_by_key(|it| (it.revision, Reverse(it.age)));
             Ok((catalog, listed))
         };
         self.bucket.get_or_try_init(list).await
@@ -211,7 +218,7 @@ impl<'a> Sources<'a> {
         let (mut left, mut best) = (&self.bucket().await?.1[..], None);
         while !left.is_empty() {
             let (earlier, later) = left.split_at(left.len() / 2);
-            match self.first_dated(later.iter()).await? {
+            match self.first_dated(later.iter(), time).await? {
                 Some((index, saved)) if saved.1 <= time => {
                     (left, best) = (&later[index + 1..], Some(saved));
                 }
@@ -224,8 +231,10 @@ impl<'a> Sources<'a> {
     /// The revisions and times of the last snapshot before a revision, and of the first one that contains it.
     pub(super) async fn around(&self, revision: u64) -> Result<[Option<(u64, u64)>; 2], Problem> {
         let (earlier, later) = self.split(revision).await?;
-        let found =
-            [self.first_dated(earlier.iter().rev()).await?, self.first_dated(later.iter()).await?];
+        let found = [
+            self.first_dated(earlier.iter().rev(), u64::MAX).await?,
+            self.first_dated(later.iter(), u64::MAX).await?,
+        ];
         Ok(found.map(|it| it.map(|(_, saved)| saved)))
     }
 
@@ -235,15 +244,18 @@ impl<'a> Sources<'a> {
         Ok(listed.split_at(listed.partition_point(|it| it.revision < revision)))
     }
 
-    /// The index, revision and time of the first snapshot that tells when the cluster had its revision.
+    /// The index, revision and time of the first snapshot that tells when the cluster had its revision. One
+    /// of a failing member may be of a revision from long before, so it does not count if it was saved after `wanted`.
     async fn first_dated<'l>(
         &self,
         listed: impl Iterator<Item = &'l Listed>,
+        wanted: u64,
     ) -> Result<Option<(usize, (u64, u64))>, Problem> {
         for (index, it) in listed.enumerate() {
-            let manifest = self.manifest(it).await?;
-            let stored = it.age.map(|age| self.unix(Time::Ago(age)));
-            if let Some(time) = manifest.and_then(|manifest| manifest.taken.or(stored)) {
+            let Some(manifest) = self.manifest(it).await? else { continue };
+            let time = manifest.taken.or_else(|| it.age.map(|age| self.unix(Time::Ago(age))));
+            let is_current = matches!(manifest.reason, Timer | Hand | Opened);
+            if let Some(time) = time.filter(|time| is_current || *time <= wanted) {
                 return Ok(Some((index, (it.revision, time))));
             }
         }
@@ -273,16 +285,19 @@ impl<'a> Sources<'a> {
             }
             above = Some(*present.revisions.start());
         }
-        let mut unreadable = 0;
+        let (mut unreadable, mut last) = (0, u64::MAX);
         for listed in self.split(revision).await?.1 {
+            if listed.revision > last {
+                break; // it is compacted at least as far
+            }
             let Some(manifest) = self.manifest(listed).await? else { continue };
             match self.download(manifest).await {
                 Ok(past) if past.revisions.contains(&first) => {
                     return Ok(Ok(Past { revision, ..past }));
                 }
                 Ok(past) => {
-                    above = Some(*past.revisions.start()); // later ones are compacted at least as far
-                    break;
+                    above = above.into_iter().chain([*past.revisions.start()]).min();
+                    last = listed.revision;
                 }
                 Err(problem) if problem.code == Code::Failed && unreadable + 1 < TRIES => {
                     unreadable += 1;

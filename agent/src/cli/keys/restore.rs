@@ -21,7 +21,7 @@ use crate::{
 use agent_ports::keys::{KeySelection, KeyWrite, KeysError, LiveKeys, StoredKey, WRITES_MAX};
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most bytes in one transaction. etcd accepts 1.5 MiB by default.
 const BYTES_MAX: usize = 1 << 20;
@@ -83,7 +83,7 @@ pub(super) async fn run(
     render::key_plan(&document, context.output);
     if !flags.dry_run && !plan.is_empty() {
         if !flags.yes {
-            confirm("write these keys?", "nothing was written", context.output)?;
+            confirm("write these keys?", "nothing was written", context.output).await?;
         }
         if plan.iter().any(|(_, over)| *over != 0) {
             let catalog = sources.catalog().await?;
@@ -148,11 +148,10 @@ async fn for_kubernetes(
     }
     ranked.sort_by_key(|(rank, _)| *rank);
     let plan = Vec::from_iter(ranked.into_iter().map(|(_, planned)| planned));
-    let planned = BTreeSet::from_iter(plan.iter().map(|(it, _)| &it.key));
-    for name in namespaces.iter().filter(|name| !planned.contains(&kubernetes::namespace_key(name)))
-    {
-        check_namespace(name, past, present).await?;
-    }
+    let missing =
+        BTreeSet::from_iter(plan.iter().filter(|(_, over)| *over == 0).map(|(it, _)| &it.key));
+    namespaces.retain(|name| !missing.contains(&kubernetes::namespace_key(name)));
+    check_namespaces(&namespaces, past, present).await?;
     document.warnings.extend(encryption.iter().map(|key| {
         let key = escaped(key.as_bytes());
         format!("some objects are encrypted with {key}; if the API servers no longer have that key, listing their kind fails")
@@ -161,23 +160,42 @@ async fn for_kubernetes(
 }
 
 /// Objects without their namespace can't be changed or deleted, and those in one that is being deleted are deleted again.
-async fn check_namespace(name: &str, past: &Past, present: &Past) -> Result<(), Problem> {
-    let keys = KeySelection::only(&kubernetes::namespace_key(name));
-    let is_being_deleted = async |state: &Past| match state.list(&keys).await?.pop() {
-        Some(it) => Ok(Some(Object::parse(&it.key, &state.value(&it).await?).is_being_deleted)),
-        None => Ok::<_, Problem>(None),
+async fn check_namespaces(
+    names: &BTreeSet<String>,
+    past: &Past,
+    present: &Past,
+) -> Result<(), Problem> {
+    let are_being_deleted = async |state: &Past| {
+        let (keys, mut found) =
+            (KeySelection::below(&kubernetes::namespace_key("")), BTreeMap::new());
+        for it in state.list(&keys).await? {
+            if let Some(name) = kubernetes::namespace(&it.key).and_then(|name| names.get(name)) {
+                found.insert(
+                    name,
+                    Object::parse(&it.key, &state.value(&it).await?).is_being_deleted,
+                );
+            }
+        }
+        Ok::<_, Problem>(found)
     };
-    let (why, next) = match (is_being_deleted(present).await?, is_being_deleted(past).await?) {
-        (Some(false), _) | (None, None) => return Ok(()),
-        (Some(true), _) => ("is being deleted", "wait until it is gone"),
-        (None, Some(true)) => (
-            "was already being deleted at that revision",
-            "name an earlier revision; `requorum keys log --namespace NAME` shows when it began",
-        ),
-        (None, Some(false)) => ("does not exist", "restore it too, with --namespace NAME"),
-    };
-    let text = format!("nothing was written: the namespace {} {why}", escaped(name.as_bytes()));
-    Err(Problem::new(Code::Refused, text).next(next))
+    if names.is_empty() {
+        return Ok(());
+    }
+    let (now, then) = (are_being_deleted(present).await?, are_being_deleted(past).await?);
+    for name in names {
+        let (why, next) = match (now.get(name), then.get(name)) {
+            (Some(false), _) | (None, None) => continue,
+            (Some(true), _) => ("is being deleted", "wait until it is gone"),
+            (None, Some(true)) => (
+                "was already being deleted at that revision",
+                "name an earlier revision; `requorum keys log --namespace NAME` shows when it began",
+            ),
+            (None, Some(false)) => ("does not exist", "restore it too, with --namespace NAME"),
+        };
+        let text = format!("nothing was written: the namespace {} {why}", escaped(name.as_bytes()));
+        return Err(Problem::new(Code::Refused, text).next(next));
+    }
+    Ok(())
 }
 
 /// Adds the command to the history, before its first write. It goes on if the stores are down.

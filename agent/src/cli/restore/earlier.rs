@@ -11,12 +11,13 @@ use crate::{
     },
     driver::snapshot::temporary_file::DownloadedSnapshot,
     exit::{Code, Problem},
-    render,
 };
 use protocol::{manifest::Manifest, source::lineage, time::Span};
 
 /// A snapshot that was downloaded, and perhaps rewound.
 pub(super) struct EarlierState {
+    /// What a restore of it brings back.
+    pub(super) summary: String,
     manifest: Manifest,
     file: DownloadedSnapshot,
     revision: u64,
@@ -44,19 +45,18 @@ impl EarlierState {
             past.snapshot.ok_or_else(|| Problem::new(Code::Failed, "no snapshot was read"))?;
         let is_rewound = revision < *past.revisions.end();
         adopt::check_trusted(catalog, &manifest, is_rewound)?;
+        let mut summary = format!("keys go back to revision {revision}, from {}", manifest.key());
         if is_rewound {
             let rewound = catalog.executor.ports.snapshots.rewind(file.verified.path(), revision);
             let left_out =
                 rewound.await.map_err(|why| failed(why.into(), "rewinding the snapshot"))?;
-            let text = format!(
-                "keys go back to revision {revision}. Users, roles and leases are those of {}, at revision {}; keys that \
-                 are left out because their lease had ended by then: {left_out}",
-                manifest.key(),
+            summary = format!(
+                "{summary}. Users, roles and leases are those of revision {}; keys that are left out because their \
+                 lease had ended by then: {left_out}",
                 manifest.revision
             );
-            render::notice(&text, context.output);
         }
-        Ok(Some(Self { manifest, file, revision, took: clock.now().since(began) }))
+        Ok(Some(Self { summary, manifest, file, revision, took: clock.now().since(began) }))
     }
 
     /// For `--dry-run`.

@@ -11,7 +11,7 @@ use super::{
     confirm::confirm,
     interrupted::unless_interrupted,
     keys::past::{self, PastFlags, Time},
-    operator_commands::{check_texts, command, send},
+    operator_commands::{check_texts, command, send, show_reply},
     snapshot::{SnapshotCatalog, names::SnapshotName},
 };
 use crate::{
@@ -33,12 +33,13 @@ pub struct RestoreFlags {
     #[arg(long)]
     pub rollback: bool,
     /// With --rollback: roll all keys back to exactly this revision
-    #[arg(long, value_name = "N", requires = "rollback", conflicts_with = "undo")]
+    #[arg(long, value_name = "N", requires = "rollback")]
+    #[arg(conflicts_with_all = ["undo", "without", "new_cluster"])]
     #[arg(value_parser = clap::value_parser!(u64).range(1..1 << 63))]
     pub revision: Option<u64>,
     /// With --rollback: to the last revision known to be at or before this time, such as 2h or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME", value_parser = past::time, requires = "rollback")]
-    #[arg(conflicts_with_all = ["undo", "from", "revision"])]
+    #[arg(conflicts_with_all = ["undo", "from", "revision", "without", "new_cluster"])]
     pub at: Option<Time>,
     /// Go back to the state that the last restore set aside; writes since that restore are lost
     #[arg(long, conflicts_with = "from")]
@@ -54,6 +55,7 @@ pub struct RestoreFlags {
     pub new_cluster: bool,
     /// With --new-cluster: which snapshot of the other cluster to use (default: latest)
     #[arg(long, value_name = "SNAPSHOT", requires = "new_cluster")]
+    #[arg(conflicts_with_all = ["rollback", "undo", "without"])]
     pub snapshot: Option<String>,
     /// Only show what would happen, what would be lost, and what would prevent it
     #[arg(long)]
@@ -81,6 +83,7 @@ pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<()
                 None if flags.undo => undo::try_out(context, &catalog).await?,
                 None => dry_run::try_out(&catalog, flags.from.as_deref()).await?,
             };
+            earlier.iter().for_each(|state| render::notice(&state.summary, context.output));
             let is_unstored = flags.undo || earlier.is_some();
             dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored)
                 .await
@@ -96,12 +99,15 @@ pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<()
     };
     check_texts(&request(flags.from.clone()))?;
     let work = async {
-        let source = match earlier::EarlierState::find(context, &past, true).await? {
+        let earlier = earlier::EarlierState::find(context, &past, true).await?;
+        let source = match &earlier {
             Some(state) => Some(state.adopt(context, &because).await?),
             None if flags.undo => Some(undo::prepare(context, &because).await?),
             None => source_key(context, flags.from.as_deref()).await?,
         };
-        send(context, &request(source)).await
+        let mut reply = command(context, &request(source)).await?;
+        reply.sentence.extend(earlier.map(|state| format!("; {}", state.summary)));
+        show_reply(context, reply)
     };
     unless_interrupted(work, "`requorum status` shows whether a restore is requested").await
 }
@@ -118,7 +124,8 @@ async fn restore_without(context: &Context<'_>, flags: RestoreFlags) -> Result<(
     };
     if !flags.dry_run && !flags.yes {
         render::notice(&command(context, &request(true)).await?.sentence, context.output);
-        confirm("can these machines never boot again?", "nothing was changed", context.output)?;
+        confirm("can these machines never boot again?", "nothing was changed", context.output)
+            .await?;
     }
     send(context, &request(flags.dry_run)).await
 }

@@ -1,11 +1,15 @@
 //! Tests `keys` and `restore --revision` against what a real etcd returned at those revisions.
 
-use crate::cluster::{self, run};
+use crate::cluster::{self, etcd_dir, program, run};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use etcd_client::{Client, CompactionOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
 use fastrand::Rng;
 use serde_json::Value;
-use sim_drill::{cluster::Cluster, host::Host, writer::connect};
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::Host,
+    writer::connect,
+};
 use std::collections::BTreeMap;
 
 /// Keys with their values and the revisions that wrote these.
@@ -119,12 +123,15 @@ async fn past_states_are_those_that_etcd_had() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_keys_come_back_and_others_stay() {
-    let cluster = cluster::cluster().await;
+    let settings = &[("ETCD_MAX_REQUEST_BYTES", "262144")];
+    let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
     let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
     // more keys and bytes than one transaction may have
-    for batch in 0..3 {
+    for batch in 0..30 {
         let puts =
-            (0..100).map(|at| TxnOp::put(format!("/app/{batch}/{at}"), vec![7; 14_000], None));
+            (0..10).map(|at| TxnOp::put(format!("/app/{batch}/{at}"), vec![7; 14_000], None));
         etcd.txn(Txn::new().and_then(Vec::from_iter(puts))).await.expect("written");
     }
     let lease = etcd.lease_grant(3600, None).await.expect("granted").id();
@@ -204,4 +211,22 @@ async fn a_revision_that_no_source_has_is_not_replaced_by_another() {
         serde_json::json!([[saved + 1, saved + 3]])
     );
     assert_eq!(run(host, &["keys", "ls", "--at", "2001-01-01T00:00:00Z"]).await.0, 10);
+
+    // each compaction causes another snapshot of the last revision, and only the first has the one before it
+    for round in 0..4 {
+        etcd.put("key", format!("round {round}"), None).await.expect("written");
+        let (before, _) = read(&mut etcd).await;
+        etcd.delete("key", None).await.expect("deleted");
+        ok(host, "save").await;
+        compact(&mut etcd, before + 1).await;
+        ok(host, "save").await;
+        assert_eq!(
+            ok(host, &format!("keys get key --revision {before}")).await,
+            format!("round {round}")
+        );
+    }
+    for other in ["--without etcd2 --because x", "--new-cluster --from file"] {
+        let line = format!("restore --revision {saved} {other}");
+        assert_eq!(run(host, &Vec::from_iter(line.split(' '))).await.0, 2, "{line}");
+    }
 }

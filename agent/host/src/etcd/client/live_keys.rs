@@ -13,7 +13,7 @@ use etcd_client::{
 };
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::timeout;
-use tonic::Code;
+use tonic::{Code, Status};
 
 /// Keys in one answer. etcd loads their values too, even if it does not send them.
 const PAGE: i64 = 1000;
@@ -45,7 +45,7 @@ impl MemberKeys {
             Err(Error::GRpcStatus(it)) if it.code() == Code::OutOfRange => {
                 Err(KeysError::Compacted)
             }
-            Err(Error::GRpcStatus(it)) if it.code() == Code::InvalidArgument => {
+            Err(Error::GRpcStatus(it)) if is_too_large(&it) => {
                 Err(KeysError::TooLarge(text(it.message().into())))
             }
             Err(error) => Err(KeysError::Failed(text(chain(&error)))),
@@ -66,6 +66,13 @@ fn range(keys: &KeySelection) -> (Vec<u8>, Vec<u8>) {
         None => end.push(0),
     }
     (if keys.prefix.is_empty() { vec![0] } else { keys.prefix.clone() }, end)
+}
+
+/// etcd refuses a request above its limits, and gRPC one far above. A full database has gRPC's code too.
+fn is_too_large(status: &Status) -> bool {
+    let is_exhausted = status.code() == Code::ResourceExhausted;
+    status.code() == Code::InvalidArgument
+        || (is_exhausted && status.message().contains("larger than max"))
 }
 
 fn at_revision(revision: u64) -> GetOptions {
