@@ -294,8 +294,8 @@ impl HostCluster {
     async fn join(&mut self, name: &str, flags: &str) -> Result<(), Trouble> {
         self.hosts.launch(&[name]).await?;
         self.hosts.start_agent(name).await?;
-        self.hosts.accepted(name, &format!("requorum join {flags} --dry-run")).await?;
-        self.hosts.accepted(name, &format!("requorum join {flags}")).await?;
+        // at once and only once, as an operator who follows the guide
+        self.hosts.named(name)?.shell(&format!("/opt/bin/requorum join {flags}")).await?;
         self.whole().await
     }
 
