@@ -283,7 +283,11 @@ fn with_second_cluster(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec
 }
 
 fn has_turnover(seed: u64) -> bool {
-    !has_scenario(seed) && fastrand::Rng::with_seed(seed ^ 0x70E2).u8(0..10) < 3
+    // the few seeds with a second cluster need machines that stay
+    let has_second_cluster = !with_second_cluster(seed, u64::MAX, Vec::new()).is_empty();
+    !has_scenario(seed)
+        && !has_second_cluster
+        && fastrand::Rng::with_seed(seed ^ 0x70E2).u8(0..10) < 3
 }
 
 /// Adds the faults by which machines come and go, with random numbers of their own.
