@@ -46,6 +46,7 @@ pub(super) enum FollowUp {
     Unpause,
     /// An operator restores the cluster without the machines that are gone.
     RestoreWithout,
+    JoinAgain(usize, bool),
 }
 
 /// A copy of a machine's disks.
@@ -395,6 +396,7 @@ impl Sim {
             FollowUp::CompactDatabase(machine) => self.machines[machine].at_quota = false,
             FollowUp::RemoveOverride(machine) => self.machines[machine].overridden = false,
             FollowUp::RemoveAddedMember(url) => self.take_out_url(&url),
+            FollowUp::JoinAgain(machine, any) => self.join_again(machine, any),
             FollowUp::RestoreWithout => self.restore_without_the_gone(),
             FollowUp::Unpause => {
                 self.send_command(protocol::event::Command::Resume);

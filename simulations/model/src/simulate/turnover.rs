@@ -86,6 +86,12 @@ impl Sim {
         self.send_command_at(Some(machine), Command::Join { replaces, because: because() });
     }
 
+    pub(super) fn join_again(&mut self, machine: usize, any: bool) {
+        if !self.has_seat(machine) {
+            self.join(machine, any);
+        }
+    }
+
     pub(super) fn restore_without_the_gone(&mut self) {
         let names = Vec::from_iter(
             self.seats().into_iter().filter(|seat| self.has_no_machine(seat)).map(|seat| seat.name),
@@ -117,6 +123,10 @@ impl Sim {
                     self.send_command(Command::Abort);
                 }
                 self.join(machine, lost);
+                // The command line repeats it while the agents wake. With quick timers the operator's next look does.
+                for tries in 1..self.options.pace.stretch() / 2 {
+                    self.follow_up(tries * 10_000, FollowUp::JoinAgain(machine, lost));
+                }
             } else if says(ReasonCode::SeatsDiffer) && waited {
                 let name = self.machines[machine].name.clone();
                 self.send_command(Command::Remove { name, because: because() });
