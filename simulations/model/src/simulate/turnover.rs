@@ -79,9 +79,14 @@ impl Sim {
             |seat: &&Seat| named(seat).is_some_and(|it| it.place == self.machines[machine].place);
         let is_empty = |seat: &&Seat| any && self.has_no_machine(seat);
         let seats = self.seats();
-        let at_url = seats.iter().find(|seat| seat.peer_url == self.machines[machine].peer_url);
-        let old =
-            at_url.or_else(|| seats.iter().find(is_before)).or_else(|| seats.iter().find(is_empty));
+        // a refusal names the seat that has this node's URL, or that an interrupted `join` has claimed
+        let (records, me) = (self.records(), &self.machines[machine]);
+        let is_named = |seat: &&Seat| {
+            let owner = records.seat(seat.id).owner.as_ref();
+            seat.peer_url == me.peer_url || owner.is_some_and(|it| it.instance == me.instance)
+        };
+        let old = seats.iter().find(is_named).or_else(|| seats.iter().find(is_before));
+        let old = old.or_else(|| seats.iter().find(is_empty));
         let replaces = old.map(|seat| seat.name.clone());
         self.send_command_at(Some(machine), Command::Join { replaces, because: because() });
     }
