@@ -13,6 +13,7 @@ import time
 
 from calls import as_called
 from created import as_created
+from deletion import recoverable
 from documents import here, read, said
 from lint import linted
 from mutants import MUTANTS, survivors
@@ -24,6 +25,7 @@ CHECKS = [
     ("each policy is narrow, and docs/reference/aws.md names its actions", sound),
     ("the policies allow what the program calls, and no more", as_called),
     ("the stack grants what the policies say", as_in_stack),
+    ("only lifecycle rules remove versions, and only noncurrent ones", recoverable),
     ("moto creates the stack, and what it creates is as it must be", as_created),
     ("Terraform's attributes are the stack's", as_in_terraform),
     (f"{len(MUTANTS)} mutants are refused", survivors),

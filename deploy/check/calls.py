@@ -11,7 +11,7 @@ import botocore.session
 from botocore import xform_name
 from moto.iam.access_control import IAMPolicy, PermissionResult
 
-from documents import AGENT, OPERATOR, PLAIN, as_list, parsed, policy, real_names
+from documents import AGENT, AGENT_PRUNE, OPERATOR, PLAIN, as_list, parsed, policy, real_names
 
 # The actions that each call needs (Service Authorization Reference; UploadPartCopy and TransactWriteItems: their
 # own pages).
@@ -52,6 +52,8 @@ ALLOWED = [
     (OPERATOR, "s3:DeleteObject", f"{OURS}/u1/inc/3/snap/9-abc.json"),
     (OPERATOR, "s3:DeleteObject", f"{OURS}/u1/inc/3/data/s.pack"),
     (OPERATOR, "dynamodb:CreateTable", TABLE),
+    (AGENT_PRUNE, "s3:DeleteObject", f"{OURS}/u1/inc/3/snap/9-abc.json"),
+    (AGENT_PRUNE, "s3:DeleteObject", f"{OURS}/u1/inc/3/data/s.pack"),
 ]
 REFUSED = [
     (AGENT, "s3:GetObject", f"{SAMPLE}/clusters/other/requorum/cluster.json"),
@@ -61,12 +63,20 @@ REFUSED = [
     (AGENT, "dynamodb:UpdateItem", f"{TABLE}-other"),
     (AGENT, "dynamodb:DeleteItem", TABLE),
     (AGENT, "ec2:TerminateInstances", "*"),
-    (OPERATOR, "s3:DeleteObject", f"{OURS}/u1/votes/0.json"),
-    (OPERATOR, "s3:DeleteObject", f"{OURS}/u1/inc/3/plan/7-9-abc.json"),
-    (OPERATOR, "s3:DeleteObject", f"{OURS}/cluster.json"),
-    (OPERATOR, "s3:DeleteObject", f"{BELOW}/snapshot.db"),
     (OPERATOR, "s3:DeleteObjectVersion", f"{OURS}/u1/inc/3/data/s.db"),
     (OPERATOR, "dynamodb:DeleteTable", TABLE),
+] + [
+    (path, "s3:DeleteObject", kept)
+    for path in (OPERATOR, AGENT_PRUNE)
+    for kept in (
+        f"{OURS}/u1/votes/0.json",
+        f"{OURS}/u1/inc/3/plan/7-9-abc.json",
+        f"{OURS}/u1/lock.json",
+        f"{OURS}/cluster.json",
+        f"{BELOW}/snapshot.db",
+        f"{BELOW}/snapshot-0a1b.db",
+        f"{SAMPLE}/clusters/other/requorum/u1/inc/3/data/s.pack",
+    )
 ]
 
 

@@ -15,7 +15,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 from moto import mock_aws
 
 from documents import (
-    AGENT, AGENT_KMS, BUCKET, OPERATOR, PLAIN, REGION, STACK, TRUST, WITH_KEY, policy, real_names, resources,
+    AGENT, AGENT_KMS, AGENT_PRUNE, BUCKET, OPERATOR, PLAIN, REGION, STACK, TRUST, WITH_KEY,
+    policy, real_names, resources,
 )
 
 # moto says at each creation what it passes over: the bucket's policy, which is sent here
@@ -105,7 +106,7 @@ def wanted_facts(texts, settings):
     names = real_names(settings)
     hash_key, range_key = keys_of_code(texts)
     key = settings["KmsKeyArn"]
-    policies = {"NodePolicyArn": policy(texts, AGENT, names)}
+    policies = {"NodePolicyArn": policy(texts, AGENT, names), "NodePrunePolicyArn": policy(texts, AGENT_PRUNE, names)}
     if key:
         policies["NodeKeyPolicyArn"] = policy(texts, AGENT_KMS, names)
     return {
@@ -118,7 +119,9 @@ def wanted_facts(texts, settings):
         "days until parts of an upload are aborted": 3,
         "days until noncurrent versions go": settings["NoncurrentDays"],
         "whether expired delete markers go": True,
-        "the scope of the bucket's lifecycle rules": [{"Prefix": ""}, {"Prefix": ""}],
+        "the scope of the bucket's lifecycle rules": [
+            {"Prefix": ""}, {"Prefix": ""}, {"Prefix": f"{settings['Prefix']}/snapshot.db"},
+        ],
         "the bucket's policy": policy(texts, BUCKET, names),
         "the table's keys": [(hash_key, "HASH", "S"), (range_key, "RANGE", "S")],
         "the table's billing": "PAY_PER_REQUEST",

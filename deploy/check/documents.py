@@ -15,6 +15,7 @@ MAIN, VARIABLES, OUTPUTS = (f"deploy/terraform/{name}.tf" for name in ("main", "
 AGENT, AGENT_KMS, OPERATOR, BUCKET, TRUST = (
     f"deploy/iam/{name}.json" for name in ("agent", "agent-kms", "operator", "bucket", "trust")
 )
+AGENT_PRUNE = "deploy/iam/agent-prune.json"
 PERMISSIONS = "docs/reference/aws.md"
 PATTERNS = ("deploy/iam/*.json", STACK, "deploy/terraform/*.tf", PERMISSIONS, "agent/**/src/**/*.rs")
 

@@ -7,7 +7,8 @@ from typing import Callable, NamedTuple
 
 from calls import as_called
 from created import as_created
-from documents import AGENT, BUCKET, MAIN, OPERATOR, OUTPUTS, PERMISSIONS, STACK, VARIABLES, said
+from deletion import recoverable
+from documents import AGENT, AGENT_PRUNE, BUCKET, MAIN, OPERATOR, OUTPUTS, PERMISSIONS, STACK, VARIABLES, said
 from lint import linted
 from policies import as_in_stack, sound
 from terraform import as_in_terraform
@@ -57,6 +58,20 @@ MUTANTS = [
     Mutant(as_called, AGENT, '"s3:GetObject", ', '"s3:GetObject", "s3:DeleteObject", ', "never called"),
     Mutant(as_called, AGENT, "${Prefix}/*", "*", "clusters/other"),
     Mutant(as_called, OPERATOR, "/*/inc/*/snap/*", "/*", "votes/0.json"),
+    Mutant(as_called, AGENT_PRUNE, "/*/inc/*/snap/*", "/*", "lock.json"),
+    Mutant(as_called, AGENT_PRUNE, "/inc/*/snap/*", "/inc/*", "plan/"),
+    Mutant(as_in_stack, AGENT_PRUNE, "/data/*", "/data/*.db", "AgentPrunePolicy"),
+    Mutant(recoverable, AGENT_PRUNE, "/data/*", "/data/*.db", "delete statement"),
+    Mutant(recoverable, AGENT_PRUNE, '"s3:DeleteObject"', '"s3:DeleteObjectVersion"', "destroy versions"),
+    Mutant(recoverable, AGENT, "s3:GetLifecycle", "s3:PutLifecycle", "destroy versions"),
+    Mutant(recoverable, STACK, "Action: s3:DeleteObject", "Action: s3:deleteobject*", "destroy versions"),
+    Mutant(recoverable, STACK, "Status: Enabled\n      Ownership", "Status: Suspended\n      Ownership", "unversioned"),
+    Mutant(recoverable, STACK, "${Prefix}/snapshot.db", "${Prefix}/snapshot", "snapshot-0a1b.db"),
+    Mutant(recoverable, STACK, "${Prefix}/snapshot.db", "${Prefix}/", "cluster.json"),
+    Mutant(recoverable, STACK, "${Prefix}/snapshot.db", "snapshot.db", "of snapshot.db"),
+    Mutant(recoverable, STACK, "NoncurrentDays: 1\n", "NoncurrentDays: 2\n", "of snapshot.db"),
+    Mutant(recoverable, STACK, "ExpiredObjectDeleteMarker: true", "ExpirationInDays: 90", "current objects"),
+    Mutant(as_created, STACK, "${Prefix}/snapshot.db", "${Prefix}/snapshot.", "scope"),
     Mutant(as_created, STACK, "Status: Enabled\n      Ownership", "Status: Suspended\n      Ownership", "versioning"),
     Mutant(as_created, STACK, "BlockPublicPolicy: true", "BlockPublicPolicy: false", "public access"),
     Mutant(as_created, STACK, "BucketOwnerEnforced", "ObjectWriter", "ownership"),
@@ -97,6 +112,10 @@ MUTANTS = [
     Mutant(as_in_terraform, MAIN, "Prefix    = var.prefix", 'Prefix    = "x"', "AgentPolicy"),
     Mutant(as_in_terraform, MAIN, "never planned or applied", "planned", "never applied"),
     Mutant(as_in_terraform, MAIN, "  lifecycle {", "  lifecycle = {{", "can't parse"),
+    Mutant(as_in_terraform, MAIN, "${var.prefix}/snapshot.db", "${var.prefix}/snapshot", "Rules.2.Prefix"),
+    Mutant(as_in_terraform, MAIN, "noncurrent_days = 1", "noncurrent_days = 7", "Rules.2.Noncurrent"),
+    Mutant(as_in_terraform, MAIN, "expired_object_delete_marker = true", "days = 90", "expiration.0.days"),
+    Mutant(as_in_terraform, MAIN, "iam/agent-prune.json", "iam/operator.json", "AgentPrunePolicy"),
     Mutant(as_in_terraform, VARIABLES, "default     = 7", "default     = 70", "noncurrent_days"),
     Mutant(as_in_terraform, OUTPUTS, 'output "lock_table"', 'output "table"', "lock_table"),
     Mutant(as_in_terraform, STACK, "    UpdateReplacePolicy: Retain\n", "", "UpdateReplacePolicy"),

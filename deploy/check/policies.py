@@ -7,15 +7,16 @@ which `terraform` checks.
 import re
 
 from documents import (
-    AGENT, AGENT_KMS, BUCKET, OPERATOR, PERMISSIONS, PLAIN, STACK, TRUST, WITH_KEY,
+    AGENT, AGENT_KMS, AGENT_PRUNE, BUCKET, OPERATOR, PERMISSIONS, PLAIN, STACK, TRUST, WITH_KEY,
     as_list, parsed, placeholders, policy, resources,
 )
 
-ALL = (AGENT, AGENT_KMS, OPERATOR, BUCKET, TRUST)
+ALL = (AGENT, AGENT_KMS, AGENT_PRUNE, OPERATOR, BUCKET, TRUST)
 # Where the stack has each of them.
 IN_STACK = {
     AGENT: ("AgentPolicy", "PolicyDocument"),
     AGENT_KMS: ("AgentKeyPolicy", "PolicyDocument"),
+    AGENT_PRUNE: ("AgentPrunePolicy", "PolicyDocument"),
     OPERATOR: ("OperatorPolicy", "PolicyDocument"),
     BUCKET: ("BucketPolicy", "PolicyDocument"),
     TRUST: ("NodeRole", "AssumeRolePolicyDocument"),
@@ -73,7 +74,7 @@ def listing(texts):
 def told(texts):
     """docs/reference/aws.md names all actions that are granted."""
     problems = []
-    for path in (AGENT, AGENT_KMS, OPERATOR):
+    for path in (AGENT, AGENT_KMS, AGENT_PRUNE, OPERATOR):
         for statement in parsed(texts, path)["Statement"]:
             for action in as_list(statement["Action"]):
                 if not re.search(rf"\b{action.split(':')[1]}\b", texts[PERMISSIONS]):

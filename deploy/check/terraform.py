@@ -52,6 +52,12 @@ COUNTERPARTS = {
         f"{STACK_RULES}.1.NoncurrentVersionExpiration.NoncurrentDays"
     ),
     f"{RULES}.1.expiration.0.expired_object_delete_marker": f"{STACK_RULES}.1.ExpiredObjectDeleteMarker",
+    f"{RULES}.2.id": f"{STACK_RULES}.2.Id",
+    f"{RULES}.2.status": f"{STACK_RULES}.2.Status",
+    f"{RULES}.2.filter.0.prefix": f"{STACK_RULES}.2.Prefix",
+    f"{RULES}.2.noncurrent_version_expiration.0.noncurrent_days": (
+        f"{STACK_RULES}.2.NoncurrentVersionExpiration.NoncurrentDays"
+    ),
     f"{S3}_policy.requorum.bucket": "BucketPolicy.Bucket",
     f"{S3}_policy.requorum.policy": "BucketPolicy.PolicyDocument",
     f"{TABLE}.name": "Table.TableName",
@@ -73,6 +79,9 @@ COUNTERPARTS = {
     f"{IAM}_policy.node_key.description": "AgentKeyPolicy.Description",
     f"{IAM}_policy.node_key.policy": "AgentKeyPolicy.PolicyDocument",
     f"{IAM}_role_policy_attachment.node_key.role": "AgentKeyPolicy.Roles.0",
+    f"{IAM}_policy.node_prune.description": "AgentPrunePolicy.Description",
+    f"{IAM}_policy.node_prune.policy": "AgentPrunePolicy.PolicyDocument",
+    f"{IAM}_role_policy_attachment.node_prune.role": "AgentPrunePolicy.Roles.0",
     f"{IAM}_instance_profile.node.role": "NodeProfile.Roles.0",
     f"{IAM}_policy.operator.description": "OperatorPolicy.Description",
     f"{IAM}_policy.operator.policy": "OperatorPolicy.PolicyDocument",
@@ -85,6 +94,9 @@ ONLY_TERRAFORM = {
     f"{IAM}_instance_profile.node.name_prefix": "requorum-node-",
     f"{IAM}_policy.node.name_prefix": "requorum-agent-",
     f"{IAM}_role_policy_attachment.node.policy_arn": "${aws_iam_policy.node.arn}",
+    f"{IAM}_policy.node_prune.name_prefix": "requorum-agent-prune-",
+    f"{IAM}_policy.node_prune.depends_on.0": "${aws_s3_bucket_versioning.requorum}",
+    f"{IAM}_role_policy_attachment.node_prune.policy_arn": "${aws_iam_policy.node_prune.arn}",
     f"{IAM}_policy.operator.name_prefix": "requorum-operator-",
     f"{S3}_lifecycle_configuration.requorum.depends_on.0": "${aws_s3_bucket_versioning.requorum}",
 } | {
@@ -207,11 +219,11 @@ def document(texts, value, names):
 
 
 def evaluated(value, known):
-    """A value without expressions; of those there are references and choices by whether a variable is empty. What is
-    neither stays as it stands, and so equals nothing."""
+    """A value without expressions; of those there are references, variables in strings, and choices by whether a
+    variable is empty. Any other stays as it stands, and so equals nothing."""
     found = re.fullmatch(r"\$\{(.*)\}", value) if isinstance(value, str) else None
     if not found:
-        return value
+        return re.sub(r"\$\{(var\.\w+)\}", lambda name: str(known[name[1]]), value) if isinstance(value, str) else value
     choice = re.fullmatch(r'(var\.\w+) == "" \? (\S+) : (\S+)', found[1])
     if choice:
         return term(choice[2] if known[choice[1]] == "" else choice[3], known, value)

@@ -24,7 +24,7 @@ Parameters:
     AllowedPattern: "(arn:aws[a-z-]*:kms:[a-z0-9-]+:[0-9]{12}:key/[A-Za-z0-9-]+)?"
   NoncurrentDays:
     Type: Number
-    Description: Days for which what was replaced or deleted can still be brought back
+    Description: Days for which what was replaced or deleted can still be brought back; snapshot.db always has one day
     Default: 7
     MinValue: 1
 
@@ -69,6 +69,12 @@ Resources:
             NoncurrentVersionExpiration:
               NoncurrentDays: !Ref NoncurrentDays
             ExpiredObjectDeleteMarker: true
+          # each version is a whole database; where two rules apply, S3 takes the earlier expiry
+          - Id: replaced-snapshot-db
+            Status: Enabled
+            Prefix: !Sub ${Prefix}/snapshot.db
+            NoncurrentVersionExpiration:
+              NoncurrentDays: 1
 
   BucketPolicy:
     Type: AWS::S3::BucketPolicy
@@ -180,6 +186,22 @@ Resources:
               StringEquals:
                 kms:ViaService: !Sub s3.${AWS::Region}.amazonaws.com
 
+  # Only for a versioned bucket, where deleting destroys no more than overwriting does.
+  AgentPrunePolicy:
+    Type: AWS::IAM::ManagedPolicy
+    Properties:
+      Description: What a node of Requorum may do to prune snapshots in a versioned bucket
+      Roles: [!Ref NodeRole]
+      PolicyDocument: # deploy/iam/agent-prune.json
+        Version: "2012-10-17"
+        Statement:
+          - Sid: PruneSnapshotsAutomatically
+            Effect: Allow
+            Action: s3:DeleteObject
+            Resource:
+              - !Sub arn:${AWS::Partition}:s3:::${Bucket}/${Prefix}/requorum/*/inc/*/snap/*
+              - !Sub arn:${AWS::Partition}:s3:::${Bucket}/${Prefix}/requorum/*/inc/*/data/*
+
   NodeProfile:
     Type: AWS::IAM::InstanceProfile
     Properties:
@@ -221,6 +243,9 @@ Outputs:
     Condition: HasKey
     Description: To attach beside the node policy, if there is a KMS key
     Value: !Ref AgentKeyPolicy
+  NodePrunePolicyArn:
+    Description: To attach beside the node policy, if the agents are to prune snapshots
+    Value: !Ref AgentPrunePolicy
   OperatorPolicyArn:
     Description: To attach to the role of whoever runs `requorum snapshot prune`
     Value: !Ref OperatorPolicy

@@ -111,6 +111,20 @@ resource "aws_s3_bucket_lifecycle_configuration" "requorum" {
     }
   }
 
+  # each version is a whole database; where two rules apply, S3 takes the earlier expiry
+  rule {
+    id     = "replaced-snapshot-db"
+    status = "Enabled"
+
+    filter {
+      prefix = "${var.prefix}/snapshot.db"
+    }
+
+    noncurrent_version_expiration {
+      noncurrent_days = 1
+    }
+  }
+
   depends_on = [aws_s3_bucket_versioning.requorum]
 }
 
@@ -174,6 +188,20 @@ resource "aws_iam_role_policy_attachment" "node_key" {
   count      = var.kms_key_arn == "" ? 0 : 1
   role       = aws_iam_role.node.name
   policy_arn = aws_iam_policy.node_key[0].arn
+}
+
+# Only for a versioned bucket, where deleting destroys no more than overwriting does.
+resource "aws_iam_policy" "node_prune" {
+  name_prefix = "requorum-agent-prune-"
+  description = "What a node of Requorum may do to prune snapshots in a versioned bucket"
+  policy      = replace(templatefile("${path.module}/../iam/agent-prune.json", local.names), "arn:aws:", local.arn)
+
+  depends_on = [aws_s3_bucket_versioning.requorum]
+}
+
+resource "aws_iam_role_policy_attachment" "node_prune" {
+  role       = aws_iam_role.node.name
+  policy_arn = aws_iam_policy.node_prune.arn
 }
 
 resource "aws_iam_instance_profile" "node" {

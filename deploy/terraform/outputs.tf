@@ -25,6 +25,11 @@ output "node_key_policy_arn" {
   value       = one(aws_iam_policy.node_key[*].arn)
 }
 
+output "node_prune_policy_arn" {
+  description = "To attach beside the node policy, if the agents are to prune snapshots"
+  value       = aws_iam_policy.node_prune.arn
+}
+
 output "operator_policy_arn" {
   description = "To attach to the role of whoever runs `requorum snapshot prune`"
   value       = aws_iam_policy.operator.arn

@@ -28,7 +28,7 @@ variable "kms_key_arn" {
 }
 
 variable "noncurrent_days" {
-  description = "Days for which what was replaced or deleted can still be brought back"
+  description = "Days for which what was replaced or deleted can still be brought back; snapshot.db always has one day"
   type        = number
   default     = 7
 
