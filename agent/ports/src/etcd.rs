@@ -24,13 +24,22 @@ pub enum MemberEndpoint {
     Socket(PathBuf),
 }
 
+/// How many keys exist at a revision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCounts {
+    /// All of them.
+    pub live: u64,
+    /// Those with a lease.
+    pub leased: u64,
+}
+
 /// What is known of a snapshot once all of it was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamFacts {
     /// Revision of the key space, read from the stream.
     pub revision: u64,
-    /// How many keys have a lease at that revision; `None` if they could not be counted.
-    pub leased_keys: Option<u64>,
+    /// The keys at that revision; `None` if they could not be counted.
+    pub keys: Option<KeyCounts>,
     /// `raftAppliedIndex` before the stream began. The snapshot holds at least this entry.
     pub applied: u64,
     /// Raft term at that time.
@@ -89,7 +98,7 @@ pub trait Etcd: Send + Sync {
         endpoint: &MemberEndpoint,
         revision: u64,
     ) -> Result<(u64, u64, u32), EtcdError>;
-    /// The number of keys that exist at a revision.
+    /// The number of keys that exist at a revision. Writes through the member wait while it counts.
     async fn live_keys(&self, endpoint: &MemberEndpoint, revision: u64) -> Result<u64, EtcdError>;
     /// The member list, read right after a linearizable read.
     async fn members(&self, endpoint: &MemberEndpoint) -> Result<Vec<ListedMember>, EtcdError>;

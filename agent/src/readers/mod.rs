@@ -54,7 +54,7 @@ pub fn snapshot(data: &[u8]) -> bool {
             pages.take(piece);
             trailed.take(piece);
         });
-        (pages.revision(), pages.leased_keys(), trailed.moved(), trailed.finish())
+        (pages.revision(), pages.key_counts(), trailed.moved(), trailed.finish())
     };
     let whole = read(data.len());
     for cut in [31, 512, 700, 4096] {

@@ -122,7 +122,7 @@ async fn a_member_answers_and_gives_a_snapshot_without_a_quorum() {
 
 /// From an empty and an inline bucket to a tree with overflow pages, tombstones and reused free pages.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_counts_the_same_leased_keys_as_etcd() {
+async fn a_snapshot_counts_the_same_keys_as_etcd() {
     let cluster = Cluster::start(1, &[]);
     let (endpoint, file) = (cluster.members[0].endpoint(), cluster.root.path().join("snapshot.db"));
     let mut client = Client::connect([&cluster.members[0].client], None).await.expect("a client");
@@ -135,6 +135,9 @@ async fn a_snapshot_counts_the_same_leased_keys_as_etcd() {
             let options =
                 (round == 2 || random.bool()).then(|| PutOptions::new().with_lease(lease));
             client.put(key, vec![7; size], options).await.expect("a put");
+            if round > 2 && random.u8(..5) == 0 {
+                client.delete(format!("key/{}", random.u32(..200)), None).await.expect("a delete");
+            }
         }
         if round % 3 == 0 {
             client.lease_revoke(lease).await.expect("it is revoked");
@@ -145,7 +148,8 @@ async fn a_snapshot_counts_the_same_leased_keys_as_etcd() {
         let all = client.get("", Some(GetOptions::new().with_all_keys())).await.expect("all keys");
         let leased = all.kvs().iter().filter(|key| key.lease() != 0).count() as u64;
         let streamed = save_snapshot(&endpoint, &file).await.expect("a snapshot");
-        assert_eq!(streamed.leased_keys, Some(leased), "round {round}");
+        let counted = streamed.keys.map(|keys| (keys.live, keys.leased));
+        assert_eq!(counted, Some((all.kvs().len() as u64, leased)), "round {round}");
         most = most.max(leased);
     }
     assert!(most > 50, "only {most} keys were leased");

@@ -106,7 +106,7 @@ impl Etcd for Host {
         pause(100).await;
         let streamed = StreamFacts {
             revision,
-            leased_keys: Some(0),
+            keys: None,
             applied: status.applied,
             term: status.term,
             min_etcd: None,

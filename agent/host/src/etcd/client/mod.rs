@@ -16,7 +16,7 @@ pub(crate) mod user;
 pub(crate) mod errors;
 pub(crate) mod connection;
 pub mod pages;
-mod leased_keys;
+mod key_counter;
 mod live_keys;
 mod stored_users;
 

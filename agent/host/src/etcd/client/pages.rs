@@ -9,11 +9,12 @@
 //! committed, and tombstones are longer than other keys. Layout: bbolt `internal/common`, page.go, meta.go,
 //! inode.go.
 
-use super::leased_keys::LeasedKeys;
+use super::key_counter::KeyCounter;
 use crate::etcd::bolt::{
     BRANCH, BUCKET, ELEMENT, HEADER, IS_BUCKET, LEAF, MAGIC, META, PAGE_SIZES, children, elements,
     long, number, short,
 };
+use agent_ports::etcd::KeyCounts;
 use std::{collections::BTreeMap, mem};
 
 /// Offset of the page size in the first meta page.
@@ -70,7 +71,7 @@ pub struct Pages {
     /// The root page, once it was received.
     root: Vec<u8>,
     summaries: Vec<PageSummary>,
-    leased: LeasedKeys,
+    counter: KeyCounter,
     /// By the offset of the next missing byte, and the page that needs it. Most entries wait for a distant
     /// byte, and must cost nothing until it is received.
     waiting: BTreeMap<(usize, u64), MissingBytes>,
@@ -124,7 +125,7 @@ impl Pages {
         if id < 2 {
             return self.read_meta(page);
         }
-        self.leased.take(id, page);
+        self.counter.take(id, page);
         self.summaries.resize(id as usize + 1, PageSummary::Nothing);
         if long(page, 0) != id {
             return; // an overflow page, or never used
@@ -201,9 +202,9 @@ impl Pages {
         }
     }
 
-    /// How many keys have a lease, after the whole file was received; `None`: they can't be counted.
-    pub fn leased_keys(&self) -> Option<u64> {
-        self.leased.count(self.page_of_bucket().ok()?)
+    /// How many keys there are, after the whole file was received; `None`: they can't be counted.
+    pub fn key_counts(&self) -> Option<KeyCounts> {
+        self.counter.count(self.page_of_bucket().ok()?)
     }
 
     /// The highest revision, after the whole file was received; 0: bucket `key` is empty.
@@ -285,7 +286,7 @@ mod tests {
             let read = |cut: usize| {
                 let mut pages = Pages::default();
                 file.chunks(cut).for_each(|chunk| pages.take(chunk));
-                (pages.revision(), pages.leased_keys())
+                (pages.revision(), pages.key_counts())
             };
             let whole = read(file.len());
             for cut in [1, 79, 512, 700, 4_096] {

@@ -55,7 +55,7 @@ impl Stream {
         let revision = self.pages.revision().map_err(bad)?;
         self.streamed = Some(StreamFacts {
             revision,
-            leased_keys: self.pages.leased_keys(),
+            keys: self.pages.key_counts(),
             applied: self.applied,
             term: self.term,
             min_etcd: self.min_etcd,

@@ -14,7 +14,7 @@ use crate::driver::{
 };
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
-    etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream, StreamFacts},
+    etcd::{Etcd, EtcdError, KeyCounts, MemberEndpoint, SnapshotStream, StreamFacts},
 };
 use async_trait::async_trait;
 pub(super) use bucket::Fault;
@@ -130,7 +130,7 @@ impl FakePorts {
         self.state().live_keys = live_keys;
     }
 
-    /// Sets how many of the keys have a lease.
+    /// Sets how many of the keys have a lease. Without that, they can't be counted from the stream.
     pub(super) fn set_leased_keys(&self, leased_keys: u64) {
         self.state().leased_keys = Some(leased_keys);
     }
@@ -156,7 +156,7 @@ impl FakePorts {
 struct Stream {
     bytes: Vec<u8>,
     taken: usize,
-    leased_keys: Option<u64>,
+    keys: Option<KeyCounts>,
     revision: u64,
     database: u64,
 }
@@ -180,7 +180,7 @@ impl SnapshotStream for Stream {
     fn stream_facts(&self) -> Option<StreamFacts> {
         let streamed = StreamFacts {
             revision: self.revision,
-            leased_keys: self.leased_keys,
+            keys: self.keys,
             applied: self.revision,
             term: 1,
             min_etcd: None,
@@ -217,7 +217,7 @@ impl Etcd for FakePorts {
         Ok(Box::new(Stream {
             bytes: state.pages.clone(),
             taken: 0,
-            leased_keys: state.leased_keys,
+            keys: state.leased_keys.map(|leased| KeyCounts { live: state.live_keys, leased }),
             revision: state.revision,
             database,
         }))
@@ -232,7 +232,9 @@ impl Etcd for FakePorts {
     }
 
     async fn live_keys(&self, _: &MemberEndpoint, _: u64) -> Result<u64, EtcdError> {
-        Ok(self.state().live_keys)
+        let state = self.state();
+        assert_eq!(state.leased_keys, None, "keys that the stream has counted are not counted again");
+        Ok(state.live_keys)
     }
 
     async fn members(&self, _: &MemberEndpoint) -> Result<Vec<ListedMember>, EtcdError> {

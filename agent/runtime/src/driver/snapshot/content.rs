@@ -60,13 +60,16 @@ impl SnapshotStore {
     pub(super) async fn read_content(
         &self,
         endpoint: &MemberEndpoint,
-        StreamFacts { revision, leased_keys, .. }: StreamFacts,
+        StreamFacts { revision, keys, .. }: StreamFacts,
         save: &SaveRequest,
         database: u64,
         corrupt: bool,
     ) -> SnapshotFacts {
         let mine = async {
-            let live_keys = self.ports.etcd.live_keys(endpoint, revision).await.ok();
+            let live_keys = match keys {
+                Some(keys) => Some(keys.live),
+                None => self.ports.etcd.live_keys(endpoint, revision).await.ok(),
+            };
             if !save.hashes(database) {
                 return (live_keys, None);
             }
@@ -75,7 +78,7 @@ impl SnapshotStore {
         let peers = save.peers.as_deref().unwrap_or_default();
         let others = timeout(PEERS_TIMEOUT, self.contents_of(peers, revision));
         let ((live_keys, mine), peers) = tokio::join!(mine, others);
-        let unleased_keys = live_keys.and_then(|live| live.checked_sub(leased_keys?));
+        let unleased_keys = keys.and_then(|keys| keys.live.checked_sub(keys.leased));
         let peers = peers.unwrap_or_default();
         SnapshotFacts { live_keys, unleased_keys, source_unleased_keys: None, mine, corrupt, peers }
     }
