@@ -271,10 +271,10 @@ pub struct SaveRequest {
 
 impl SaveRequest {
     /// Whether the snapshot becomes an increment of this chain. `database` is the present size of etcd's
-    /// database. A snapshot for the old URI is always a full one, because other tools read it.
+    /// database.
     pub fn extends(&self, chain: &ExtendedChain<'_>, database: u64) -> bool {
         let same = self.chain.as_deref() == Some(chain.name) && self.inc == chain.inc;
-        same && !self.export && pack::can_extend(chain, database)
+        same && pack::can_extend(chain, database)
     }
 
     /// Whether the member is asked for HashKV. Writes through it wait for that, so a regular save of a large database
@@ -284,7 +284,7 @@ impl SaveRequest {
     }
 
     /// Whether the saved snapshot is copied to `snapshot.db` at the old URI. A doubtful one would replace a
-    /// better one. `whole`: it is a full snapshot.
+    /// better one. `whole`: the whole file is at hand.
     pub const fn exports(&self, doubt: Option<Doubt>, whole: bool) -> bool {
         self.export && doubt.is_none() && whole
     }
@@ -488,7 +488,7 @@ mod tests {
         assert!(!save.extends(&ExtendedChain { inc: 2, ..chain }, 1000));
         assert!(!SaveRequest::whole(SnapshotTrigger::Timer, 1).extends(&chain, 1000));
         let exported = SaveRequest { export: true, ..save.clone() };
-        assert!(!exported.extends(&chain, 1000));
+        assert!(exported.extends(&chain, 1000));
         assert!(exported.exports(None, true) && !save.exports(None, true));
         assert!(!exported.exports(None, false) && !exported.exports(Some(Doubt::Empty), true));
     }

@@ -85,6 +85,13 @@ pub enum Outcome {
         /// The oldest etcd that can open the snapshot, if the file names one.
         min_etcd: Option<EtcdVersion>,
     },
+    /// Of `Verify`, instead of `Failed`, if one object of the snapshot is missing or damaged.
+    Damaged {
+        /// Its key, below the cluster's prefix.
+        object: String,
+        /// What is wrong with it.
+        failure: Failure,
+    },
     /// Of `Prepare`; and of `Restore`, instead of `Ok`, if the result could be compared with the snapshot.
     Prepared {
         /// The digest of the restored member's key space.
@@ -107,6 +114,15 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// Why the effect failed, if it did.
+    pub const fn failure(&self) -> Option<&Failure> {
+        if let Self::Failed(failure) | Self::Damaged { failure, .. } = self {
+            Some(failure)
+        } else {
+            None
+        }
+    }
+
     /// Of `ExchangeVotes`, if all votes could be read.
     pub const fn votes(read: Vec<Arc<Vote>>) -> Self {
         Self::Votes { read, unreadable: Vec::new(), failed: Vec::new(), ages: Vec::new() }

@@ -7,7 +7,7 @@
 //!
 //! Comparing blocks at the same position is enough, because a page of bbolt never moves: its number is its
 //! place in the file. Each pack names the snapshot before it, so the newest one leads to all others. A pack
-//! without one before holds the whole file; this form is used if a full snapshot is encrypted.
+//! without one before holds the whole file; a chain begins with one, and it is the form of an encrypted full snapshot.
 //!
 //! The agent compresses and encrypts the blocks (`agent/runtime/src/driver/snapshot/codec.rs`).
 
@@ -228,11 +228,11 @@ impl Pack {
 /// The size of a chain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Chain {
-    /// The bytes of its full file.
+    /// The bytes of its full file, before compression.
     pub base: u64,
-    /// The number of packs.
+    /// The number of packs, with the base if it is one.
     pub packs: usize,
-    /// The bytes of the stored packs, with their indexes.
+    /// The bytes of the stored packs after the base, with their indexes.
     pub bytes: u64,
 }
 

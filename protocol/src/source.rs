@@ -5,7 +5,7 @@
 //! snapshot to choose from.
 
 use crate::{
-    cluster::MemberId,
+    cluster::{Digest, MemberId},
     limits::{BUMP_MIN, FALLBACKS_MAX, MANIFESTS_READ, MANIFESTS_SOUND, REVISION_END},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
@@ -31,20 +31,27 @@ pub enum SourceChoice {
 pub struct CatalogueProgress {
     read: usize,
     sound: usize,
+    /// The digest of the key of a chain's base, while all sound snapshots so far need it.
+    only_base: Option<Digest>,
 }
 
 impl CatalogueProgress {
     /// Counts one more manifest; `None` if it can't be read.
     pub fn count(&mut self, found: Option<&Manifest>) {
         self.read += 1;
-        self.sound +=
-            usize::from(found.is_some_and(|found| snapshot_checks::is_trusted(found, &[])));
+        let Some(found) = found.filter(|found| snapshot_checks::is_trusted(found, &[])) else {
+            return;
+        };
+        let base = Digest::of(found.needs.first().unwrap_or(&found.data).as_bytes());
+        let begins = self.sound == 0 && !found.needs.is_empty();
+        self.only_base = Some(base).filter(|base| begins || self.only_base == Some(*base));
+        self.sound += 1;
     }
 
     /// Whether older manifests must be read too, for a restore or to compare the next snapshot: too few were
-    /// read, or too few that are not doubtful.
+    /// read, too few that are not doubtful, or one damaged object would make them all useless.
     pub const fn needs_more(&self) -> bool {
-        self.read < MANIFESTS_READ || self.sound < MANIFESTS_SOUND
+        self.read < MANIFESTS_READ || self.sound < MANIFESTS_SOUND || self.only_base.is_some()
     }
 }
 
@@ -54,7 +61,7 @@ impl CatalogueProgress {
 pub fn snapshot_instead_of_salvage<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
-    bad: &[crate::cluster::Digest],
+    bad: &[Digest],
     log: &LogSummary,
 ) -> Option<&'a Manifest> {
     let holds = |manifest: &&Manifest| {
@@ -76,11 +83,7 @@ pub fn newest<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a
 }
 
 /// Chooses among the snapshots of the [`lineage`], except those in `bad`, which can't be read.
-pub fn choose(
-    ctrl: &ClusterRecord,
-    catalogue: &[Manifest],
-    bad: &[crate::cluster::Digest],
-) -> SourceChoice {
+pub fn choose(ctrl: &ClusterRecord, catalogue: &[Manifest], bad: &[Digest]) -> SourceChoice {
     let usable = of_lineage(ctrl, catalogue, bad);
     if let Some(named) = ctrl.named_source() {
         // if an operator names a snapshot, no other one is restored
@@ -120,7 +123,7 @@ pub fn next_older<'a>(
     ctrl: &ClusterRecord,
     old: &RestoreSource,
     catalogue: &'a [Manifest],
-    bad: &[crate::cluster::Digest],
+    bad: &[Digest],
 ) -> Option<(&'a Manifest, Vec<String>)> {
     let mut usable = of_lineage(ctrl, catalogue, bad);
     let was_newest = was_newest(ctrl);
@@ -144,7 +147,7 @@ pub(crate) fn was_newest(ctrl: &ClusterRecord) -> bool {
 fn of_lineage<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
-    bad: &[crate::cluster::Digest],
+    bad: &[Digest],
 ) -> Vec<&'a Manifest> {
     let inc = lineage(ctrl);
     let mut usable = newest_first(ctrl, inc, catalogue, bad);
@@ -166,7 +169,7 @@ fn newest_first<'a>(
     ctrl: &ClusterRecord,
     inc: u64,
     catalogue: &'a [Manifest],
-    bad: &[crate::cluster::Digest],
+    bad: &[Digest],
 ) -> Vec<&'a Manifest> {
     let is_usable = |manifest: &&Manifest| {
         let ours = manifest.uid == ctrl.uid && manifest.inc == inc;
@@ -194,11 +197,7 @@ fn newest_first<'a>(
 
 /// Whether this is a survivor's whole log, and no other snapshot ends in a later term. If one does, the other
 /// members may have continued without the last entries of this log.
-fn is_latest_log(
-    manifest: &Manifest,
-    catalogue: &[Manifest],
-    bad: &[crate::cluster::Digest],
-) -> bool {
+fn is_latest_log(manifest: &Manifest, catalogue: &[Manifest], bad: &[Digest]) -> bool {
     let is_later = |other: &Manifest| {
         let same = (other.inc, other.cluster_id) == (manifest.inc, manifest.cluster_id);
         let sound = matches!(other.doubt, None | Some(Doubt::Uncommitted))
@@ -217,7 +216,7 @@ fn keys(manifests: &[&Manifest]) -> Vec<String> {
 
 /// Whether the source can be restored once more. If the incarnation began empty and accepted clients, the
 /// answer is no, because an empty restore would give up all writes. An operator decides about that.
-fn is_usable(source: &RestoreSource, bad: &[crate::cluster::Digest]) -> bool {
+fn is_usable(source: &RestoreSource, bad: &[Digest]) -> bool {
     source.object.as_ref().is_some_and(|pin| !bad.contains(&pin.sha256))
 }
 

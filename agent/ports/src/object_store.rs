@@ -163,10 +163,8 @@ pub trait ObjectStore: Send + Sync {
         key: &str,
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, StoreError>;
-    /// Like `upload`, but in one request if the data is below 16 MiB, or if the source announces its size. That is
-    /// cheaper. Above 16 MiB the request is not repeated, not every store can take it, and a failed one may leave an
-    /// object that must not be used.
-    async fn upload_in_one_request(
+    /// Like `upload`, but in one request up to 16 MiB. That is cheaper, and slower than several connections.
+    async fn upload_in_few_requests(
         &self,
         key: &str,
         chunks: &mut dyn ChunkSource,

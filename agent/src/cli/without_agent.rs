@@ -250,8 +250,8 @@ pub(super) async fn discover(executor: &Executor) -> Result<Option<String>, Prob
 
 /// The outcome of an effect, unless it failed. `what` names the effect in the message.
 pub(super) fn unless_failed(outcome: Outcome, what: &str) -> Result<Outcome, Problem> {
-    if let Outcome::Failed(failure) = outcome {
-        return Err(failed(failure, what));
+    if let Some(failure) = outcome.failure() {
+        return Err(failed(failure.clone(), what));
     }
     Ok(outcome)
 }

@@ -102,9 +102,12 @@ impl Coordinator {
             return;
         }
         self.commands.take_outcome(&effect, &outcome);
-        if let Outcome::Failed(failure) = outcome {
+        if let Outcome::Damaged { object, .. } = &outcome {
+            self.known.object_damaged(object);
+        }
+        if let Some(failure) = outcome.failure() {
             self.lanes.failed(lane, now, failure.kind, &self.policy.timers);
-            self.known.failed(now, &effect, failure);
+            self.known.failed(now, &effect, failure.clone());
         } else {
             self.lanes.succeeded(lane);
             let applied = outcome == Outcome::Written(WriteOutcome::Applied);

@@ -13,7 +13,6 @@ mod buffers;
 pub(crate) mod ranges;
 pub(crate) mod unfinished;
 pub(crate) mod multipart;
-mod one_request;
 mod listing;
 mod lifecycle;
 pub mod target;
@@ -29,8 +28,7 @@ use crate::{
     s3::{
         encryption::Encryption,
         etags::{EtagQuotes, is_same_etag},
-        one_request::UploadWay,
-        part_reuse::PartReuse,
+        part_reuse::{PartReuse, UploadWay},
         target::{OpenUploads, PART, TargetObject, UploadOutcome, WriteCondition},
     },
 };
@@ -139,12 +137,12 @@ impl ObjectStore for S3Store {
         self.store(key, chunks, UploadWay::InParts(None)).await.map(|(moved, _)| moved)
     }
 
-    async fn upload_in_one_request(
+    async fn upload_in_few_requests(
         &self,
         key: &str,
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, StoreError> {
-        self.store(key, chunks, UploadWay::OneRequest).await.map(|(moved, _)| moved)
+        self.store(key, chunks, UploadWay::FewRequests).await.map(|(moved, _)| moved)
     }
 
     async fn upload_reusing_parts(

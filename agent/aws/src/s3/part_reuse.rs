@@ -30,6 +30,16 @@ use std::{
 /// Smallest part that is copied (S3 takes ranges of objects above 5 MB).
 const COPY_MIN: usize = 5 << 20;
 
+/// How an object above the size of a part is sent.
+#[derive(Clone, Copy)]
+pub(crate) enum UploadWay<'a> {
+    /// With or without copies of equal parts.
+    InParts(Option<&'a Arc<PartReuse>>),
+    /// In one request up to the size of two parts, because S3 charges for each part. With its copy in the request, that
+    /// takes no more memory than the parts in flight.
+    FewRequests,
+}
+
 /// The parts of the previous object, and those of the new one.
 #[derive(Debug, Default)]
 pub(crate) struct PartReuse {

@@ -1,4 +1,4 @@
-//! Uploads from a source of any size: in one call if it is small or that is asked for, else in parts. The
+//! Uploads from a source of any size: in one call if it is small, else in parts. The
 //! object is stored whole or not at all. After a refusal, the object there may be this call's own, stored by a
 //! try whose answer was lost: then the upload succeeded.
 
@@ -8,9 +8,9 @@ use crate::{
         S3Store,
         buffers::PartBuffers,
         multipart::fill,
-        one_request::UploadWay,
+        part_reuse::UploadWay,
         read,
-        target::{UploadOutcome, WriteCondition},
+        target::{PART, UploadOutcome, WriteCondition},
     },
 };
 use agent_ports::{
@@ -29,17 +29,12 @@ impl S3Store {
         condition: WriteCondition<'_>,
     ) -> Result<(UploadOutcome, bool), StoreError> {
         let mut head = PartBuffers::default().take();
-        if fill(&mut head, way.held_bytes(), chunks).await? {
-            let target = self.target(key);
-            let reuse = match (way, chunks.announced_size(), target.checksum()) {
-                (UploadWay::OneRequest, Some(size), Some(_)) => {
-                    let etag = target.put_streamed(head, chunks, size, condition).await?;
-                    return Ok((UploadOutcome::Done { etag }, false));
-                }
-                (UploadWay::OneRequest, ..) => None,
-                (UploadWay::InParts(reuse), ..) => reuse,
-            };
-            return Ok((target.upload(head, chunks, reuse, condition).await?, true));
+        let (held, reuse) = match way {
+            UploadWay::InParts(reuse) => (PART, reuse),
+            UploadWay::FewRequests => (2 * PART, None),
+        };
+        if fill(&mut head, held, chunks).await? {
+            return Ok((self.target(key).upload(head, chunks, reuse, condition).await?, true));
         }
         Ok(match self.put(key, head, condition).await? {
             PutOutcome::Done { etag } => (UploadOutcome::Done { etag }, false),

@@ -40,7 +40,6 @@ async fn save_snapshot(endpoint: &MemberEndpoint, file: &Path) -> Result<StreamF
     while snapshot.next(&mut bytes).await? {}
     let whole = SizeAndDigest { size: bytes.len() as u64, sha256: Digest::of(&bytes) };
     assert_eq!(snapshot.size_and_digest(), whole);
-    assert_eq!(snapshot.announced_size(), Some(whole.size));
     std::fs::write(file, bytes).expect("a snapshot file");
     Ok(snapshot.stream_facts().expect("a complete snapshot"))
 }

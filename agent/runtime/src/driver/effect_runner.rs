@@ -26,12 +26,13 @@ impl EffectRunner {
 
     /// Performs one effect within the time limit of its lane.
     pub async fn perform(&self, effect: &Effect) -> Outcome {
-        // Callers compare with `Outcome::Ok`. Only a coordinator needs the digest and the refusal.
+        // Callers compare with `Outcome::Ok`. Only a coordinator needs the digest, the refusal and the object.
         match (effect, perform(&self.executor, &self.context, effect).await) {
             (Effect::Data(DataEffect::Restore(..)), Outcome::Prepared { .. }) => Outcome::Ok,
             (_, Outcome::LoginRefused { min_etcd, .. }) => {
                 min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd)
             }
+            (_, Outcome::Damaged { failure, .. }) => Outcome::Failed(failure),
             (_, outcome) => outcome,
         }
     }

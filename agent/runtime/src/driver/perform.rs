@@ -6,7 +6,7 @@
 use crate::driver::{
     executor::Executor,
     failures::{EffectResult, unavailable},
-    snapshot::failure::DataResult,
+    snapshot::failure::{DataFailure, DataResult},
 };
 use protocol::{
     cluster::{Instance, SeatId},
@@ -125,7 +125,13 @@ async fn move_data(
         DataEffect::ReadCatalogue { inc, pointers } => {
             Outcome::Catalogue(snapshots.manifests(uid, *inc, pointers).await?)
         }
-        DataEffect::Verify(source) => snapshots.verify(uid, source).await?,
+        DataEffect::Verify(source) => match snapshots.verify(uid, source).await {
+            Err(DataFailure::Damaged(object, failure)) => {
+                tracing::warn!(effect = "verify", object, "{}", failure.text);
+                Outcome::Damaged { object, failure }
+            }
+            verified => verified?,
+        },
     })
 }
 

@@ -265,7 +265,7 @@ impl Agent {
             };
             let is_refused = matches!(outcome, Outcome::Written(it) if it != WriteOutcome::Applied);
             if let Some(event) = event.filter(|_| {
-                !is_refused && !matches!(outcome, Outcome::Failed(_) | Outcome::Cancelled)
+                !is_refused && outcome.failure().is_none() && outcome != Outcome::Cancelled
             }) {
                 executor.reports.lock().record(event);
             }

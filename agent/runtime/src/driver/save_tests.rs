@@ -4,15 +4,15 @@
 use crate::driver::{
     failures::EffectResult,
     fakes::{FakePorts, Fault},
-    snapshot::SnapshotStore,
+    snapshot::{SnapshotStore, failure::DataFailure},
 };
+use agent_ports::object_store::ObjectStore as _;
 use protocol::{
     cluster::{ClusterId, SeatId},
     effect::SaveRequest,
     event::{FailureKind, Outcome},
-    limits::HASHED_ALWAYS,
+    limits::{CHAIN_MAX, HASHED_ALWAYS},
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    time::Span,
     wire::{Keys, encode_manifest},
 };
 use std::sync::Arc;
@@ -100,42 +100,121 @@ async fn no_pack_builds_on_deleted_data() {
     assert_eq!(fetched(&fakes, &next).await, fakes.file());
 }
 
-#[tokio::test]
-async fn a_store_that_refuses_one_large_request_gets_parts_for_a_day() {
-    let fakes = FakePorts::new(2100);
-    let snapshots = fakes.snapshots();
-    let begins_chain = async |name: &str| {
+/// Saves so many regular snapshots, each after a write.
+async fn save_many(fakes: &FakePorts, snapshots: &SnapshotStore, number: usize) -> Vec<Manifest> {
+    let mut all = Vec::new();
+    for _ in 0..number {
         fakes.write(3);
-        let base = saved(&snapshots, &SaveRequest { chain: Some(name.into()), ..chained() }).await;
-        assert_eq!(fetched(&fakes, &base).await, fakes.file(), "{name}");
-        fakes.one_requests()
-    };
-    assert_eq!(begins_chain("taken").await, 1);
-    fakes.fail_next(Fault::OneRequest);
-    assert_eq!(begins_chain("refused").await, 2);
-    fakes.pass(Span::seconds(23 * 3600));
-    assert_eq!(begins_chain("the same day").await, 2);
-    fakes.pass(Span::seconds(3600));
-    assert_eq!(begins_chain("the next day").await, 3);
-    fakes.write(3);
-    saved(&snapshots, &SaveRequest::whole(SnapshotTrigger::Suspicion, 1)).await;
-    assert_eq!(fakes.one_requests(), 3, "an urgent save is sent over several connections");
+        all.push(saved(snapshots, &chained()).await);
+    }
+    all
+}
+
+fn full_key(key: &str) -> String {
+    Keys::new("p", UID).under(key)
 }
 
 #[tokio::test]
-async fn an_outage_does_not_count_as_a_refusal_of_one_request() {
-    let fakes = FakePorts::new(2100);
+async fn an_export_extends_the_chain_and_keeps_no_second_copy() {
+    let fakes = FakePorts::new(40);
     let snapshots = fakes.snapshots();
-    fakes.fail_next(Fault::Outage);
-    let failure = save(&snapshots, &chained()).await.expect_err("parts fail too");
-    assert_eq!(failure.kind, FailureKind::Unavailable);
-    assert!(
-        failure.text.contains("in one request: the bucket does not answer"),
-        "{}",
-        failure.text
-    );
+    for (earlier, keeps_foreign_file) in [false, true, true, false].into_iter().enumerate() {
+        fakes.write(3);
+        let request = SaveRequest { export: true, keeps_foreign_file, ..chained() };
+        assert_eq!(saved(&snapshots, &request).await.needs.len(), earlier);
+        assert_eq!(fakes.object("p/snapshot.db"), fakes.file());
+        assert_eq!(
+            fakes.listed("p/snapshot"),
+            ["p/snapshot.db"],
+            "its own file is not copied aside"
+        );
+    }
+    let stored: usize = fakes.listed("/data/").iter().map(|key| fakes.object(key).len()).sum();
+    assert!(stored < fakes.file().len() / 10, "the base is compressed: {stored} bytes in all");
+}
+
+#[tokio::test]
+async fn a_doubtful_or_failed_save_leaves_the_export_as_it_is() {
+    let fakes = FakePorts::new(40);
+    let (snapshots, request) = (fakes.snapshots(), SaveRequest { export: true, ..chained() });
+    saved(&snapshots, &request).await;
+    let sound = fakes.file();
+    for fault in [Fault::Stall, Fault::Put, Fault::DataDeleted] {
+        fakes.write(3);
+        fakes.fail_next(fault);
+        save(&snapshots, &request).await.expect_err("the save fails");
+        assert_eq!(fakes.object("p/snapshot.db"), sound, "{fault:?}");
+    }
+    fakes.set_live_keys(3);
+    assert_eq!(saved(&snapshots, &request).await.doubt, Some(Doubt::Shrunk));
+    assert_eq!(fakes.object("p/snapshot.db"), sound);
+}
+
+#[tokio::test]
+async fn a_regular_export_keeps_a_foreign_file() {
+    let fakes = FakePorts::new(4);
+    fakes.put("p/snapshot.db".into(), b"foreign".to_vec());
+    let (snapshots, request) = (fakes.snapshots(), SaveRequest { export: true, ..chained() });
+    saved(&snapshots, &SaveRequest { keeps_foreign_file: true, ..request.clone() }).await;
+    assert_eq!(fakes.object("p/snapshot.db"), b"foreign");
+    fakes.write(1);
+    saved(&snapshots, &request).await;
+    assert_eq!(fakes.object("p/snapshot.db"), fakes.file());
+    assert_eq!(fakes.object(&fakes.listed("p/snapshot-")[0]), b"foreign");
+}
+
+#[tokio::test]
+async fn the_longest_chain_is_checked_with_few_requests_and_can_be_restored() {
+    let fakes = FakePorts::new(200);
+    let snapshots = fakes.snapshots();
     saved(&snapshots, &chained()).await;
-    assert_eq!(fakes.one_requests(), 2);
+    for earlier in 1..CHAIN_MAX {
+        drop((fakes.reads(), fakes.listings()));
+        let manifest = save_many(&fakes, &snapshots, 1).await.remove(0);
+        let requests = fakes.reads() + fakes.listings().len();
+        assert!(requests <= 12, "{requests} requests after {earlier} snapshots");
+        assert_eq!(manifest.needs.len(), earlier);
+        if earlier == CHAIN_MAX - 1 {
+            assert_eq!(fetched(&fakes, &manifest).await, fakes.file());
+        }
+    }
+    let next = save_many(&fakes, &snapshots, 1).await;
+    assert!(next[0].needs.is_empty(), "released agents read no more than {CHAIN_MAX} packs");
+}
+
+#[tokio::test]
+async fn a_save_notices_any_missing_object_of_a_long_chain() {
+    for position in [0, 7, 19] {
+        let fakes = FakePorts::new(200);
+        let snapshots = fakes.snapshots();
+        let gone = save_many(&fakes, &snapshots, 20).await.swap_remove(position).data;
+        fakes.delete(&full_key(&gone)).await.expect("it is deleted");
+        fakes.write(3);
+        let failure = save(&snapshots, &chained()).await.expect_err("the chain has a gap");
+        assert!(failure.text.starts_with(&gone), "{}", failure.text);
+    }
+}
+
+#[tokio::test]
+async fn a_restore_knows_a_snapshot_before_a_long_chain_and_which_object_is_damaged() {
+    let fakes = FakePorts::new(200);
+    let snapshots = fakes.snapshots();
+    (1..=40).for_each(|_| fakes.write(1));
+    (1..=40).for_each(|revision| drop(put(&fakes, revision, 100, None)));
+    let chain = save_many(&fakes, &snapshots, 70).await;
+    let read = fakes.snapshots().manifests(UID, 1, &[]).await.expect("the bucket answers");
+    assert_eq!((read.len(), read[70].revision), (71, 40));
+    let newest = protocol::source::from_manifest(&chain[69], 0);
+    for (position, is_deleted) in [(50, false), (30, true), (0, false)] {
+        let (key, sound) = (&chain[position].data, fakes.object(&full_key(&chain[position].data)));
+        fakes.put(full_key(key), [&[!sound[0]], &sound[1..]].concat());
+        if is_deleted {
+            fakes.delete(&full_key(key)).await.expect("it is deleted");
+        }
+        let verified = fakes.snapshots().verify(UID, &newest).await;
+        assert!(matches!(&verified, Err(DataFailure::Damaged(at, _)) if at == key), "{verified:?}");
+        fakes.put(full_key(key), sound);
+    }
 }
 
 #[tokio::test]
@@ -281,7 +360,7 @@ async fn at_most_32_manifests_are_read_if_none_is_doubtful() {
 async fn a_snapshot_is_kept_even_if_its_export_fails() {
     let fakes = FakePorts::new(4);
     let snapshots = fakes.snapshots();
-    fakes.fail_next(Fault::Copy);
+    fakes.fail_next(Fault::Export);
     let by_hand = SaveRequest { export: true, ..SaveRequest::whole(SnapshotTrigger::Hand, 1) };
     let failure =
         save(&snapshots, &by_hand).await.expect_err("a save by hand fails if the export does");
@@ -289,9 +368,9 @@ async fn a_snapshot_is_kept_even_if_its_export_fails() {
     assert_eq!(kept.len(), 1);
     assert!(failure.text.contains(kept[0].trim_start_matches("p/requorum/u/")), "{}", failure.text);
     assert!(fakes.listed("exported").is_empty());
-    // a regular save succeeds, and the next export copies the file
+    // a regular save succeeds, and the next export writes the file
     fakes.write(1);
-    fakes.fail_next(Fault::Copy);
+    fakes.fail_next(Fault::Export);
     let by_clock = SaveRequest { export: true, ..chained() };
     let manifest = saved(&snapshots, &by_clock).await;
     assert!(fakes.listed("snapshot.db").is_empty());

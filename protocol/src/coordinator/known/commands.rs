@@ -113,7 +113,7 @@ fn saved(outcome: &Outcome) -> Option<CommandReply> {
     if let Outcome::Saved(manifest) = outcome {
         return Some(CommandReply::Saved(manifest.clone().into()));
     }
-    let Outcome::Failed(failure) = outcome else { return None };
+    let failure = outcome.failure()?;
     let text = alloc::format!("the snapshot could not be saved: {}", failure.text);
     Some(CommandReply::Refused(Reason::new(ReasonCode::Unable, text)))
 }

@@ -84,6 +84,25 @@ impl VolatileState {
         self.snapshots.bad.iter().filter(|(of, _)| counts(*of)).map(|(_, sha256)| *sha256).collect()
     }
 
+    /// Passes over all snapshots that need a damaged object: testing a long chain one by one would take hours. One
+    /// failure is not enough for that, because its cause may have been the download.
+    pub(crate) fn object_damaged(&mut self, object: &str) {
+        let attempt = self.since.phase.map_or(0, |((_, attempt, _), _)| attempt);
+        let known = self.snapshots.catalogue.iter().chain(&self.snapshots.ended);
+        let affected: Vec<(u64, Digest)> = known
+            .flat_map(|catalogue| &catalogue.manifests)
+            .filter(|manifest| {
+                manifest.needs.iter().chain([&manifest.data]).any(|key| key == object)
+            })
+            .map(|manifest| (attempt, manifest.sha256))
+            .collect();
+        let bad = &mut self.snapshots.bad;
+        if affected.iter().any(|snapshot| bad.contains(snapshot)) {
+            bad.retain(|snapshot| !affected.contains(snapshot));
+            bad.extend(affected);
+        }
+    }
+
     /// Notes that the snapshot before a stop was saved or tried. It happens once in an attempt, because a
     /// member that goes on applying entries would always have newer ones.
     pub(crate) fn final_snapshot_tried(&mut self) {

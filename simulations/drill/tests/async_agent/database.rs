@@ -44,9 +44,9 @@ pub(crate) fn file_of(member: &MemberState, layout: Layout) -> Vec<u8> {
     let pages = META + layout.pages + spare + grown as u64;
     let mut file = Vec::new();
     for page in 0..pages {
-        let fill = mix(salt ^ page).to_le_bytes();
         let start = file.len();
-        file.extend(fill.iter().cycle().take(PAGE));
+        file.resize(start + PAGE, 0);
+        fastrand::Rng::with_seed(mix(salt ^ page)).fill(&mut file[start..]); // so that a large file stays large in a pack
         put(&mut file[start..], 0, page);
         put(&mut file[start..], 8, 0);
     }

@@ -27,13 +27,14 @@ pub(crate) enum SaveStep {
 impl SaveStep {
     /// Whether a store call is this step. `request` is its [name](super::transport) in the trace.
     fn is(self, request: &str) -> bool {
-        let (verb, folder, end) = match self {
-            Self::Base => ("PUT", "/data/", ".db"),
-            Self::Pack => ("PUT", "/data/", ".pack"),
-            Self::Complete => ("COMPLETE", "/data/", ".db"),
-            Self::Manifest => ("PUT", "/snap/", ".json"),
-        };
-        request.starts_with(verb) && request.contains(folder) && request.ends_with(end)
+        let is_data = request.contains("/data/");
+        let is_whole = request.ends_with(".db") || request.contains("-0000-");
+        match self {
+            Self::Base => request.starts_with("PUT") && is_data && is_whole,
+            Self::Pack => request.starts_with("PUT") && is_data && !is_whole,
+            Self::Complete => request.starts_with("COMPLETE") && is_data,
+            Self::Manifest => request.starts_with("PUT") && request.contains("/snap/"),
+        }
     }
 
     /// The step that uploads the data object `key`.

@@ -174,6 +174,7 @@ fn path_without_ids(uri: &str) -> String {
     let path = path.split('?').next().unwrap_or(path);
     let random = |word: &str| word.split(['-', '.']).any(|part| part.len() >= 12);
     let end = |word: &str| match word.rsplit_once('.') {
+        Some((name, end)) if name.get(8..14) == Some("-0000-") => format!("*-0000-*.{end}"), // a chain's base
         Some((_, end)) => format!("*.{end}"),
         None => "*".to_owned(),
     };

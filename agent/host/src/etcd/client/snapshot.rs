@@ -4,7 +4,7 @@
 use super::{
     errors::{SLOW, at, in_time},
     pages::Pages,
-    trailer::{TRAILER, TrailerCheck},
+    trailer::TrailerCheck,
 };
 use agent_ports::{
     chunk_source::{self, SizeAndDigest},
@@ -23,7 +23,6 @@ pub(crate) struct Stream {
     applied: u64,
     term: u64,
     database: u64,
-    announced: Option<u64>,
     min_etcd: Option<EtcdVersion>,
     streamed: Option<StreamFacts>,
 }
@@ -43,7 +42,6 @@ impl Stream {
             applied: status.raft_applied_index(),
             term: status.raft_term(),
             database: u64::try_from(status.db_size()).unwrap_or(0),
-            announced: None,
             min_etcd: None,
             streamed: None,
         }
@@ -73,9 +71,6 @@ impl chunk_source::ChunkSource for Stream {
         };
         // the database's storage version; etcd 3.5 sends none ([SRC] v3rpc/maintenance.go Snapshot)
         self.min_etcd = self.min_etcd.or_else(|| EtcdVersion::parse(chunk.version()));
-        // the remaining bytes are those of the database, without the trailer
-        let size = chunk.remaining_bytes().saturating_add((chunk.blob().len() + TRAILER) as u64);
-        self.announced.get_or_insert(size);
         self.trailer_check.take(chunk.blob());
         self.pages.take(chunk.blob());
         into.extend_from_slice(chunk.blob());
@@ -84,10 +79,6 @@ impl chunk_source::ChunkSource for Stream {
 
     fn size_and_digest(&self) -> SizeAndDigest {
         self.trailer_check.moved()
-    }
-
-    fn announced_size(&self) -> Option<u64> {
-        self.announced
     }
 }
 

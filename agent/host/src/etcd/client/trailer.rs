@@ -6,7 +6,7 @@ use protocol::cluster::Digest;
 use sha2::{Digest as _, Sha256};
 
 /// Length of the digest at the end ([SRC] v3rpc/maintenance.go Snapshot).
-pub(super) const TRAILER: usize = 32;
+const TRAILER: usize = 32;
 /// A database is whole pages of at least this many bytes ([SRC] etcdutl snapshot restore).
 const PAGE: u64 = 512;
 

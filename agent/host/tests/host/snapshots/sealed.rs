@@ -218,10 +218,11 @@ async fn a_plain_copy_is_exported_only_on_request() {
     );
     cluster.members[0].put("b", SECRET);
     let exported = saved(&mine, SaveRequest { export: true, ..extending() }).await;
-    assert!(regular.data.ends_with(".pack") && exported.data.ends_with(".db"));
+    let plain = bucket.listed("").into_iter().filter(|key| contains_secret(&bucket.object(key)));
+    assert_eq!(Vec::from_iter(plain), ["p/snapshot.db"], "there is no other plain copy");
     assert_eq!(Digest::of(&bucket.object("p/snapshot.db")), exported.sha256);
     cluster.members[0].put("c", SECRET);
     let end = saved(&mine, extending()).await;
-    assert_eq!(end.needs, [exported.data], "the chain continues, encrypted, on the plain file");
+    assert_eq!(end.needs, [regular.data, exported.data], "the chain continues");
     verified(&mine, &end).await.expect("it is not damaged");
 }

@@ -22,10 +22,6 @@ use std::{
 pub(crate) enum Fault {
     /// The bucket stops in the middle of an upload.
     Stall,
-    /// The bucket refuses an upload in one request.
-    OneRequest,
-    /// The bucket takes no file, in one request or in parts.
-    Outage,
     /// A file does not match its own digest.
     Damaged,
     /// Retention deletes all data right after an upload.
@@ -40,8 +36,8 @@ pub(crate) enum Fault {
     Tail,
     /// A small object can't be written.
     Put,
-    /// The copy to `snapshot.db` is refused.
-    Copy,
+    /// The write of `snapshot.db` is refused.
+    Export,
 }
 
 #[derive(Default)]
@@ -51,7 +47,6 @@ struct State {
     unreadable_keys: BTreeSet<String>,
     fault: Option<Fault>,
     reads: usize,
-    one_requests: usize,
     listings: Vec<usize>,
     /// When each object was last written, as a number that grows with each write.
     written: BTreeMap<String, u64>,
@@ -65,11 +60,6 @@ pub(crate) struct Bucket(Mutex<State>);
 impl Bucket {
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// How many uploads in one request were tried.
-    pub(crate) fn one_requests(&self) -> usize {
-        self.state().one_requests
     }
 
     pub(crate) fn fail_next(&self, fault: Fault) {
@@ -196,21 +186,19 @@ impl ObjectStore for Bucket {
         Ok(stored)
     }
 
-    async fn upload_in_one_request(
+    async fn replace(
         &self,
         key: &str,
         chunks: &mut dyn ChunkSource,
-    ) -> Result<SizeAndDigest, StoreError> {
-        self.state().one_requests += 1;
-        if self.takes_fault(Fault::Outage) {
-            self.fail_next(Fault::Stall);
-            return Err(refused());
+        over: Option<&str>,
+    ) -> Result<PutOutcome, StoreError> {
+        let mut bytes = Vec::new();
+        while chunks.next(&mut bytes).await.map_err(StoreError::Source)? {
+            if self.takes_fault(Fault::Export) {
+                return Err(refused());
+            }
         }
-        if self.takes_fault(Fault::OneRequest) {
-            chunks.next(&mut Vec::new()).await.map_err(StoreError::Source)?;
-            return Err(refused());
-        }
-        self.upload(key, chunks).await
+        Ok(self.put_over(key, bytes, over))
     }
 
     async fn copy(
@@ -220,7 +208,7 @@ impl ObjectStore for Bucket {
         over: Option<&str>,
     ) -> Result<PutOutcome, StoreError> {
         // the test whether a store honours `If-Match` on copies is not an export
-        if !to.contains("/probe/") && self.takes_fault(Fault::Copy) {
+        if !to.contains("/probe/") && self.takes_fault(Fault::Export) {
             return Err(refused());
         }
         let bytes = self.state().objects.get(&from.key).cloned().ok_or_else(refused)?;

@@ -25,7 +25,6 @@ use protocol::{
     lock::LockKind,
     observation::{Alarm, ContentCheck, EtcdStatus, ProbeResult},
     pack::BLOCK,
-    time::Span,
 };
 use std::{
     ops::Deref,
@@ -44,8 +43,6 @@ struct State {
     room: Option<u64>,
     /// Whether the member can be salvaged.
     has_log: bool,
-    /// Time since the start.
-    passed: Span,
 }
 
 /// A bucket, an etcd and a disk. It implements the other ports, and dereferences to its bucket.
@@ -113,11 +110,6 @@ impl FakePorts {
         state.revision += 1;
         let content = state.revision.to_le_bytes();
         state.pages[page * BLOCK..][..8].copy_from_slice(&content);
-    }
-
-    /// Lets time pass.
-    pub(super) fn pass(&self, time: Span) {
-        self.state().passed.0 += time.0;
     }
 
     /// Makes the database seem to have this size.
@@ -233,7 +225,10 @@ impl Etcd for FakePorts {
 
     async fn live_keys(&self, _: &MemberEndpoint, _: u64) -> Result<u64, EtcdError> {
         let state = self.state();
-        assert_eq!(state.leased_keys, None, "keys that the stream has counted are not counted again");
+        assert_eq!(
+            state.leased_keys, None,
+            "keys that the stream has counted are not counted again"
+        );
         Ok(state.live_keys)
     }
 

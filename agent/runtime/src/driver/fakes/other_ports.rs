@@ -36,7 +36,7 @@ fn no_disk<T>() -> Result<T, MachineError> {
 
 impl Clock for FakePorts {
     fn now(&self) -> Moment {
-        Moment(1) + self.state().passed
+        Moment(1)
     }
 
     fn unix(&self) -> u64 {

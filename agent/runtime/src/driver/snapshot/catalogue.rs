@@ -12,6 +12,7 @@ use crate::driver::{
     listing::{ManifestFolder, NewestNames},
 };
 use agent_ports::object_store::{ListedObject, PutOutcome};
+use futures_util::future::join_all;
 use protocol::{
     event::{Failure, FailureKind},
     limits::{MANIFEST_BYTES, MANIFESTS_READ, MANIFESTS_USELESS},
@@ -88,9 +89,20 @@ impl<'a> Search<'a> {
                 at = next;
             }
             self.useless = if self.is_ours(at).await? { 0 } else { self.useless + 1 };
+            self.read_ahead(at).await;
             at += 1;
         }
         Ok(is_crowded)
+    }
+
+    /// Caches the manifests of the earlier snapshots of a chain, which follow this one, by reading them at the same
+    /// time. A failure shows when it is their turn.
+    async fn read_ahead(&self, at: usize) {
+        let earlier = self.found.get(&self.listed[at].key).map_or(0, |found| found.needs.len());
+        if at.is_multiple_of(MANIFESTS_READ) {
+            let next = self.listed.iter().skip(at + 1).take(earlier.min(MANIFESTS_READ));
+            join_all(next.map(|object| self.owner.manifest_at(&object.key))).await;
+        }
     }
 
     /// Reads the objects that were written last, whatever their names: they include the latest snapshots even

@@ -34,10 +34,6 @@ impl<S: ChunkSource + ?Sized> ChunkSource for CountedChunks<S> {
     fn size_and_digest(&self) -> SizeAndDigest {
         self.source.size_and_digest()
     }
-
-    fn announced_size(&self) -> Option<u64> {
-        self.source.announced_size()
-    }
 }
 
 impl<S: SnapshotStream + ?Sized> SnapshotStream for CountedChunks<S> {

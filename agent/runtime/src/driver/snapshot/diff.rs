@@ -75,10 +75,6 @@ impl ChunkSource for HashedBlocks<'_> {
     fn size_and_digest(&self) -> SizeAndDigest {
         self.inner.size_and_digest()
     }
-
-    fn announced_size(&self) -> Option<u64> {
-        self.inner.announced_size()
-    }
 }
 
 /// Records a block. Whether it changed does not matter, because a full file stores all blocks.

@@ -24,36 +24,27 @@ const RECORDED_LINES: usize = 8;
 /// The largest record of exports, in bytes: ten times what its lines take.
 const RECORD_BYTES: usize = 16 << 10;
 /// Length of the digest at the end of a snapshot.
-const DIGEST: u64 = 32;
+pub(super) const DIGEST: u64 = 32;
 /// An ETag that no object has.
 const NO_VERSION: &str = "\"0\"";
 
 impl SnapshotStore {
-    /// Writes the snapshot `data` to `snapshot.db`. `manifest` is the key of its manifest, a small object for
-    /// the test of the store.
-    pub(super) async fn export(
-        &self,
-        uid: &str,
-        data: &str,
-        manifest: &str,
-        spares_foreign: bool,
-    ) -> Result<(), Failure> {
-        let target = self.export_target(uid);
-        let mut is_tested = self.state.copy_condition_tested.lock().await;
-        if !*is_tested {
-            *is_tested = true; // also if the test fails: its result is only logged
-            match target.honours_if_match(manifest).await {
-                Ok(true) => {}
-                Ok(false) => tracing::warn!(
-                    "the bucket's store ignores If-Match when an upload is completed: a snapshot.db that another \
-                     process writes during an export will be lost"
-                ),
-                Err(error) => {
-                    tracing::info!(%error, "it is unknown whether the store honours If-Match on copies")
-                }
+    /// Logs once if the store ignores the condition of an export. `manifest` is the key of a small object for the test.
+    pub(super) async fn test_copy_condition(&self, uid: &str, manifest: &str) {
+        // also if the test fails: its result is only logged
+        if std::mem::replace(&mut *self.state.copy_condition_tested.lock().await, true) {
+            return;
+        }
+        match self.export_target(uid).honours_if_match(manifest).await {
+            Ok(true) => {}
+            Ok(false) => tracing::warn!(
+                "the bucket's store ignores If-Match when an upload is completed: a snapshot.db that another \
+                 process writes during an export will be lost"
+            ),
+            Err(error) => {
+                tracing::info!(%error, "it is unknown whether the store honours If-Match on copies")
             }
         }
-        target.renew(data, spares_foreign).await.map_err(store_failed)
     }
 
     pub(super) fn export_target<'a>(&'a self, uid: &'a str) -> ExportTarget<'a> {
@@ -107,7 +98,7 @@ impl ExportTarget<'_> {
         for _ in 0..TRIES {
             let over = self.keep_foreign_file(&to, u64::MAX, spares_foreign).await?;
             if spares_foreign {
-                self.record(&own_snapshot_line(&end)).await?; // before the copy, because the answer to the copy may be lost
+                self.record(&own_snapshot_line(&end.bytes)).await?; // before the copy, because the answer to the copy may be lost
             }
             match self.store.copy(&data, &to, over.as_deref()).await? {
                 PutOutcome::Done { etag } => return self.record(&etag).await,
@@ -161,7 +152,7 @@ impl ExportTarget<'_> {
 
     /// Copies the present file aside if this cluster did not write it, or wrote it at a revision above `at`.
     /// Returns its ETag.
-    async fn keep_foreign_file(
+    pub(super) async fn keep_foreign_file(
         &self,
         to: &str,
         at: u64,
@@ -248,7 +239,7 @@ impl ExportTarget<'_> {
 
     /// Adds a line to the record of exports. If that fails, the next export copies this cluster's own file
     /// aside, which only takes space.
-    async fn record(&self, line: &str) -> Result<(), StoreError> {
+    pub(super) async fn record(&self, line: &str) -> Result<(), StoreError> {
         let key = self.record_key();
         for _ in 0..TRIES {
             let put = match self.read_record().await? {
@@ -277,14 +268,14 @@ fn decided_line(etag: &str) -> String {
 }
 
 /// The line that says, by the digest at its end, that a snapshot is this cluster's.
-fn own_snapshot_line(end: &ObjectTail) -> String {
-    format!("ends {}", hex::encode(&end.bytes))
+pub(super) fn own_snapshot_line(end: &[u8]) -> String {
+    format!("ends {}", hex::encode(end))
 }
 
 /// Whether a cluster that began empty may move this file aside: an operator has decided about it, or it is an
 /// export of this cluster whose version was not recorded.
 fn may_move_aside(recorded: &[u8], there: &ObjectTail) -> bool {
-    let lines = [decided_line(&there.etag), own_snapshot_line(there)];
+    let lines = [decided_line(&there.etag), own_snapshot_line(&there.bytes)];
     String::from_utf8_lossy(recorded).lines().any(|line| lines.iter().any(|known| known == line))
 }
 

@@ -1,7 +1,7 @@
 //! The failures that callers within the driver must tell apart.
 
 use agent_ports::snapshots::SnapshotError;
-use protocol::event::{Failure, Outcome};
+use protocol::event::{Failure, FailureKind, Outcome};
 
 /// The outcome of an effect that checks the free space first.
 pub(crate) type DataResult = Result<Outcome, DataFailure>;
@@ -9,11 +9,22 @@ pub(crate) type DataResult = Result<Outcome, DataFailure>;
 /// Why snapshot data could not be moved.
 #[derive(Debug)]
 pub(crate) enum DataFailure {
-    /// The bucket refused a full file in one request. It may accept parts.
-    OneRequest(Failure),
+    /// The object with this key is missing or damaged.
+    Damaged(String, Failure),
     /// The free space was checked and is too small. The text has the figures and says what to do.
     TooFull(Failure),
     Other(Failure),
+}
+
+impl DataFailure {
+    /// Attributes a failure to the object `key`, if its content is the cause.
+    pub(super) fn of(key: &str) -> impl FnOnce(Failure) -> Self + use<> {
+        let key = key.to_owned();
+        |failure| match failure.kind {
+            FailureKind::Bad => Self::Damaged(key, failure),
+            FailureKind::Unavailable | FailureKind::NoSpace => Self::Other(failure),
+        }
+    }
 }
 
 impl From<Failure> for DataFailure {
@@ -30,7 +41,7 @@ impl From<SnapshotError> for DataFailure {
 
 impl From<DataFailure> for Failure {
     fn from(failure: DataFailure) -> Self {
-        let (DataFailure::OneRequest(it) | DataFailure::TooFull(it) | DataFailure::Other(it)) =
+        let (DataFailure::Damaged(_, it) | DataFailure::TooFull(it) | DataFailure::Other(it)) =
             failure;
         it
     }

@@ -10,8 +10,10 @@ pub(super) mod upload;
 mod content;
 pub(super) mod publish;
 pub mod export;
+mod export_stream;
 pub mod catalogue;
 mod chain;
+mod download;
 mod restore;
 mod rehearse;
 pub mod space;
@@ -87,8 +89,6 @@ struct State {
     restoring: Mutex<()>,
     /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.
     last_full: Mutex<Option<UploadedParts>>,
-    /// When the bucket last accepted a file in parts after refusing it in one request.
-    one_request_refused_at: Mutex<Option<Moment>>,
     /// Whether the bucket was tested for `If-Match` on completed uploads.
     copy_condition_tested: Mutex<bool>,
 }

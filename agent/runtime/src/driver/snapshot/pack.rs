@@ -1,8 +1,7 @@
 //! Turns a snapshot's file into a pack while it is uploaded: first the blocks, compressed and perhaps
 //! encrypted, then an index with their places in the file.
 //!
-//! A pack holds the blocks that changed since the snapshot before. If snapshots are encrypted, a pack with
-//! all blocks takes the place of a plain full file.
+//! A pack holds the blocks that changed since the snapshot before. The first one of a chain holds all blocks.
 
 use crate::driver::snapshot::{
     codec::BlockEncoder,

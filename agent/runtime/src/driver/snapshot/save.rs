@@ -5,12 +5,11 @@
 
 use super::{
     SnapshotStore,
-    chain::is_pack,
     counted::CountedChunks,
-    failure::DataFailure,
+    export_stream::{self, CopiedStream, ExportCopy},
     publish::{ComparedWith, SnapshotOrigin},
 };
-use crate::driver::failures::{EffectResult, unavailable};
+use crate::driver::failures::{EffectResult, store_failed, unavailable};
 use agent_ports::etcd::{MemberEndpoint, SnapshotStream as _};
 use protocol::{
     cluster::SeatId,
@@ -18,56 +17,62 @@ use protocol::{
     event::{Failure, Outcome},
     manifest::{Manifest, SnapshotTrigger},
     observation::{AlarmKind, EntryId, EtcdStatus, ProbeResult},
-    time::Span,
 };
 
-/// For how long full files are uploaded in parts after one request failed and parts succeeded.
-const IN_PARTS_FOR: Span = Span::seconds(24 * 3600);
-
 impl SnapshotStore {
-    /// Saves a snapshot of the running member. If its upload in one request fails, it is saved again in parts.
+    /// Saves a snapshot of the running member, and renews `snapshot.db` if that is due.
     pub(crate) async fn save(
         &self,
         uid: &str,
         seat_id: SeatId,
         save: &SaveRequest,
     ) -> EffectResult {
-        let refused = *self.state.one_request_refused_at.lock().await;
-        let needs_parts = refused.is_some_and(|at| self.ports.clock.now().since(at) < IN_PARTS_FOR);
-        let failure = match self.save_once(uid, seat_id, save, needs_parts).await {
-            Err(DataFailure::OneRequest(failure)) => failure,
-            saved => return Ok(saved?),
+        self.remove_cached_file().await; // the live member may need the space
+        let (target, spares_foreign) = (self.export_target(uid), save.keeps_foreign_file);
+        let (manifest, exported) = if save.export && !self.stores_plain_file(save) {
+            let (mut copy, upload) = export_stream::begin(target, spares_foreign).await;
+            let saving = async move {
+                let (manifest, _) = self.save_stream(uid, seat_id, save, Some(&mut copy)).await?;
+                if save.exports(manifest.doubt, true) {
+                    copy.approve().await;
+                }
+                Ok::<_, Failure>(manifest)
+            };
+            let (manifest, exported) = tokio::join!(saving, upload);
+            (manifest?, exported)
+        } else {
+            let (manifest, data) = self.save_stream(uid, seat_id, save, None).await?;
+            let exported = if save.exports(manifest.doubt, true) {
+                target.renew(&data, spares_foreign).await
+            } else {
+                Ok(())
+            };
+            (manifest, exported)
         };
-        let saved = self.save_once(uid, seat_id, save, true).await.map_err(|again| {
-            let Failure { kind, text } = again.into();
-            Failure { kind, text: format!("{text} (first try, in one request: {})", failure.text) }
-        })?;
-        // Not earlier: a store that was only unavailable has not refused anything.
-        *self.state.one_request_refused_at.lock().await = Some(self.ports.clock.now());
-        tracing::info!(
-            "{}; the save was retried, and full files will be uploaded in parts for a day",
-            failure.text
-        );
-        Ok(saved)
+        if save.exports(manifest.doubt, true) {
+            self.test_copy_condition(uid, &manifest.key()).await;
+            exported.or_else(|error| export_failed(&manifest, store_failed(error)))?;
+        }
+        Ok(Outcome::Saved(manifest))
     }
 
-    async fn save_once(
+    /// Stores etcd's stream, of which `copy` gets the same bytes. Returns the manifest and the key of the new object. If
+    /// the same content was published before, the manifest names another object.
+    async fn save_stream(
         &self,
         uid: &str,
         seat_id: SeatId,
         save: &SaveRequest,
-        needs_parts: bool,
-    ) -> Result<Outcome, DataFailure> {
-        self.remove_cached_file().await; // the live member may need the space
+        copy: Option<&mut ExportCopy>,
+    ) -> Result<(Manifest, String), Failure> {
         let endpoint = self.ports.endpoint.current().await;
         let status = self.status(&endpoint).await?;
         let before = self.manifests_before(uid, save).await?;
         let snapshot = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
         let work = self.begin_work("saves a snapshot", snapshot.database_size());
-        let mut snapshot = CountedChunks::new(snapshot, work);
+        let mut snapshot = CopiedStream { source: CountedChunks::new(snapshot, work), copy };
         let mut chain = self.state.chain.lock().await;
-        let (data, step) =
-            self.store_snapshot(uid, save, &mut snapshot, &mut chain, needs_parts).await?;
+        let (data, step) = self.store_snapshot(uid, save, &mut snapshot, &mut chain).await?;
         let streamed = snapshot.stream_facts();
         let streamed = streamed.ok_or_else(|| unavailable("etcd's snapshot did not finish"))?;
         let origin = SnapshotOrigin {
@@ -90,17 +95,14 @@ impl SnapshotStore {
             *chain = None;
             let text =
                 format!("{gone} was deleted during the save; the next save stores a full file");
-            return Err(unavailable(text).into());
+            return Err(unavailable(text));
         }
         let manifest = self.publish_snapshot(uid, seat_id, &data, origin, &compared_with).await?;
         if manifest.data == data.key {
             step.join(&mut chain); // not earlier: a pack must not build on data without a manifest
         }
         self.state.manifest_cache.lock().await.keep_for_next_save(save, before, &manifest);
-        if save.exports(manifest.doubt, !is_pack(&data.key)) {
-            self.renew_export(uid, &data.key, &manifest, save.keeps_foreign_file).await?;
-        }
-        Ok(Outcome::Saved(manifest))
+        Ok((manifest, data.key))
     }
 
     /// Reads etcd's status before a snapshot is taken from it.
@@ -139,27 +141,18 @@ impl SnapshotStore {
             (read, _) => read,
         }
     }
+}
 
-    /// Renews `snapshot.db`. The snapshot itself is stored already, so only a save by hand fails if this
-    /// does.
-    async fn renew_export(
-        &self,
-        uid: &str,
-        data: &str,
-        saved: &Manifest,
-        spares_foreign: bool,
-    ) -> Result<(), Failure> {
-        let exported = self.export(uid, data, &saved.key(), spares_foreign).await;
-        let Err(failure) = exported else { return Ok(()) };
-        let text = format!(
-            "the snapshot {} is in the bucket, but snapshot.db could not be updated: {}",
-            saved.key(),
-            failure.text
-        );
-        if saved.reason == SnapshotTrigger::Hand {
-            return Err(Failure { text, ..failure });
-        }
-        tracing::warn!("{text}");
-        Ok(())
+/// The snapshot itself is stored already, so only a save by hand fails if its export does.
+fn export_failed(saved: &Manifest, failure: Failure) -> Result<(), Failure> {
+    let text = format!(
+        "the snapshot {} is in the bucket, but snapshot.db could not be updated: {}",
+        saved.key(),
+        failure.text
+    );
+    if saved.reason == SnapshotTrigger::Hand {
+        return Err(Failure { text, ..failure });
     }
+    tracing::warn!("{text}");
+    Ok(())
 }

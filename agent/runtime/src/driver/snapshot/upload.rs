@@ -1,14 +1,14 @@
-//! Stores the data of a snapshot in the bucket, in one of three forms: as a full file, as a pack with the
-//! blocks that changed, or, if snapshots are encrypted, as a pack with all blocks.
+//! Stores the data of a snapshot in the bucket: as a pack with the blocks that changed, as a pack with all blocks,
+//! or as a plain file.
 //!
-//! A save that also renews `snapshot.db` stores a plain full file even if snapshots are encrypted, because
-//! other tools read it.
+//! A whole file is packed if it begins a chain or must be encrypted. The others are saved for a restore that may
+//! follow at once, or by an operator, and any tool can read them.
 
 use super::{
     SnapshotStore,
+    chain::next_key,
     counted::CountedChunks,
     diff::HashedBlocks,
-    failure::DataFailure,
     open_chain::{ChainStep, OpenChain},
     pack::PackUpload,
 };
@@ -16,7 +16,6 @@ use crate::driver::failures::{bad, store_failed, unavailable};
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
     etcd::SnapshotStream,
-    object_store::StoreError,
     snapshots::InspectedSnapshot,
 };
 use protocol::{
@@ -26,11 +25,7 @@ use protocol::{
     registry::ObjectRef,
     wire::Keys,
 };
-use std::{ops::RangeInclusive, path::Path};
-
-/// Database sizes that are uploaded in one request, which takes a few seconds. Smaller ones are a single part
-/// anyway. Larger ones justify the cost of parts, which can be sent in parallel, retried and copied.
-const ONE_REQUEST: RangeInclusive<u64> = 8 << 20..=256 << 20;
+use std::path::Path;
 
 /// Data of a snapshot that is in the bucket.
 pub struct StoredData {
@@ -42,11 +37,17 @@ pub struct StoredData {
     pub(super) needs: Vec<String>,
 }
 
-fn new_id() -> String {
-    uuid::Uuid::new_v4().to_string()
-}
-
 impl SnapshotStore {
+    /// The name of the chain that a save begins or extends.
+    fn chain_of<'a>(&self, save: &'a SaveRequest) -> Option<&'a str> {
+        save.chain.as_deref().filter(|_| self.config.incremental)
+    }
+
+    /// Whether a save stores a plain file.
+    pub(super) fn stores_plain_file(&self, save: &SaveRequest) -> bool {
+        self.chain_of(save).is_none() && !self.config.snapshot_keys.encrypts()
+    }
+
     /// Stores a snapshot as a full file or as a pack of the open chain. The returned step must be joined to
     /// the chain once the manifest is published.
     pub(super) async fn store_snapshot(
@@ -55,36 +56,28 @@ impl SnapshotStore {
         save: &SaveRequest,
         snapshot: &mut dyn SnapshotStream,
         chain: &mut Option<OpenChain>,
-        needs_parts: bool,
-    ) -> Result<(StoredData, ChainStep), DataFailure> {
-        let name = save.chain.as_deref().filter(|_| self.config.incremental);
+    ) -> Result<(StoredData, ChainStep), Failure> {
+        let name = self.chain_of(save);
         let database = snapshot.database_size();
         let fits =
             |chain: &&mut OpenChain| name.is_some() && save.extends(&chain.known(), database);
         if let Some(chain) = chain.as_mut().filter(fits) {
-            return Ok(self.store_changes(uid, save.inc, snapshot, chain).await?);
+            return self.store_changes(uid, save.inc, snapshot, chain).await;
         }
         let Some(name) = name else {
-            let data = self.store_whole(uid, save.inc, snapshot, save.export).await?;
+            let data = self.store_whole(uid, save.inc, snapshot).await?;
             return Ok((data, ChainStep::None));
         };
         *chain = None; // frees its table of blocks before another is made
         let mut blocks = Blocks::new();
         let mut hashed = HashedBlocks::new(snapshot, &mut blocks);
-        let is_plain = save.export || !self.config.snapshot_keys.encrypts();
-        let data = if is_plain && !needs_parts && ONE_REQUEST.contains(&database) {
-            let key = Keys::data(save.inc, &new_id());
-            let file = self.upload_in_one_request(uid, &key, &mut hashed).await?;
-            StoredData { key, file, needs: Vec::new() }
-        } else {
-            self.store_whole(uid, save.inc, &mut hashed, is_plain).await?
-        };
+        let data = self.store_packed(uid, save.inc, &mut hashed).await?;
         let base = OpenChain {
             name: name.to_owned(),
             inc: save.inc,
             newest: ObjectRef { key: data.key.clone(), sha256: data.file.sha256 },
             keys: vec![data.key.clone()],
-            grown: Chain { base: data.file.size, packs: 0, bytes: 0 },
+            grown: Chain { base: data.file.size, packs: 1, bytes: 0 },
             blocks,
             database,
             outgrown: false,
@@ -99,7 +92,7 @@ impl SnapshotStore {
         snapshot: &mut dyn SnapshotStream,
         chain: &mut OpenChain,
     ) -> Result<(StoredData, ChainStep), Failure> {
-        let key = Keys::pack(inc, &new_id());
+        let key = next_key(inc, &chain.keys);
         let (newest, blocks) = (chain.newest.clone(), &mut chain.blocks);
         let pack = PackUpload::differences(snapshot, newest, blocks, &self.config.snapshot_keys);
         let mut pack = pack.map_err(unavailable)?;
@@ -117,24 +110,31 @@ impl SnapshotStore {
         Ok((StoredData { key, file: moved, needs: chain.keys.clone() }, step))
     }
 
-    /// Stores a file that needs no other object. It is encrypted if recipients are configured, unless
-    /// `plain`.
+    /// Stores a file outside any chain.
     async fn store_whole(
         &self,
         uid: &str,
         inc: u64,
         chunks: &mut dyn ChunkSource,
-        plain: bool,
     ) -> Result<StoredData, Failure> {
-        if plain || !self.config.snapshot_keys.encrypts() {
-            let key = Keys::data(inc, &new_id());
-            // parts that equal those of the last full file are copied inside the bucket, and not sent again
-            let (full, mut before) =
-                (self.keys(uid).under(&key), self.state.last_full.lock().await);
-            let stored = self.ports.store.upload_reusing_parts(&full, chunks, &mut before).await;
-            return Ok(StoredData { key, file: stored.map_err(store_failed)?, needs: Vec::new() });
+        if self.config.snapshot_keys.encrypts() {
+            return self.store_packed(uid, inc, chunks).await;
         }
-        let key = Keys::pack(inc, &new_id());
+        let key = Keys::data(inc, &uuid::Uuid::new_v4().to_string());
+        // parts that equal those of the last plain file are copied inside the bucket, and not sent again
+        let (full, mut before) = (self.keys(uid).under(&key), self.state.last_full.lock().await);
+        let stored = self.ports.store.upload_reusing_parts(&full, chunks, &mut before).await;
+        Ok(StoredData { key, file: stored.map_err(store_failed)?, needs: Vec::new() })
+    }
+
+    /// Stores a pack with all blocks of a file.
+    async fn store_packed(
+        &self,
+        uid: &str,
+        inc: u64,
+        chunks: &mut dyn ChunkSource,
+    ) -> Result<StoredData, Failure> {
+        let key = next_key(inc, &[]);
         let mut pack =
             PackUpload::whole(chunks, &self.config.snapshot_keys).map_err(unavailable)?;
         self.upload_pack(uid, &key, &mut pack).await?;
@@ -169,28 +169,9 @@ impl SnapshotStore {
         let size = std::fs::metadata(file).map_or(0, |file| file.len());
         let chunks = self.ports.snapshots.read_chunks(file).await?;
         let mut chunks = CountedChunks::new(chunks, self.begin_work("uploads a snapshot", size));
-        self.store_whole(uid, inc, &mut chunks, false).await
+        self.store_whole(uid, inc, &mut chunks).await
     }
 
-    /// Uploads a full file in one request.
-    async fn upload_in_one_request(
-        &self,
-        uid: &str,
-        key: &str,
-        chunks: &mut dyn ChunkSource,
-    ) -> Result<SizeAndDigest, DataFailure> {
-        let full = self.keys(uid).under(key);
-        let stored = self.ports.store.upload_in_one_request(&full, chunks).await;
-        *self.state.last_full.lock().await = None; // its parts are out of date, and may be pruned
-        stored.map_err(|error| {
-            if matches!(error, StoreError::Source(_)) {
-                return DataFailure::Other(store_failed(error));
-            }
-            DataFailure::OneRequest(store_failed(error))
-        })
-    }
-
-    /// A pack announces no size, so every store accepts its request.
     async fn upload_pack(
         &self,
         uid: &str,
@@ -198,6 +179,6 @@ impl SnapshotStore {
         chunks: &mut dyn ChunkSource,
     ) -> Result<SizeAndDigest, Failure> {
         let full = self.keys(uid).under(key);
-        self.ports.store.upload_in_one_request(&full, chunks).await.map_err(store_failed)
+        self.ports.store.upload_in_few_requests(&full, chunks).await.map_err(store_failed)
     }
 }

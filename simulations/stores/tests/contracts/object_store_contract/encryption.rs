@@ -1,6 +1,6 @@
 //! Every kind of write must use the configured encryption.
 
-use super::{BUCKET, Embedded, client, done, one_request::Source, upload, write_noise};
+use super::{BUCKET, Embedded, client, done, upload, write_noise};
 use agent_aws::s3::{S3Store, encryption::Encryption};
 use agent_ports::object_store::{ObjectStore as _, ObjectVersion, PutOutcome};
 use aws_sdk_s3::{Client, types::ServerSideEncryption};
@@ -21,8 +21,6 @@ async fn write_in_each_way(store: &S3Store, prefix: &str, scratch: &Path) -> Vec
         // the upload recognizes its own object, although the ETag of an encrypted object is no digest
         assert_eq!(upload(store, &key(name), &file).await, Ok(moved));
     }
-    let streamed = store.upload_in_one_request(&key("streamed"), &mut Source::of(17 << 20)).await;
-    streamed.expect("it is stored");
     let from = |name: &str, etag: &str| ObjectVersion { key: key(name), etag: etag.to_owned() };
     let copied = done(store.copy(&from("absent", &first), &key("copy"), None).await);
     done(store.copy(&from("match", &second), &key("copy"), Some(&copied)).await);
@@ -32,7 +30,7 @@ async fn write_in_each_way(store: &S3Store, prefix: &str, scratch: &Path) -> Vec
     );
     let down = scratch.join(format!("{}.down", prefix.replace('/', "-")));
     assert!(store.download(&key("large"), &down).await.is_ok_and(|moved| moved.is_some()));
-    ["absent", "match", "small", "large", "streamed", "copy"].map(key).into()
+    ["absent", "match", "small", "large", "copy"].map(key).into()
 }
 
 /// All kinds of writes with all kinds of encryption.

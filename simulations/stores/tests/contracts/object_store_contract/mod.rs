@@ -11,7 +11,7 @@ mod reads;
 mod listings;
 mod exports;
 mod part_reuse;
-mod one_request;
+mod few_requests;
 use sim_stores::moto;
 mod certificates;
 mod addresses;
@@ -35,9 +35,11 @@ use exports::{
     adoptable_files_stay_in_place, files_that_appear_during_an_export_are_kept,
     foreign_files_are_kept, uploaded_exports_replace_only_the_seen_version,
 };
+use few_requests::{
+    a_source_that_fails_at_its_end_replaces_nothing, few_requests_store_all_or_nothing,
+};
 use interrupted::{downloads_never_mix_versions, failed_uploads_store_nothing};
 use listings::lists_begin_after_any_key;
-use one_request::one_request_stores_all_or_nothing;
 use part_reuse::similar_files_are_stored_whole;
 use protocol::cluster::Digest;
 use reads::{
@@ -141,7 +143,8 @@ embedded!(
     conditions_are_honoured,
     files_are_uploaded_and_downloaded,
     similar_files_are_stored_whole,
-    one_request_stores_all_or_nothing,
+    few_requests_store_all_or_nothing,
+    a_source_that_fails_at_its_end_replaces_nothing,
     failed_uploads_store_nothing,
     downloads_never_mix_versions,
     copies_create_objects_once,
