@@ -30,6 +30,8 @@ pub enum Code {
     Foreign = 17,
     /// No agent answers at the local socket.
     NoAgent = 18,
+    /// `keys restore` stopped, and may have written some of the keys. It can be repeated.
+    PartlyWritten = 19,
     /// There is a quorum, but not every member is healthy, or etcd rejects writes because of an alarm.
     Degraded = 20,
     /// There is no proof of a quorum.

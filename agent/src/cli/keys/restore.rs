@@ -93,7 +93,10 @@ pub(super) async fn run(
             render::notice(&warning, context.output);
             document.warnings.push(warning);
         }
-        document.written = write(&*live, &past, &plan).await?;
+        document.written = write(&*live, &past, &plan).await.map_err(|problem| {
+            let next = "some keys may be written: fix the cause, and run the same command again";
+            Problem { code: Code::PartlyWritten, ..problem }.next(next)
+        })?;
         (document.written..plan.len()).for_each(|_| document.skip("changed-meanwhile"));
     }
     render::restored_keys(
@@ -248,10 +251,7 @@ async fn write_batch(live: &dyn LiveKeys, batch: &[KeyWrite]) -> Result<usize, P
             }
             Ok(false) => {}
             Err(error) => {
-                let sentence = format!(
-                    "writing stopped at {}; earlier keys are written",
-                    escaped(&part[0].key)
-                );
+                let sentence = format!("writing stopped at {}", escaped(&part[0].key));
                 return Err(Problem { sentence, ..problem(error) });
             }
         }

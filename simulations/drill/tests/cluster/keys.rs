@@ -2,7 +2,10 @@
 
 use crate::cluster::{self, etcd_dir, program, run};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use etcd_client::{Client, CompactionOptions, DeleteOptions, GetOptions, PutOptions, Txn, TxnOp};
+use etcd_client::{
+    AlarmAction, AlarmType, Client, CompactionOptions, DeleteOptions, GetOptions, PutOptions, Txn,
+    TxnOp,
+};
 use fastrand::Rng;
 use serde_json::Value;
 use sim_drill::{
@@ -10,7 +13,8 @@ use sim_drill::{
     host::Host,
     writer::connect,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, process::Stdio};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 /// Keys with their values and the revisions that wrote these.
 type State = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
@@ -124,7 +128,8 @@ async fn past_states_are_those_that_etcd_had() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_keys_come_back_and_others_stay() {
     let settings = &[("ETCD_MAX_REQUEST_BYTES", "262144")];
-    let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let options =
+        DrillOptions { settings, sealed: true, ..DrillOptions::new(etcd_dir(), program()) };
     let cluster = Cluster::start(&options).await.expect("it starts");
     cluster.ready().await.expect("it serves");
     let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
@@ -229,4 +234,36 @@ async fn a_revision_that_no_source_has_is_not_replaced_by_another() {
         let line = format!("restore --revision {saved} {other}");
         assert_eq!(run(host, &Vec::from_iter(line.split(' '))).await.0, 2, "{line}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_that_changes_after_the_question_is_kept_and_a_stopped_run_can_be_repeated() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    for key in ["/app/a", "/app/b", "/app/c"] {
+        etcd.put(key, "old", None).await.expect("written");
+    }
+    let (revision, _) = read(&mut etcd).await;
+    etcd.delete("/app/", Some(DeleteOptions::new().with_prefix())).await.expect("deleted");
+    let restore = format!("keys restore --prefix /app/ --revision {revision} --because oops");
+
+    // etcd accepts no writes while it has this alarm
+    cluster.hosts.iter().try_for_each(Host::pause_agent).expect("they would disarm it");
+    etcd.alarm(AlarmAction::Activate, AlarmType::Nospace, None).await.expect("raised");
+    let (code, said) = run(host, &Vec::from_iter(restore.split(' ').chain(["--yes"]))).await;
+    assert!(code == 19 && said.contains("writing stopped at /app/a"), "{code}: {said}");
+    etcd.alarm(AlarmAction::Deactivate, AlarmType::Nospace, None).await.expect("disarmed");
+
+    let mut terminal = tokio::process::Command::new("script");
+    terminal.args(["-qec", &format!("{} {restore}", program().display()), "/dev/null"]);
+    terminal.envs(host.env()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut terminal = terminal.spawn().expect("util-linux has `script`");
+    let mut lines = BufReader::new(terminal.stdout.take().expect("a pipe")).lines();
+    while !lines.next_line().await.expect("text").expect("a question").contains("[y/N]") {}
+    etcd.put("/app/b", "new", None).await.expect("written");
+    terminal.stdin.as_mut().expect("a pipe").write_all(b"y\n").await.expect("typed");
+    while lines.next_line().await.expect("text").is_some() {}
+    assert!(terminal.wait().await.expect("it ends").success());
+    let values = read(&mut etcd).await.1.into_values().map(|(value, _)| value);
+    assert_eq!(Vec::from_iter(values), [b"old", b"new", b"old"]);
 }
