@@ -10,7 +10,7 @@ use agent::{
         etcd::{
             client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
         },
-        process::exec_config::ExecConfig,
+        process::{exec_config::ExecConfig, pruner::PruneCommand},
         s3::{S3Store, target::OpenUploads},
         systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
         webhook::HttpWebhook,
@@ -19,7 +19,7 @@ use agent::{
         self, Cli, Context, LogFormat, PortFactory, Verb,
         etcdadm::{self, ParsedCommandLine},
     },
-    config::{self, Settings, SourcedValue, SourcedValues},
+    config::{self, Settings, SourcedValue, SourcedValues, flags::Flags},
     driver::{
         Ports,
         background::{BackgroundSettings, WebhookTarget},
@@ -42,6 +42,7 @@ use agent::{
     render::{self, OutputFormat},
     report::{cost::RequestCounter, progress::ProgressMeter},
 };
+use agent_ports::pruner::Pruner;
 use async_trait::async_trait;
 use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind, url::MemberUrl};
 use std::{
@@ -210,7 +211,7 @@ async fn act(
         let settings = settings?;
         let watchdog = Arc::new(Notify::default());
         let (ports, proven) = proven_ports(&settings, factory, create_table).await?;
-        let background = background(&settings, factory);
+        let background = background(&settings, &cli.flags, factory).await?;
         let requests = factory.requests.clone();
         return cli::agent::run(
             &settings, ports, bootstrap, proven, watchdog, background, requests,
@@ -223,7 +224,11 @@ async fn act(
     cli::run(cli.verb, &context).await
 }
 
-fn background(settings: &Settings, factory: &RealPortFactory) -> BackgroundSettings {
+async fn background(
+    settings: &Settings,
+    flags: &Flags,
+    factory: &RealPortFactory,
+) -> Result<BackgroundSettings, Problem> {
     let of_etcd = |names: &[&str]| -> Vec<PathBuf> {
         let set =
             settings.etcd_environment.iter().filter(|(name, _)| names.contains(&name.as_str()));
@@ -243,7 +248,10 @@ fn background(settings: &Settings, factory: &RealPortFactory) -> BackgroundSetti
     if let Some(flaw) = settings.webhook.as_ref().and_then(|webhook| webhook.flaw.as_ref()) {
         tracing::warn!("{flaw}");
     }
-    BackgroundSettings {
+    let pruner = PruneCommand { variables: flags.as_environment() };
+    Ok(BackgroundSettings {
+        bucket: factory.bucket(settings).await?,
+        pruner: settings.prunes.then(|| Arc::new(pruner) as Arc<dyn Pruner>),
         timers: settings.timers,
         old_members: factory.old_members(settings),
         keep_old: settings.keep_old,
@@ -253,7 +261,7 @@ fn background(settings: &Settings, factory: &RealPortFactory) -> BackgroundSetti
             template: webhook.template,
             cluster: format!("s3://{}/{}", settings.bucket, settings.prefix),
         }),
-    }
+    })
 }
 
 /// Writes the log to stderr, from this level if `REQUORUM_LOG` sets no other.

@@ -75,7 +75,7 @@ groups:
       - alert: RequorumSnapshotsNotPruned
         expr: time() - max without (instance) (requorum_unpruned_since_timestamp_seconds) > 7 * 86400
         labels: { severity: warning }
-        annotations: { summary: "Snapshots were not pruned for a week: enable requorum-prune.timer", runbook: "docs/reference/monitoring.md#alerts" }
+        annotations: { summary: "Snapshots were not pruned for a week: set REQUORUM_PRUNE=automatic, or see `requorum status`", runbook: "docs/reference/monitoring.md#alerts" }
       - alert: RequorumBucketLost
         expr: max without (instance) (max_over_time(requorum_reason{code="BUCKET_LOST"}[1m]))
         for: 5m

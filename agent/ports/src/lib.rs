@@ -22,6 +22,7 @@ pub mod snapshots;
 pub mod old_members;
 pub mod certificates;
 pub mod webhook;
+pub mod pruner;
 pub mod limits;
 pub mod local_file;
 pub mod requests;

@@ -1,4 +1,4 @@
-//! Checks of the machine and the bucket that only `doctor` makes.
+//! Checks of the machine and the bucket that no recovery depends on.
 //!
 //! They change nothing except objects at the key that they are given. What could not be checked is an
 //! error, and never a yes or no.
@@ -50,4 +50,8 @@ pub trait BucketChecks: Send + Sync {
     async fn transfers(&self, key: &str) -> Result<(), StoreError>;
     /// The lifecycle rules that take objects in `folder` away.
     async fn lifecycle(&self, folder: &str) -> Result<Vec<ExpiryRule>, StoreError>;
+    /// After how many days lifecycle rules delete the old versions of all keys that begin with `prefix`; `None`: never.
+    async fn version_expiry(&self, _prefix: &str) -> Result<Option<u32>, StoreError> {
+        Err(StoreError::Unsupported("the lifecycle rules can't be read".into()))
+    }
 }

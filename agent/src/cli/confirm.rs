@@ -12,19 +12,29 @@ pub(super) async fn confirm(
     undone: &str,
     output: OutputFormat,
 ) -> Result<(), Problem> {
+    match ask(question, output).await {
+        Some(true) => Ok(()),
+        Some(false) => {
+            Err(Problem::new(Code::Refused, format!("{undone}, because the answer was not `y`")))
+        }
+        None => {
+            let sentence = format!(
+                "{undone}: cannot prompt for confirmation without a terminal or with `-o json`"
+            );
+            Err(Problem::new(Code::Usage, sentence).next("add --yes, or --dry-run"))
+        }
+    }
+}
+
+/// Whether the answer is yes; `None` if nobody can be asked.
+pub(super) async fn ask(question: &str, output: OutputFormat) -> Option<bool> {
     if output == OutputFormat::Json || !io::stdin().is_terminal() {
-        let sentence = format!(
-            "{undone}: cannot prompt for confirmation without a terminal or with `-o json`"
-        );
-        return Err(Problem::new(Code::Usage, sentence).next("add --yes, or --dry-run"));
+        return None;
     }
     render::notice(&format!("{question} [y/N]"), output);
     // on a thread of its own, so that Ctrl-C still ends the command
     let (send, typed) = tokio::sync::oneshot::channel();
     std::thread::spawn(|| send.send(io::stdin().lines().next().and_then(Result::ok)));
     let answer = typed.await.ok().flatten().unwrap_or_default();
-    if matches!(answer.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(Problem::new(Code::Refused, format!("{undone}, because the answer was not `y`")))
+    Some(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }

@@ -7,6 +7,7 @@
 
 pub mod etcdadm;
 mod confirm;
+mod cost;
 mod direct;
 mod cluster_client;
 mod operator_commands;
@@ -103,7 +104,7 @@ pub enum Verb {
         /// Exit 20 if degraded, 21 without a proven quorum, or with the code of the problem that blocks the agent
         #[arg(long)]
         exit_code: bool,
-        /// Show each agent's store requests per hour and their cost instead
+        /// Show what the cluster's requests and storage cost instead
         #[arg(long, conflicts_with = "exit_code")]
         cost: bool,
         /// How often to repeat it.
@@ -377,9 +378,7 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
         Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),
-        Verb::Status { cost: true, watch, .. } => {
-            operator_commands::cost(context, watch.watch).await
-        }
+        Verb::Status { cost: true, watch, .. } => cost::run(context, watch.watch).await,
         Verb::Status { exit_code, watch, .. } => {
             operator_commands::status(context, exit_code, watch.watch).await
         }

@@ -28,15 +28,11 @@ pub(super) async fn status(
     if exit_code { check_health(&status) } else { Ok(()) }
 }
 
-pub(super) async fn cost(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
-    show(context, watch, render::cost).await.map(drop)
-}
-
 /// Prints the status once and returns it. With `watch` it repeats that until SIGINT, or until the agent ends.
-async fn show(
+pub(super) async fn show(
     context: &Context<'_>,
     watch: Option<u64>,
-    print: fn(&StatusDocument, OutputFormat),
+    print: impl Fn(&StatusDocument, OutputFormat),
 ) -> Result<StatusDocument, Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let mut is_first = true;

@@ -3,6 +3,7 @@
 //! A gate without its settings keeps etcd down. So nothing is written unless an agent would accept the result.
 //! Variables of the caller's shell don't count for that, because no unit has them.
 
+use super::confirm::{ask, confirm};
 use crate::{
     config::{self, EtcdUnit, OWN_FILE, Settings, SourcedValues, flags::Flags},
     exit::{Code, Problem, SettingError},
@@ -16,10 +17,11 @@ use crate::{
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
 const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
+const PRUNE: &str = "REQUORUM_PRUNE";
 const ETCD_DIR: &str = "REQUORUM_ETCD_DIR";
 
 /// The flags of `setup`.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub struct SetupFlags {
     /// etcd's unit, if there are several or none is found
     #[arg(long, value_name = "NAME")]
@@ -27,6 +29,9 @@ pub struct SetupFlags {
     /// Region of the bucket and the table, written as AWS_REGION
     #[arg(long)]
     region: Option<String>,
+    /// Whether the agents delete old snapshots, written as REQUORUM_PRUNE [default: ask on a new node, else off]
+    #[arg(long, value_name = "MODE", value_parser = ["automatic", "off"])]
+    prune: Option<String>,
     /// Write without asking
     #[arg(short, long)]
     yes: bool,
@@ -47,6 +52,18 @@ pub async fn run(
     installer: &dyn Installer,
 ) -> Result<(), Problem> {
     let (unit, mut document) = plan(flags, given, installer).await?;
+    let stored = config::stored_values()?;
+    let is_new = !stored.contains_key(SNAPSHOTS) && !stored.contains_key(PRUNE);
+    let question = "let the agents delete old snapshots? They keep all of the last day, and one a day for 30 days.";
+    if is_new
+        && flags.prune.is_none()
+        && !flags.yes
+        && !flags.dry_run
+        && ask(question, output).await == Some(true)
+    {
+        let flags = SetupFlags { prune: Some("automatic".into()), ..flags.clone() };
+        document = plan(&flags, given, installer).await?.1;
+    }
     let is_text = output == OutputFormat::Table;
     if is_text {
         render::setup(&document, output);
@@ -57,7 +74,7 @@ pub async fn run(
         "nothing was written (--dry-run)"
     } else {
         if !flags.yes {
-            super::confirm::confirm("write these lines?", "nothing was written", output).await?;
+            confirm("write these lines?", "nothing was written", output).await?;
         }
         installer.write(&unit, &document.files).await.map_err(|why| {
             Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))
@@ -92,6 +109,7 @@ async fn plan(
     wanted
         .splice(..0, [("REQUORUM_SERVICE".into(), "systemd".into()), (UNIT.into(), name.clone())]);
     wanted.extend(flags.region.clone().map(|region| ("AWS_REGION".into(), region)));
+    wanted.extend(flags.prune.clone().map(|mode| (PRUNE.into(), mode)));
     let mut lines = missing_lines(&wanted, &stored)?;
     let variables = wanted.iter().map(|(name, value)| (name.into(), value.into()));
     let values = config::merge_settings(&Flags::default(), variables, true)?;

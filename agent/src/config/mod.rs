@@ -205,6 +205,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         snapshot_keys,
         mode: table::MODE.read(env)?,
         joins: table::JOIN.read(env)?,
+        prunes: table::PRUNE.read(env)?,
         restart_means: table::RESTART_MEANS.read(env)?,
         prepares: table::PREPARE.read(env)?,
         slows: table::PACE.read(env)?,

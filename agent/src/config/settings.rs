@@ -86,6 +86,8 @@ pub struct Settings {
     pub mode: Mode,
     /// `REQUORUM_JOIN`: `off` (default), `automatic`.
     pub joins: bool,
+    /// Whether the agent deletes snapshots that are no longer needed.
+    pub prunes: bool,
     /// `REQUORUM_RESTART_MEANS`: `resume` (default), `restore`.
     pub restart_means: RestartMeans,
     /// `REQUORUM_PREPARE`: `on` (default), `off`.

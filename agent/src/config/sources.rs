@@ -108,6 +108,12 @@ impl fmt::Debug for SourcedValue {
 pub type SourcedValues = BTreeMap<String, SourcedValue>;
 
 impl Flags {
+    /// The variables that give a child process the same settings as these flags.
+    pub fn as_environment(&self) -> Vec<(String, String)> {
+        let file = self.env_file.iter().map(|it| (FILE_VARIABLE.into(), it.display().to_string()));
+        self.variables().chain(file).collect()
+    }
+
     /// The flags that were given, by the names of their variables.
     pub(crate) fn variables(&self) -> impl Iterator<Item = (String, String)> {
         SETTINGS.iter().filter_map(|row| {

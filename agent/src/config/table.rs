@@ -28,6 +28,8 @@ pub(super) const PACE: Choice<bool> =
     Choice("REQUORUM_PACE", &[("automatic", true), ("fast", false)]);
 pub(super) const PREPARE: Choice<bool> =
     Choice("REQUORUM_PREPARE", &[("on", true), ("off", false)]);
+pub(super) const PRUNE: Choice<bool> =
+    Choice("REQUORUM_PRUNE", &[("off", false), ("automatic", true)]);
 pub(super) const RESTART_MEANS: Choice<RestartMeans> = Choice(
     "REQUORUM_RESTART_MEANS",
     &[("resume", RestartMeans::Resume), ("restore", RestartMeans::Restore)],
@@ -77,6 +79,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     text("ETCDADM_MEMBER_SYSTEMD_SERVICE_NAME").gate(),
     text("ETCDADM_MEMBER_SYSTEMD_UNIT_NAME").gate(),
     // snapshots
+    word(PRUNE.0).shown(|s| PRUNE.word(s.prunes)),
     word("REQUORUM_SNAPSHOT_EXPORT").yaml(SNAPSHOT, "export").shown(|s| if s.export { "plain" } else { "off" }.into()),
     text("REQUORUM_SNAPSHOT_EXPORT_INTERVAL").yaml(SNAPSHOT, "exportInterval").shown(|s| seconds(s.timers.export) + "s"),
     word(FORMAT.0).yaml(SNAPSHOT, "format").shown(|s| FORMAT.word(s.incremental)),

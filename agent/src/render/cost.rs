@@ -1,15 +1,16 @@
 //! `status --cost` as text.
 
 use super::{
-    tables::{Align, or_dash, table},
+    tables::{Align, labelled, or_dash, table},
     terminal::one_line,
 };
 use crate::report::{
     cost::{CostDocument, MemberCost, PRICES},
+    storage_cost::StorageCost,
     units,
 };
 
-/// The requests of each agent in an hour, and their price.
+/// The whole bill, and the requests of each agent in an hour.
 pub fn cost_text(cost: &CostDocument) -> String {
     let row = |member: &MemberCost| {
         let count =
@@ -40,10 +41,34 @@ pub fn cost_text(cost: &CostDocument) -> String {
     } else {
         ""
     };
+    let total = cost
+        .total_usd_per_month
+        .map(|usd| format!("The cluster costs about {usd:.2} USD a month.\n\n"));
+    let mut lines = vec![("requests", format!("{:.2} USD a month", cost.usd_per_month))];
+    lines.extend(cost.storage.iter().flat_map(storage_lines));
+    lines.extend(cost.notes.iter().map(|note| ("note", note.clone())));
     format!(
-        "The agents' requests cost about {:.2} USD a month. Requests per hour:\n\n{}\n\n\
-         Based on us-east-1 list prices, excluding storage and transfer.{unknown}",
-        cost.usd_per_month,
+        "{}{}\n\nRequests per hour:\n\n{}\n\nBased on us-east-1 list prices, excluding transfer.{unknown}",
+        total.unwrap_or_default(),
+        labelled(&lines),
         table(head, cost.members.iter().map(row).collect())
     )
+}
+
+fn storage_lines(storage: &StorageCost) -> [(&'static str, String); 2] {
+    let old = match storage.old_version_bytes {
+        None => ", without old versions".into(),
+        Some(0) => String::new(),
+        Some(bytes) => format!(" and an estimated {} of old versions", units::size(bytes)),
+    };
+    let rise = match storage.usd_rise_per_month {
+        0.0 => String::new(),
+        usd => format!("; the bill rises by {usd:.2} USD each month"),
+    };
+    let (bytes, added) = (units::size(storage.bytes), units::size(storage.added_bytes_per_day));
+    let counted = units::duration(storage.seconds);
+    [
+        ("storage", format!("{:.2} USD a month for {bytes}{old}", storage.usd_per_month)),
+        ("growth", format!("{added} of new snapshots a day, counted for {counted}{rise}")),
+    ]
 }

@@ -144,10 +144,19 @@ pub fn saved_text(saved: &SavedDocument) -> String {
 
 /// Prints what the agents' requests cost. If this node knows no members, it prints the status, which says why.
 pub fn cost(document: &StatusDocument, output: OutputFormat) {
+    bill(document, |cost| cost, output);
+}
+
+/// The same, after `complete` has added the storage.
+pub fn bill(
+    document: &StatusDocument,
+    complete: impl FnOnce(CostDocument) -> CostDocument,
+    output: OutputFormat,
+) {
     let overview = document.overview.as_ref().filter(|overview| !overview.members.is_empty());
     let Some(overview) = overview else { return status(document, output) };
     let members = overview.members.iter().map(|it| (it.name.clone(), it.requests.clone()));
-    show(&CostDocument::new(members), cost_text, output);
+    show(&complete(CostDocument::new(members)), cost_text, output);
 }
 
 /// Prints the result of `check`.

@@ -53,6 +53,7 @@ pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
     facts.extend(records(status));
     facts.extend(decided(overview));
     facts.extend(snapshots(status, overview));
+    facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
     facts.extend(
         overview
             .members

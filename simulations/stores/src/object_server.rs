@@ -122,6 +122,14 @@ impl ObjectServer {
         })
     }
 
+    /// Makes all objects of a bucket older.
+    ///
+    /// # Errors
+    /// If the bucket does not exist.
+    pub fn age(&self, bucket: &str, by: std::time::Duration) -> Result<(), Trouble> {
+        self.store.age(bucket, by).map_err(|why| Trouble::of(bucket, why))
+    }
+
     /// How many parts the server has copied.
     pub fn copies(&self) -> u64 {
         self.store.copies()

@@ -14,7 +14,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 /// The least size of a part that is not the last (S3's limit).
@@ -173,6 +173,12 @@ impl Store {
         copied.encryption = under;
         state.bucket(to.0)?.insert(to.1.to_owned(), copied.clone());
         Ok(copied)
+    }
+
+    /// Makes all objects of a bucket older.
+    pub fn age(&self, bucket: &str, by: Duration) -> S3Result<()> {
+        self.state().bucket(bucket)?.values_mut().for_each(|stored| stored.modified -= by);
+        Ok(())
     }
 
     /// Deletes an object, if it exists.

@@ -35,6 +35,7 @@ const AGENT: &str = include_str!("../../../deploy/iam/agent.json");
 const RELEASED_AGENT: &str = include_str!("released_agent_policy.json");
 /// Actions that agents try, and can do without.
 const OPTIONAL: [&str; 2] = ["s3:GetLifecycleConfiguration", "dynamodb:DescribeTable"];
+const AGENT_PRUNE: &str = include_str!("../../../deploy/iam/agent-prune.json");
 const OPERATOR: &str = include_str!("../../../deploy/iam/operator.json");
 
 /// Who calls the stores.
@@ -44,12 +45,14 @@ pub enum Client {
     Node,
     /// An operator who creates the table and prunes snapshots; the roles in `agent.json` and `operator.json`.
     Operator,
+    /// An agent that prunes; the roles in `agent.json` and `agent-prune.json`.
+    PruningNode,
     /// The drill itself. It may do everything.
     Owner,
 }
 
 impl Client {
-    const ALL: [Self; 3] = [Self::Node, Self::Operator, Self::Owner];
+    const ALL: [Self; 4] = [Self::Node, Self::Operator, Self::PruningNode, Self::Owner];
 
     /// These are no secrets: the servers listen on loopback or to the drill's own hosts, and end with the
     /// drill.
@@ -57,6 +60,7 @@ impl Client {
         let access = match self {
             Self::Node => "node",
             Self::Operator => "operator",
+            Self::PruningNode => "pruning-node",
             Self::Owner => "owner",
         };
         Credentials { access: access.to_owned(), secret: format!("{access}-secret") }
@@ -248,6 +252,8 @@ pub fn roles() -> Result<Roles, Trouble> {
     ];
     let node = KeyRole::of(&[RELEASED_AGENT], &names)?;
     let operator = KeyRole::of(&[AGENT, OPERATOR], &names)?;
-    let named = [(Client::Node, node), (Client::Operator, operator)];
+    let pruning = KeyRole::of(&[AGENT, AGENT_PRUNE], &names)?;
+    let named =
+        [(Client::Node, node), (Client::Operator, operator), (Client::PruningNode, pruning)];
     Ok(Roles(named.map(|(who, role)| (who.credentials().access, role)).into()))
 }

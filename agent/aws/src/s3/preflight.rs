@@ -57,6 +57,10 @@ impl BucketChecks for S3Store {
     async fn lifecycle(&self, folder: &str) -> Result<Vec<ExpiryRule>, StoreError> {
         self.expiry_rules(folder).await
     }
+
+    async fn version_expiry(&self, prefix: &str) -> Result<Option<u32>, StoreError> {
+        self.noncurrent_days(prefix).await
+    }
 }
 
 impl S3Store {

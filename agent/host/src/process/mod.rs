@@ -8,3 +8,4 @@ pub(crate) mod process_table;
 pub mod etcd_settings;
 pub mod member_process;
 pub mod hangup;
+pub mod pruner;

@@ -4,6 +4,7 @@ use crate::report::{
     history::HistoryEvent,
     node::{DecisionDocument, DiskReport, NodeReport, ReasonDocument, SnapshotDocument},
     overview,
+    storage::StorageReport,
 };
 use protocol::{
     cluster::SeatId,
@@ -32,7 +33,10 @@ pub(crate) struct ReportState {
     pub(crate) decided: Option<DecisionDocument>,
     /// Events that are not in the bucket yet.
     pub(crate) events: Vec<HistoryEvent>,
-    /// When snapshots were last pruned, or else when the history was begun.
+    pub(crate) storage: StorageReport,
+    /// When snapshots were last pruned.
+    pub(crate) pruned: Option<u64>,
+    /// The same, or else when the history was begun.
     pub(crate) unpruned_since: Option<u64>,
     /// Since when there are writes that no snapshot holds.
     pub(crate) unsaved_since: Option<u64>,

@@ -296,6 +296,7 @@ impl Agent {
             backup: self.backup.clone(),
             decided: shared.decided.clone(),
             disk: shared.disk.clone(),
+            storage: shared.storage.clone(),
             progress,
             requests,
             ..report
@@ -309,7 +310,9 @@ impl Agent {
         let overview = match (&status, &outlook) {
             (Ok(status), Some(outlook)) => {
                 let own = (self.seat_in(status).filter(|_| !self.observes), &own);
-                Some(OverviewSources { status, outlook, reports: &shared.read, own }.overview())
+                let (reports, pruned) =
+                    (&shared.read, shared.unpruned_since.map(|_| shared.pruned));
+                Some(OverviewSources { status, outlook, reports, own, pruned }.overview())
             }
             (Ok(_), None) => None,
             (Err(why), _) => Some(OverviewDocument::unknown(why, &own)),

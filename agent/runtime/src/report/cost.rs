@@ -1,5 +1,6 @@
 //! Sums an agent's requests to the stores by the hour, and prices them for `status --cost`.
 
+use super::{storage_cost::StorageCost, units::in_cents};
 pub use agent_ports::requests::{RequestCounter, RequestKind, Requests};
 use protocol::time::{Moment, Span};
 use serde::{Deserialize, Serialize};
@@ -73,6 +74,12 @@ pub struct CostDocument {
     pub usd_per_month: f64,
     /// The prices that were used.
     pub usd_per_million: BTreeMap<RequestKind, f64>,
+    /// What the bucket costs, or null if this command can't list it.
+    pub storage: Option<StorageCost>,
+    /// Requests and storage together, or null in that case.
+    pub total_usd_per_month: Option<f64>,
+    /// Why storage is left out, or grows without limit.
+    pub notes: Vec<String>,
 }
 
 /// What one agent costs. All but the name is null if it does not run, or is too old to count its requests.
@@ -105,7 +112,23 @@ impl CostDocument {
             members,
             usd_per_month: in_cents(sum),
             usd_per_million: PRICES.into(),
+            storage: None,
+            total_usd_per_month: None,
+            notes: Vec::new(),
         }
+    }
+
+    /// Adds what the bucket costs, or why that is unknown.
+    #[must_use]
+    pub fn with_storage(
+        self,
+        storage: Result<StorageCost, String>,
+        mut notes: Vec<String>,
+    ) -> Self {
+        notes.extend(storage.as_ref().err().map(|why| format!("storage is not included: {why}")));
+        let storage = storage.ok();
+        let total = storage.as_ref().map(|it| in_cents(it.usd_per_month + self.usd_per_month));
+        Self { storage, total_usd_per_month: total, notes, ..self }
     }
 }
 
@@ -118,10 +141,6 @@ fn per_hour(report: &RequestReport) -> Requests {
 pub fn usd_per_month(per_hour: &Requests) -> f64 {
     let usd = PRICES.map(|(kind, price)| per_hour.get(&kind).map_or(0.0, |it| *it as f64 * price));
     in_cents(usd.iter().sum::<f64>() * HOURS_A_MONTH / 1e6)
-}
-
-fn in_cents(usd: f64) -> f64 {
-    (usd * 100.0).round() / 100.0
 }
 
 #[cfg(test)]

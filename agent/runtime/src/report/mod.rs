@@ -12,4 +12,6 @@ pub mod webhook_body;
 pub mod progress;
 pub mod cost;
 pub mod rehearsed;
+pub mod storage;
+pub mod storage_cost;
 pub mod units;

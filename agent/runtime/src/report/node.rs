@@ -3,7 +3,7 @@
 //!
 //! Agents of the first release ignore it and write none. A report that can't be read counts as none.
 
-use super::{cost::RequestReport, progress::ProgressDocument};
+use super::{cost::RequestReport, progress::ProgressDocument, storage::StorageReport};
 use protocol::{
     coordinator::BackupState,
     limits::{BECAUSE_MAX, VOTE_BYTES},
@@ -39,6 +39,8 @@ pub struct NodeReport {
     pub progress: Option<ProgressDocument>,
     /// Facts about its disk.
     pub disk: DiskReport,
+    /// What it does about the growth of the bucket.
+    pub storage: StorageReport,
     /// Its requests to the stores.
     pub requests: Option<RequestReport>,
     /// The systemd unit of its etcd.
@@ -165,7 +167,7 @@ pub(crate) fn attach(vote: Vec<u8>, mut report: NodeReport) -> Vec<u8> {
     let decided = report.decided.iter_mut().map(|decided| &mut decided.text);
     let disk = report.disk.rehearsal_failure.iter_mut().chain(&mut report.disk.old_kept);
     let reasons = report.reasons.iter_mut().map(|reason| &mut reason.text);
-    for text in reasons.chain(decided).chain(disk) {
+    for text in reasons.chain(decided).chain(disk).chain(&mut report.storage.prune_failure) {
         text.truncate(text.floor_char_boundary(BECAUSE_MAX));
     }
     loop {

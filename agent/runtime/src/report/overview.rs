@@ -13,6 +13,7 @@ use super::{
     },
     progress::ProgressDocument,
     sentences,
+    storage::StorageOverview,
 };
 use protocol::{
     cluster::SeatId,
@@ -67,6 +68,9 @@ pub struct OverviewDocument {
     /// This node's agent has just started, and does not know the state of the cluster yet.
     #[serde(default)]
     pub is_starting: bool,
+    /// Why the bucket grows without limit, if it does.
+    #[serde(default)]
+    pub storage: StorageOverview,
 }
 
 /// A reason, and who gives it.
@@ -117,6 +121,8 @@ pub(crate) struct OverviewSources<'a> {
     pub(crate) reports: &'a BTreeMap<SeatId, NodeReport>,
     /// This node's member, and the present report of this process. An observer has no member.
     pub(crate) own: (Option<SeatId>, &'a NodeReport),
+    /// When snapshots were last pruned, if the history was read.
+    pub(crate) pruned: Option<Option<u64>>,
 }
 
 /// This process's own forecast.
@@ -150,6 +156,7 @@ impl OverviewDocument {
             protection: None,
             actions: Vec::new(),
             is_starting: false,
+            storage: StorageOverview::default(),
         }
     }
 
@@ -255,6 +262,11 @@ impl<'a> OverviewSources<'a> {
             protection: None,
             actions: Vec::new(),
             is_starting: false,
+            storage: StorageOverview::of(
+                all().map(|it| &it.storage),
+                self.pruned,
+                self.own.1.written,
+            ),
         }
     }
 

@@ -38,6 +38,11 @@ pub fn moment(seconds: u64) -> String {
     date.and_then(|date| date.format(&Rfc3339).ok()).unwrap_or_else(|| "no date".into())
 }
 
+/// An amount of USD, rounded to cents.
+pub(super) fn in_cents(usd: f64) -> f64 {
+    (usd * 100.0).round() / 100.0
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

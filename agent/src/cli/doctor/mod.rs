@@ -6,6 +6,7 @@
 
 mod members;
 mod node;
+mod pruning;
 mod running_agent;
 mod stores;
 
@@ -37,11 +38,12 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
 
 /// Makes all checks at the same time.
 async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
-    let (tools, unit, start, stores, etcd, recorded, listed, agent) = tokio::join!(
+    let (tools, unit, start, stores, pruning, etcd, recorded, listed, agent) = tokio::join!(
         node::tools(context, settings),
         node::unit(context, settings),
         node::start(context, settings),
         stores::check(context, settings),
+        pruning::check(context, settings),
         node::etcd(context, settings),
         members::recorded(context, settings),
         members::listed(context, settings),
@@ -50,7 +52,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     let mut findings = vec![settings_finding(context, settings), tools, unit, start];
     findings.extend(node::disks(context, settings));
     findings.extend(stores);
-    findings.push(etcd);
+    findings.extend([pruning, etcd]);
     findings.extend(recorded);
     findings.extend(listed);
     findings.extend(agent);

@@ -22,6 +22,7 @@ use crate::{
         object_store::{ObjectStore, StoreError},
         preflight::{BucketChecks, ExpiryRule},
     },
+    report::storage::{HOW_TO_EXPIRE, OldVersions, VERSIONS_FOREVER, old_versions},
 };
 use protocol::{lock::LockKind, skew, wire::Keys};
 
@@ -180,7 +181,13 @@ async fn check_versions(
         let says = "not checked, because no object could be written";
         return Finding::new("versions", CheckOutcome::Unknown, says);
     }
-    match bucket.keeps_versions(&Keys::probe(&settings.prefix, TEST_OBJECT)).await {
+    let sample = Keys::probe(&settings.prefix, TEST_OBJECT);
+    match bucket.keeps_versions(&sample).await {
+        Ok(true)
+            if old_versions(bucket, &settings.prefix, &sample).await == OldVersions::Forever =>
+        {
+            Finding::new("versions", CheckOutcome::Warning, VERSIONS_FOREVER).next(HOW_TO_EXPIRE)
+        }
         Ok(true) => Finding::new(
             "versions",
             CheckOutcome::Ok,

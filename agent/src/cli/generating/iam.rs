@@ -14,6 +14,8 @@ pub enum Policy {
     AgentKms,
     /// Operators: what `snapshot prune` and `create-table` need in addition
     Operator,
+    /// Agents, as a second policy for REQUORUM_PRUNE=automatic; only if the bucket is versioned
+    AgentPrune,
 }
 
 /// The other partitions of AWS: how their regions begin, and their names. A policy's `amazonaws.com` is the same in all
@@ -42,6 +44,7 @@ pub(super) fn policy(
     let text = match which {
         Policy::Agent => include_str!("../../../../deploy/iam/agent.json"),
         Policy::AgentKms => include_str!("../../../../deploy/iam/agent-kms.json"),
+        Policy::AgentPrune => include_str!("../../../../deploy/iam/agent-prune.json"),
         Policy::Operator => include_str!("../../../../deploy/iam/operator.json"),
     };
     let s3_region = settings.s3.region.as_deref().unwrap_or(region);

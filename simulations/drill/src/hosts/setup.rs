@@ -224,6 +224,7 @@ impl HostCluster {
             let found = format!("{unit} runs the member {name}, with its data in {dir}");
             self.check_answer(&setup("--yes"), 0, &found).await?;
             self.check_unwritten("requorum setup", 0, "nothing is missing").await?;
+            self.check_answer(&format!("grep -c REQUORUM_PRUNE {OWN}"), 1, "0").await?;
             let restarts = format!("systemctl restart {unit} && systemctl status --full {unit}");
             self.check_answer(&restarts, 0, "--gate (code=exited, status=0").await?;
             self.all_serve().await?;
@@ -253,7 +254,7 @@ impl HostCluster {
         }
         sh(&self.hosts.nodes[0], &format!("printf 'MINE=without an end' >> {OWN}")).await?;
         let typed = |answer: &str| {
-            format!("echo {answer} | script -qec '{}' /dev/null", setup("--unit dcs"))
+            format!("printf 'y\\n{answer}\\n' | script -qec '{}' /dev/null", setup("--unit dcs"))
         };
         for (line, code, text) in [
             (setup("--yes"), 2, "several units run etcd: dcs.service, etcd.service"),
@@ -268,6 +269,7 @@ impl HostCluster {
         }
         self.check_answer(&typed("y"), 0, "written; etcd was not restarted").await?;
         self.check_answer(&format!("grep -x 'MINE=without an end' {OWN}"), 0, "MINE").await?;
+        self.check_answer(&format!("grep -x REQUORUM_PRUNE=automatic {OWN}"), 0, "PRUNE").await?;
         self.hosts.create_table().await?;
         self.clean(layouts::DEBIAN).await
     }

@@ -7,8 +7,9 @@ mod protection;
 
 use agent::adapters::aws::{AwsOverrides, clients};
 use aws_sdk_s3::types::{
-    BucketLifecycleConfiguration, ExpirationStatus, LifecycleExpiration, LifecycleRule,
-    LifecycleRuleFilter, Tag, Transition, TransitionStorageClass,
+    BucketLifecycleConfiguration, BucketVersioningStatus, ExpirationStatus, LifecycleExpiration,
+    LifecycleRule, LifecycleRuleFilter, NoncurrentVersionExpiration, Tag, Transition,
+    TransitionStorageClass, VersioningConfiguration,
 };
 use etcd_client::{AlarmAction, AlarmType, Client as Etcd};
 use front::{Front, Message};
@@ -257,6 +258,8 @@ async fn lifecycle_rules_are_named_and_a_global_table_is_refused() {
         assert!(outcome == "ok" && !text.contains("not checked"), "{findings:#?}");
     }
 
+    old_versions_must_expire(&owner.s3, &host).await;
+
     let rules = owner.s3.put_bucket_lifecycle_configuration().bucket("bucket");
     rules.lifecycle_configuration(lifecycle_rules()).send().await.expect("rules");
     add_replicas(&tables, &["us-east-1", "eu-west-1"]);
@@ -275,6 +278,31 @@ async fn lifecycle_rules_are_named_and_a_global_table_is_refused() {
         (code(&host, "create-table").await, code(&host, "agent").await),
         (Some(16), Some(16))
     );
+}
+
+async fn old_versions_must_expire(s3: &aws_sdk_s3::Client, host: &Host) {
+    let on = VersioningConfiguration::builder().status(BucketVersioningStatus::Enabled).build();
+    let versioning = s3.put_bucket_versioning().bucket("bucket").versioning_configuration(on);
+    versioning.send().await.expect("versioning");
+    for (prefix, outcome) in
+        [(None, "warning"), (Some("etcd/one/snapshot.db"), "warning"), (Some("etcd/"), "ok")]
+    {
+        if let Some(prefix) = prefix {
+            let rule = LifecycleRule::builder()
+                .status(ExpirationStatus::Enabled)
+                .filter(LifecycleRuleFilter::builder().prefix(prefix).build())
+                .noncurrent_version_expiration(
+                    NoncurrentVersionExpiration::builder().noncurrent_days(7).build(),
+                );
+            let rules =
+                BucketLifecycleConfiguration::builder().rules(rule.build().expect("a rule"));
+            let put = s3.put_bucket_lifecycle_configuration().bucket("bucket");
+            put.lifecycle_configuration(rules.build().expect("rules")).send().await.expect("rules");
+        }
+        let (_, findings) = run_doctor(host).await;
+        let (found, text) = &findings["versions"];
+        assert!(found == outcome && text.contains("keeps old versions"), "{prefix:?}: {text}");
+    }
 }
 
 async fn an_old_etcd_is_refused(host: &mut Host) {

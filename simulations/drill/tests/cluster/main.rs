@@ -10,3 +10,4 @@ mod keys;
 mod kubernetes;
 mod new_cluster;
 mod released_stores;
+mod storage;

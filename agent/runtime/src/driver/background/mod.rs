@@ -1,5 +1,5 @@
 //! The tasks that run beside the agent's loop: they keep the history, call the webhook, look at this node, end a
-//! pause whose time is over, and remove old members.
+//! pause whose time is over, remove old members, and prune snapshots.
 //!
 //! They ask the loop as a command does, and the loop waits for none of them. So a slow receiver, bucket or disk can't
 //! delay a recovery.
@@ -8,6 +8,7 @@ mod changes;
 mod node_facts;
 mod recorder;
 mod removal;
+mod storage;
 mod task;
 mod webhook;
 
@@ -28,6 +29,8 @@ pub fn start(
     tasks.spawn(recorder::run(task.clone()));
     tasks.spawn(webhook::run(task.clone()));
     tasks.spawn(node_facts::run(task.clone()));
+    tasks.spawn(storage::watch_versions(task.clone()));
+    tasks.spawn(storage::prune(task.clone()));
     tasks.spawn(removal::run(task));
     tasks
 }

@@ -78,6 +78,7 @@ impl Executor {
         let history = self.change_history(uid, add).await?;
         let mut shared = self.reports.lock();
         shared.events.retain(|event| !events.contains(event));
+        shared.pruned = history.pruned;
         shared.unpruned_since = history.pruned.or(Some(history.began));
         if shared.events.is_empty() {
             shared.decided = history.events.iter().rev().find_map(|event| event.decision());

@@ -3,17 +3,13 @@
 //! Each is stored in the bucket first, then downloaded again and rehearsed. One that etcd can't open stays. The work
 //! ends as soon as the cluster is not healthy, because a repair may need the disk.
 
-use super::task::BackgroundTask;
+use super::task::{BackgroundTask, at_rest};
 use crate::{
     driver::{events::event, messages::AgentView},
     report::history::EventKind,
 };
 use agent_ports::old_members::OldMember;
-use protocol::{
-    cluster::SeatId,
-    coordinator::ClusterStatus,
-    old_members::{may_remove, removal_time},
-};
+use protocol::{cluster::SeatId, coordinator::ClusterStatus, old_members::removal_time};
 use std::{collections::BTreeMap, path::PathBuf};
 
 /// The old members that could not be removed: why, and when that is tried again.
@@ -60,11 +56,6 @@ pub(super) async fn run(task: BackgroundTask) {
             failures.insert(old.dir.clone(), (why, again));
         }
     }
-}
-
-fn at_rest(view: &AgentView) -> Option<&ClusterStatus> {
-    let state = view.outlook.as_ref()?.state;
-    view.status.as_ref().ok().filter(|status| may_remove(status, state))
 }
 
 /// Succeeds too if it was interrupted: the next round begins anew.

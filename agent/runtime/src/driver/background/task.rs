@@ -7,8 +7,11 @@ use crate::{
     },
     report::webhook_body::BodyTemplate,
 };
-use agent_ports::{certificates::CertificateFiles, old_members::OldMembers, webhook::Webhook};
-use protocol::{limits::Timers, time::Span};
+use agent_ports::{
+    certificates::CertificateFiles, old_members::OldMembers, preflight::BucketChecks,
+    pruner::Pruner, webhook::Webhook,
+};
+use protocol::{coordinator::ClusterStatus, limits::Timers, old_members::may_remove, time::Span};
 use std::{io, sync::Arc, time::Duration};
 use tokio::sync::{Notify, mpsc};
 
@@ -25,6 +28,10 @@ pub struct BackgroundSettings {
     pub certificates: Arc<dyn CertificateFiles>,
     /// The webhook, if there is one.
     pub webhook: Option<WebhookTarget>,
+    /// The bucket's rules.
+    pub bucket: Arc<dyn BucketChecks>,
+    /// What prunes the snapshots, if this agent does that.
+    pub pruner: Option<Arc<dyn Pruner>>,
 }
 
 /// Where the webhook goes, and what it says.
@@ -79,4 +86,10 @@ impl BackgroundTask {
 
 pub(super) const fn lasting(span: Span) -> Duration {
     Duration::from_millis(span.0)
+}
+
+/// The cluster's status, if it is so healthy that old data may be deleted.
+pub(super) fn at_rest(view: &AgentView) -> Option<&ClusterStatus> {
+    let state = view.outlook.as_ref()?.state;
+    view.status.as_ref().ok().filter(|status| may_remove(status, state))
 }

@@ -1,0 +1,39 @@
+//! Checks that something deletes old snapshots.
+
+use super::super::{Context, snapshot::SnapshotCatalog};
+use crate::{
+    config::Settings,
+    local::doctor::{CheckOutcome, Finding},
+    report::{
+        storage::{HOW_TO_PRUNE, PRUNED_FOR},
+        units::{ago, duration},
+    },
+};
+
+/// It warns only after a week without pruning. Until then a timer may not have run yet, and the bill is small.
+pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Finding {
+    let finding = |outcome, says: String| Finding::new("pruning", outcome, says);
+    // other checks report it if there is no cluster or the stores fail
+    let read = async {
+        let SnapshotCatalog { executor, uid, .. } = SnapshotCatalog::open(context).await.ok()?;
+        Some((executor.history(&uid).await.ok()?, executor.ports.clock.unix()))
+    };
+    let read = read.await;
+    let since = read.as_ref().map(|(it, now)| now.saturating_sub(it.pruned.unwrap_or(it.began)));
+    if let Some(since) = since.filter(|since| *since >= PRUNED_FOR) {
+        let says = format!("nothing has pruned old snapshots for {}", duration(since));
+        let next =
+            if settings.prunes { "requorum snapshot prune --all-for 24h" } else { HOW_TO_PRUNE };
+        return finding(CheckOutcome::Warning, says).next(next);
+    }
+    match read.and_then(|(history, now)| Some(ago(history.pruned?, now))) {
+        Some(ago) => finding(CheckOutcome::Ok, format!("snapshots were last pruned {ago}")),
+        None if settings.prunes => {
+            finding(CheckOutcome::Ok, "the agents prune old snapshots".into())
+        }
+        None => {
+            let says = "nothing prunes old snapshots, so the bucket keeps growing";
+            finding(CheckOutcome::Ok, says.into()).next(HOW_TO_PRUNE)
+        }
+    }
+}
