@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-kubernetes test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-kubernetes test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -170,6 +170,16 @@ bench-recovery: tools
 # Prices the requests of a healthy cluster. Takes 70 minutes, mostly idle.
 bench-cost: build
 	target/debug/bench-cost
+
+# Prices the storage and requests of clusters with Kubernetes' kind of data. Takes 45 minutes.
+bench-storage: tools
+	cargo build --release --locked --workspace --bin requorum --bin bench-storage
+	target/release/bench-storage
+
+# Compares the time of `keys restore` with that of `snapshot get`. Run it on an idle machine.
+bench-keys: tools
+	cargo build --release --locked --workspace --bin requorum --bin bench-keys
+	target/release/bench-keys
 
 DRILLS = quorum-lost one-member-lost all-disks-lost snapshots
 

@@ -185,7 +185,7 @@ async fn row(case: Case, cluster: &Cluster, minutes: u32) -> Fallible<String> {
 }
 
 /// The requests of each kind so far, and the log lines of an average agent.
-fn counted(cluster: &Cluster) -> Vec<u64> {
+pub(super) fn counted(cluster: &Cluster) -> Vec<u64> {
     let calls = cluster.stores.calls(Client::Node);
     let sum = |actions: &[&str]| actions.iter().filter_map(|action| calls.get(*action)).sum();
     let lines: usize = cluster.hosts.iter().map(|host| host.log().lines().count()).sum();

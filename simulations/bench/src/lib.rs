@@ -19,6 +19,8 @@ mod figures;
 mod page;
 pub mod growth;
 pub mod cost;
+pub mod keys;
+pub mod storage;
 pub mod recovery;
 
 use clap::Parser;

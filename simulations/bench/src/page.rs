@@ -42,6 +42,10 @@ pub(super) const RECOVERY: &str = "## Recovery";
 pub(super) const LATENCY: &str = "## Write latency";
 /// The heading of the part that `bench-cost` writes.
 pub(super) const COST: &str = "## Cost";
+/// The heading of the part that `bench-storage` writes.
+pub(super) const STORAGE: &str = "## The whole bill";
+/// The heading of the part that `bench-keys` writes.
+pub(super) const KEYS: &str = "## Getting keys back";
 
 /// Replaces the part of the page that begins with the same heading, and keeps those of the other benchmarks.
 pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<()> {
@@ -49,15 +53,18 @@ pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<
 }
 
 fn with_part(page: &str, part: &str) -> String {
-    let (page, cost) = page.split_at(page.find(COST).unwrap_or(page.len()));
-    let (page, latency) = page.split_at(page.find(LATENCY).unwrap_or(page.len()));
-    let (before, recovery) = page.split_at(page.find(RECOVERY).unwrap_or(page.len()));
-    let (snapshots, growth) = before.split_at(before.find(GROWTH).unwrap_or(before.len()));
-    let mut parts = [snapshots, growth, recovery, latency, cost];
-    let later =
-        [GROWTH, RECOVERY, LATENCY, COST].iter().position(|heading| part.starts_with(heading));
-    parts[later.map_or(0, |at| at + 1)] = part;
-    let parts = parts.map(str::trim_end).into_iter().filter(|part| !part.is_empty());
+    let headings = [GROWTH, RECOVERY, LATENCY, COST, STORAGE, KEYS];
+    let (mut parts, mut rest) = (Vec::new(), page);
+    for heading in headings.iter().rev() {
+        let (before, old) = rest.split_at(rest.find(heading).unwrap_or(rest.len()));
+        parts.insert(0, if part.starts_with(heading) { part } else { old });
+        rest = before;
+    }
+    parts.insert(
+        0,
+        if headings.iter().any(|heading| part.starts_with(heading)) { rest } else { part },
+    );
+    let parts = parts.into_iter().map(str::trim_end).filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join("\n\n") + "\n"
 }
 
@@ -79,7 +86,7 @@ pub(super) fn page(figures: &SnapshotFigures, rounds: usize, writes: u64) -> Fal
          {seconds}\n\n\
          `ratio` compares the medians of a way and of the one named beside it. Peak memory is that of the process \
          that saves or restores, without the tools that it runs. To check the content of a snapshot, the agent \
-         asks etcd for HashKV and the number of live keys. It does so after the data and before the manifest, to \
+         counts the keys in the stream and asks etcd for HashKV. It does so after the data and before the manifest, to \
          find doubtful snapshots. etcdutl also checks the file's hash, raises the revisions and marks them as \
          compacted, as requorum's restores do. The restored chain has a full snapshot and {LINKS} incremental \
          ones, each with one minute of writes. Its end has the same content as the full snapshot that is \

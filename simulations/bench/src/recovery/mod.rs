@@ -178,7 +178,7 @@ async fn measure(options: &DrillOptions, case: Case, rounds: usize) -> Fallible<
 }
 
 /// A cluster with a database of the case's size, and a snapshot of it.
-async fn filled_cluster(options: &DrillOptions, case: Case) -> Fallible<Cluster> {
+pub(super) async fn filled_cluster(options: &DrillOptions, case: Case) -> Fallible<Cluster> {
     let mut cluster = Cluster::start(options).await?;
     let inc = cluster.ready().await?;
     cluster.hosts.iter_mut().for_each(Host::kill_agent); // they would save while it is filled
