@@ -18,3 +18,4 @@ pub(crate) mod bolt;
 mod x509;
 pub mod expiry;
 pub mod old_members;
+pub(crate) mod corruption_check;

@@ -6,9 +6,10 @@
 
 use super::{etcd_settings, exec_config::ExecConfig};
 use crate::{
-    disk::{durable, log_dir::LogDir},
+    disk::{durable, log_dir::LogDir, swap::SwapPaths},
     etcd::flags,
     etcd_file,
+    wal::log,
 };
 use agent_ports::limits;
 use protocol::effect::{Join, StartEtcd};
@@ -67,6 +68,19 @@ impl ExecConfig {
         let name = etcd_settings::variable(flag);
         let configured = self.environment.iter().find(|(configured, _)| *configured == name);
         configured.map(|(_, value)| value.clone())
+    }
+
+    /// Whether this start is part of a restore, in which the agents compare the members: one in quarantine, the next
+    /// one, or the first one of a prepared member.
+    pub(crate) fn is_in_restore(&self, start: &StartEtcd) -> bool {
+        let is_prepared = || {
+            let belongs = SwapPaths::new(&self.data_dir, self.log_dir()).belongs().ok().flatten();
+            let dir = self.log_dir().find().ok().flatten();
+            belongs.is_some_and(|belongs| belongs.plan.is_some())
+                && dir.is_some_and(|dir| matches!(log::last_index_in(&dir), Ok(None)))
+        };
+        // an etcd in quarantine is killed, so its socket is left until `free_socket`
+        start.quarantined || self.socket.exists() || is_prepared()
     }
 
     /// Makes the directory for etcd's socket, and removes an old socket. No process may run that could still

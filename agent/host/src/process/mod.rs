@@ -9,3 +9,4 @@ pub mod etcd_settings;
 pub mod member_process;
 pub mod hangup;
 pub mod pruner;
+pub(crate) mod stored_start;

@@ -6,21 +6,20 @@
 //!   ([SRC] systemd src/core/execute.c exec_context_load_environment), so etcd gets what the gate has just
 //!   written.
 
-use super::{stops::StopNotes, unit_bus::UnitBus};
+use super::{stops::StopNotes, unit_bus::UnitBus, unit_command::UnitCommand};
 use crate::{
     disk::durable,
+    etcd::corruption_check,
     process::{
         etcd_command::{COPIED_FILE, is_decided},
         exec_config::ExecConfig,
         member_process::boot_id,
+        stored_start::StoredStart,
     },
 };
 use agent_ports::{permits::StartPermits, service::ServiceError};
 use async_trait::async_trait;
-use protocol::{
-    cluster::{ClusterId, MemberId},
-    effect::{ExpectedMember, Join, StartEtcd},
-};
+use protocol::effect::StartEtcd;
 use rustix::fs::{AtFlags, CWD, Gid, Uid, chownat, stat};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -34,17 +33,8 @@ use std::{
 struct Permit {
     version: u32,
     boot_id: String,
-    quarantined: bool,
-    member_id: u64,
-    cluster_id: Option<u64>,
-    join: Option<Joining>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Joining {
-    initial_cluster: String,
-    token: String,
-    existing: bool,
+    #[serde(flatten)]
+    start: StoredStart,
 }
 
 /// The permit and the member file.
@@ -79,19 +69,7 @@ impl PermitFiles {
     /// Called by the agent: permits this start.
     pub(crate) fn issue(&self, start: &StartEtcd) -> Result<(), ServiceError> {
         let boot_id = boot_id().ok_or_else(|| ServiceError("can't read the boot id".into()))?;
-        let join = start.join.as_ref().map(|join| Joining {
-            initial_cluster: join.initial_cluster.clone(),
-            token: join.token.clone(),
-            existing: join.existing,
-        });
-        let permit = Permit {
-            version: 1,
-            boot_id,
-            quarantined: start.quarantined,
-            member_id: start.member.member_id.0,
-            cluster_id: start.member.cluster_id.map(|id| id.0),
-            join,
-        };
+        let permit = Permit { version: 1, boot_id, start: StoredStart::new(start) };
         let bytes = serde_json::to_vec(&permit).map_err(io::Error::from);
         bytes
             .and_then(|bytes| durable::write(&self.permit(), &bytes))
@@ -146,16 +124,7 @@ impl StartPermits for PermitFiles {
         if permit.version != 1 || Some(&permit.boot_id) != boot_id().as_ref() {
             return Ok(None);
         }
-        let join = permit.join.map(|join| Join {
-            initial_cluster: join.initial_cluster,
-            token: join.token,
-            existing: join.existing,
-        });
-        let member = ExpectedMember {
-            member_id: MemberId(permit.member_id),
-            cluster_id: permit.cluster_id.map(ClusterId),
-        };
-        Ok(Some(StartEtcd { quarantined: permit.quarantined, member, join }))
+        Ok(Some(permit.start.to_start()))
     }
 
     fn clear_operator_stop(&self) -> Result<(), ServiceError> {
@@ -164,17 +133,33 @@ impl StartPermits for PermitFiles {
 
     async fn prepare(&self, start: Option<&StartEtcd>) -> Result<(), ServiceError> {
         self.refuse_other_log().await?;
-        let copy = match self.unit_as_file(start).await? {
+        let skips_check = start.is_some_and(|start| self.config.is_in_restore(start));
+        let unchecked = if skips_check {
+            UnitBus::new(&self.unit).command(&self.member_file).await.ok()
+        } else {
+            None
+        };
+        let flags = self.unit_as_file(start).await?;
+        let copy = match flags.or_else(|| unchecked.as_ref()?.checking_flags_as_file(&self.config))
+        {
             Some(text) => self.config.changed_file(&text, start).map(Some),
             None => self.config.file_for(start),
         };
-        let copy = copy.map_err(|why| ServiceError(why.to_string()))?;
-        if start.is_some_and(|start| start.quarantined) {
+        let mut copy = copy.map_err(|why| ServiceError(why.to_string()))?;
+        if skips_check {
+            copy = copy
+                .as_deref()
+                .map(corruption_check::off_in_file)
+                .transpose()
+                .map_err(ServiceError)?;
             self.config.free_socket().map_err(|why| ServiceError(why.to_string()))?;
+        }
+        if start.is_some_and(|start| start.quarantined) {
             let dir = self.config.socket.parent().unwrap_or(&self.runtime_dir);
             allow_etcd(dir, &self.config.data_dir).map_err(|why| named(dir, &why))?;
         }
         let mut variables = self.config.variables(start);
+        variables.extend(unchecked.iter().flat_map(UnitCommand::variables_without_check));
         if let Some(text) = copy {
             // not beside the socket: etcd's user could put a link there, through which root would write
             let file = self.runtime_dir.join(COPIED_FILE);
@@ -247,6 +232,10 @@ fn named(path: &Path, why: &io::Error) -> ServiceError {
 mod tests {
     use super::*;
     use crate::env_file;
+    use protocol::{
+        cluster::{ClusterId, MemberId},
+        effect::{ExpectedMember, Join},
+    };
 
     fn files(dir: &Path) -> PermitFiles {
         let config = ExecConfig {

@@ -5,6 +5,7 @@
 use super::{container::Container, launch::Launch, unit_lines::UnitLines, unit_state::Command};
 use crate::{
     env_file,
+    etcd::corruption_check,
     etcd::{
         flags::{self, DISCOVERY, Flag, flags},
         flags_as_file,
@@ -321,10 +322,26 @@ impl UnitCommand {
     /// # Errors
     /// What can't be in the file, or is not known.
     pub(crate) fn as_file(&self, config: &ExecConfig) -> Option<Result<String, String>> {
-        if !self.is_direct() || config.etcd_file.is_some() {
+        if flags::overriding(&self.words, config).is_empty() {
             return None;
         }
-        if flags::overriding(&self.words, config).is_empty() {
+        self.all_as_file(config)
+    }
+
+    /// The same file, if a flag turns the initial corruption check on. If no file can say the same, the check stays.
+    pub(crate) fn checking_flags_as_file(&self, config: &ExecConfig) -> Option<String> {
+        let checks = corruption_check::off_in_flags(&self.words) != self.words;
+        self.all_as_file(config).filter(|_| checks)?.ok()
+    }
+
+    /// The variables that turn the initial corruption check off, if the unit's turn it on.
+    pub(crate) fn variables_without_check(&self) -> Vec<(String, String)> {
+        let all = self.variables.iter().map(|(name, set)| (name.clone(), set.value.clone()));
+        corruption_check::off_in_variables(all)
+    }
+
+    fn all_as_file(&self, config: &ExecConfig) -> Option<Result<String, String>> {
+        if !self.is_direct() || config.etcd_file.is_some() {
             return None;
         }
         let flags = flags(&self.words);

@@ -68,7 +68,7 @@ impl HostCluster {
             let moves = format!(
                 "{{ printf '[Service]\\nEnvironmentFile=\\nEnvironmentFile=-/var/run/coreos/etcdadm/etcd-member.env\\n\
                  ExecStart=\\nExecStart=/opt/etcd/bin/etcd --quota-backend-bytes 6442450944 \
-                 --listen-metrics-urls={METRICS}'; \
+                 --experimental-initial-corrupt-check=true --listen-metrics-urls={METRICS}'; \
                  sed 's/^ETCD_//; h; s/=.*//; y/ABCDEFGHIJKLMNOPQRSTUVWXYZ_/abcdefghijklmnopqrstuvwxyz-/; \
                  s/^/ --/; G; s/\\n[^=]*=/=/' /etc/etcd-environment | tr -d '\\n'; echo; }} > {file} && \
                  rm /etc/etcd-environment"
@@ -79,8 +79,12 @@ impl HostCluster {
         self.hosts.one_by_one("restart", ETCD).await?;
         self.hosts.one_by_one("restart", AGENT).await?;
         self.healed_without_restore().await?;
+        let checks = format!("journalctl -u {ETCD} | grep -c 'starting initial corruption check'");
+        let before = self.hosts.nodes[0].shell(&checks).await?;
         let known = self.lose_a_majority().await?;
         self.restored().await?;
+        let after = self.hosts.nodes[0].shell(&checks).await?;
+        self.checks.equal("the restore skips etcd's initial corruption check", &after, &before);
         self.check_quotas("after").await?;
         self.check_writes(Some(known)).await
     }
