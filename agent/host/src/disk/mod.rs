@@ -39,11 +39,12 @@ use protocol::{
     },
 };
 use rustix::{
-    fs::{Access, access, stat, statvfs},
+    fs::{Access, Mode, OFlags, access, open, stat, statvfs},
     io::Errno,
 };
 use std::{
-    fs, io,
+    fs,
+    io::{self, Write as _},
     os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -373,6 +374,12 @@ fn is_writable(data_dir: &Path, own: &Path) -> bool {
     let Some(at) = nearest(own) else { return false };
     if at != own && at != data_dir {
         return access(at, Access::WRITE_OK).is_ok();
+    }
+    // a file without a name, because `kubeadm join` refuses a data dir that is not empty
+    match open(at, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR) {
+        Ok(file) => return fs::File::from(file).write_all(b"requorum").is_ok(),
+        Err(Errno::OPNOTSUPP | Errno::ISDIR) => {}
+        Err(_) => return false,
     }
     let probe = at.join(".requorum-probe");
     let wrote = fs::write(&probe, b"requorum").is_ok();
