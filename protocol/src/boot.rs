@@ -84,6 +84,35 @@ pub fn gate(
     }
 }
 
+/// The answer of a gate that has no way to read the lock table, as in a static pod, while no agent answers it. Data that
+/// nothing on this machine binds to a cluster starts as it did before the gate was installed.
+pub fn gate_alone(me: &Instance, data: &MemberData, state: &PersistentState) -> StartDecision {
+    match gate(me, data, state, &StoredCluster::Unread) {
+        StartDecision::Unknown(_) => {
+            StartDecision::Start("no agent has adopted this etcd yet".into())
+        }
+        decision @ (StartDecision::Start(_)
+        | StartDecision::Pending(_)
+        | StartDecision::Fenced(_)) => decision,
+    }
+}
+
+/// Turns `Start` into `Pending` if etcd would found a cluster, as kubeadm's flags do on an empty data dir. `joins`: they say
+/// `initial-cluster-state=existing`.
+pub fn unless_founding(decision: StartDecision, joins: bool, data: &MemberData) -> StartDecision {
+    match (&decision, &data.log) {
+        (StartDecision::Start(_), LogState::Missing) if !joins || data.occupied => {
+            StartDecision::Pending(
+                "the data dir holds no member, and etcd would found an empty cluster".into(),
+            )
+        }
+        (StartDecision::Start(_), LogState::Unreadable(why)) => {
+            StartDecision::Pending(format!("the member's log can't be read: {why}"))
+        }
+        _ => decision,
+    }
+}
+
 /// Whether the agent lifts the fence by itself: when its attempt ends, or because another incarnation was
 /// committed. It does not if an operator attested that this machine is gone.
 fn is_lifted_by_the_agent(
@@ -509,6 +538,27 @@ mod tests {
             matches!(gate(&me(), &data, &older, &StoredCluster::Unread), StartDecision::Start(_)),
             "a marker of an older incarnation does not forbid it"
         );
+    }
+
+    #[test]
+    fn a_gate_without_an_agent_starts_only_a_member_that_it_may_run() {
+        let starts = |data: &MemberData, state: &PersistentState, joins| {
+            let decision = unless_founding(gate_alone(&me(), data, state), joins, data);
+            matches!(decision, StartDecision::Start(_))
+        };
+        let ((data, state), new) = (sound(), PersistentState::default());
+        let unadopted = MemberData { incarnation: None, ..data.clone() };
+        let empty = MemberData { log: LogState::Missing, occupied: false, ..unadopted.clone() };
+        let leftovers = MemberData { occupied: true, ..empty.clone() };
+        let unreadable =
+            MemberData { log: LogState::Unreadable("torn".into()), ..unadopted.clone() };
+        assert!(starts(&data, &state, false) && starts(&unadopted, &new, false));
+        assert!(starts(&empty, &new, true), "a learner that kubeadm has just added");
+        assert!(!starts(&empty, &new, false), "it would found a cluster");
+        assert!(!starts(&empty, &state, true), "it has run, and would forget its votes");
+        assert!(!starts(&leftovers, &new, true) && !starts(&unreadable, &new, true));
+        assert!(!starts(&data, &new, true), "another machine's data");
+        assert!(!starts(&data, &PersistentState { retired: 3, ..state }, true));
     }
 
     #[test]
