@@ -197,6 +197,7 @@ PREFIX ?= /opt
 install: tools
 	cargo build --release --locked -p requorum
 	install -D target/release/requorum $(DESTDIR)$(PREFIX)/bin/requorum
+	install target/release/requorum-gate $(DESTDIR)$(PREFIX)/bin/
 	ln -sf requorum $(DESTDIR)$(PREFIX)/bin/etcdadm
 
 UNITS = $(DESTDIR)/etc/systemd/system

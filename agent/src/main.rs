@@ -10,6 +10,7 @@ use agent::{
         etcd::{
             client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
         },
+        pod::{answers, files::GateFiles},
         process::{exec_config::ExecConfig, pruner::PruneCommand},
         s3::{S3Store, target::OpenUploads},
         systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
@@ -19,7 +20,7 @@ use agent::{
         self, Cli, Context, LogFormat, PortFactory, Verb,
         etcdadm::{self, ParsedCommandLine},
     },
-    config::{self, Settings, SourcedValue, SourcedValues, flags::Flags},
+    config::{self, EtcdOwner, Settings, SourcedValue, SourcedValues, flags::Flags},
     driver::{
         Ports,
         background::{BackgroundSettings, WebhookTarget},
@@ -46,6 +47,7 @@ use agent_ports::pruner::Pruner;
 use async_trait::async_trait;
 use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind, url::MemberUrl};
 use std::{
+    convert::Infallible,
     fs::Permissions,
     os::unix::{fs::PermissionsExt as _, process::CommandExt as _},
     path::PathBuf,
@@ -133,6 +135,10 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     start_logging(cli.log, level);
     if let Verb::Setup(flags) = &cli.verb {
         // it reads the settings as they will be, not as they are
+        if cli::setup::pod::applies(flags)? {
+            let etcd_of = |settings: &Settings| Arc::new(etcd_client(Some(settings))) as _;
+            return cli::setup::pod::run(flags, &cli.flags, cli.output, etcd_of).await;
+        }
         let installer = SystemdInstaller { config_of: exec };
         return cli::setup::run(flags, &cli.flags, cli.output, &installer).await;
     }
@@ -158,15 +164,8 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     if let (Verb::Agent { .. }, Some(warning)) = (&cli.verb, config::empty_yaml(&values)) {
         tracing::warn!("{}", warning.sentence);
     }
-    // an observation of etcd must end well before the agent counts it as missing
-    let gap = settings.as_ref().map_or(Timers::PRODUCTION.gap, |settings| settings.timers.gap);
-    let timeout = Duration::from_millis(gap.0 / 5);
-    let settled = settings.as_ref().ok();
-    let certificates = settled.and_then(|settings| settings.certificates.clone());
-    let user = settled.and_then(|settings| settings.user.clone());
-    let etcd = EtcdClient::new(timeout, timeout).with_certificates(certificates).with_user(user);
     let factory = RealPortFactory {
-        etcd: Arc::new(etcd),
+        etcd: Arc::new(etcd_client(settings.as_ref().ok())),
         unfinished: OpenUploads::default(),
         requests: RequestCounter::default(),
     };
@@ -184,6 +183,15 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     let done = act(cli, values, state_dir, settings, &factory).await;
     factory.unfinished.wait_until_done().await;
     done
+}
+
+fn etcd_client(settings: Option<&Settings>) -> EtcdClient {
+    // an observation of etcd must end well before the agent counts it as missing
+    let gap = settings.map_or(Timers::PRODUCTION.gap, |settings| settings.timers.gap);
+    let timeout = Duration::from_millis(gap.0 / 5);
+    let certificates = settings.and_then(|settings| settings.certificates.clone());
+    let user = settings.and_then(|settings| settings.user.clone());
+    EtcdClient::new(timeout, timeout).with_certificates(certificates).with_user(user)
 }
 
 /// A directory that takes the place of the state and data directories.
@@ -207,21 +215,40 @@ async fn act(
     settings: Result<Settings, Problem>,
     factory: &RealPortFactory,
 ) -> Result<(), Problem> {
-    if let Verb::Agent { bootstrap, create_table, .. } = cli.verb {
-        let settings = settings?;
-        let watchdog = Arc::new(Notify::default());
-        let (ports, proven) = proven_ports(&settings, factory, create_table).await?;
-        let background = background(&settings, &cli.flags, factory).await?;
-        let requests = factory.requests.clone();
-        return cli::agent::run(
-            &settings, ports, bootstrap, proven, watchdog, background, requests,
-        )
-        .await;
-    }
     let etcd = factory.etcd.clone();
     let (output, progress) = (cli.output, ProgressMeter::default());
     let context = Context { settings, values, state_dir, output, etcd, factory, progress };
-    cli::run(cli.verb, &context).await
+    let Verb::Agent { bootstrap, create_table, .. } = cli.verb else {
+        return cli::run(cli.verb, &context).await;
+    };
+    let settings = &context.settings.clone()?;
+    let agent = async {
+        let watchdog = Arc::new(Notify::default());
+        let (ports, proven) = proven_ports(settings, factory, create_table).await?;
+        let background = background(settings, &cli.flags, factory).await?;
+        let requests = factory.requests.clone();
+        cli::agent::run(settings, ports, bootstrap, proven, watchdog, background, requests).await
+    };
+    let EtcdOwner::StaticPod(pod) = &settings.owner else { return agent.await };
+    tokio::select! {
+        done = agent => done,
+        never = serve_gate(&context, settings, pod.files(&settings.state_dir)) => match never {},
+    }
+}
+
+/// Gives a static pod the gate of this version for its next container, and answers that gate.
+async fn serve_gate(context: &Context<'_>, settings: &Settings, files: GateFiles) -> Infallible {
+    let instance = config::named_instance(settings);
+    let own = std::env::current_exe();
+    if let Err(error) = own.and_then(|own| files.install(&own.with_file_name(""), instance)) {
+        tracing::warn!(%error, "cannot update the gate of etcd's pod");
+    }
+    loop {
+        let decide = async || cli::decide_for_pod(context, settings).await;
+        let Err(error) = answers::serve(&files, &settings.data_dir, decide).await;
+        tracing::warn!(%error, "cannot answer the gate of etcd's pod, which decides alone meanwhile");
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
 }
 
 async fn background(

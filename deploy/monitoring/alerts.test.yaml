@@ -285,6 +285,13 @@ tests:
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 12m }
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 16m, exp_samples: [{ labels: '{alertname="RequorumSeatTaken"}', value: 1 }] }
+  - name: GateMissing
+    interval: 1m
+    input_series:
+      - { series: 'requorum_reason{code="GATE_MISSING",job="requorum",instance="a"}', values: 1x16 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 12m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 16m, exp_samples: [{ labels: '{alertname="RequorumGateMissing"}', value: 1 }] }
   - name: SettingsConflict
     interval: 1m
     input_series:

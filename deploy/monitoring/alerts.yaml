@@ -176,6 +176,11 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations: { summary: "Two machines claim the same member", runbook: "docs/reference/reason-codes.md#seat_taken" }
+      - alert: RequorumGateMissing
+        expr: max without (instance) (max_over_time(requorum_reason{code="GATE_MISSING"}[1m]))
+        for: 15m
+        labels: { severity: warning }
+        annotations: { summary: "The kubelet could start etcd without the gate", runbook: "docs/reference/reason-codes.md#gate_missing" }
       - alert: RequorumSettingsConflict
         expr: max without (instance) (max_over_time(requorum_reason{code="SETTINGS_CONFLICT"}[1m]))
         for: 15m

@@ -44,7 +44,7 @@ set -- remove
 %dir /etc/requorum
 %config(noreplace) /etc/requorum/environment
 /opt/bin/*
-/usr/bin/requorum
+/usr/bin/requorum*
 /usr/lib/systemd/system/*
 /usr/lib/*.d/requorum.conf
 /usr/share/bash-completion/completions/requorum

@@ -72,6 +72,7 @@ names!(ReasonCode {
     Fenced = "FENCED",
     Fencing = "FENCING",
     Foreign = "FOREIGN",
+    GateMissing = "GATE_MISSING",
     Gathering = "GATHERING",
     Healing = "HEALING",
     Leading = "LEADING",

@@ -78,6 +78,8 @@ pub enum ReasonCode {
     AddressChanged,
     /// A node's settings override how its agent would start etcd.
     SettingsConflict,
+    /// The manifest of etcd's static pod has no gate.
+    GateMissing,
     /// There is no record of a cluster yet.
     NotFounded,
     /// The cluster has no seat with this agent's name.
@@ -211,6 +213,7 @@ impl ReasonCode {
             | Self::EtcdTooOld
             | Self::StoreUnreachable
             | Self::StoresUnproven => EndedBy::Operator(Remedy::Run(&["requorum", "doctor"])),
+            Self::GateMissing => EndedBy::Operator(Remedy::Run(&["requorum", "setup"])),
             Self::NoSeat => EndedBy::Operator(Remedy::Run(&["requorum", "join", "--dry-run"])),
             Self::Foreign | Self::SeatTaken | Self::SeatsDiffer => {
                 EndedBy::Operator(Remedy::FixThenRun(&["systemctl", "restart", "requorum"]))

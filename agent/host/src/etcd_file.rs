@@ -77,15 +77,20 @@ pub(crate) fn changed(
     for (name, value) in assigned {
         out.insert(string((*name).to_owned()), string(value.clone()));
     }
+    dump(&Yaml::Mapping(out))
+}
+
+/// The text of a document.
+pub(crate) fn dump(document: &Yaml<'_>) -> Result<String, String> {
     let mut text = String::new();
     let mut emitter = YamlEmitter::new(&mut text);
     emitter.quoted_value(true);
-    emitter.dump(&Yaml::Mapping(out)).map_err(|why| format!("cannot rewrite it: {why}"))?;
+    emitter.dump(document).map_err(|why| format!("cannot rewrite it: {why}"))?;
     Ok(text + "\n")
 }
 
 /// The keys of the first document; etcd reads no other.
-fn root(text: &str) -> Result<Mapping<'_>, String> {
+pub(crate) fn root(text: &str) -> Result<Mapping<'_>, String> {
     yaml_size::check(text)?;
     let mut loader = YamlLoader::default();
     loader.early_parse(false);
@@ -105,7 +110,7 @@ fn root(text: &str) -> Result<Mapping<'_>, String> {
 }
 
 /// The text of a single value.
-fn word<'a>(node: &'a Yaml<'_>) -> Option<&'a str> {
+pub(crate) fn word<'a>(node: &'a Yaml<'_>) -> Option<&'a str> {
     if let Yaml::Representation(text, ..) = node { Some(text) } else { None }
 }
 
@@ -125,7 +130,7 @@ fn flat(node: &Yaml<'_>) -> Option<String> {
 }
 
 /// A node as the emitter can write it: plain words stay as they are, and all else is quoted.
-fn written(node: Yaml<'_>) -> Yaml<'_> {
+pub(crate) fn written(node: Yaml<'_>) -> Yaml<'_> {
     match node {
         Yaml::Representation(text, style, tag) => {
             if style == ScalarStyle::Plain && !text.contains('\n') {
@@ -142,7 +147,7 @@ fn written(node: Yaml<'_>) -> Yaml<'_> {
     }
 }
 
-fn string<'a>(text: String) -> Yaml<'a> {
+pub(crate) fn string<'a>(text: String) -> Yaml<'a> {
     Yaml::Value(saphyr::Scalar::String(text.into()))
 }
 

@@ -1,4 +1,4 @@
-//! The ports on this machine: etcd with its log and tools, the disks, processes and systemd. It also reads the
+//! The ports on this machine: etcd with its log and tools, the disks, processes, systemd and the kubelet. It also reads the
 //! files that configure etcd.
 
 pub mod env_file;
@@ -10,3 +10,4 @@ pub mod service_kind;
 pub mod systemd;
 pub mod etcd;
 pub mod process;
+pub mod pod;

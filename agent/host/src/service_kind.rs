@@ -1,4 +1,4 @@
-//! Everything that depends on what runs etcd: systemd, or the agent itself.
+//! Everything that depends on what runs etcd: systemd, the kubelet, or the agent itself.
 
 use crate::process::exec_config::ExecConfig;
 use agent_ports::{
@@ -22,7 +22,7 @@ pub trait ServiceKind: Send + Sync {
     fn socket(&self, state_dir: &Path) -> PathBuf;
     /// The adapter that starts and stops etcd.
     fn service(&self, config: ExecConfig) -> Arc<dyn Service>;
-    /// What the agent and the gate pass to each other; `None` if there is no gate.
+    /// What the agent and the gate of etcd's unit pass to each other; `None` if etcd is no unit.
     fn permits(&self, config: ExecConfig) -> Option<Arc<dyn StartPermits>>;
     /// Checks that an agent can control etcd.
     async fn check(&self, config: ExecConfig) -> Checked;

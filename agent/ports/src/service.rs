@@ -38,6 +38,10 @@ pub trait Service: Send + Sync {
     async fn conflict(&self) -> Option<String> {
         None
     }
+    /// Why etcd could start without the gate, if an agent runs although that is so.
+    fn missing_gate(&self) -> Option<String> {
+        None
+    }
     /// The host names and addresses in etcd's peer certificate, if it has one that can be read.
     fn peer_names(&self) -> Option<Vec<String>> {
         None

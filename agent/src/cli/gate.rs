@@ -61,6 +61,21 @@ pub(super) async fn decide_start(context: &Context<'_>) -> Result<(), Problem> {
     report_decision(decision, Code::Fenced, context)
 }
 
+/// The agent's answer to the gate of a static pod. That gate knows etcd's flags, and keeps it from founding a cluster.
+pub async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> StartDecision {
+    let mut settings = settings.clone();
+    settings.etcd_environment.push(("ETCD_INITIAL_CLUSTER_STATE".into(), "existing".into()));
+    let (data, state) = match read_machine(context, &settings).await {
+        Ok(read) => read,
+        Err(problem) => return StartDecision::Pending(problem.clause()),
+    };
+    let decision = decide(context, &settings, &data, &state).await;
+    if matches!(decision, StartDecision::Start(_)) {
+        forget_progress(context, &settings, &data, &state).await;
+    }
+    decision
+}
+
 /// Decides about a start that the agent did not ask for. If only the lock table can tell, it is tried for the
 /// whole [`TABLE_TIMEOUT`], also if it fails at once: systemd gives up after 20 starts within ten minutes.
 async fn decide_without_permit(

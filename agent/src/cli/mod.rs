@@ -50,6 +50,7 @@ use clap::{
     Parser, Subcommand,
     builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser},
 };
+pub use gate::decide_for_pod;
 use protocol::lock::LockKind;
 use std::{path::PathBuf, sync::Arc};
 

@@ -16,13 +16,13 @@ use std::path::Path;
 /// Where Linux shows what the firmware reports about this machine.
 const DMI: &str = "/sys/devices/virtual/dmi/id";
 
-/// The id of this machine: `REQUORUM_INSTANCE`, else the id of the EC2 instance, else `/etc/machine-id`.
+/// The id of this machine: the value of `REQUORUM_INSTANCE`, else the id of the EC2 instance, else `/etc/machine-id`.
 ///
 /// # Errors
 /// [`Code::Usage`]: there is none of them.
-pub(super) fn instance(env: &Environment) -> Result<Instance, Problem> {
-    if let Some(instance) = env.get("REQUORUM_INSTANCE").filter(|value| !value.is_empty()) {
-        return Ok(Instance(instance.clone()));
+pub fn instance_or_default(named: Option<String>) -> Result<Instance, Problem> {
+    if let Some(instance) = named.filter(|value| !value.is_empty()) {
+        return Ok(Instance(instance));
     }
     if let Some(instance) = of_ec2(Path::new(DMI)) {
         return Ok(instance);

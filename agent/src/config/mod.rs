@@ -27,14 +27,16 @@ mod operating;
 pub(crate) mod snapshots;
 
 use crate::exit::{Code, Problem, SettingError};
-use agent_host::etcd::flags::DISCOVERY;
-pub use agent_host::{env_file, systemd::unit::EtcdUnit};
+pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
 pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file};
+use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
 pub use at_start::SettingsAtStart;
 use choices::{limited, number};
 pub(crate) use identity::boot_id;
+pub use identity::instance_or_default;
 pub use operating::{LISTEN, WebhookSettings};
 pub use owner::EtcdOwner;
+pub(crate) use owner::static_pod;
 use protocol::{limits::SLOTS_MAX, url::MemberUrl};
 pub use settings::Settings;
 pub use shown::{SettingDocument, shown};
@@ -169,7 +171,9 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         |key: &str, default: &str| env.get(key).cloned().unwrap_or_else(|| default.to_owned());
     let (data_dir, state_dir) = directories(env)?;
     let snapshot_keys = snapshots::keys(env)?;
-    let instance = identity::instance(env)?;
+    let instance = instance_or_default(env.get("REQUORUM_INSTANCE").cloned())?;
+    let owner = owner::owner(env)?;
+    let copied = matches!(owner, EtcdOwner::StaticPod(_)).then(|| GateFiles::tools_in(&state_dir));
     let etcd_file = env.get(etcd_file::VARIABLE).map(PathBuf::from);
     let etcd_args = optional("REQUORUM_ETCD_ARGS", "");
     // etcd ignores all flags but the one that names the file
@@ -190,8 +194,8 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         names_table: env.contains_key("REQUORUM_TABLE"),
         lock: choices::lock(env)?,
         allows_not_atomic: table::NOT_ATOMIC.read(env)?,
-        owner: owner::owner(env)?,
-        etcd_dir: tools::etcd_dir(env),
+        owner,
+        etcd_dir: tools::etcd_dir(env, copied),
         etcd_args: etcd_args.split_whitespace().map(ToOwned::to_owned).collect(),
         etcd_environment: etcd_environment(env),
         etcd_file,
@@ -248,6 +252,12 @@ pub fn parse_gate_settings(env: &Environment) -> Result<Settings, Problem> {
         tracing::warn!("the gate ignores a setting that it does not need: {}", problem.sentence);
         Ok(settings)
     })
+}
+
+/// The machine's id, unless it is the default, which a gate in a container finds by itself.
+pub fn named_instance(settings: &Settings) -> Option<&str> {
+    let is_default = instance_or_default(None).is_ok_and(|default| default == settings.instance);
+    (!is_default).then_some(&settings.instance.0)
 }
 
 /// The state directory. It is read apart from the other settings, because a command to a running agent needs

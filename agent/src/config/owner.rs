@@ -1,12 +1,18 @@
-//! What starts and stops etcd on this node: a systemd unit, or the agent itself.
+//! What starts and stops etcd on this node: a systemd unit, the kubelet, or the agent itself.
 //!
 //! The default is systemd if the settings name a unit. The names are those of kube-aws.
 
 use crate::{
-    config::variables::{Environment, wrong},
+    config::{
+        choices::Choice,
+        variables::{Environment, wrong},
+    },
     exit::Problem,
 };
-use agent_host::{process::exec::ExecKind, service_kind::ServiceKind, systemd::unit::EtcdUnit};
+use agent_host::{
+    pod::static_pod::StaticPod, process::exec::ExecKind, service_kind::ServiceKind,
+    systemd::unit::EtcdUnit,
+};
 use std::path::PathBuf;
 
 /// kube-aws's name for etcd's unit, which is the default.
@@ -15,6 +21,10 @@ const UNIT: &str = "etcd-member.service";
 pub(super) const MEMBER_FILE: (&str, &str) =
     ("ETCDADM_MEMBER_ENV_FILE", "/var/run/coreos/etcdadm/etcd-member.env");
 
+const RUNTIME_DIR: (&str, &str) = ("REQUORUM_RUNTIME_DIR", "/run/requorum");
+const RESTART_KUBELET: Choice<bool> =
+    Choice("REQUORUM_RESTART_KUBELET", &[("on", true), ("off", false)]);
+
 /// What starts and stops etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EtcdOwner {
@@ -22,6 +32,8 @@ pub enum EtcdOwner {
     Exec,
     /// systemd, as this unit.
     Systemd(EtcdUnit),
+    /// The kubelet, as this pod.
+    StaticPod(StaticPod),
 }
 
 impl EtcdOwner {
@@ -30,6 +42,7 @@ impl EtcdOwner {
         match self {
             Self::Exec => &ExecKind,
             Self::Systemd(unit) => unit,
+            Self::StaticPod(pod) => pod,
         }
     }
 }
@@ -42,7 +55,10 @@ pub(super) fn owner(env: &Environment) -> Result<EtcdOwner, Problem> {
         None => unit.is_some(),
         Some("systemd") => true,
         Some("exec") => false,
-        Some(other) => return Err(wrong("REQUORUM_SERVICE", other, "`systemd` or `exec`")),
+        Some("static-pod") => return static_pod(env).map(EtcdOwner::StaticPod),
+        Some(other) => {
+            return Err(wrong("REQUORUM_SERVICE", other, "`systemd`, `static-pod` or `exec`"));
+        }
     };
     if !by_unit {
         return Ok(EtcdOwner::Exec);
@@ -52,18 +68,31 @@ pub(super) fn owner(env: &Environment) -> Result<EtcdOwner, Problem> {
     if !name.ends_with(".service") || !name.chars().all(plain) {
         return Err(wrong("ETCDADM_MEMBER_SYSTEMD_UNIT_NAME", &name, "the name of a service unit"));
     }
-    let path = |key: &str, default: &str| {
-        let path = PathBuf::from(set(key).unwrap_or_else(|| default.to_owned()));
-        if path.is_absolute() {
-            return Ok(path);
-        }
-        Err(wrong(key, &path.display().to_string(), "an absolute path"))
-    };
     Ok(EtcdOwner::Systemd(EtcdUnit {
         name,
-        member_file: path(MEMBER_FILE.0, MEMBER_FILE.1)?,
-        runtime_dir: path("REQUORUM_RUNTIME_DIR", "/run/requorum")?,
+        member_file: path(env, MEMBER_FILE)?,
+        runtime_dir: path(env, RUNTIME_DIR)?,
     }))
+}
+
+/// The pod that the settings name, whatever `REQUORUM_SERVICE` is.
+pub(crate) fn static_pod(env: &Environment) -> Result<StaticPod, Problem> {
+    let key = "REQUORUM_RESTART_MEANS";
+    if env.get(key).is_some_and(|means| means == "restore") {
+        return Err(wrong(key, "restore", "`resume` if etcd is a static pod"));
+    }
+    Ok(StaticPod {
+        manifest: path(env, ("REQUORUM_POD_MANIFEST", StaticPod::MANIFEST))?,
+        runtime_dir: path(env, RUNTIME_DIR)?,
+        restarts_kubelet: RESTART_KUBELET.read(env)?,
+    })
+}
+
+fn path(env: &Environment, (key, default): (&str, &str)) -> Result<PathBuf, Problem> {
+    let text = env.get(key).filter(|value| !value.is_empty()).map_or(default, String::as_str);
+    Some(PathBuf::from(text))
+        .filter(|path| path.is_absolute())
+        .ok_or_else(|| wrong(key, text, "an absolute path"))
 }
 
 #[cfg(test)]

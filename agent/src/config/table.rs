@@ -73,6 +73,8 @@ pub(super) static SETTINGS: &[Setting] = &[
     text("REQUORUM_ETCD_ARGS"),
     text("REQUORUM_ETCD_DIR").flag(|f| &f.etcd_dir).shown(|s| s.etcd_dir.display().to_string()),
     text("REQUORUM_INSTANCE").gate().flag(|f| &f.instance).shown(|s| s.instance.0.clone()),
+    text("REQUORUM_POD_MANIFEST").gate(),
+    word("REQUORUM_RESTART_KUBELET"),
     text("REQUORUM_RUNTIME_DIR").gate(),
     word("REQUORUM_SERVICE").gate(),
     text("ETCDADM_MEMBER_ENV_FILE").gate(),

@@ -9,7 +9,11 @@ use std::path::{Path, PathBuf};
 /// The tool that restores snapshots. `REQUORUM_ETCD_DIR` may also be its path.
 const ETCDUTL: &str = "etcdutl";
 
-pub(super) fn etcd_dir(env: &Environment) -> PathBuf {
+/// `copied`: where the gate of a static pod puts the programs of its image.
+pub(super) fn etcd_dir(env: &Environment, copied: Option<PathBuf>) -> PathBuf {
+    if let Some(dir) = copied.filter(|_| !env.contains_key("REQUORUM_ETCD_DIR")) {
+        return dir;
+    }
     let own = std::env::current_exe().ok().and_then(|file| Some(file.parent()?.to_owned()));
     find(env, own.as_deref())
 }

@@ -3,7 +3,10 @@
 //! Only [`Installer::write`] changes anything. It removes no line, and starts or stops no unit.
 
 use crate::config::{EtcdUnit, Settings};
-pub use agent_host::systemd::installer::{AddedLines, UnitPlan};
+pub use agent_host::{
+    pod::installer::PodInstaller,
+    systemd::installer::{AddedLines, UnitPlan},
+};
 use agent_ports::service::{NotOwned, ServiceError};
 use async_trait::async_trait;
 

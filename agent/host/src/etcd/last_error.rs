@@ -19,11 +19,16 @@ const GO_ERRORS: [&str; 4] =
 
 /// The error of the last run in a file.
 pub(crate) fn in_file(path: &Path) -> io::Result<Option<String>> {
+    Ok(in_text(&tail(path)?))
+}
+
+/// The end of a log file.
+pub(crate) fn tail(path: &Path) -> io::Result<String> {
     let mut file = File::open(path)?;
     file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(TAIL)))?;
     let mut tail = Vec::new();
     file.take(TAIL).read_to_end(&mut tail)?;
-    Ok(in_text(&String::from_utf8_lossy(&tail)))
+    Ok(String::from_utf8_lossy(&tail).into_owned())
 }
 
 /// The error of the last run; `None` if that was stopped or killed.

@@ -1,8 +1,8 @@
 //! Finds out whether this machine's member runs, whoever started it.
 //!
 //! It counts as stopped only if all signs agree (docs/protocol.md#etcd-without-systemd): no process has this
-//! data dir or peer address, the locks are free, and the peer port is closed. [`exec`](super::exec) and
-//! [`systemd`](crate::systemd) both use this module, so that they can't disagree.
+//! data dir or peer address, the locks are free, and the peer port is closed. Every kind of service uses
+//! this module, so that they can't disagree.
 
 use super::process_table::{self, EtcdProcess, ProcessId, Reachability, ServesMember};
 use crate::{
@@ -178,7 +178,7 @@ pub fn boot_id() -> Option<String> {
 }
 
 /// Whether another process has an exclusive lock on the file. A missing file is not locked.
-fn is_locked(path: &Path) -> io::Result<bool> {
+pub(crate) fn is_locked(path: &Path) -> io::Result<bool> {
     let file = match File::open(path) {
         Ok(file) => file,
         Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(false),

@@ -323,7 +323,7 @@ fn check_flags_of_script(
     }
 }
 
-fn write_file(added: &AddedLines) -> io::Result<()> {
+pub(crate) fn write_file(added: &AddedLines) -> io::Result<()> {
     let (path, text) = (&added.path, added.lines.join("\n") + "\n");
     let dir = path.parent().unwrap_or(path);
     fs::create_dir_all(dir)?;

@@ -124,6 +124,11 @@ impl UnitBus {
         self.call_manager("StartUnit", &(self.unit.as_str(), "replace")).await
     }
 
+    /// Restarts the unit if it runs, and does not wait for it.
+    pub(crate) async fn try_restart(&self) -> Result<(), ServiceError> {
+        self.call_manager("TryRestartUnit", &(self.unit.as_str(), "replace")).await
+    }
+
     /// Cancels every queued start, and kills what runs: etcd's log is made for that.
     pub(crate) async fn stop_and_kill(&self) -> Result<(), ServiceError> {
         self.call_manager("StopUnit", &(self.unit.as_str(), "replace")).await?;

@@ -1,7 +1,8 @@
-//! Tests the adapter that starts and stops the etcd process, with real etcd.
+//! Tests the adapters that start and stop the etcd process, with real etcd.
 
 use crate::common;
 mod flags_as_file;
+mod pod;
 
 use agent_host::process::exec::Exec;
 use agent_ports::{machine::Machine, service::Service};
@@ -9,6 +10,7 @@ use common::{
     dirs::{Supervised, exec_config, founding},
     etcd_dir, etcdctl_ok, free_url, retry_etcdctl, tool, write_script,
 };
+use pod::Managed;
 use protocol::{
     cluster::MemberId,
     effect::{ExpectedMember, StartEtcd},
@@ -27,73 +29,75 @@ const QUARANTINED: Process = Process::Running { quarantined: true };
 
 #[tokio::test]
 async fn etcd_is_started_adopted_stopped_and_started_again() {
-    let member = Supervised::new();
-    let exec = member.exec();
-    assert_eq!(exec.state().await, Process::Stopped);
-    assert!(exec.start(&member.with_data()).await.is_err(), "no data");
-    exec.start(&member.founding(true)).await.expect("started");
-    assert_eq!(exec.state().await, QUARANTINED);
-    assert!(exec.start(&member.founding(true)).await.is_err(), "it runs already");
-    let lock = fs::File::open(member.dirs.state().join("etcd.lock")).expect("the start lock");
-    assert!(lock.try_lock().is_err(), "etcd holds the lock, which it inherited at its start");
-    let socket = format!("unix://{}", exec.socket().display());
-    retry_etcdctl(&socket, &["get", "a"]);
-    let address = member.client().strip_prefix("http://").expect("a plain URL");
-    assert!(std::net::TcpStream::connect(address).is_err(), "clients can't reach it");
-    etcdctl_ok(&socket, &["put", "a", "b"]);
-    assert!(matches!(member.dirs.disk().data().await.log, LogState::Present { .. }));
+    for member in Managed::each_kind().await {
+        let service = member.service();
+        assert_eq!(service.state().await, Process::Stopped);
+        assert!(service.start(&member.with_data()).await.is_err(), "no data");
+        service.start(&member.founding(true)).await.expect("started");
+        assert_eq!(service.state().await, QUARANTINED);
+        assert!(service.start(&member.founding(true)).await.is_err(), "it runs already");
+        let lock = fs::File::open(member.dirs.state().join("etcd.lock")).expect("the start lock");
+        assert!(lock.try_lock().is_err(), "etcd holds the lock, which it inherited at its start");
+        let socket = format!("unix://{}", member.config.socket.display());
+        retry_etcdctl(&socket, &["get", "a"]);
+        let address = member.client().strip_prefix("http://").expect("a plain URL");
+        assert!(std::net::TcpStream::connect(address).is_err(), "clients can't reach it");
+        etcdctl_ok(&socket, &["put", "a", "b"]);
+        assert!(matches!(member.dirs.disk().data().await.log, LogState::Present { .. }));
 
-    let adopter = member.exec();
-    assert_eq!(adopter.state().await, QUARANTINED);
-    adopter.stop().await.expect("stopped by another");
-    assert_eq!(exec.state().await, Process::Stopped, "a zombie process does not count");
-    assert!(member.dirs.disk().read_log().await.expect("a log").last_index > 2);
+        let adopter = member.service();
+        assert_eq!(adopter.state().await, QUARANTINED);
+        adopter.stop().await.expect("stopped by another");
+        assert_eq!(service.state().await, Process::Stopped, "a zombie process does not count");
+        assert!(member.dirs.disk().read_log().await.expect("a log").last_index > 2);
 
-    let foreign = ExpectedMember { member_id: MemberId(7), cluster_id: None };
-    let refused = adopter.start(&StartEtcd { member: foreign, ..member.with_data() }).await;
-    assert!(refused.is_err(), "another member's data");
-    assert_eq!(exec.state().await, Process::Stopped);
-    adopter.start(&member.with_data()).await.expect("started with its data");
-    retry_etcdctl(member.client(), &["get", "a"]);
-    assert_eq!(exec.state().await, OPEN);
-    assert_eq!(etcdctl_ok(member.client(), &["get", "a"]).trim(), "a\nb");
-    exec.stop().await.expect("stopped");
-    exec.stop().await.expect("stopped already");
-    assert_eq!(exec.state().await, Process::Stopped);
+        let foreign = ExpectedMember { member_id: MemberId(7), cluster_id: None };
+        let refused = adopter.start(&StartEtcd { member: foreign, ..member.with_data() }).await;
+        assert!(refused.is_err(), "another member's data");
+        assert_eq!(service.state().await, Process::Stopped);
+        adopter.start(&member.with_data()).await.expect("started with its data");
+        retry_etcdctl(member.client(), &["get", "a"]);
+        assert_eq!(service.state().await, OPEN);
+        assert_eq!(etcdctl_ok(member.client(), &["get", "a"]).trim(), "a\nb");
+        service.stop().await.expect("stopped");
+        service.stop().await.expect("stopped already");
+        assert_eq!(service.state().await, Process::Stopped);
+    }
 }
 
 #[tokio::test]
 async fn an_etcd_that_somebody_else_started_is_managed_too() {
     for way in ["flag", "variable", "file"] {
-        let member = Supervised::new();
-        let (mut command, url) = (tool("etcd"), free_url());
-        command.args(["--listen-peer-urls", &url, "--listen-client-urls", member.client()]);
-        command.args(["--advertise-client-urls", &url]);
-        command.args(["--initial-advertise-peer-urls", &url]);
-        command.args(["--initial-cluster", &format!("default={url}")]);
-        match way {
-            "flag" => drop(command.arg("--data-dir").arg(member.dirs.data().join("../data"))),
-            "variable" => {
-                command.env("ETCD_DATA_DIR", "data").current_dir(member.dirs.root.path());
+        for member in Managed::each_kind().await {
+            let (mut command, url) = (tool("etcd"), free_url());
+            command.args(["--listen-peer-urls", &url, "--listen-client-urls", member.client()]);
+            command.args(["--advertise-client-urls", &url]);
+            command.args(["--initial-advertise-peer-urls", &url]);
+            command.args(["--initial-cluster", &format!("default={url}")]);
+            match way {
+                "flag" => drop(command.arg("--data-dir").arg(member.dirs.data().join("../data"))),
+                "variable" => {
+                    command.env("ETCD_DATA_DIR", "data").current_dir(member.dirs.root.path());
+                }
+                _ => drop(command.env("ETCD_CONFIG_FILE", config_file(&member, &url))),
             }
-            _ => drop(command.env("ETCD_CONFIG_FILE", config_file(&member, &url))),
-        }
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        let mut foreign = common::Guard(command.spawn().expect("etcd starts"));
-        // right after its start the process may be reported as unknown, but never as stopped
-        let begun = std::time::Instant::now();
-        loop {
-            let state = member.exec().state().await;
-            assert_ne!(state, Process::Stopped, "{way}");
-            if state == OPEN {
-                break;
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+            let mut foreign = common::Guard(command.spawn().expect("etcd starts"));
+            // right after its start the process may be reported as unknown, but never as stopped
+            let begun = std::time::Instant::now();
+            loop {
+                let state = member.service().state().await;
+                assert_ne!(state, Process::Stopped, "{way}");
+                if state == OPEN {
+                    break;
+                }
+                assert!(begun.elapsed().as_secs() < 60, "it stays unknown: {way}");
+                tokio::task::yield_now().await; // no pause, in which a wrong state could be missed
             }
-            assert!(begun.elapsed().as_secs() < 60, "it stays unknown: {way}");
-            tokio::task::yield_now().await; // no pause, in which a wrong state could be missed
+            member.service().stop().await.expect("stopped");
+            assert_eq!(foreign.0.wait().expect("a child").signal(), Some(9));
+            assert_eq!(member.service().state().await, Process::Stopped);
         }
-        member.exec().stop().await.expect("stopped");
-        assert_eq!(foreign.0.wait().expect("a child").signal(), Some(9));
-        assert_eq!(member.exec().state().await, Process::Stopped);
     }
 }
 
@@ -252,45 +256,59 @@ async fn other_members_on_this_machine_are_left_alone() {
 #[tokio::test]
 async fn other_programs_called_etcd_are_not_the_member() {
     for way in ["gateway", "grpc-proxy", "defaults"] {
-        let (member, url, peer) = (Supervised::new(), free_url(), free_url());
-        let address = url.trim_start_matches("http://");
-        let mut command = tool("etcd");
-        if way == "defaults" {
-            let cluster = format!("default={peer}");
-            command.env_clear().current_dir(member.dirs.root.path());
-            command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
-            command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-            command.args(["--initial-cluster", &cluster]);
-        } else {
-            command.args([way, "start", "--listen-addr", address, "--endpoints", member.client()]);
-            command.env("ETCD_DATA_DIR", member.dirs.data()).current_dir(member.dirs.root.path());
+        for member in Managed::each_kind().await {
+            let (url, peer) = (free_url(), free_url());
+            let address = url.trim_start_matches("http://");
+            let mut command = tool("etcd");
+            if way == "defaults" {
+                let cluster = format!("default={peer}");
+                command.env_clear().current_dir(member.dirs.root.path());
+                command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
+                command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+                command.args(["--initial-cluster", &cluster]);
+            } else {
+                command.args([
+                    way,
+                    "start",
+                    "--listen-addr",
+                    address,
+                    "--endpoints",
+                    member.client(),
+                ]);
+                command
+                    .env("ETCD_DATA_DIR", member.dirs.data())
+                    .current_dir(member.dirs.root.path());
+            }
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+            let mut other = common::Guard(command.spawn().expect("etcd starts"));
+            common::wait_for("it listens", || std::net::TcpStream::connect(address).ok());
+            let is_stopped =
+                async || (member.service().state().await == Process::Stopped).then_some(());
+            common::wait_until("the member counts as stopped", is_stopped).await;
+            member.service().start(&member.founding(false)).await.expect("started beside it");
+            member.service().stop().await.expect("stopped");
+            assert_eq!(other.0.try_wait().expect("a child"), None, "{way}");
         }
-        command.stdout(Stdio::null()).stderr(Stdio::null());
-        let mut other = common::Guard(command.spawn().expect("etcd starts"));
-        common::wait_for("it listens", || std::net::TcpStream::connect(address).ok());
-        let is_stopped = async || (member.exec().state().await == Process::Stopped).then_some(());
-        common::wait_until("the member counts as stopped", is_stopped).await;
-        member.exec().start(&member.founding(false)).await.expect("started beside it");
-        member.exec().stop().await.expect("stopped");
-        assert_eq!(other.0.try_wait().expect("a child"), None, "{way}");
     }
 }
 
 #[tokio::test]
 async fn a_state_that_is_not_proven_is_unknown() {
-    let member = Supervised::new();
-    let port = member.config.peer_url.rsplit(':').next().expect("a port");
-    let listener = std::net::TcpListener::bind(format!("127.0.0.1:{port}")).expect("the peer port");
-    assert_eq!(member.exec().state().await, Process::Unknown, "the peer port is open");
-    assert!(member.exec().start(&member.founding(false)).await.is_err());
-    drop(listener);
-    let db = member.dirs.data().join("member/snap/db");
-    fs::create_dir_all(db.parent().expect("a directory")).expect("a member");
-    let file = fs::File::create(&db).expect("a database");
-    file.lock().expect("a lock");
-    assert_eq!(member.exec().state().await, Process::Unknown, "the database is locked");
-    drop(file);
-    assert_eq!(member.exec().state().await, Process::Stopped);
+    for member in Managed::each_kind().await {
+        let port = member.config.peer_url.rsplit(':').next().expect("a port");
+        let listener =
+            std::net::TcpListener::bind(format!("127.0.0.1:{port}")).expect("the peer port");
+        assert_eq!(member.service().state().await, Process::Unknown, "the peer port is open");
+        assert!(member.service().start(&member.founding(false)).await.is_err());
+        drop(listener);
+        let db = member.dirs.data().join("member/snap/db");
+        fs::create_dir_all(db.parent().expect("a directory")).expect("a member");
+        let file = fs::File::create(&db).expect("a database");
+        file.lock().expect("a lock");
+        assert_eq!(member.service().state().await, Process::Unknown, "the database is locked");
+        drop(file);
+        assert_eq!(member.service().state().await, Process::Stopped);
+    }
 }
 
 #[tokio::test]

@@ -138,7 +138,9 @@ impl ClusterView<'_> {
         let action =
             |code, text: String, argv: &[&str]| OperatorAction::new(code, text, argv).on(name);
         let doctor = |code, text| action(code, text, &["requorum", "doctor"]);
-        let stopped = (vote.health == Health::StoppedByOperator).then(|| {
+        // a static pod has no unit; its conflict says that the manifest was removed
+        let has_unit = vote.conflict.is_none() || reports.units.contains_key(name);
+        let stopped = (vote.health == Health::StoppedByOperator && has_unit).then(|| {
             // agents of earlier releases do not report their unit
             let unit = reports.units.get(name).or_else(|| reports.units.values().next());
             let argv = ["systemctl", "start", unit.map_or("etcd-member.service", String::as_str)];

@@ -11,10 +11,11 @@ use crate::{
 use alloc::{format, string::String, vec, vec::Vec};
 
 /// An agent that reports one of these cannot be relied on to save or to restore.
-const DISABLING: [ReasonCode; 7] = [
+const DISABLING: [ReasonCode; 8] = [
     ReasonCode::BucketLost,
     ReasonCode::CertificateExpired,
     ReasonCode::EtcdRefuses,
+    ReasonCode::GateMissing,
     ReasonCode::NoSpace,
     ReasonCode::RegistryOutdated,
     ReasonCode::SaveFailed,

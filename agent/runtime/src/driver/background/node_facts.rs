@@ -1,4 +1,4 @@
-//! Looks at this node for its report: free space, the last rehearsal, and certificates that have expired.
+//! Looks at this node for its report: free space, the last rehearsal, certificates that have expired, and the gate.
 
 use super::task::{BackgroundTask, lasting};
 use crate::report::{rehearsed, units::moment};
@@ -25,7 +25,9 @@ fn look(task: &BackgroundTask) {
         files.collect::<Vec<_>>().join(", ")
     );
     let reason = (!expired.is_empty()).then(|| Reason::new(ReasonCode::CertificateExpired, text));
-    task.executor.reports.lock().local_reasons = reason.into_iter().collect();
+    let gate = task.executor.ports.service.missing_gate();
+    let gate = gate.map(|why| Reason::new(ReasonCode::GateMissing, why));
+    task.executor.reports.lock().local_reasons = reason.into_iter().chain(gate).collect();
     let rehearsal = rehearsed::read(&task.executor.config.state_dir);
     let free = task.executor.ports.snapshots.free_space();
     let disk = &mut task.executor.reports.lock().disk;

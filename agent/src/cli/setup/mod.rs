@@ -1,7 +1,10 @@
-//! `setup`: finds etcd's unit, shows the settings and drop-ins that this host lacks, and writes them.
+//! `setup`: finds etcd's unit, shows the settings and drop-ins that this host lacks, and writes them. [`pod`] does
+//! the same for a static pod.
 //!
 //! A gate without its settings keeps etcd down. So nothing is written unless an agent would accept the result.
 //! Variables of the caller's shell don't count for that, because no unit has them.
+
+pub mod pod;
 
 use super::confirm::{ask, confirm};
 use crate::{
@@ -9,11 +12,12 @@ use crate::{
     exit::{Code, Problem, SettingError},
     local::setup::SetupDocument,
     ports::{
-        installer::{AddedLines, Installer, UnitPlan},
+        installer::{AddedLines, Installer},
         service::NotOwned,
     },
     render::{self, OutputFormat},
 };
+use std::{collections::BTreeMap, path::Path};
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
 const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
@@ -26,6 +30,12 @@ pub struct SetupFlags {
     /// etcd's unit, if there are several or none is found
     #[arg(long, value_name = "NAME")]
     unit: Option<String>,
+    /// The manifest of etcd's static pod, if it is not where kubeadm writes it
+    #[arg(long, value_name = "FILE", conflicts_with = "unit")]
+    manifest: Option<String>,
+    /// Remove the gate from etcd's static pod, with its patch and settings
+    #[arg(long, conflicts_with_all = ["unit", "region", "prune"])]
+    remove: bool,
     /// Region of the bucket and the table, written as AWS_REGION
     #[arg(long)]
     region: Option<String>,
@@ -51,45 +61,92 @@ pub async fn run(
     output: OutputFormat,
     installer: &dyn Installer,
 ) -> Result<(), Problem> {
-    let (unit, mut document) = plan(flags, given, installer).await?;
-    let stored = config::stored_values()?;
-    let is_new = !stored.contains_key(SNAPSHOTS) && !stored.contains_key(PRUNE);
-    let question = "let the agents delete old snapshots? They keep all of the last day, and one a day for 30 days.";
-    if is_new
-        && flags.prune.is_none()
-        && !flags.yes
-        && !flags.dry_run
-        && ask(question, output).await == Some(true)
-    {
-        let flags = SetupFlags { prune: Some("automatic".into()), ..flags.clone() };
-        document = plan(&flags, given, installer).await?.1;
+    if flags.remove {
+        return Err(Problem::new(
+            Code::Usage,
+            "--remove is for a static pod, and this host has none",
+        )
+        .next("for a unit, remove the package: docs/guides/uninstall.md"));
     }
-    let is_text = output == OutputFormat::Table;
-    if is_text {
-        render::setup(&document, output);
-    }
-    let result = if document.files.is_empty() {
-        "nothing is missing\n  next: requorum doctor"
-    } else if flags.dry_run {
-        "nothing was written (--dry-run)"
-    } else {
-        if !flags.yes {
-            confirm("write these lines?", "nothing was written", output).await?;
-        }
+    plan(flags, given, installer).await?; // no question is asked of a host that can't be set up
+    let flags = &ask_about_pruning(flags, output).await?;
+    let (unit, document) = plan(flags, given, installer).await?;
+    let write = async |document: &SetupDocument| {
         installer.write(&unit, &document.files).await.map_err(|why| {
             Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))
                 .because(why)
                 .next("as root: systemctl daemon-reload, then rerun this command; it adds what is missing")
         })?;
+        Ok("written; etcd was not restarted, and its next start passes the gate\n  next: requorum doctor".into())
+    };
+    show_and_write(document, "write these lines?", flags, output, write).await
+}
+
+/// The flags, with the user's choice for a new node.
+async fn ask_about_pruning(
+    flags: &SetupFlags,
+    output: OutputFormat,
+) -> Result<SetupFlags, Problem> {
+    let stored = config::stored_values()?;
+    let is_new = !stored.contains_key(SNAPSHOTS) && !stored.contains_key(PRUNE);
+    let question = "let the agents delete old snapshots? They keep all of the last day, and one a day for 30 days.";
+    let asks = is_new && flags.prune.is_none() && !flags.yes && !flags.dry_run;
+    if asks && ask(question, output).await == Some(true) {
+        return Ok(SetupFlags { prune: Some("automatic".into()), ..flags.clone() });
+    }
+    Ok(flags.clone())
+}
+
+/// Shows the plan, and carries it out if the user agrees. `write` returns the last message.
+async fn show_and_write(
+    mut document: SetupDocument,
+    question: &str,
+    flags: &SetupFlags,
+    output: OutputFormat,
+    write: impl AsyncFnOnce(&SetupDocument) -> Result<String, Problem>,
+) -> Result<(), Problem> {
+    let is_text = output == OutputFormat::Table;
+    if is_text {
+        render::setup(&document, output);
+    }
+    let result = if document.files.is_empty() {
+        "nothing is missing\n  next: requorum doctor".into()
+    } else if flags.dry_run {
+        "nothing was written (--dry-run)".into()
+    } else {
+        if !flags.yes {
+            confirm(question, "nothing was written", output).await?;
+        }
+        let result = write(&document).await?;
         document.written = true;
-        "written; etcd was not restarted, and its next start passes the gate\n  next: requorum doctor"
+        result
     };
     if is_text {
-        render::message(result, output);
+        render::message(&result, output);
     } else {
         render::setup(&document, output);
     }
     Ok(())
+}
+
+/// The settings on the command line.
+fn wanted_by_flags(flags: &SetupFlags, given: &Flags) -> Result<Vec<(String, String)>, Problem> {
+    let mut wanted: Vec<(String, String)> = given.variables().collect();
+    if given.env_file.is_some() || wanted.iter().any(|(name, _)| name.starts_with("ETCD_")) {
+        let sentence = format!(
+            "`setup` reads etcd's own settings from its unit or manifest and from {OWN_FILE} only"
+        );
+        let next = "omit --env-file, --etcd-name, --initial-cluster, --data-dir and --client-url";
+        return Err(Problem::new(Code::Usage, sentence).next(next));
+    }
+    wanted.extend(flags.region.clone().map(|region| ("AWS_REGION".into(), region)));
+    wanted.extend(flags.prune.clone().map(|mode| (PRUNE.into(), mode)));
+    Ok(wanted)
+}
+
+fn stored_unit(stored: &SourcedValues) -> Option<&String> {
+    let set = stored.get(UNIT).or_else(|| stored.get("ETCDADM_MEMBER_SYSTEMD_SERVICE_NAME"));
+    set.map(|set| &set.value)
 }
 
 async fn plan(
@@ -97,22 +154,14 @@ async fn plan(
     given: &Flags,
     installer: &dyn Installer,
 ) -> Result<(EtcdUnit, SetupDocument), Problem> {
-    let mut wanted: Vec<(String, String)> = given.variables().collect();
-    if given.env_file.is_some() || wanted.iter().any(|(name, _)| name.starts_with("ETCD_")) {
-        let sentence =
-            format!("`setup` reads etcd's own settings from its unit and from {OWN_FILE} only");
-        let next = "omit --env-file, --etcd-name, --initial-cluster, --data-dir and --client-url";
-        return Err(Problem::new(Code::Usage, sentence).next(next));
-    }
+    let mut wanted = wanted_by_flags(flags, given)?;
     let stored = config::stored_values()?;
     let name = unit_name(flags, &stored, installer).await?;
     wanted
         .splice(..0, [("REQUORUM_SERVICE".into(), "systemd".into()), (UNIT.into(), name.clone())]);
-    wanted.extend(flags.region.clone().map(|region| ("AWS_REGION".into(), region)));
-    wanted.extend(flags.prune.clone().map(|mode| (PRUNE.into(), mode)));
     let mut lines = missing_lines(&wanted, &stored)?;
     let variables = wanted.iter().map(|(name, value)| (name.into(), value.into()));
-    let values = config::merge_settings(&Flags::default(), variables, true)?;
+    let mut values = config::merge_settings(&Flags::default(), variables, true)?;
     let unit = config::unit_of(&values)?;
     let refused = |why: NotOwned| {
         let code = if matches!(why, NotOwned::Unfit(_)) { Code::Refused } else { Code::Failed };
@@ -124,7 +173,10 @@ async fn plan(
     if let Some(dir) = plan.etcd_dir.as_ref().filter(|_| !values.contains_key(ETCD_DIR)) {
         lines.push(line(ETCD_DIR, &dir.display().to_string())?);
     }
-    let settings = settings(values, &name, &plan)?;
+    if config::unit_to_ask(&values).is_some() {
+        config::add_unit_settings(&mut values, &name, plan.settings.clone())?;
+    }
+    let settings = settings_of(values, &name, &plan.places)?;
     installer.check(&unit, &settings).await.map_err(refused)?;
     // the settings come first, because the gate needs them
     let own = (!lines.is_empty()).then(|| AddedLines { path: OWN_FILE.into(), lines });
@@ -145,11 +197,21 @@ async fn unit_name(
     stored: &SourcedValues,
     installer: &dyn Installer,
 ) -> Result<String, Problem> {
-    let set = stored.get(UNIT).or_else(|| stored.get("ETCDADM_MEMBER_SYSTEMD_SERVICE_NAME"));
-    if let Some(name) = flags.unit.as_ref().or_else(|| set.map(|set| &set.value)) {
+    if let Some(name) = flags.unit.as_ref().or_else(|| stored_unit(stored)) {
         return Ok(format!("{}.service", name.trim_end_matches(".service")));
     }
-    let found = installer.etcd_units().await.map_err(|why| {
+    let found = installer.etcd_units().await;
+    let embeds = [("k3s", "/var/lib/rancher/k3s"), ("RKE2", "/var/lib/rancher/rke2")];
+    let embeds = embeds.iter().find(|(_, dir)| Path::new(dir).exists());
+    if let Some((name, _)) = embeds.filter(|_| found.as_ref().map_or(true, Vec::is_empty)) {
+        return Err(Problem::new(
+            Code::Refused,
+            format!("this host runs {name}, which manages its own etcd"),
+        )
+        .because("k3s, RKE2, Talos and managed control planes are not supported")
+        .next(format!("use the snapshots of {name}")));
+    }
+    let found = found.map_err(|why| {
         Problem::new(Code::Failed, "systemd's units can't be listed")
             .because(why)
             .next("systemctl is-system-running")
@@ -197,14 +259,15 @@ fn line(name: &str, value: &str) -> Result<String, Problem> {
     Ok(if is_plain { format!("{name}={value}") } else { format!("{name}='{value}'") })
 }
 
-/// The settings as the agent will read them.
-fn settings(mut values: SourcedValues, unit: &str, plan: &UnitPlan) -> Result<Settings, Problem> {
+/// The settings as the agent will read them. `places`: where the unit sets its own.
+fn settings_of(
+    values: SourcedValues,
+    unit: &str,
+    places: &BTreeMap<String, String>,
+) -> Result<Settings, Problem> {
     if !values.contains_key(SNAPSHOTS) {
         let problem = Problem::new(Code::Usage, "no bucket is set for this cluster's snapshots");
         return Err(problem.next("add --snapshots s3://BUCKET/PREFIX"));
-    }
-    if config::unit_to_ask(&values).is_some() {
-        config::add_unit_settings(&mut values, unit, plan.settings.clone())?;
     }
     config::refuse_flaws(&values)?;
     let env = values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect();
@@ -214,7 +277,7 @@ fn settings(mut values: SourcedValues, unit: &str, plan: &UnitPlan) -> Result<Se
             return problem;
         };
         let place = match values.get(name) {
-            Some(set) if set.origin == unit => plan.places.get(name).cloned(),
+            Some(set) if set.origin == unit => places.get(name).cloned(),
             Some(set) if set.origin.starts_with('/') => Some(set.place()),
             Some(_) => Some("a command-line flag".to_owned()),
             None => None,

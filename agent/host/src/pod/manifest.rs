@@ -1,0 +1,279 @@
+//! Reads the manifest of etcd's static pod, and adds the gate to it or removes it.
+//!
+//! The gate is added by the operations of a JSON patch, so the manifest and the patch for kubeadm can't differ.
+
+use super::{
+    files::{GateFiles, PROGRAM},
+    probes::{READINESS_PATH, STARTUP_PATH},
+};
+use crate::{
+    etcd::flags::flags,
+    etcd_file::{dump, root, string, word, written},
+    process::etcd_settings::variable,
+};
+use saphyr::{Scalar, Yaml};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+
+const CONTAINER: &str = "/spec/containers/0";
+const STARTUP_PROBE: &str = "/spec/containers/0/startupProbe/httpGet/path";
+/// How the names of the gate's volumes begin.
+const OURS: &str = "requorum-";
+
+/// The manifest of a pod whose first container runs etcd.
+#[derive(Clone, Debug)]
+pub(super) struct Manifest {
+    text: String,
+    /// All its scalars are strings.
+    pod: Value,
+    /// The container's `command` and `args`.
+    words: Vec<String>,
+    /// The place of `etcd` in them.
+    etcd_at: usize,
+}
+
+impl Manifest {
+    /// The error says what is wrong with the file.
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        let pod = to_json(&Yaml::Mapping(root(text)?));
+        let list = |key: &str| items(&pod, &format!("{CONTAINER}/{key}"));
+        let words = list("command").iter().chain(list("args")).filter_map(Value::as_str);
+        let words = Vec::from_iter(words.map(ToOwned::to_owned));
+        let is_gate = |word: &String| Path::new(word).ends_with(PROGRAM);
+        let etcd_at = if words.first().is_some_and(is_gate) { 3 } else { 0 };
+        let is_etcd = words.get(etcd_at).is_some_and(|word| Path::new(word).ends_with("etcd"));
+        if !is_etcd || list("command").len() <= etcd_at {
+            return Err("the `command` of its first container is not etcd".into());
+        }
+        Ok(Self { text: text.to_owned(), pod, words, etcd_at })
+    }
+
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+
+    pub(super) fn pod_name(&self) -> Option<String> {
+        self.pod["metadata"]["name"].as_str().map(ToOwned::to_owned)
+    }
+
+    /// etcd's flags.
+    pub(super) fn arguments(&self) -> &[String] {
+        &self.words[self.etcd_at + 1..]
+    }
+
+    /// The value of a flag, or else of its variable.
+    pub(super) fn setting(&self, name: &str) -> Option<&str> {
+        let flag = flags(self.arguments()).into_iter().rev().find(|flag| flag.name == name);
+        let variables = items(&self.pod, &format!("{CONTAINER}/env")).iter();
+        let mut set = variables.rev().filter(|set| set["name"] == variable(name));
+        flag.map(|flag| flag.value.unwrap_or("true"))
+            .or_else(|| set.next().map(|set| set["value"].as_str().unwrap_or_default()))
+    }
+
+    /// Where the host has a path of the container, if it is on a `hostPath` volume.
+    pub(super) fn on_host(&self, inside: &str) -> Option<PathBuf> {
+        let mounts = items(&self.pod, &format!("{CONTAINER}/volumeMounts")).iter();
+        let below = mounts.filter_map(|mount| {
+            Some((mount, Path::new(inside).strip_prefix(mount["mountPath"].as_str()?).ok()?))
+        });
+        let (mount, rest) = below.min_by_key(|(_, rest)| rest.components().count())?;
+        let volume =
+            items(&self.pod, "/spec/volumes").iter().find(|it| it["name"] == mount["name"])?;
+        let dir = Path::new(volume["hostPath"]["path"].as_str()?);
+        let sub_path = mount["subPath"].as_str().unwrap_or_default();
+        Some(dir.join(sub_path).join(rest).components().collect())
+    }
+
+    /// Why the gate or a restore can't work in this pod.
+    pub(super) fn unfit(&self) -> Option<String> {
+        let text = |path: &str| self.pod.pointer(path).and_then(Value::as_str);
+        let user = text(&format!("{CONTAINER}/securityContext/runAsUser"))
+            .or_else(|| text("/spec/securityContext/runAsUser"));
+        let is_in_place =
+            |dir: &str| self.on_host(dir).is_some_and(|on_host| on_host == Path::new(dir));
+        let mut refused = ["config-file", "wal-dir", "force-new-cluster"].into_iter();
+        if let Some(flag) = refused.find(|flag| self.setting(flag).is_some_and(|it| it != "false"))
+        {
+            Some(format!("etcd has --{flag}, which is not supported in a static pod"))
+        } else if user.is_some_and(|user| user != "0") {
+            Some("etcd does not run as root, so the gate could not read the agent's state".into())
+        } else if text("/spec/hostNetwork") != Some("true") {
+            Some("the pod does not use the host's network".into())
+        } else if !self.setting("data-dir").is_some_and(is_in_place) {
+            Some("etcd's --data-dir must be a hostPath with the same path on the host".into())
+        } else {
+            None
+        }
+    }
+
+    /// Whether the container runs this gate, with all that it needs.
+    pub(super) fn has_gate(&self, files: &GateFiles) -> bool {
+        let is_mounted =
+            |(_, path, ..): &Volume| self.on_host(&text_of(path)).as_ref() == Some(path);
+        self.words[..self.etcd_at] == gate_command(files) && volumes(files).iter().all(is_mounted)
+    }
+
+    /// The operations that add the gate to kubeadm's manifest.
+    pub(super) fn patch(&self, files: &GateFiles) -> Vec<Value> {
+        let add = |path: String, value: Value| json!({ "op": "add", "path": path, "value": value });
+        let command = gate_command(files).into_iter().enumerate();
+        let mut all = Vec::from_iter(
+            command.map(|(at, word)| add(format!("{CONTAINER}/command/{at}"), word.into())),
+        );
+        for (name, path, kind, read_only) in volumes(files) {
+            let (name, path) = (format!("{OURS}{name}"), text_of(&path));
+            let mount = json!({ "name": name, "mountPath": path, "readOnly": read_only });
+            all.push(add(format!("{CONTAINER}/volumeMounts/-"), mount));
+            let volume = json!({ "name": name, "hostPath": { "path": path, "type": kind } });
+            all.push(add("/spec/volumes/-".into(), volume));
+        }
+        all.extend(
+            self.pod.pointer(STARTUP_PROBE).map(|_| add(STARTUP_PROBE.into(), STARTUP_PATH.into())),
+        );
+        all
+    }
+
+    /// The manifest with this gate, or with none. It has no comments.
+    pub(super) fn rewritten(&self, gate: Option<&GateFiles>) -> Result<String, String> {
+        let mut pod = written(Yaml::Mapping(root(&self.text)?));
+        if let Some(Yaml::Sequence(words)) = node(&mut pod, &format!("{CONTAINER}/command")) {
+            words.drain(..self.etcd_at);
+        }
+        for list in [format!("{CONTAINER}/volumeMounts"), "/spec/volumes".into()] {
+            if let Some(Yaml::Sequence(all)) = node(&mut pod, &list) {
+                all.retain(|it| {
+                    !to_json(it)["name"].as_str().is_some_and(|name| name.starts_with(OURS))
+                });
+            }
+        }
+        if let Some(path) = node(&mut pod, STARTUP_PROBE).filter(|it| to_json(it) == STARTUP_PATH) {
+            *path = string(READINESS_PATH.into());
+        }
+        for operation in gate.map(|files| self.patch(files)).unwrap_or_default() {
+            let path = operation["path"].as_str().unwrap_or_default();
+            add(&mut pod, path, to_yaml(&operation["value"]))
+                .ok_or_else(|| format!("it has no {path}"))?;
+        }
+        dump(&pod)
+    }
+}
+
+/// Name, path, type, and whether it is read-only.
+type Volume = (&'static str, PathBuf, &'static str, bool);
+
+fn volumes(files: &GateFiles) -> [Volume; 4] {
+    [
+        ("state", files.state_dir.clone(), "Directory", true),
+        ("tools", files.tools(), "DirectoryOrCreate", false),
+        ("run", files.runtime_dir.clone(), "DirectoryOrCreate", false),
+        ("machine-id", "/etc/machine-id".into(), "File", true),
+    ]
+}
+
+fn gate_command(files: &GateFiles) -> [String; 3] {
+    [&files.program(), &files.state_dir, &files.runtime_dir].map(|path| text_of(path))
+}
+
+fn text_of(path: &Path) -> String {
+    path.display().to_string()
+}
+
+fn items<'a>(pod: &'a Value, path: &str) -> &'a [Value] {
+    pod.pointer(path).and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+/// The node at a JSON pointer.
+fn node<'a, 'text>(root: &'a mut Yaml<'text>, path: &str) -> Option<&'a mut Yaml<'text>> {
+    path.split('/').skip(1).try_fold(root, |node, part| {
+        if let Yaml::Mapping(pairs) = node {
+            return pairs.iter_mut().find(|(key, _)| to_json(key) == part).map(|(_, value)| value);
+        }
+        node.as_sequence_mut()?.get_mut(part.parse::<usize>().ok()?)
+    })
+}
+
+/// The operation `add` of RFC 6902, for lists and for keys that exist.
+fn add<'text>(root: &mut Yaml<'text>, path: &str, value: Yaml<'text>) -> Option<()> {
+    let (above, last) = path.rsplit_once('/')?;
+    if let Yaml::Sequence(all) = node(root, above)? {
+        all.insert(last.parse().unwrap_or(all.len()), value);
+    } else {
+        *node(root, path)? = value;
+    }
+    Some(())
+}
+
+fn to_json(node: &Yaml<'_>) -> Value {
+    if let Yaml::Mapping(pairs) = node {
+        let name = |key| to_json(key).as_str().unwrap_or_default().to_owned();
+        return pairs.iter().map(|(key, value)| (name(key), to_json(value))).collect();
+    }
+    match node.as_sequence() {
+        Some(all) => all.iter().map(to_json).collect(),
+        None => word(node).or_else(|| node.as_str()).into(),
+    }
+}
+
+fn to_yaml(value: &Value) -> Yaml<'static> {
+    if let Value::Object(pairs) = value {
+        let pairs = pairs.iter().map(|(key, value)| (string(key.clone()), to_yaml(value)));
+        return Yaml::Mapping(pairs.collect());
+    }
+    match value.as_bool() {
+        Some(flag) => Yaml::Value(Scalar::Boolean(flag)),
+        None => string(value.as_str().unwrap_or_default().to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KUBEADM: &str = include_str!("../../tests/host/common/kubeadm-etcd.yaml");
+
+    fn files() -> GateFiles {
+        GateFiles {
+            state_dir: "/var/lib/re quorum: #1".into(),
+            runtime_dir: "/run/requorum".into(),
+        }
+    }
+
+    #[test]
+    fn the_gate_is_added_once_and_removed_whole() {
+        let json =
+            serde_json::to_string(&Manifest::parse(KUBEADM).expect("valid").pod).expect("JSON");
+        let windows = format!("\u{feff}# edited\r\n{}", KUBEADM.replace('\n', "\r\n"));
+        for text in [KUBEADM, &windows, &json] {
+            let changed = |from: &Manifest, gate| {
+                Manifest::parse(&from.rewritten(gate).expect("rewritten")).expect("valid")
+            };
+            let (plain, files) = (Manifest::parse(text).expect("valid"), files());
+            assert_eq!((plain.has_gate(&files), plain.unfit()), (false, None));
+            let gated = changed(&plain, Some(&files));
+            assert!(gated.has_gate(&files), "{}", gated.text);
+            assert_eq!(gated.arguments(), plain.arguments());
+            assert_eq!(gated.pod.pointer(STARTUP_PROBE), Some(&STARTUP_PATH.into()));
+            assert_eq!(changed(&gated, Some(&files)).pod, gated.pod);
+            assert_eq!(changed(&gated, None).pod, plain.pod);
+            let other = GateFiles { state_dir: "/srv".into(), ..files.clone() };
+            assert!(!gated.has_gate(&other), "that gate would not see this agent's fence");
+        }
+    }
+
+    #[test]
+    fn a_pod_in_which_the_gate_cannot_work_is_refused() {
+        for (old, new, cause) in [
+            ("    - etcd\n", "    - etcd\n    - --wal-dir=/wal\n", "--wal-dir"),
+            ("    - etcd\n", "    - etcd\n    - --force-new-cluster\n", "--force-new-cluster"),
+            ("  securityContext:\n", "  securityContext:\n    runAsUser: 1000\n", "root"),
+            ("hostNetwork: true", "hostNetwork: false", "network"),
+            (" path: /var/lib/etcd", " path: /srv/etcd", "same path"),
+            ("    - etcd\n", "    - sh\n", "not etcd"),
+            ("spec:", "spec: [", "invalid YAML"),
+        ] {
+            let found = Manifest::parse(&KUBEADM.replace(old, new));
+            let why = found.map_or_else(Some, |manifest| manifest.unfit()).unwrap_or_default();
+            assert!(why.contains(cause), "{new}: {why}");
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! Runs etcd as a static pod of the kubelet, as kubeadm does. Implements the port [`Service`].
+//!
+//! The manifest stays in place. The container's first process is the [`gate`], which takes the agent's permit and
+//! runs etcd as its child. etcd counts as stopped only if [`member_process`] finds no sign of it, and whatever the
+//! kubelet may start next has the gate (A3).
+
+pub mod answers;
+pub mod files;
+pub mod gate;
+mod image;
+pub mod installer;
+mod kubelet;
+mod manifest;
+mod probes;
+pub mod static_pod;
+
+use crate::{
+    disk::durable,
+    etcd::{flags, installed::InstalledEtcd},
+    process::{
+        etcd_command::is_decided,
+        exec_config::ExecConfig,
+        member_process::{self, MemberPaths, MemberProcess},
+        process_table::Reachability,
+        stored_start::StoredStart,
+    },
+    service_kind::{Checked, ServiceKind},
+};
+use agent_ports::{
+    permits::StartPermits,
+    service::{Service, ServiceError},
+};
+use async_trait::async_trait;
+use files::{DirId, GateFiles, Permit};
+use kubelet::Kubelet;
+use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
+use static_pod::StaticPod;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::time::{sleep, timeout};
+
+/// How long a start may take until etcd listens, and a stop until it has ended.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the state is read meanwhile.
+const POLL: Duration = Duration::from_millis(20);
+/// How long the kubelet may take to apply a changed manifest. `kubeadm upgrade` waits as long.
+const APPLIED_WITHIN: Duration = Duration::from_secs(300);
+
+#[async_trait]
+impl ServiceKind for StaticPod {
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("REQUORUM_SERVICE", "static-pod".to_owned()),
+            ("REQUORUM_POD_MANIFEST", self.manifest.display().to_string()),
+            (
+                "REQUORUM_RESTART_KUBELET",
+                if self.restarts_kubelet { "on" } else { "off" }.to_owned(),
+            ),
+            ("REQUORUM_RUNTIME_DIR", self.runtime_dir.display().to_string()),
+        ]
+    }
+
+    fn socket(&self, _: &Path) -> PathBuf {
+        self.runtime_dir.join("member/etcd.sock")
+    }
+
+    fn service(&self, config: ExecConfig) -> Arc<dyn Service> {
+        let (files, etcd) = (self.files(&config.state_dir), InstalledEtcd::new(&config.etcd_dir));
+        Arc::new(Pod(Arc::new(Inner {
+            pod: self.clone(),
+            files,
+            config,
+            etcd,
+            kubelet: Kubelet::default(),
+        })))
+    }
+
+    fn permits(&self, _: ExecConfig) -> Option<Arc<dyn StartPermits>> {
+        None
+    }
+
+    /// kubeadm may drop the gate at any time. The agent then goes on saving snapshots, and reports a conflict.
+    async fn check(&self, _: ExecConfig) -> Checked {
+        Ok(Vec::new())
+    }
+
+    fn advice(&self, _: &Checked) -> (String, Option<String>) {
+        (format!("none: the kubelet starts etcd from {}", self.manifest.display()), None)
+    }
+}
+
+/// etcd as a static pod.
+struct Pod(Arc<Inner>);
+
+struct Inner {
+    pod: StaticPod,
+    files: GateFiles,
+    config: ExecConfig,
+    etcd: InstalledEtcd,
+    kubelet: Kubelet,
+}
+
+impl Pod {
+    async fn observe(&self) -> MemberProcess {
+        let inner = Arc::clone(&self.0);
+        let observed = tokio::task::spawn_blocking(move || inner.observe()).await;
+        observed.unwrap_or_else(|why| {
+            MemberProcess::Unknown(format!("the process thread exited: {why}"))
+        })
+    }
+
+    /// Waits until etcd runs as decided, or the gate has taken the permit in vain.
+    async fn wait_until_started(&self, start: &StartEtcd) -> Result<(), ServiceError> {
+        loop {
+            let is_taken = !self.0.files.permit().exists();
+            match self.observe().await {
+                seen if seen.process() == (Process::Running { quarantined: start.quarantined }) => {
+                    return Ok(());
+                }
+                MemberProcess::Running(_, Reachability::Clients) => {
+                    self.stop().await?;
+                    return Err(ServiceError(
+                        "etcd was started without the permit, and was stopped".into(),
+                    ));
+                }
+                MemberProcess::Stopped if is_taken => {
+                    let why = self.0.files.refusal().unwrap_or_else(|| "it exited at once".into());
+                    return Err(ServiceError(format!("etcd was not started: {why}")));
+                }
+                MemberProcess::Running(..) | MemberProcess::Stopped | MemberProcess::Unknown(_) => {
+                }
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    async fn kill_until_stopped(&self) -> Result<(), ServiceError> {
+        loop {
+            match self.observe().await {
+                MemberProcess::Stopped => return Ok(()),
+                MemberProcess::Running(found, _) => {
+                    let killed =
+                        tokio::task::spawn_blocking(move || member_process::kill_all(&found));
+                    killed.await.map_err(|why| ServiceError(why.to_string()))??;
+                }
+                MemberProcess::Unknown(_) => sleep(POLL).await,
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Service for Pod {
+    async fn state(&self) -> Process {
+        match self.observe().await {
+            MemberProcess::Stopped if !self.0.pod.manifest.exists() => Process::StoppedByOperator,
+            MemberProcess::Unknown(why) => {
+                tracing::debug!(why, "can't determine whether etcd is running");
+                Process::Unknown
+            }
+            seen @ (MemberProcess::Running(..) | MemberProcess::Stopped) => seen.process(),
+        }
+    }
+
+    async fn quota(&self) -> Option<u64> {
+        self.observe().await.quota()
+    }
+
+    async fn conflict(&self) -> Option<String> {
+        let file = self.0.pod.manifest.display().to_string();
+        match self.0.conflict() {
+            Some(conflict) => Some(conflict),
+            // after an upgrade the flags may be for a newer etcd than the last one that was copied
+            None => self.0.etcd.conflict(&[], &file).await,
+        }
+    }
+
+    fn missing_gate(&self) -> Option<String> {
+        self.0.missing_gate()
+    }
+
+    fn peer_names(&self) -> Option<Vec<String>> {
+        crate::etcd::expiry::peer_names(&self.0.config.environment)
+    }
+
+    async fn versions(&self) -> InstalledVersions {
+        self.0.etcd.versions().await
+    }
+
+    async fn last_error(&self) -> Option<String> {
+        tokio::task::spawn_blocking(kubelet::last_error).await.ok()?
+    }
+
+    async fn start(&self, start: &StartEtcd) -> Result<(), ServiceError> {
+        let inner = &self.0;
+        if let Some(conflict) = self.conflict().await.filter(|_| is_decided(start)) {
+            return Err(ServiceError(conflict));
+        }
+        inner.member_paths().prepare(&self.observe().await, start)?;
+        if !inner.files.has_gate() {
+            if is_decided(start) && inner.pod.restarts_kubelet {
+                inner.kubelet.restart("it does not run etcd's pod").await;
+            }
+            return Err(ServiceError("the kubelet does not run etcd's pod".into()));
+        }
+        let is_in_restore = inner.config.is_in_restore(start);
+        let failed = |why: io::Error| ServiceError(format!("the gate's permit: {why}"));
+        inner.issue(start, is_in_restore).map_err(failed)?;
+        let started = timeout(TIMEOUT, self.wait_until_started(start)).await;
+        // a permit that was not taken must not apply to a later start
+        durable::remove(&inner.files.permit()).map_err(failed)?;
+        let late = format!("the gate has not started etcd within {} s", TIMEOUT.as_secs());
+        started.unwrap_or(Err(ServiceError(late)))?;
+        if is_in_restore && !start.quarantined && inner.pod.restarts_kubelet {
+            let inner = Arc::clone(inner);
+            tokio::spawn(async move { inner.kubelet.revive_api_server(&inner.pod.manifest).await });
+        }
+        Ok(())
+    }
+
+    async fn stop(&self) -> Result<(), ServiceError> {
+        if let Err(why) = durable::remove(&self.0.files.permit()) {
+            tracing::warn!(%why, "a permit could not be removed"); // a fenced etcd is stopped anyway
+        }
+        match timeout(TIMEOUT, self.kill_until_stopped()).await {
+            Ok(ended) => ended,
+            Err(_) => Err(member_process::not_stopped(&self.observe().await)),
+        }
+    }
+}
+
+impl Inner {
+    fn member_paths(&self) -> MemberPaths<'_> {
+        MemberPaths {
+            data_dir: &self.config.data_dir,
+            listen_peer_urls: &self.config.listen_peer_urls,
+            start_lock: Some(self.files.start_lock()),
+            log: self.config.log_dir(),
+        }
+    }
+
+    fn observe(&self) -> MemberProcess {
+        // first: a container without the gate may start until the kubelet has applied the manifest
+        let doubt = self.missing_gate().or_else(|| self.is_being_replaced());
+        match (self.member_paths().observe(None), doubt) {
+            (MemberProcess::Stopped, Some(why)) => MemberProcess::Unknown(why),
+            (seen, _) => seen,
+        }
+    }
+
+    /// Why the kubelet could start etcd without the gate. A removed manifest may come back as it was.
+    fn missing_gate(&self) -> Option<String> {
+        let seen = self.files.seen_in_manifest();
+        let has_gate = match self.pod.read() {
+            Ok(Some(manifest)) => manifest.has_gate(&self.files),
+            Ok(None) => seen.exists(),
+            Err(why) => return Some(why),
+        };
+        if has_gate != seen.exists() {
+            let noted = if has_gate { durable::write(&seen, b"") } else { durable::remove(&seen) };
+            if let Err(why) = noted {
+                tracing::debug!(%why, "can't record whether the manifest has the gate");
+            }
+        }
+        let file = self.pod.manifest.display();
+        (!has_gate).then(|| {
+            format!("{file} has no gate, so etcd could start despite a fence: run `requorum setup`")
+        })
+    }
+
+    /// Between two containers, as in an upgrade, etcd has not failed.
+    fn is_being_replaced(&self) -> Option<String> {
+        let changed = self.pod.manifest.metadata().and_then(|file| file.modified()).ok()?;
+        let is_new = changed.elapsed().is_ok_and(|age| age < APPLIED_WITHIN);
+        (is_new && !self.files.has_gate())
+            .then(|| "the kubelet has not applied the new manifest yet".into())
+    }
+
+    fn conflict(&self) -> Option<String> {
+        let (file, name) = (self.pod.manifest.display(), &self.config.name);
+        let manifest = match self.pod.read() {
+            Ok(Some(manifest)) => manifest,
+            Ok(None) => {
+                return Some(format!(
+                    "{file} was removed: put it back, or after `kubeadm reset` run `requorum remove {name}`"
+                ));
+            }
+            Err(why) => return Some(why),
+        };
+        let mut others = flags::overriding(manifest.arguments(), &self.config);
+        others.retain(|flag| !flags::is_decided(flag.name)); // the gate replaces those
+        let differ = (!others.is_empty()).then(|| {
+            format!(
+                "{} in {file} differs from the agent's settings: correct those",
+                flags::listed(&others)
+            )
+        });
+        let unfit = manifest.unfit().map(|why| format!("{file}: {why}"));
+        self.missing_gate().or(unfit).or(differ)
+    }
+
+    fn issue(&self, start: &StartEtcd, skips_check: bool) -> io::Result<()> {
+        let permit = Permit {
+            start: StoredStart::new(start),
+            data_dir: DirId::of(&self.config.data_dir),
+            variables: self.config.variables(Some(start)),
+            skips_check,
+        };
+        self.config.free_socket()?;
+        durable::write(&self.files.permit(), &serde_json::to_vec(&permit)?)
+    }
+}

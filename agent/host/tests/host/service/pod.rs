@@ -1,0 +1,283 @@
+//! Runs a member as a static pod, and tests what only that kind has. The tests start the gate as the kubelet would, but
+//! without a container; `make drill-kubeadm` has the real kubelet.
+
+use super::{OPEN, QUARANTINED};
+use crate::common::{
+    self, Guard,
+    dirs::{Supervised, member_host},
+    etcd_dir, free_url, retry_etcdctl, wait_for, wait_until, write_script,
+};
+use agent_host::{
+    pod::{files::GateFiles, gate, installer::PodInstaller, static_pod::StaticPod},
+    process::exec::ExecKind,
+    service_kind::ServiceKind,
+};
+use agent_ports::{machine::Machine, service::Service};
+use protocol::{
+    cluster::Instance,
+    observation::{AttemptId, Process},
+};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+use std::{
+    fs,
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    ops::Deref,
+    process::{Command, Stdio},
+    sync::Arc,
+};
+
+const CHECK: &str = "--experimental-initial-corrupt-check";
+
+/// A member of one kind of service.
+pub(super) struct Managed {
+    /// First, so that it ends before its etcd is stopped.
+    gate: Option<Guard>,
+    pod: Option<StaticPod>,
+    metrics: String,
+    member: Supervised,
+}
+
+impl Deref for Managed {
+    type Target = Supervised;
+
+    fn deref(&self) -> &Supervised {
+        &self.member
+    }
+}
+
+impl Managed {
+    /// One of each kind that runs without systemd. The gate does not start etcd by itself.
+    pub(super) async fn each_kind() -> [Self; 2] {
+        let exec =
+            Self { gate: None, pod: None, metrics: String::new(), member: Supervised::new() };
+        [exec, Self::with_record().await]
+    }
+
+    /// The adapter of an agent that has just started.
+    pub(super) fn service(&self) -> Arc<dyn Service> {
+        let kind = self.pod.as_ref().map_or(&ExecKind as &dyn ServiceKind, |pod| pod);
+        kind.service(self.config.clone())
+    }
+
+    /// A pod with kubeadm's flags for the first node, and no gate.
+    fn ungated() -> Self {
+        let member = Supervised::new();
+        let manifest = member.dirs.root.path().join("kubernetes/manifests/etcd.yaml");
+        let pod = StaticPod { manifest, runtime_dir: member.dirs.state(), restarts_kubelet: false };
+        let managed = Self { gate: None, pod: Some(pod), metrics: free_url(), member };
+        managed.write_manifest();
+        managed
+    }
+
+    /// A pod whose gate runs, on a machine that has recorded the member as an agent does before its first start.
+    async fn with_record() -> Self {
+        let mut managed = Self::ungated();
+        let id = managed.founding(false).member.member_id;
+        managed.dirs.disk().remember_ran(&member_host(1, id, "fs")).await.expect("recorded");
+        managed.install();
+        managed.start_container();
+        managed.held_back();
+        managed
+    }
+
+    fn pod(&self) -> &StaticPod {
+        self.pod.as_ref().expect("a pod")
+    }
+
+    fn files(&self) -> GateFiles {
+        self.pod().files(&self.dirs.state())
+    }
+
+    fn command(&self) -> Vec<String> {
+        let (peer, client) = (&self.config.peer_url, self.client());
+        let flags = format!(
+            "--name=a --data-dir={} --initial-cluster=a={peer} --initial-advertise-peer-urls={peer} \
+             --listen-peer-urls={peer} --listen-client-urls={client} --advertise-client-urls={client} \
+             --listen-metrics-urls={} {CHECK}=true",
+            self.dirs.data().display(),
+            self.metrics
+        );
+        let etcd = etcd_dir().join("etcd").display().to_string();
+        [etcd].into_iter().chain(flags.split(' ').map(ToOwned::to_owned)).collect()
+    }
+
+    fn write_manifest(&self) {
+        let (data, file) = (self.dirs.data(), &self.pod().manifest);
+        let container = json!({ "command": self.command(), "volumeMounts": [{ "name": "data", "mountPath": data }] });
+        let volume = json!({ "name": "data", "hostPath": { "path": data } });
+        let spec = json!({ "hostNetwork": true, "containers": [container], "volumes": [volume] });
+        for dir in [&data, file.parent().expect("a directory")] {
+            fs::create_dir_all(dir).expect("made");
+        }
+        fs::write(file, json!({ "metadata": { "name": "etcd" }, "spec": spec }).to_string())
+            .expect("written");
+    }
+
+    /// The program `requorum-gate` belongs to another package, so this test program calls the same function.
+    fn install(&self) {
+        let (dir, own) = (self.dirs.root.path(), std::env::current_exe().expect("this binary"));
+        let test = "--ignored --exact service::pod::the_gate_in_a_child_process";
+        let line = format!(
+            "[ \"$1\" = --check ] || REQUORUM_TEST_GATE=\"$*\" exec '{}' {test}",
+            own.display()
+        );
+        write_script(&dir.join("requorum-gate"), &line);
+        let installer =
+            PodInstaller::new(self.pod().clone(), &self.dirs.state()).expect("a manifest");
+        // another thread's child may hold the script open for a moment
+        wait_for("the gate is installed", || installer.install(None, dir, None).ok());
+    }
+
+    fn start_container(&mut self) {
+        self.gate = None;
+        let state = self.dirs.state();
+        let mut gate = Command::new(state.join("gate/requorum-gate"));
+        gate.args([&state, &state])
+            .args(self.command())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
+        drop(fs::remove_file(state.join("gate.lock"))); // with the last gate's reason
+        self.gate = Some(Guard(gate.spawn().expect("the gate starts")));
+    }
+
+    /// Waits for the gate's reason.
+    fn held_back(&self) -> String {
+        wait_for("the gate holds etcd back", || self.files().refusal())
+    }
+
+    /// The status code with which a probe of the kubelet is answered.
+    fn probe(&self, path: &str) -> String {
+        let address = self.metrics.trim_start_matches("http://");
+        let mut gate = wait_for("the metrics port is open", || TcpStream::connect(address).ok());
+        write!(gate, "GET {path} HTTP/1.1\r\nHost: etcd\r\n\r\n").expect("sent");
+        let mut answer = String::new();
+        gate.read_to_string(&mut answer).expect("an answer");
+        answer.split(' ').nth(1).unwrap_or_default().to_owned()
+    }
+
+    /// The pid of the gate's child, and its command line.
+    fn etcd(&self) -> (Pid, String) {
+        let gate = self.gate.as_ref().expect("a gate").0.id();
+        let threads = fs::read_dir(format!("/proc/{gate}/task")).expect("it runs").flatten();
+        let children =
+            threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok());
+        let pid: i32 = children.collect::<String>().trim().parse().expect("one child");
+        let words = fs::read_to_string(format!("/proc/{pid}/cmdline")).expect("it runs");
+        (Pid::from_raw(pid).expect("a pid"), words)
+    }
+
+    async fn becomes(&self, state: Process) {
+        let service = self.service();
+        wait_until(&format!("etcd is {state:?}"), async || {
+            (service.state().await == state).then_some(())
+        })
+        .await;
+    }
+
+    fn exit_code(&mut self) -> Option<i32> {
+        self.gate.as_mut().expect("a gate").0.wait().expect("a child").code()
+    }
+}
+
+#[tokio::test]
+#[ignore = "run by the other tests"]
+async fn the_gate_in_a_child_process() {
+    let words = std::env::var("REQUORUM_TEST_GATE").expect("its arguments");
+    let words = Vec::from_iter(words.split(' ').map(ToOwned::to_owned));
+    let files = GateFiles { state_dir: (&words[0]).into(), runtime_dir: (&words[1]).into() };
+    let code = gate::run(files, Instance("i-1".into()), &words[2..]).await.expect("no error");
+    std::process::exit(code.into());
+}
+
+#[tokio::test]
+async fn an_empty_directory_founds_no_cluster_and_stays_empty() {
+    let mut member = Managed::ungated();
+    member.install();
+    member.start_container();
+    assert!(member.held_back().contains("would found an empty cluster"));
+    assert_eq!(member.service().state().await, Process::Stopped);
+    let codes = ["/livez", "/readyz?requorum", "/readyz"].map(|path| member.probe(path));
+    assert_eq!(codes, ["200", "200", "503"]);
+    assert!(member.dirs.disk().data().await.writable);
+    assert_eq!(fs::read_dir(member.dirs.data()).expect("a directory").count(), 0);
+    let copied =
+        common::run(Command::new(member.dirs.state().join("tools/etcdutl")).arg("version"));
+    assert!(copied.contains("etcdutl version"), "{copied}");
+}
+
+#[tokio::test]
+async fn without_an_agent_a_member_starts_unless_it_is_fenced() {
+    let mut member = Managed::with_record().await;
+    member.service().start(&member.founding(false)).await.expect("founded");
+    retry_etcdctl(member.client(), &["put", "a", "b"]);
+    member.dirs.disk().remember_opened(1).await.expect("recorded");
+    let gate = member.gate.as_ref().map(|gate| Pid::from_child(&gate.0)).expect("a gate");
+    kill_process(gate, Signal::TERM).expect("sent");
+    assert!(matches!(member.exit_code(), Some(0 | 143)), "etcd got the signal");
+
+    member.start_container();
+    retry_etcdctl(member.client(), &["get", "a"]);
+    kill_process(member.etcd().0, Signal::ABORT).expect("sent");
+    assert_eq!(member.exit_code(), Some(2), "the exit code of a Go program that aborts");
+
+    member.start_container();
+    member.becomes(OPEN).await;
+    member.dirs.disk().write_fence_marker(AttemptId { inc: 1, attempt: 1 }).await.expect("fenced");
+    member.service().stop().await.expect("stopped");
+    let refused =
+        member.service().start(&member.with_data()).await.expect_err("even with a permit");
+    assert!(refused.0.contains("fenced"), "{refused}");
+    member.start_container();
+    assert!(member.held_back().contains("fenced"));
+    assert_eq!(member.service().state().await, Process::Stopped);
+}
+
+#[tokio::test]
+async fn the_corruption_check_is_skipped_only_in_quarantine_and_right_after_it() {
+    let member = Managed::with_record().await;
+    let service = member.service();
+    for (start, state, checks) in [
+        (member.founding(true), QUARANTINED, false),
+        (member.with_data(), OPEN, false),
+        (member.with_data(), OPEN, true),
+    ] {
+        service.start(&start).await.expect("started");
+        member.becomes(state).await;
+        assert!(member.etcd().1.contains(&format!("{CHECK}={checks}")), "{}", member.etcd().1);
+        let socket = format!("unix://{}", member.config.socket.display());
+        retry_etcdctl(if start.quarantined { &socket } else { member.client() }, &["get", "a"]);
+        service.stop().await.expect("stopped");
+    }
+}
+
+#[tokio::test]
+async fn etcd_is_proven_stopped_only_if_the_next_container_has_the_gate() {
+    let mut member = Managed::ungated();
+    let (service, manifest) = (member.service(), member.pod().manifest.clone());
+    let is_ungated = async |text: &str| {
+        assert_eq!(service.state().await, Process::Unknown, "{text}");
+        assert!(service.missing_gate().is_some_and(|why| why.contains(text)), "{text}");
+        assert!(service.conflict().await.is_some(), "{text}");
+    };
+    is_ungated("requorum setup").await;
+    fs::remove_file(&manifest).expect("removed");
+    is_ungated("requorum setup").await;
+
+    member.write_manifest();
+    member.install();
+    assert_eq!(service.state().await, Process::Unknown, "the kubelet may still start the old pod");
+    member.start_container();
+    member.becomes(Process::Stopped).await;
+    assert_eq!((service.missing_gate(), service.conflict().await), (None, None));
+    let copy = manifest.with_extension("yaml.bak");
+    fs::copy(&manifest, &copy).expect("copied");
+    is_ungated("etcd.yaml.bak").await;
+
+    fs::remove_file(&copy).expect("removed");
+    fs::remove_file(&manifest).expect("removed");
+    assert_eq!(service.state().await, Process::StoppedByOperator);
+    member.write_manifest();
+    is_ungated("requorum setup").await;
+}
