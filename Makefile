@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-versions drill-stores drill-patroni test test-kubernetes test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-kubeadm drill-versions drill-stores drill-patroni test test-kubernetes test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -17,6 +17,12 @@ help:
 # Runs the systemd and host-failure drills. Needs root.
 drill-hosts: build
 	REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts --all
+
+# Runs the drills on control planes that kubeadm builds. Needs root and micromamba, and takes an hour.
+drill-kubeadm: build
+	for name in kubeadm kubeadm-gate kubeadm-upgrade kubeadm-machines kubeadm-outage; do \
+		REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts $$name || exit 1; \
+	done
 
 # Runs the main drills with each version of etcd, upgrades and downgrades, and released agents beside new ones.
 drill-versions: build
@@ -65,10 +71,11 @@ test: test-build
 	cargo fmt --all --check
 	$(MAKE) --jobs=2 --output-sync=line test-code test-drills
 
-# Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go and Python.
+# Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go, Python and micromamba.
 test-system: test-build
 	$(MAKE) --jobs=2 --output-sync=line test-tools test-disk proof
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
+	.ci/drill-hosts kubeadm-gate
 
 # The jobs of these two targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server

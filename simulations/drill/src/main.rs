@@ -186,7 +186,7 @@ async fn until_interrupted(cli: Cli) -> ExitCode {
 
 async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
     if cli.list && cli.hosts {
-        for scenario in hosts::ALL {
+        for scenario in hosts::ALL.into_iter().chain(hosts::KUBEADM) {
             println!("{:<32} {}", scenario.name(), scenario.shows());
         }
         return Ok(ExitCode::SUCCESS);

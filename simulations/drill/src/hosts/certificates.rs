@@ -77,6 +77,11 @@ impl Authority {
         ])
     }
 
+    /// Its own certificate and key, for kubeadm to sign with.
+    pub(super) fn own_files(&self) -> [String; 2] {
+        [self.certificate.clone(), self.issuer.key().serialize_pem()]
+    }
+
     /// The certificate for the drill's own clients.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ const BACK_WITHIN: Duration = Duration::from_secs(30);
 impl Hosts {
     /// Boots hosts with these names at new addresses. Their `ETCD_INITIAL_CLUSTER` names only them. Neither etcd nor
     /// the agents are started.
-    async fn launch(&mut self, names: &[&str]) -> Result<(), Trouble> {
+    pub(super) async fn launch(&mut self, names: &[&str]) -> Result<(), Trouble> {
         self.settings.stores.remove("ETCDADM_MEMBER_COUNT");
         let founders =
             Vec::from_iter(names.iter().map(|name| (*name).to_owned()).zip(self.launched..));
@@ -52,7 +52,7 @@ impl Hosts {
         self.named(name)?.must(&["systemctl", "enable", "--now", AGENT]).await.map(drop)
     }
 
-    fn named(&self, name: &str) -> Result<&Node, Trouble> {
+    pub(super) fn named(&self, name: &str) -> Result<&Node, Trouble> {
         let node = self.nodes.iter().find(|node| node.name == name);
         node.ok_or_else(|| Trouble(format!("no host is called {name}")))
     }
@@ -65,7 +65,7 @@ impl Hosts {
     }
 
     /// Cuts the power of a host for good. EC2 goes on listing it.
-    fn lose(&mut self, name: &str) -> Result<Node, Trouble> {
+    pub(super) fn lose(&mut self, name: &str) -> Result<Node, Trouble> {
         let mut node = self.take(name)?;
         node.machine.power_off().map(|()| node)
     }

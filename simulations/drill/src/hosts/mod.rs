@@ -15,6 +15,8 @@ mod getting_started;
 mod setup;
 mod tls;
 mod machines;
+mod kubeadm;
+mod kubeadm_host;
 mod scenarios;
 
 use super::{
@@ -27,7 +29,7 @@ use super::{
     trouble::{Trouble, until},
     verdict,
 };
-pub use crate::hosts::scenarios::{ALL, HostScenario, named, run};
+pub use crate::hosts::scenarios::{ALL, HostScenario, KUBEADM, named, run};
 use certificates::{Authority, OF_CLIENTS, Validity};
 use node::{AGENT, ETCD, HostSettings, Installed, Node};
 use sim_pace::Pace;

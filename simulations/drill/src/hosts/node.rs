@@ -5,7 +5,7 @@
 
 use super::{
     certificates::{self, Authority, Validity},
-    layouts,
+    kubeadm_host, layouts,
 };
 use crate::{
     client_url::ClientUrl, cluster::name, host::empty, rig::HostMachine, trouble::Trouble,
@@ -122,12 +122,18 @@ pub(super) enum Installed {
     /// etcd's programs and credentials for AWS. etcd gets one of the [`layouts`] later, and then this package is
     /// installed.
     Package(PathBuf),
+    /// What kubeadm needs, and credentials for AWS. This package is installed later.
+    Kubeadm(PathBuf),
 }
 
 impl Installed {
+    const fn etcd_programs(&self) -> &'static [&'static str] {
+        if matches!(self, Self::Kubeadm(_)) { &[] } else { &["etcd", "etcdctl", "etcdutl"] }
+    }
+
     /// Whether the drill itself writes etcd's unit.
     pub(super) const fn lacks_etcd(&self) -> bool {
-        matches!(self, Self::Program | Self::Package(_))
+        matches!(self, Self::Program | Self::Package(_) | Self::Kubeadm(_))
     }
 }
 
@@ -164,7 +170,9 @@ impl Node {
         let ours = if let Installed::BeforePackage(package) = &settings.installed {
             machine.bind(package, PACKAGE)?;
             &BEFORE_US[..]
-        } else if let Installed::Package(package) = &settings.installed {
+        } else if let Installed::Package(package) | Installed::Kubeadm(package) =
+            &settings.installed
+        {
             machine.bind(package, PACKAGE)?;
             &BEFORE_US[..1] // only etcd's user
         } else {
@@ -173,7 +181,7 @@ impl Node {
             }
             &SHIPPED[..]
         };
-        for tool in ["etcd", "etcdctl", "etcdutl"] {
+        for tool in settings.installed.etcd_programs() {
             machine.bind(&settings.etcd_dir.join(tool), &format!("/opt/etcd/bin/{tool}"))?;
         }
         let volume = machine.volume(DATA)?;
@@ -207,15 +215,20 @@ impl Node {
         if settings.installed == Installed::Program {
             self.machine.bind(&settings.binary, "/usr/bin/requorum")?;
         }
-        for tool in ["etcd", "etcdctl", "etcdutl"] {
+        for tool in settings.installed.etcd_programs() {
             for dir in ["/usr/bin", "/usr/local/bin"] {
                 self.machine.bind(&settings.etcd_dir.join(tool), &format!("{dir}/{tool}"))?;
             }
         }
         let mut own = settings.stores.clone();
         own.retain(|name, _| name.starts_with("AWS_") && name != "AWS_REGION");
-        own.insert("REQUORUM_TIMERS".into(), self.timers.clone());
-        own.insert("REQUORUM_INSTANCE".into(), self.instance.clone());
+        if matches!(settings.installed, Installed::Kubeadm(_)) {
+            let tools = settings.etcd_dir.join("../../kubeadm");
+            kubeadm_host::equip(&mut self.machine, &tools, &settings.dir)?;
+        } else {
+            own.insert("REQUORUM_TIMERS".into(), self.timers.clone());
+            own.insert("REQUORUM_INSTANCE".into(), self.instance.clone());
+        }
         self.machine.put(OWN, lines(&own), 0o600)
     }
 
@@ -277,7 +290,9 @@ impl Node {
     pub(super) async fn set_up(&mut self, installed: &Installed) -> Result<(), Trouble> {
         self.machine.boot()?;
         self.must(&["systemd-sysusers"]).await?;
-        self.must(&["chown", "etcd:etcd", DATA]).await?;
+        if !matches!(installed, Installed::Kubeadm(_)) {
+            self.must(&["chown", "etcd:etcd", DATA]).await?;
+        }
         self.must(&["chmod", "700", DATA]).await?;
         if installed.lacks_etcd() {
             return Ok(());

@@ -8,6 +8,8 @@ use crate::{
     cluster::DrillOptions, hosts::test_cluster::HostCluster, recording::Recorder, report::Report,
     timeline::Tell, trouble::Trouble, verdict::Checks, writer::Writer,
 };
+use sim_pace::Pace;
+use std::time::Duration;
 
 /// A drill on hosts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,9 +78,28 @@ pub enum HostScenario {
     Turnover,
     /// All hosts are gone, and new ones begin under another prefix.
     NewCluster,
+    /// A control plane of kubeadm loses two disks, and then all three.
+    Kubeadm,
+    /// A control plane of kubeadm has no quorum for ten minutes.
+    KubeadmOutage,
+    /// The gate of a static pod holds etcd back.
+    KubeadmGate,
+    /// kubeadm upgrades etcd and renews certificates, and Requorum is removed.
+    KubeadmUpgrade,
+    /// Nodes of a control plane are reset, lost and replaced.
+    KubeadmMachines,
 }
 
-/// All drills on hosts.
+/// The drills with kubeadm. They need `.ci/tools-kubeadm`, so [`ALL`] does not have them.
+pub const KUBEADM: [HostScenario; 5] = [
+    HostScenario::Kubeadm,
+    HostScenario::KubeadmOutage,
+    HostScenario::KubeadmGate,
+    HostScenario::KubeadmUpgrade,
+    HostScenario::KubeadmMachines,
+];
+
+/// The drills on hosts whose etcd is a unit.
 pub const ALL: [HostScenario; 32] = [
     HostScenario::Saved,
     HostScenario::Automated,
@@ -150,6 +171,11 @@ impl HostScenario {
             Self::Resized => "resized",
             Self::Turnover => "turnover",
             Self::NewCluster => "new-cluster",
+            Self::Kubeadm => "kubeadm",
+            Self::KubeadmOutage => "kubeadm-outage",
+            Self::KubeadmGate => "kubeadm-gate",
+            Self::KubeadmUpgrade => "kubeadm-upgrade",
+            Self::KubeadmMachines => "kubeadm-machines",
         }
     }
 
@@ -242,6 +268,19 @@ impl HostScenario {
             Self::NoGate => {
                 "an operator's drop-in removes the gate; the agent refuses to run with such a unit"
             }
+            Self::Kubeadm => {
+                "a control plane of kubeadm loses two disks, then all three; Kubernetes comes back"
+            }
+            Self::KubeadmOutage => {
+                "a control plane has no quorum for ten minutes; the API is back soon after etcd"
+            }
+            Self::KubeadmGate => {
+                "etcd's pod starts neither on an empty directory nor on a fenced node"
+            }
+            Self::KubeadmUpgrade => {
+                "`kubeadm upgrade` with and without the patch, new certificates, and removal of Requorum"
+            }
+            Self::KubeadmMachines => "`kubeadm reset` and `join`; two machines are gone, then all",
             Self::AgentsEnd => "agents are killed, restarted and hang; etcd keeps running",
         }
     }
@@ -300,6 +339,11 @@ impl HostScenario {
             Self::Resized => test.resized().await,
             Self::Turnover => test.turnover().await,
             Self::NewCluster => test.new_cluster().await,
+            Self::Kubeadm => test.kubeadm().await,
+            Self::KubeadmOutage => test.kubeadm_outage().await,
+            Self::KubeadmGate => test.kubeadm_gate().await,
+            Self::KubeadmUpgrade => test.kubeadm_upgrade().await,
+            Self::KubeadmMachines => test.kubeadm_machines().await,
         }
     }
 }
@@ -307,8 +351,13 @@ impl HostScenario {
 /// Runs a drill on hosts of its own. They have ended when this returns or is dropped.
 pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> Report {
     use HostScenario::{ConfigFile, Container, EnvironmentFile, Packaged, Setup};
-    let members = if scenario == Setup { 1 } else { options.members };
-    let options = &DrillOptions { members, ..options.clone() };
+    let has_kubeadm = KUBEADM.contains(&scenario);
+    let is_single =
+        matches!(scenario, Setup | HostScenario::KubeadmGate | HostScenario::KubeadmUpgrade);
+    let (members, pace) =
+        if has_kubeadm { (3, Pace::Production) } else { (options.members, options.pace) };
+    let options =
+        &DrillOptions { members: if is_single { 1 } else { members }, pace, ..options.clone() };
     let report = Report::empty(format!("hosts:{}", scenario.name()), scenario.shows(), options);
     let started = async {
         let base = base(&options.etcd_dir)?;
@@ -316,12 +365,14 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
             Installed::BeforePackage(package::built(&options.binary)?)
         } else if matches!(scenario, ConfigFile | EnvironmentFile | Container) {
             Installed::Package(package::built(&options.binary)?)
+        } else if has_kubeadm {
+            Installed::Kubeadm(package::built(&options.binary)?)
         } else if scenario == Setup {
             Installed::Program
         } else {
             Installed::All
         };
-        let authority = scenario.uses_tls().then(Authority::new).transpose()?;
+        let authority = (scenario.uses_tls() || has_kubeadm).then(Authority::new).transpose()?;
         Hosts::start(options, &base, &installed, authority).await
     };
     let (mut hosts, inc) = match started.await {
@@ -329,7 +380,13 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
         Err(trouble) => return report.not_started(&trouble),
     };
     hosts.recorder = Some(Recorder::start(hosts.agents()));
-    let writer = Writer::start(&hosts.urls());
+    // three API servers leave little of two cores
+    let pause = Duration::from_millis(500);
+    let writer = if has_kubeadm {
+        Writer::paced(&hosts.urls(), pause)
+    } else {
+        Writer::start(&hosts.urls())
+    };
     let (checks, hashes) = (Checks::default(), Vec::new());
     let mut test = HostCluster { hosts, writer, checks, inc, tell, lost: Vec::new(), hashes };
     let ended = scenario.run(&mut test).await;
@@ -348,9 +405,9 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
 pub fn named(name: &str) -> Result<Vec<HostScenario>, Trouble> {
     let name = if name == "getting-started" { HostScenario::ConfigFile.name() } else { name };
     let found: Vec<HostScenario> =
-        ALL.into_iter().filter(|scenario| scenario.name() == name).collect();
+        ALL.into_iter().chain(KUBEADM).filter(|scenario| scenario.name() == name).collect();
     if found.is_empty() {
-        let known: Vec<&str> = ALL.iter().map(|scenario| scenario.name()).collect();
+        let known: Vec<&str> = ALL.iter().chain(&KUBEADM).map(|scenario| scenario.name()).collect();
         return Err(Trouble(format!(
             "there is no drill {name} on hosts; the drills are: {}",
             known.join(", ")
