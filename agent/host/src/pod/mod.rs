@@ -37,9 +37,10 @@ use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersio
 use static_pod::StaticPod;
 use std::{
     io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
+    time::{Duration, UNIX_EPOCH},
 };
 use tokio::time::{sleep, timeout};
 
@@ -274,7 +275,9 @@ impl Inner {
 
     /// Between two containers, as in an upgrade, etcd has not failed.
     fn is_being_replaced(&self) -> Option<String> {
-        let changed = self.pod.manifest.metadata().and_then(|file| file.modified()).ok()?;
+        // not the time of modification, which a file keeps when it is moved into place
+        let changed = self.pod.manifest.metadata().ok()?.ctime();
+        let changed = UNIX_EPOCH + Duration::from_secs(changed.try_into().ok()?);
         let is_new = changed.elapsed().is_ok_and(|age| age < APPLIED_WITHIN);
         (is_new && !self.files.has_gate())
             .then(|| "the kubelet has not applied the new manifest yet".into())

@@ -267,6 +267,8 @@ async fn etcd_is_proven_stopped_only_if_the_next_container_has_the_gate() {
 
     member.write_manifest();
     member.install();
+    let file = fs::File::open(&manifest).expect("a manifest");
+    file.set_modified(std::time::UNIX_EPOCH).expect("as if an old file was moved into place");
     assert_eq!(service.state().await, Process::Unknown, "the kubelet may still start the old pod");
     member.start_container();
     member.becomes(Process::Stopped).await;
