@@ -202,13 +202,13 @@ impl Service for Pod {
             return Err(ServiceError(conflict));
         }
         inner.member_paths().prepare(&self.observe().await, start)?;
+        let is_in_restore = inner.config.is_in_restore(start);
         if !inner.files.has_gate() {
-            if is_decided(start) && inner.pod.restarts_kubelet {
+            if (is_decided(start) || is_in_restore) && inner.pod.restarts_kubelet {
                 inner.kubelet.restart("it does not run etcd's pod").await;
             }
             return Err(ServiceError("the kubelet does not run etcd's pod".into()));
         }
-        let is_in_restore = inner.config.is_in_restore(start);
         let failed = |why: io::Error| ServiceError(format!("the gate's permit: {why}"));
         inner.issue(start, is_in_restore).map_err(failed)?;
         let started = timeout(TIMEOUT, self.wait_until_started(start)).await;
