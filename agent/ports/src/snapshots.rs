@@ -137,6 +137,11 @@ pub trait Snapshots: Send + Sync {
     async fn tools(&self) -> Result<(), SnapshotError>;
     /// Checks a file: the digest at its end, its structure and its revision.
     async fn inspect(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError>;
+    /// The same for a file that [`Self::salvage`] or [`Self::salvage_replaced`] has just written. etcd checked its
+    /// structure when it opened the copy, and the digest is new.
+    async fn inspect_salvaged(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError> {
+        self.inspect(file).await
+    }
     /// Restores `file` for the member `name` of the plan to `.requorum/new/<plan>/`: with a fresh cluster
     /// token, raised revisions and `--mark-compacted`. The result is fsynced and then marked as complete. If
     /// it is complete already, nothing is done, and an incomplete one is made anew. etcd's own digest in the

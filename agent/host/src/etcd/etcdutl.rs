@@ -181,6 +181,16 @@ impl Snapshots for Etcdutl {
         })
     }
 
+    /// `etcdutl snapshot status` would read the file page by page, which takes long if it is not in the page cache.
+    async fn inspect_salvaged(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError> {
+        let (path, waiting) = (file.to_owned(), Arc::new(()));
+        let caller = Arc::downgrade(&waiting);
+        match blocking(move || key_space::inspect(&path, &caller)).await {
+            Ok(inspected) => Ok(inspected),
+            Err(_) => self.inspect(file).await, // etcdutl has no limit for the size of a page
+        }
+    }
+
     async fn keys(&self, file: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
         let path = file.path().to_owned();
         Ok(Box::new(FileKeys(Arc::new(blocking(move || Database::open(&path)).await?))))

@@ -1,10 +1,10 @@
-//! Compares the key space of a restored database with that of its snapshot, without starting etcd.
+//! Reads the key space of a snapshot without starting etcd, and compares that of a restored database with it.
 //!
 //! The key space is bucket `key`: one entry for each revision of a key, in the order of revisions. `etcdutl snapshot
 //! restore --bump-revision` leaves it as it is, and adds one empty entry with the raised revision.
 
 use super::bolt::Database;
-use agent_ports::snapshots::RestoredMember;
+use agent_ports::snapshots::{InspectedSnapshot, RestoredMember};
 use protocol::{cluster::Digest, registry::RestoreSource};
 use std::{io, path::Path, sync::Weak, thread};
 
@@ -34,6 +34,14 @@ fn read(database: &Database, last: u64, caller: &Weak<()>) -> io::Result<[Entrie
         if caller.strong_count() == 0 { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) }
     })?;
     Ok(parts)
+}
+
+/// Reads the key space of a snapshot whose digest is known to match. It ends early as [`compare`] does.
+pub(super) fn inspect(snapshot: &Path, caller: &Weak<()>) -> io::Result<InspectedSnapshot> {
+    let snapshot = Database::open(snapshot)?;
+    let [Entries { count, revision, .. }, _] = read(&snapshot, u64::MAX, caller)?;
+    let min_etcd = snapshot.versions()?.min_etcd();
+    Ok(InspectedSnapshot { revision, total_keys: count, trailer_matches: true, min_etcd })
 }
 
 /// Ends early once `caller` is gone, because reading gigabytes would slow down an etcd that serves clients again.

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     etcd::scratch_member::{ScratchDir, ScratchMember, clear},
-    wal::{log, rewrite},
+    wal::{log, rewrite, thin_copy},
 };
 use agent_ports::snapshots::{SalvagedData, SnapshotError};
 use protocol::cluster::{ClusterId, Digest};
@@ -33,6 +33,14 @@ use tokio::process::Command;
 /// Prefix of scratch directories, by which a later salvage finds what an earlier one left.
 pub(super) const PREFIX: &str = "salvage-";
 
+/// The copy need not survive a power loss, and flushing it takes seconds. An election has one voter, so it can be quick.
+const FLAGS: [&str; 4] = [
+    "--force-new-cluster",
+    "--unsafe-no-fsync",
+    "--heartbeat-interval=20",
+    "--election-timeout=100",
+];
+
 /// Writes a snapshot of `member` to `file`. Works on a copy below `scratch`, which is on the same file
 /// system.
 pub(crate) async fn salvage(
@@ -44,12 +52,13 @@ pub(crate) async fn salvage(
     let leftovers = scratch.to_owned();
     blocking(move || clear(&leftovers, PREFIX)).await?;
     let copy = ScratchDir::make(scratch, PREFIX)?;
-    member.copy_to(copy.path()).await?;
-    let copied = copy.path().join("member");
-    let (salvaged, versions) = blocking(move || commit(&copied)).await?;
+    member.copy_snap_to(copy.path()).await?;
+    let (log, copied) = (member.log.clone(), copy.path().join("member"));
+    let wal = copied.join("wal");
+    fs::create_dir_all(&wal).map_err(|why| tools::io_error(&wal.display(), &why))?;
+    let (salvaged, versions) = blocking(move || copy_committed(&log, &copied)).await?;
     let data_name = "a copy of this member";
-    let mut etcd =
-        ScratchMember::start(etcd_dir, &copy, copy.path(), data_name, &["--force-new-cluster"])?;
+    let mut etcd = ScratchMember::start(etcd_dir, &copy, copy.path(), data_name, &FLAGS)?;
     etcd.answers().await?; // or requires a user: it has applied the log by then
     etcd.close().await?;
     let (database, file) = (copy.path().join("member/snap/db"), file.to_owned());
@@ -62,14 +71,16 @@ pub(crate) async fn salvage(
     Ok(salvaged)
 }
 
-/// Makes all entries of the copied log committed. Also returns the versions in the copied database.
-fn commit(member: &Path) -> io::Result<(SalvagedData, Versions)> {
-    let log = log::summary(member).map_err(io::Error::other)?;
+/// Copies a log to the copy `member` of its database, and makes all entries committed. Also returns the versions in
+/// that database.
+fn copy_committed(log: &Path, member: &Path) -> io::Result<(SalvagedData, Versions)> {
     let read = |database: Database| Ok((database.last_entry()?, database.versions()?));
     // if the database can't be read, etcd reports what is wrong with it
     let (applied, versions) =
         Database::open(&member.join("snap/db")).and_then(read).unwrap_or_default();
     let applied = applied.map_or(0, |entry| entry.index);
+    thin_copy::copy(log, &member.join("wal"), applied)?;
+    let log = log::summary(member).map_err(io::Error::other)?;
     let committed = log.commit.max(applied) >= log.last_index;
     if !committed {
         rewrite::commit_all(&member.join("wal")).map_err(io::Error::other)?;
@@ -116,11 +127,16 @@ impl StoppedMember {
 
     /// Copies the member into a data dir.
     pub(crate) async fn copy_to(&self, data_dir: &Path) -> Result<(), SnapshotError> {
-        let member = data_dir.join("member");
+        self.copy_snap_to(data_dir).await?;
+        copy_files(&self.log, &data_dir.join("member/wal")).await
+    }
+
+    /// Copies all but the log.
+    async fn copy_snap_to(&self, data_dir: &Path) -> Result<(), SnapshotError> {
         if self.snap.exists() {
-            copy_files(&self.snap, &member.join("snap")).await?;
+            copy_files(&self.snap, &data_dir.join("member/snap")).await?;
         }
-        copy_files(&self.log, &member.join("wal")).await
+        Ok(())
     }
 }
 

@@ -468,6 +468,11 @@ impl<'a> WalEntry<'a> {
         if entry.at.is_real() { Ok(entry) } else { Err(Malformed) }
     }
 
+    /// The request that it carries, unless it changes the members.
+    pub(crate) fn request(&self) -> Option<&'a [u8]> {
+        (self.kind == 0).then_some(self.data)
+    }
+
     /// The membership changes that it makes; `None` for a write. A record's type is not covered by its
     /// checksum, and a HardState looks like an entry without data, so a change must have data.
     pub(crate) fn member_changes(&self) -> Result<Option<Vec<MemberChange>>, Malformed> {

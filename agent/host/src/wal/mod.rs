@@ -13,6 +13,7 @@
 //! other error is damage, and then nothing at all is concluded from the log.
 
 pub mod rewrite;
+pub mod thin_copy;
 pub mod log;
 pub(crate) mod protobuf;
 pub(crate) mod members;
@@ -166,6 +167,14 @@ pub(super) fn read(
     files: &[WalFile],
     mut visit: impl FnMut(WalRecordKind, &[u8]) -> Result<Flow, WalError>,
 ) -> Result<u32, WalError> {
+    read_by_file(files, |_, kind, data| visit(kind, data))
+}
+
+/// As [`read`], and names the file of each record.
+pub(super) fn read_by_file<'a>(
+    files: &'a [WalFile],
+    mut visit: impl FnMut(&'a WalFile, WalRecordKind, &[u8]) -> Result<Flow, WalError>,
+) -> Result<u32, WalError> {
     let mut crc = 0;
     let mut body = Vec::new();
     for (at, file) in files.iter().enumerate() {
@@ -177,7 +186,7 @@ pub(super) fn read(
                 && record.follows(&mut crc)
             {
                 if let Some(kind) = record.kind()
-                    && visit(kind, record.data)? == Flow::Stop
+                    && visit(file, kind, record.data)? == Flow::Stop
                 {
                     return Ok(crc);
                 }

@@ -106,7 +106,7 @@ fn without_own_removal(me: u64, commit: u64, kind: WalRecordKind, data: &[u8]) -
 }
 
 /// Writes one file of a log as etcd does ([SRC] encoder.go).
-struct Writer {
+pub(super) struct Writer {
     out: BufWriter<File>,
     /// Checksum over the data of all records so far.
     crc: u32,
@@ -114,13 +114,13 @@ struct Writer {
 
 impl Writer {
     /// Begins a file that follows records with the checksum `crc`.
-    fn create(path: &Path, crc: u32) -> io::Result<Self> {
+    pub(super) fn create(path: &Path, crc: u32) -> io::Result<Self> {
         let mut writer = Self { out: BufWriter::new(File::create(path)?), crc };
         writer.record(wal::CRC_RECORD, &[])?;
         Ok(writer)
     }
 
-    fn record(&mut self, number: u8, data: &[u8]) -> io::Result<()> {
+    pub(super) fn record(&mut self, number: u8, data: &[u8]) -> io::Result<()> {
         self.crc = crc32c::crc32c_append(self.crc, data);
         let mut head = vec![0x08, number, 0x10];
         push_varint(&mut head, u64::from(self.crc));
@@ -138,7 +138,7 @@ impl Writer {
     }
 
     /// Ends the file. Returns the checksum with which the next one begins.
-    fn finish(self) -> io::Result<u32> {
+    pub(super) fn finish(self) -> io::Result<u32> {
         self.out.into_inner()?;
         Ok(self.crc)
     }

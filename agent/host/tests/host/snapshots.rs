@@ -182,6 +182,8 @@ async fn a_salvage_has_every_acknowledged_key() {
     assert_eq!(left.len(), 1, "nothing but the snapshot is left: {left:?}");
     let inspected = tools.inspect(&file).await.expect("a good snapshot");
     assert!(inspected.trailer_matches);
+    let quickly = tools.inspect_salvaged(&file).await.expect("a good snapshot");
+    assert_eq!((quickly.revision, quickly.min_etcd), (inspected.revision, inspected.min_etcd));
 
     let dirs = Dirs::new();
     let member = restored(&dirs, &file, &[]).await;
@@ -351,4 +353,22 @@ async fn data_that_etcd_refuses_is_reported_as_bad() {
     let file = tools.scratch().join("salvaged.db");
     let refused = tools.salvage(&file).await;
     assert!(matches!(refused, Err(SnapshotError::Bad(_))), "{refused:?}");
+}
+
+/// `inspect_salvaged` relies on etcd for this check.
+#[tokio::test]
+async fn a_database_whose_pages_form_no_tree_is_not_salvaged() {
+    let mut cluster = Cluster::start(1, &["--backend-batch-limit=1"]);
+    (0..20).for_each(|n| cluster.members[0].put(&format!("k{n}"), &"v".repeat(3_000)));
+    cluster.kill_all();
+    let member = &cluster.members[0];
+    let database = member.member_dir().join("snap/db");
+    let mut bytes = fs::read(&database).expect("the database");
+    // In each branch page, the second child becomes the first.
+    let branches = bytes.chunks_exact_mut(4096).filter(|page| page[8..10] == [1, 0]);
+    assert!(branches.map(|page| page.copy_within(24..32, 40)).count() > 0);
+    fs::write(&database, bytes).expect("a damaged database");
+    let tools = Etcdutl::new(etcd_dir(), &member.dir);
+    let refused = tools.salvage(&tools.scratch().join("salvaged.db")).await;
+    assert!(refused.as_ref().is_err_and(|why| why.to_string().contains("pages")), "{refused:?}");
 }

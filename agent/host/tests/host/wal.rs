@@ -7,6 +7,7 @@ use crate::common;
 use agent_host::wal::{
     log::{head, last_index, summary},
     rewrite::commit_all,
+    thin_copy,
 };
 use agent_ports::machine::Machine as _;
 use common::{
@@ -288,6 +289,44 @@ fn logs_with_snapshots_and_several_files() {
     committed_in_several_files(&old, &whole);
     without_first_file(&old, &whole);
     damaged_in_the_middle(&old);
+    cluster.members.iter().for_each(|member| copied_thinly(&member.member_dir()));
+    written_to_while_it_is_copied(&old);
+}
+
+/// Replaces the log in a copy of a member by a thin copy of it.
+fn thinned(member_dir: &Path, applied: u64) -> std::io::Result<(tempfile::TempDir, PathBuf)> {
+    let scratch = tempfile::tempdir()?;
+    let copy = scratch.path().join("member");
+    fs::create_dir_all(copy.join("wal"))?;
+    common::copy(&member_dir.join("snap"), &copy.join("snap"));
+    thin_copy::copy(&member_dir.join("wal"), &copy.join("wal"), applied).map(|()| (scratch, copy))
+}
+
+/// A thin copy is the same log to etcd, and has exactly the writes after the applied entry.
+fn copied_thinly(member_dir: &Path) {
+    let whole = summary(member_dir).expect("the whole log");
+    let applied = whole.last_index.saturating_sub(5);
+    let (_scratch, copy) = thinned(member_dir, applied).expect("a copy");
+    assert_eq!(checked_summary(&copy), whole);
+    assert_eq!(wal_files(&copy).len(), wal_files(member_dir).len());
+    assert!(writes_from(0, &copy) == writes_from(applied + 1, member_dir));
+}
+
+fn written_to_while_it_is_copied(member_dir: &Path) {
+    let last = wal_files(member_dir).pop().expect("a log file");
+    let file = fs::File::options().write(true).open(last).expect("the last file");
+    let ended = AtomicBool::new(false);
+    let refused = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !ended.load(Ordering::Relaxed) {
+                file.set_modified(std::time::SystemTime::now()).expect("its time is set");
+            }
+        });
+        let refused = thinned(member_dir, 0);
+        ended.store(true, Ordering::Relaxed);
+        refused
+    });
+    assert!(refused.is_err_and(|why| why.to_string().contains("changed")));
 }
 
 /// Deletes the oldest log file, as etcd does after a while. The result stays the same, except that it no
@@ -295,6 +334,7 @@ fn logs_with_snapshots_and_several_files() {
 fn without_first_file(member_dir: &Path, whole: &LogSummary) {
     let (_scratch, copy) = copied(member_dir);
     fs::remove_file(&wal_files(&copy)[0]).expect("the oldest file");
+    copied_thinly(&copy);
     let purged = checked_summary(&copy);
     assert!(whole.settled && !purged.settled);
     assert_eq!(purged.term_at(whole.last_index), whole.term_at(whole.last_index));
@@ -321,6 +361,7 @@ fn damaged_in_the_middle(member_dir: &Path) {
     let file = fs::File::options().write(true).open(&first).expect("the first file");
     file.set_len(size / 2).expect("a cut file");
     assert!(summary(&copy).is_err());
+    assert!(thinned(&copy, u64::MAX).is_err(), "new checksums must not hide the damage");
     fs::remove_file(&wal_files(&copy)[0]).expect("the first file");
     fs::remove_dir_all(copy.join("snap")).expect("the snapshots");
     let missing = fs::read_dir(copy.join("wal")).expect("the log").count();
@@ -427,6 +468,8 @@ fn torn_and_committed(member_dir: &Path) {
     let torn = frames(&bytes[..used(&bytes)]).pop().expect("a record") + 11;
     fs::write(&last, &bytes[..torn]).expect("a cut log");
     let before = summary(&copy).expect("a log with a torn end");
+    let (_thin, thin) = thinned(&copy, before.commit).expect("a copy");
+    assert_eq!(checked_summary(&thin), before);
     commit_all(&copy.join("wal")).expect("a log that is read");
     let after = checked_summary(&copy);
     assert_eq!((after.commit, after.last_index), (before.last_index, before.last_index));

@@ -28,8 +28,10 @@ impl SnapshotStore {
         let data = self.ports.machine.data().await;
         let is_swapping =
             data.swap.is_some() && data.log.owner().is_none_or(|(id, _)| id != cluster_id);
+        let is_replaced = is_swapping || data.incarnation.is_some_and(|it| it.inc > inc);
+        let is_opened_by_etcd = is_replaced || data.log != LogState::Missing;
         let (salvaged, cluster_id, member) = match data.log {
-            _ if is_swapping || data.incarnation.is_some_and(|it| it.inc > inc) => (
+            _ if is_replaced => (
                 self.ports.snapshots.salvage_replaced(cluster_id, &file.0).await?,
                 cluster_id,
                 None,
@@ -51,8 +53,13 @@ impl SnapshotStore {
         let not_bad =
             |it: Failure| if it.kind == FailureKind::Bad { unavailable(it.text) } else { it };
         // In parallel, because a restore waits for this. If the check fails, the data gets no manifest.
-        let stored =
-            tokio::try_join!(self.check_file(&file.0), self.upload_file(uid, inc, &file.0));
+        let check = async {
+            if is_opened_by_etcd {
+                return Ok(self.ports.snapshots.inspect_salvaged(&file.0).await?);
+            }
+            self.check_file(&file.0).await
+        };
+        let stored = tokio::try_join!(check, self.upload_file(uid, inc, &file.0));
         let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
