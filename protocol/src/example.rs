@@ -55,6 +55,7 @@ pub fn vote(seat_id: SeatId, health: Health) -> Vote {
         follows_lock: true,
         learner_applied: None,
         calm: None,
+        allows_early: false,
         versions: InstalledVersions::default(),
     }
 }

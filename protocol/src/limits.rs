@@ -212,6 +212,21 @@ impl Timers {
         slow_vote: Span::seconds(20),
     };
 
+    /// How long the data of members must have been lost before an early attempt.
+    pub const fn confirm_early(&self) -> Span {
+        self.vote.times(2)
+    }
+
+    /// How often an agent exchanges votes while an early attempt may be waiting for them.
+    pub fn hurried_vote(&self) -> Span {
+        self.poll.half().max(self.hurry)
+    }
+
+    /// For how long after its boot a machine allows no early attempt.
+    pub const fn just_booted(&self) -> Span {
+        self.confirm.times(5)
+    }
+
     /// The longest time between two reads of the lock table with which a wake-up takes less than `confirm`.
     pub fn longest_slow_poll(&self) -> Span {
         let left = self.confirm.0.saturating_sub((self.vote.times(2) + self.poll).0);

@@ -111,6 +111,7 @@ mutants! {
     OpenUncompared "open-uncompared" "clients are let in at once although not all members were prepared",
     SlowIsSilent "slow-is-silent" "silence counts although the agents are not at the fast pace",
     OldRecordUsed "old-record-used" "an agent at the slow pace acts on the records that it read last",
+    EarlyWithoutLoss "early-without-loss" "an attempt begins early although too few members have lost their data",
 }
 
 #[cfg(debug_assertions)]

@@ -75,7 +75,7 @@ impl ReceivedVote {
 pub enum QuorumState {
     /// A fresh vote proves a quorum.
     QuorumAlive,
-    /// So many members failed for the whole confirmation time that no quorum is left, and no vote proves one.
+    /// So many members failed for long enough that no quorum is left, and no vote proves one.
     QuorumLost,
     /// Neither is proven.
     Pending,

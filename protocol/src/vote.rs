@@ -54,6 +54,9 @@ pub struct Vote {
     /// Set if all has been well for long enough that this agent would go to the slow pace, or is there: the longest
     /// time between two reads of the lock table that its settings allow.
     pub calm: Option<Span>,
+    /// The member has failed, and nothing on its machine speaks against an early attempt
+    /// (`docs/protocol.md#early-attempts`).
+    pub allows_early: bool,
 }
 
 /// The health of a member, as its agent sees it.

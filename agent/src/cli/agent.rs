@@ -208,6 +208,7 @@ pub(super) fn policy(settings: &Settings, bootstrap: bool, proven: bool) -> Poli
         max_loss: settings.max_loss,
         exports: settings.export,
         prepares: settings.prepares,
+        confirms_early: settings.confirms_early,
         slows: settings.slows,
         cloud: settings.cloud,
         joins: settings.joins,

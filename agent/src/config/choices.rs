@@ -35,6 +35,10 @@ impl<T: Clone + PartialEq> Choice<T> {
     }
 }
 
+/// The names of the time for which the quorum must be lost before a restore.
+pub(super) const CLUSTER_LIMIT: [&str; 2] =
+    ["ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "ETCD_CLUSTER_FAILURE_PERIOD_LIMIT"];
+
 /// Applies kube-aws's two failure limits: how long the cluster must be down before a restore, and a member
 /// before its replacement. Each has two names. A limit below the time needed to detect quorum is raised to
 /// that time; kube-aws's default is only 10 s.
@@ -58,9 +62,8 @@ pub(super) fn limited(env: &Environment, timers: Timers) -> Result<Timers, Probl
             .unwrap_or_default();
         Ok::<Span, Problem>(Span::seconds(seconds).max(least))
     };
-    let cluster = ["ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "ETCD_CLUSTER_FAILURE_PERIOD_LIMIT"];
     let member = ["ETCDADM_MEMBER_FAILURE_PERIOD_LIMIT", "ETCD_MEMBER_FAILURE_PERIOD_LIMIT"];
-    let confirm = limit(cluster, timers.lin, timers.confirm)?;
+    let confirm = limit(CLUSTER_LIMIT, timers.lin, timers.confirm)?;
     Ok(Timers { confirm, replace: limit(member, timers.lin, timers.replace)?, ..timers })
 }
 

@@ -212,6 +212,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         prunes: table::PRUNE.read(env)?,
         restart_means: table::RESTART_MEANS.read(env)?,
         prepares: table::PREPARE.read(env)?,
+        confirms_early: !choices::CLUSTER_LIMIT.iter().any(|name| env.contains_key(*name)),
         slows: table::PACE.read(env)?,
         threshold: table::THRESHOLD.read(env)?,
         min_members: number(env, "REQUORUM_MIN_MEMBERS", 1..=SLOTS_MAX as u64)?.map(|n| n as usize),

@@ -92,6 +92,8 @@ pub struct Settings {
     pub restart_means: RestartMeans,
     /// `REQUORUM_PREPARE`: `on` (default), `off`.
     pub prepares: bool,
+    /// `ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT` is not set, so an attempt may begin early.
+    pub confirms_early: bool,
     /// `REQUORUM_PACE`: `automatic` (default), `fast`.
     pub slows: bool,
     /// `REQUORUM_THRESHOLD`: `quorum` (default), `1/N`.

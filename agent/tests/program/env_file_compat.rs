@@ -309,6 +309,19 @@ fn the_origin_of_each_setting_is_shown() {
 }
 
 #[test]
+fn any_failure_period_that_is_set_rules_out_an_early_attempt() {
+    let mut env: Environment = parse(KUBE_AWS).expect("a valid file");
+    env.insert("REQUORUM_INSTANCE".into(), "i-0abc".into());
+    env.remove("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT");
+    assert!(config::parse_settings(&env).expect("valid settings").confirms_early);
+    for name in ["ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "ETCD_CLUSTER_FAILURE_PERIOD_LIMIT"] {
+        let mut env = env.clone();
+        env.insert(name.into(), "60".into());
+        assert!(!config::parse_settings(&env).expect("valid settings").confirms_early, "{name}");
+    }
+}
+
+#[test]
 fn the_gate_works_although_a_setting_is_misspelt() {
     let mut env: Environment = parse(KUBE_AWS).expect("a valid file");
     env.insert("REQUORUM_INSTANCE".into(), "i-0abc".into());

@@ -26,6 +26,9 @@ impl ClusterView<'_> {
         if self.quorum_is_proven() {
             return QuorumState::QuorumAlive;
         }
+        if self.early_attempt_due() == Some(Span(0)) {
+            return QuorumState::QuorumLost;
+        }
         let (votes, served) = (&self.core.known.votes, self.served());
         votes.quorum_state(self.ctrl, self.records, served, self.now, self.timers())
     }
@@ -179,6 +182,9 @@ impl ClusterView<'_> {
                 "a restore attempt is unfinished"
             }
             (_, Some(_)) => "an operator requested a restore",
+            (_, None) if self.wants_fencing() && self.early_attempt_due() == Some(Span(0)) => {
+                "too many members have lost their data, so waiting can't help"
+            }
             (_, None) if self.wants_fencing() => "etcd seems to have lost its quorum",
             (Phase::Idle, None) if self.is_above_threshold() => {
                 "more than 1/N of the members failed"

@@ -31,7 +31,7 @@ pub const NOW: Moment = Moment(1_000_000);
 /// What the explorer chose for a turn, beside what the agent reads.
 #[derive(Clone, Copy, Debug)]
 pub struct TurnInput<'a> {
-    /// Either [`PATIENT`] or [`HASTY`].
+    /// [`PATIENT`], [`HASTY`] or [`EARLY`].
     pub timers: Timers,
     /// The seed for unique names. Two turns get the same name only if they get the same seed.
     pub seed: u64,
@@ -47,6 +47,9 @@ pub const PATIENT: Timers = windows(Span(u64::MAX / 8));
 /// All timeouts have passed, but what was read in this turn is still fresh.
 pub const HASTY: Timers =
     Timers { lin: Span(1), lease_ttl: Span(2), lease_margin: Span(1), ..windows(Span(0)) };
+
+/// As [`HASTY`], except that only an early attempt is due.
+pub const EARLY: Timers = Timers { confirm: PATIENT.confirm, ..HASTY };
 
 const fn windows(window: Span) -> Timers {
     Timers {
@@ -83,14 +86,17 @@ impl Coordinator {
         self.counter = occasion.seed;
         let known = &mut self.known;
         known.votes = ReceivedVotes::default();
-        for (at, seq) in [(Moment(0), 1), (NOW, 2)] {
+        let early = (occasion.timers == EARLY).then_some(Moment(NOW.0 - EARLY.confirm_early().0));
+        for (at, seq) in [Some(Moment(0)), early, Some(NOW)].into_iter().flatten().zip(1..) {
             let votes = occasion.votes.iter().map(|vote| Vote { seq, ..vote.clone() }.into());
             let votes: alloc::vec::Vec<_> = votes.collect();
             known.votes.record(at, &votes, &self.policy.timers);
         }
+        // Failures count from the opening at the earliest.
+        known.since.opened = occasion.votes.first().zip(early).map(|(vote, at)| (vote.inc, at));
         known.asked.votes = Some(NOW);
         known.asked.discovery = Some(NOW);
-        known.pace.begin_turn(occasion.timers == HASTY);
+        known.pace.begin_turn(occasion.timers != PATIENT);
         if let Some(lease) = occasion.expired_lease {
             known.watch.record(Moment(0), Some(lease), &self.policy.timers);
         }

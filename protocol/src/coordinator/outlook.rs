@@ -328,6 +328,7 @@ impl ClusterView<'_> {
         let mut lefts: Vec<Span> = self.voters().filter_map(left).collect();
         lefts.sort_unstable();
         let confirmed = *lefts.get(blocking(self.ctrl.members.len()).checked_sub(1)?)?;
+        let confirmed = self.early_attempt_due().map_or(confirmed, |early| early.min(confirmed));
         let cooled = self.cool_down_window().map(|(since, window)| self.left_of(window, since));
         Some(confirmed.max(cooled.unwrap_or(Span(0))))
     }
@@ -389,7 +390,7 @@ impl ClusterView<'_> {
     }
 
     /// What is left of a window that began at `since`.
-    fn left_of(&self, window: Span, since: Moment) -> Span {
+    pub(crate) fn left_of(&self, window: Span, since: Moment) -> Span {
         Span(window.0.saturating_sub(self.now.since(since).0))
     }
 }

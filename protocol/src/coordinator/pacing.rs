@@ -37,6 +37,7 @@ impl Coordinator {
         let view = self.last_view(now).ok();
         let hurries = view.as_ref().is_some_and(ClusterView::hurries);
         let compares = hurries && view.as_ref().is_some_and(|view| view.check_at().is_some());
+        let hurries_votes = view.as_ref().is_some_and(ClusterView::hurries_votes);
         match view.map_or(Some("it has just started, or could not use the records"), |view| {
             view.disturbance()
         }) {
@@ -52,7 +53,10 @@ impl Coordinator {
                 vote: self.slow_vote_period(),
                 discover: timers.slow_reread(),
             },
-            None => Periods { observe, read: poll(hurries), vote: timers.vote, discover },
+            None => {
+                let vote = if hurries_votes { timers.hurried_vote() } else { timers.vote };
+                Periods { observe, read: poll(hurries), vote, discover }
+            }
         }
     }
 

@@ -22,6 +22,8 @@ pub struct Policy {
     pub exports: bool,
     /// A restore is prepared while the loss of the quorum is confirmed (`REQUORUM_PREPARE`).
     pub prepares: bool,
+    /// An attempt may begin before `timers.confirm` is over, because no operator has set that time.
+    pub confirms_early: bool,
     /// The agents may go to the slow pace (`REQUORUM_PACE`).
     pub slows: bool,
     /// Which of the cloud's answers prove that a silent machine is gone.
@@ -48,6 +50,7 @@ impl Policy {
             max_loss: None,
             exports: true,
             prepares: true,
+            confirms_early: true,
             slows: true,
             cloud: CloudTrust::Off,
             joins: false,

@@ -50,6 +50,8 @@ struct VoteV1<'a> {
     learner_applied: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     calm_ms: Option<u64>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    allows_early: bool,
 }
 
 /// The stored form of a vote.
@@ -74,6 +76,7 @@ pub fn encode_vote(vote: &Vote) -> Vec<u8> {
         follows_lock: vote.follows_lock,
         learner_applied: vote.learner_applied,
         calm_ms: vote.calm.map(|poll| poll.0),
+        allows_early: vote.allows_early,
     })
 }
 
@@ -110,6 +113,7 @@ pub fn parse_vote(bytes: &[u8]) -> Result<Vote, WireError> {
             follows_lock: at.get("follows_lock").optional(Node::flag)?.unwrap_or(false),
             learner_applied: at.get("learner_applied").optional(Node::number)?,
             calm: at.get("calm_ms").optional(Node::number)?.map(Span),
+            allows_early: at.get("allows_early").optional(Node::flag)?.unwrap_or(false),
         })
     })
 }

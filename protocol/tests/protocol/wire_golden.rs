@@ -270,6 +270,8 @@ fn the_address_of_the_lock_table() {
     }
     let vote = Vote { follows_lock: true, ..records::minimal_vote() };
     file("vote_v1_follows_lock.json", &vote, wire::encode_vote, wire::parse_vote);
+    let early = Vote { allows_early: true, ..vote.clone() };
+    file("vote_v1_early.json", &early, wire::encode_vote, wire::parse_vote);
     let vote = Vote { learner_applied: Some(41), ..vote };
     file("vote_v1_learner.json", &vote, wire::encode_vote, wire::parse_vote);
 }

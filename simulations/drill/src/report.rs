@@ -112,8 +112,10 @@ impl Report {
             ));
         }
         if self.figures.fence.is_some() && self.pace == Pace::Quick {
-            let [quick, usual] =
-                [self.pace, Pace::Production].map(|pace| pace.timers().confirm.0 / 1000);
+            let [quick, usual] = [self.pace, Pace::Production].map(|pace| {
+                let timers = pace.timers();
+                format!("{} or {}", timers.confirm_early().0 / 1000, timers.confirm.0 / 1000)
+            });
             lines.push(format!(
                 "           Drills use short timers: agents confirm a loss for {quick} s instead of {usual} s."
             ));

@@ -45,6 +45,7 @@ impl ClusterView<'_> {
             follows_lock: true,
             learner_applied: joins.then(|| self.answer().map_or(0, |status| status.applied)),
             calm: self.core.is_calm(self.now).then(|| self.timers().longest_slow_poll()),
+            allows_early: self.allows_early_attempt(),
         })
     }
 

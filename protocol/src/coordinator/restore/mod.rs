@@ -10,5 +10,6 @@ pub(crate) mod healing;
 pub(crate) mod restoring;
 pub(crate) mod versions;
 mod preparing;
+mod early;
 pub(crate) mod preview;
 pub(crate) mod without;

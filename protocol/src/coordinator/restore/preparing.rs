@@ -337,6 +337,11 @@ impl<'a> ClusterView<'a> {
         {
             lanes.extend(self.quorum_is_proven().then_some(Lane::Data));
         }
+        if let Some(Effect::Data(DataEffect::Save(save))) = self.core.lanes.running(Lane::Data) {
+            // The salvage will hold all that this save does.
+            let gives_way = save.reason == SnapshotTrigger::Timer && self.salvage_early().is_some();
+            lanes.extend(gives_way.then_some(Lane::Data));
+        }
         if let Some(Effect::Data(DataEffect::Verify(source))) = self.core.lanes.running(Lane::Data)
         {
             lanes.extend(self.preparation_replaces_test(source).then_some(Lane::Data));

@@ -17,7 +17,7 @@ use protocol::{
     cluster::{Digest, Instance},
     coordinator::{
         Coordinator,
-        model::{HASTY, NOW, PATIENT, TurnInput},
+        model::{EARLY, HASTY, NOW, PATIENT, TurnInput},
     },
     effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
     event::{Command, Event, Failure, FailureKind, Outcome},
@@ -61,6 +61,8 @@ pub(super) struct TurnView<'a> {
     pub(super) bounds: Bounds,
     /// Effects on the machine are done within the turn as well.
     pub(super) machine_at_once: bool,
+    /// The whole time for confirming a loss never passes.
+    pub(super) only_early: bool,
 }
 
 impl TurnView<'_> {
@@ -94,8 +96,9 @@ impl TurnState<'_> {
     pub(super) fn run(&mut self, view: &TurnView<'_>) {
         let ctrl = view.records.ctrl.as_ref().expect("the cluster exists");
         let lease = ctrl.lease.as_ref().filter(|_| !view.conditions.is_patient());
+        let hasty = if view.only_early { EARLY } else { HASTY };
         self.agent.core.begin_turn(&TurnInput {
-            timers: if view.conditions.is_patient() { PATIENT } else { HASTY },
+            timers: if view.conditions.is_patient() { PATIENT } else { hasty },
             seed: seed(ctrl, view.records),
             votes: view.votes,
             expired_lease: lease,

@@ -13,8 +13,9 @@ use super::{
 };
 use protocol::{
     cluster::{MemberId, quorum},
-    effect::{Effect, MachineEffect},
+    effect::{Effect, MachineEffect, TableEffect},
     registry::{ClusterRecord, Evidence, Fence, Phase, Records, SeatRecord},
+    vote::Health,
 };
 
 pub(super) const OLD_QUORUM: &str = "S1 no old quorum";
@@ -35,6 +36,7 @@ pub(super) const PAUSED: &str = "S19 nothing begins while paused";
 pub(super) const HEALTHY: &str = "S20 a member that sees a quorum is not fenced";
 pub(super) const SEAT: &str = "S22 only the owner of a seat writes its record";
 pub(super) const SILENCE: &str = "S26 silence counts only at the fast pace";
+const TOO_EARLY: &str = "S28 an attempt begins early only if lost data blocks a quorum";
 
 // ---------------------------------------------------------------- states
 
@@ -195,7 +197,14 @@ pub(super) fn turn(
         .any(|effect| matches!(effect, Effect::Machine(MachineEffect::Retire(_))));
     let consents = sees_quorum && ctrl.opened && !retires;
     let serves = before.run.as_ref().is_some_and(|run| !run.quarantined);
+    let lost = view.votes.iter().filter(|vote| vote.health == Health::DataLost).count();
+    let may_wait = ctrl.members.len().saturating_sub(lost) >= quorum(ctrl.members.len());
     for effect in &turn.requested {
+        let begins =
+            matches!(effect, Effect::Table(TableEffect::Write(it)) if it.name == "start fencing");
+        if begins && view.only_early && may_wait {
+            return Some(TOO_EARLY);
+        }
         if let Effect::Machine(MachineEffect::WriteFenceMarker(marker)) = effect {
             let known = before.marker().is_some_and(|kept| kept >= *marker);
             if consents && !known && !adopts(marker.attempt) {

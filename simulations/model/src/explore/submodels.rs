@@ -129,6 +129,12 @@ impl SubModel {
         Self { members, ..self }
     }
 
+    /// Whether all agents allow an early attempt, and the time for any other never passes. In the other sub-models an
+    /// attempt may begin at any moment, which includes the early ones.
+    pub(super) fn is_only_early(&self) -> bool {
+        self.name == EARLY
+    }
+
     /// The faults and bounds in words.
     pub fn bounds_in_words(&self) -> String {
         let often = |count: u8| match count {
@@ -157,6 +163,8 @@ impl SubModel {
 const fn decision(attempts: u64, leaders: u64) -> Bounds {
     Bounds { attempts, leaders, restores: false, drafts: 0 }
 }
+
+const EARLY: &str = "early";
 
 const BASE: SubModel = SubModel {
     name: "",
@@ -197,6 +205,14 @@ pub const ALL: &[SubModel] = &[
         begins_slow: true,
         faults: &[(FaultKind::Crash, 1)],
         must_reach: &[Coverage::LostData, Coverage::Reseated],
+        ..BASE
+    },
+    SubModel {
+        name: EARLY,
+        covers: "only an early attempt is ever due; the last disk is lost at any time, and votes may report false failures",
+        begins: StartingPoint::OneLessLost,
+        faults: &[(FaultKind::Wipe, 1), (FaultKind::FalseVotes, ALWAYS)],
+        must_reach: &[Coverage::LostData, Coverage::Consented],
         ..BASE
     },
     SubModel {

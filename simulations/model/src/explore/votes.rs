@@ -86,6 +86,7 @@ impl World {
                 inc,
                 quarantined: value % 2 == 1,
                 revision: 10,
+                allows_early: self.sub.is_only_early() && health.is_failure(),
                 ..protocol::example::vote(*seat_id, health)
             })
         };

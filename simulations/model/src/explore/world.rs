@@ -356,6 +356,7 @@ impl World {
             terminated: &terminated,
             bounds: self.sub.bounds,
             machine_at_once: self.sub.machine_at_once,
+            only_early: self.sub.is_only_early(),
         };
         turn.run(&view);
         let before = self.machines.get(key.machine);

@@ -2,7 +2,7 @@
 //! effects that they ask for, and hands them the results.
 
 use super::{Call, ScheduledEvent, Sim, perform::changes_a_store};
-use crate::simulate::late_answers::Deferred;
+use crate::simulate::{late_answers::Deferred, windows::ReadVotes};
 use protocol::{
     coordinator::{CommandReply, Coordinator, RequestedEffect, Turn},
     effect::{Effect, Lane},
@@ -27,11 +27,13 @@ pub(super) struct Agent {
     /// The version of its vote's object, as it knows it.
     pub(super) vote: Option<u64>,
     /// The records that it last read, for the checks.
-    read: Option<Arc<Records>>,
+    pub(super) read: Option<Arc<Records>>,
     /// When it read them, or when it started.
     pub(super) read_at: u64,
     /// When it asked for them, by its own clock.
     pub(super) read_asked: Moment,
+    /// The votes that it has read, for the checks.
+    pub(super) votes: ReadVotes,
     /// The lanes whose effects it no longer needs.
     pub(super) cancelled: Vec<Lane>,
     pub(super) observed_quorum: bool,
@@ -78,6 +80,7 @@ impl Sim {
             read,
             read_at: self.now,
             read_asked: Moment::default(),
+            votes: ReadVotes::default(),
             cancelled: Vec::new(),
             observed_quorum: false,
             observed_conflict: false,
@@ -140,6 +143,9 @@ impl Sim {
             (agent.read, agent.read_at) = (Some(Arc::clone(records)), self.now);
             agent.read_asked = asked;
         }
+        if let Outcome::Votes { read, .. } = &outcome {
+            agent.votes.take(asked, read);
+        }
         if let Outcome::Observed(look) = &outcome {
             agent.observed_quorum = match &look.etcd {
                 ProbeResult::Status(status) => status.linearizable,
@@ -196,6 +202,7 @@ impl Sim {
         for RequestedEffect { effect, reason } in effects {
             self.check_request(index, &effect);
             self.check_pace(index, now, &effect, reason.map(|reason| reason.code));
+            self.check_window(index, now, &effect);
             let lane = effect.lane();
             let after = self.one_way_delay(machine, &effect);
             let uid = Rc::clone(&uid);

@@ -32,6 +32,7 @@ mod service;
 mod membership;
 mod drafts;
 mod paces;
+mod windows;
 mod evidence;
 mod lineage;
 pub mod scenarios;
@@ -170,6 +171,7 @@ impl Sim {
             threshold: options.threshold,
             max_loss: options.max_loss,
             prepares: !options.is_plain(),
+            confirms_early: options.confirms_early(),
             slows: !options.is_plain(),
             cloud: options.cloud,
             joins: options.has_turnover() && options.seed.is_multiple_of(2),

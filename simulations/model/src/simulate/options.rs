@@ -123,6 +123,12 @@ impl Options {
         self.seed % 5 == 3
     }
 
+    /// Whether no operator has set the failure period. Most of the first thousand seeds have it set, so that they still
+    /// find the mutants for which `mutants.txt` names them.
+    pub const fn confirms_early(&self) -> bool {
+        !self.is_plain() && (self.seed >= 1000 || self.seed % 10 == 9)
+    }
+
     /// Whether machines come and go, as in about one seed of four: successors have other addresses and names, and operators
     /// add and remove members.
     pub fn has_turnover(&self) -> bool {

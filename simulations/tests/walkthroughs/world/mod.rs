@@ -109,7 +109,9 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) fn new() -> Self {
-        let policy = Policy::new(Timers::QUICK, Vec::new(), true);
+        // Most walkthroughs need the whole failure period for their faults. Those in `early` unset it.
+        let policy =
+            Policy { confirms_early: false, ..Policy::new(Timers::QUICK, Vec::new(), true) };
         Self {
             now: 0,
             count: 0,

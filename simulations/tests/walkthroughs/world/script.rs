@@ -55,6 +55,7 @@ impl World {
             ("cloud", "unlisted") => self.policy.cloud = CloudTrust::Unlisted,
             ("threshold", "1/N") => self.policy.threshold = Threshold::OneNth,
             ("prepare", "off") => self.policy.prepares = false,
+            ("failure-period", "unset") => self.policy.confirms_early = true,
             ("pace", "fast") => self.policy.slows = false,
             ("exports", "no") => self.policy.exports = false,
             ("proven", "no") => self.policy.proven = false,

@@ -97,6 +97,10 @@ impl World {
             ("explain", [name]) => self.explain(&self.leader_or(name)),
             ("expect", what) => self.expect(what),
             ("slow-data", [span]) => self.data_delay = seconds(span).0 / 2,
+            ("booted-at-zero", [name]) => {
+                let machine = self.machine(name);
+                self.machines[machine].clock.offset = 0;
+            }
             ("cut-s3", [how]) => self.s3_cut = *how == "on",
             ("differs", [name]) => drop(self.differs.insert(self.machine(name))),
             ("unheard", [name, entries]) => self.unheard(name, number(entries) as usize),
