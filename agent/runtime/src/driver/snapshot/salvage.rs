@@ -1,6 +1,6 @@
 //! Makes a snapshot from a copy of the member's files, when etcd can't serve one.
 
-use super::{SnapshotStore, failure::DataResult, publish::SnapshotOrigin, space};
+use super::{SnapshotStore, failure::DataResult, publish::SnapshotOrigin, space, upload::whole};
 use crate::driver::failures::{EffectResult, unavailable};
 use agent_ports::snapshots::SalvagedData;
 use protocol::{
@@ -55,7 +55,7 @@ impl SnapshotStore {
         // In parallel, because a restore waits for this. If the check fails, the data gets no manifest.
         let check = async {
             if is_opened_by_etcd {
-                return Ok(self.ports.snapshots.inspect_salvaged(&file.0).await?);
+                return whole(self.ports.snapshots.inspect_salvaged(&file.0).await?);
             }
             self.check_file(&file.0).await
         };

@@ -153,11 +153,7 @@ impl SnapshotStore {
     }
 
     pub(super) async fn check_file(&self, file: &Path) -> Result<InspectedSnapshot, Failure> {
-        let inspected = self.ports.snapshots.inspect(file).await?;
-        if !inspected.trailer_matches {
-            return Err(bad("the snapshot does not match its own sha256, so it is not stored"));
-        }
-        Ok(inspected)
+        whole(self.ports.snapshots.inspect(file).await?)
     }
 
     pub(super) async fn upload_file(
@@ -181,4 +177,12 @@ impl SnapshotStore {
         let full = self.keys(uid).under(key);
         self.ports.store.upload_in_few_requests(&full, chunks).await.map_err(store_failed)
     }
+}
+
+/// Refuses a file that does not match the digest at its end.
+pub(super) fn whole(inspected: InspectedSnapshot) -> Result<InspectedSnapshot, Failure> {
+    if !inspected.trailer_matches {
+        return Err(bad("the snapshot does not match its own sha256, so it is not stored"));
+    }
+    Ok(inspected)
 }
