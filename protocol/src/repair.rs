@@ -123,6 +123,11 @@ fn refuse<T>(text: String) -> Result<T, Reason> {
 
 /// The record of an incarnation that a plan created.
 fn planned(ctrl: &ClusterRecord, (plan_ref, plan): &(ObjectRef, Plan)) -> ClusterRecord {
+    // A node that was removed and joined again since the backup has another seat now.
+    let is_former =
+        |old: &&Seat| plan.seats.iter().any(|it| it.name == old.name && it.id != old.id);
+    let former = ctrl.seats.iter().filter(is_former);
+    let ctrl = former.fold(ctrl.clone(), |ctrl, seat| ctrl.without_seat(seat.id));
     ClusterRecord {
         inc: plan.inc,
         token: plan.token.clone(),
@@ -133,7 +138,7 @@ fn planned(ctrl: &ClusterRecord, (plan_ref, plan): &(ObjectRef, Plan)) -> Cluste
         members: plan.members(),
         unattended: Vec::new(),
         attempt: ctrl.attempt.max(plan.attempt),
-        ..ctrl.clone()
+        ..ctrl
     }
 }
 

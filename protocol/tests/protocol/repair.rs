@@ -170,6 +170,16 @@ fn a_member_that_etcd_lists_at_another_url_keeps_its_seat() {
 /// While a phase lasts, only the lease and the seats change. An older copy of these would let a second machine
 /// run a member.
 #[test]
+fn a_node_that_had_another_seat_in_the_backup_keeps_only_that_of_the_plan() {
+    let mut records = table([3; 3]);
+    records.ctrl.as_mut().expect("a record").seats[2].id = SeatId(5);
+    for serving in [Some(listed(3)), None] {
+        let change = repair(&records, serving, &[2, 3]).expect("it is proven").expect("a change");
+        assert_eq!(after(&change).seats, seats(&NAMES));
+    }
+}
+
+#[test]
 fn a_record_with_an_earlier_lease_is_an_older_copy() {
     let mut records = table([3; 3]);
     let ctrl = records.ctrl.as_mut().expect("there is one");
