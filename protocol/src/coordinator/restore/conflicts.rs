@@ -11,7 +11,7 @@ use crate::{
     reason::ReasonCode,
     registry::RestoreRequest,
     version::EtcdVersion,
-    vote::Health,
+    vote::{Health, Vote},
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
@@ -58,7 +58,10 @@ impl<'a> ClusterView<'a> {
         seat_id: SeatId,
         min_etcd: Option<EtcdVersion>,
     ) -> Option<Cow<'a, str>> {
-        let Some(vote) = self.vote(seat_id) else {
+        // A plan takes the address of the seat's owner, for which the last vote of its predecessor says nothing.
+        let owner = self.records.seat(seat_id).owner.as_ref();
+        let is_owners = |vote: &&Vote| owner.is_none_or(|owner| owner.instance == vote.instance);
+        let Some(vote) = self.vote(seat_id).filter(is_owners) else {
             return Some(
                 "its agent is not voting: bring the machine back, or start the agent".into(),
             );
