@@ -255,7 +255,14 @@ impl Sim {
             self.operator_acted_at = self.now;
             self.remove_outdated_machine(ctrl, &records);
         }
-        let Some(seat_id) = unhealthy.first().copied().filter(|_| waited) else { return };
+        // a removal may also wait for a voter that has no machine any more
+        let leaving =
+            ctrl.op.as_ref().filter(|op| matches!(op.stage, Stage::Intent | Stage::Leaving));
+        let holds_up = |id: &SeatId| leaving.is_some_and(|op| op.seat_id != *id) && self.lists(*id);
+        let missing = || self.gone_for_good().into_iter().find(holds_up);
+        let Some(seat_id) = unhealthy.first().copied().or_else(missing).filter(|_| waited) else {
+            return;
+        };
         self.operator_acted_at = self.now;
         let because = "it does not come back".to_owned();
         // a healthy member is not removed while another one is missing, so the missing one is removed by hand

@@ -123,10 +123,11 @@ impl Options {
         self.seed % 5 == 3
     }
 
-    /// Whether no operator has set the failure period. Most of the first thousand seeds have it set, so that they still
-    /// find the mutants for which `mutants.txt` names them.
-    pub const fn confirms_early(&self) -> bool {
-        !self.is_plain() && (self.seed >= 1000 || self.seed % 10 == 9)
+    /// Whether no operator has set the failure period. It is set in most of the first thousand seeds, and beside a second
+    /// cluster, so that these still find the rare mutants for which `mutants.txt` names them.
+    pub fn confirms_early(&self) -> bool {
+        let is_named = (self.seed < 1000 && self.seed % 10 != 9) || has_second_cluster(self.seed);
+        !self.is_plain() && !is_named
     }
 
     /// Whether machines come and go, as in about one seed of four: successors have other addresses and names, and operators
@@ -288,11 +289,14 @@ fn with_second_cluster(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec
     planned
 }
 
+fn has_second_cluster(seed: u64) -> bool {
+    !with_second_cluster(seed, u64::MAX, Vec::new()).is_empty()
+}
+
 fn has_turnover(seed: u64) -> bool {
     // the few seeds with a second cluster need machines that stay
-    let has_second_cluster = !with_second_cluster(seed, u64::MAX, Vec::new()).is_empty();
     !has_scenario(seed)
-        && !has_second_cluster
+        && !has_second_cluster(seed)
         && fastrand::Rng::with_seed(seed ^ 0x70E2).u8(0..10) < 3
 }
 

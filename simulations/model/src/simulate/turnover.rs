@@ -91,6 +91,15 @@ impl Sim {
         self.send_command_at(Some(machine), Command::Join { replaces, because: because() });
     }
 
+    /// Runs `rename` on a machine that is on record under another name, as after the lock table was put back.
+    fn rename_held_seat(&mut self, machine: usize) {
+        let (records, me) = (self.records(), &self.machines[machine]);
+        if let Some(held) = records.seat_of(&me.instance, &me.memory()) {
+            let command = Command::Rename { old: held.name.clone(), new: me.name.clone() };
+            self.send_command_at(Some(machine), command);
+        }
+    }
+
     pub(super) fn join_again(&mut self, machine: usize, any: bool) {
         if !self.has_seat(machine) {
             self.join(machine, any);
@@ -121,6 +130,9 @@ impl Sim {
             let says =
                 |code| agent.is_some_and(|agent| agent.reasons.iter().any(|it| it.code == code));
             if says(ReasonCode::NoSeat) {
+                if waited {
+                    self.rename_held_seat(machine);
+                }
                 if waited && !lost && !self.holds_a_voter(machine) {
                     self.empty(machine); // `join` asks for that if the data is not known to be the cluster's
                 }
