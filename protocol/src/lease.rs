@@ -31,10 +31,14 @@ impl LeaseWatch {
     /// Adds one read of the cluster record, answered at this moment.
     pub fn record(&mut self, answered: Moment, lease: Option<&Lease>, timers: &Timers) {
         let rvn = lease.map(|lease| lease.rvn.clone());
+        // A lease that has expired stays so until it is renewed. At the slow pace each read follows a gap.
+        let has_expired = |seen: &Seen| {
+            lease.is_some_and(|lease| !lease.released)
+                && seen.read_at.since(seen.since) >= timers.lease_ttl + timers.lease_margin
+        };
+        let goes_on = |seen: &Seen| answered.since(seen.read_at) <= timers.gap || has_expired(seen);
         let since = match &self.seen {
-            Some(seen) if seen.rvn == rvn && answered.since(seen.read_at) <= timers.gap => {
-                seen.since
-            }
+            Some(seen) if seen.rvn == rvn && goes_on(seen) => seen.since,
             Some(_) | None => answered,
         };
         self.seen = Some(Seen { rvn, since, read_at: answered });
