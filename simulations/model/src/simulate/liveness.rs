@@ -247,22 +247,14 @@ impl Sim {
             let (by, because) = ("op".to_owned(), "it is gone".to_owned());
             self.send_command(Command::Attest { seat_id: *seat_id, by, because });
         }
-        if lost && waited && ctrl.drift.is_some() && ctrl.request.is_none() {
+        let needs_request = ctrl.drift.is_some() && ctrl.request.is_none();
+        if lost && waited && (needs_request || is_latest_log_outdated(ctrl, &records)) {
             self.operator_acted_at = self.now;
             self.remove_outdated_machine(ctrl, &records);
-            self.ask_for_a_restore();
-        } else if lost && waited && is_latest_log_outdated(ctrl, &records) {
-            self.operator_acted_at = self.now;
-            self.remove_outdated_machine(ctrl, &records);
+            needs_request.then(|| self.ask_for_a_restore());
         }
-        // a removal may also wait for a voter that has no machine any more
-        let leaving =
-            ctrl.op.as_ref().filter(|op| matches!(op.stage, Stage::Intent | Stage::Leaving));
-        let holds_up = |id: &SeatId| leaving.is_some_and(|op| op.seat_id != *id) && self.lists(*id);
-        let missing = || self.gone_for_good().into_iter().find(holds_up);
-        let Some(seat_id) = unhealthy.first().copied().or_else(missing).filter(|_| waited) else {
-            return;
-        };
+        let missing = unhealthy.first().copied().or_else(|| self.holds_up_a_removal(ctrl));
+        let Some(seat_id) = missing.filter(|_| waited) else { return };
         self.operator_acted_at = self.now;
         let because = "it does not come back".to_owned();
         // a healthy member is not removed while another one is missing, so the missing one is removed by hand
@@ -294,6 +286,13 @@ impl Sim {
         } else {
             Command::Replace { seat_id, because }
         });
+    }
+
+    /// A voter without a machine that the removal of another one waits for.
+    fn holds_up_a_removal(&self, ctrl: &ClusterRecord) -> Option<SeatId> {
+        let op =
+            ctrl.op.as_ref().filter(|op| matches!(op.stage, Stage::Intent | Stage::Leaving))?;
+        self.gone_for_good().into_iter().find(|id| *id != op.seat_id && self.lists(*id))
     }
 
     /// Whether the machine that ran a seat's member has other data mounted in its place.
