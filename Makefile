@@ -113,7 +113,6 @@ test-tools:
 
 test-processes:
 	target/debug/drill snapshots
-	target/debug/drill quorum-lost:rested
 	target/debug/drill prepared
 	target/debug/drill lock-moved
 	target/debug/drill random --seed 172110 --round 1

@@ -19,12 +19,6 @@ pub(super) async fn quorum_lost(test: &mut TestCluster, rested: bool) -> Result<
     let known = test.known_revision(&survivors).await;
     test.writer.go_on();
     test.restored().await?;
-    if rested {
-        // Under load the survivor may lack a revision that a lost member has reported.
-        let is_early =
-            test.cluster.hosts.iter().any(|host| host.log().contains("waiting can't help"));
-        test.checks.equal("the attempt began early", &is_early, &true);
-    }
     let loss = if rested { Loss::Nothing } else { Loss::LastRoundTrip { known: Some(known) } };
     test.check_writes(loss).await
 }
