@@ -15,8 +15,9 @@ pub(super) const ENTRY: u64 = 1_365;
 const VALUE: usize = 1_000;
 /// The number of writes under way at the same time.
 const LANES: u64 = 32;
-/// Puts in one transaction while the database is filled.
-const BATCH: u64 = 100;
+/// The puts in one transaction while the database is filled, and the bytes of each value.
+pub(super) const SMALL_VALUES: (u64, usize) = (100, VALUE);
+pub(super) const LARGE_VALUES: (u64, usize) = (10, 20_000);
 const PREFIX: &str = "key/";
 /// How long etcd may take to start.
 const START: Duration = Duration::from_secs(60);
@@ -25,14 +26,22 @@ fn key(number: u64) -> String {
     format!("{PREFIX}{number}")
 }
 
-fn value(random: &mut fastrand::Rng) -> Vec<u8> {
-    let mut value = vec![0; VALUE];
+fn value(random: &mut fastrand::Rng, size: usize) -> Vec<u8> {
+    let mut value = vec![0; size];
     random.fill(&mut value);
     value
 }
 
 /// Fills the database until it has this size.
 pub(super) async fn fill(url: &str, bytes: u64) -> Fallible<()> {
+    fill_with(url, bytes, SMALL_VALUES).await
+}
+
+pub(super) async fn fill_with(
+    url: &str,
+    bytes: u64,
+    (batch, length): (u64, usize),
+) -> Fallible<()> {
     let began = Instant::now();
     let mut client = loop {
         if let Ok(mut client) = Client::connect([url], None).await
@@ -48,11 +57,11 @@ pub(super) async fn fill(url: &str, bytes: u64) -> Fallible<()> {
     let mut random = fastrand::Rng::with_seed(1);
     let (mut written, mut size) = (0, 0);
     while size < bytes {
-        let puts: Vec<TxnOp> = (written..written + BATCH)
-            .map(|number| TxnOp::put(key(number), value(&mut random), None))
+        let puts: Vec<TxnOp> = (written..written + batch)
+            .map(|number| TxnOp::put(key(number), value(&mut random, length), None))
             .collect();
         client.txn(Txn::new().and_then(puts)).await?;
-        written += BATCH;
+        written += batch;
         size = u64::try_from(client.status().await?.db_size())?;
     }
     let (megabytes, took) = (size / 1_000_000, began.elapsed().as_secs());
@@ -87,7 +96,7 @@ impl Load {
             let (mut client, keys) = (self.client.clone(), self.keys);
             lanes.spawn(async move {
                 for _ in 0..share {
-                    client.put(key(random.u64(0..keys)), value(&mut random), None).await?;
+                    client.put(key(random.u64(0..keys)), value(&mut random, VALUE), None).await?;
                 }
                 Ok::<(), etcd_client::Error>(())
             });

@@ -1,4 +1,4 @@
-//! The command line of `bench-recovery`: measures how long a restore takes, beside a scripted recovery.
+//! The command line of `bench-recovery`: measures how long a cluster is down, beside a scripted recovery.
 //!
 //! Out: its part of the page on stdout and in `docs/internals/benchmarks.md`. Exit code 0: done; 1: something failed; 130:
 //! interrupted. Ctrl-C ends every process and removes every file.
@@ -10,9 +10,10 @@ use std::process::ExitCode;
 /// Measures recoveries of three members.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// Sizes of the database in MB. `:quick` behind one chooses the short timers of drills, and a number the seconds
-    /// for which a loss is confirmed.
-    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000,4000,4000:180,1000:quick")]
+    /// Sizes of the database in MB. Behind one, `:saving` lets the failure meet a regular save, `:cold` chooses a long
+    /// log and no page cache, `:all` the loss of all members, `:quick` the short timers of drills, and a number the
+    /// failure period in seconds.
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000,1000:saving,1000:cold,10:all,1000:all")]
     cases: Vec<recovery::Case>,
     /// Sizes in MB for which etcd's write latency is measured. Either flag without a value leaves its part out.
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000")]

@@ -24,9 +24,8 @@ async fn store_snapshot(cluster: &Cluster, etcd_dir: &Path) -> Fallible<()> {
     Ok(std::fs::remove_file(file)?)
 }
 
-/// Recovers beside the cluster. Returns the seconds for the save, and those until the first write: from the download
-/// on, and from etcd's start on.
-pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64; 3]> {
+/// Recovers beside the cluster. Returns the seconds for the save, and those from the download to the first write.
+pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64; 2]> {
     super::await_rest(cluster).await?;
     cluster.hosts.iter().try_for_each(Host::pause_agent)?; // a save would slow this down
     let saving = Instant::now();
@@ -46,9 +45,8 @@ pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64
     for host in &mut hosts {
         host.vanish()?;
     }
-    store.delete(KEY).await?;
     cluster.hosts.iter().try_for_each(Host::continue_agent)?;
-    Ok([saved, written - began, written - started].map(|took| took.as_secs_f64()))
+    Ok([saved, written - began].map(|took| took.as_secs_f64()))
 }
 
 async fn restore(host: &Host, store: &S3Store, etcd_dir: &Path) -> Fallible<()> {

@@ -1,40 +1,54 @@
 //! Writes the parts of `docs/internals/benchmarks.md` about recoveries and latency.
 
-use super::{Measured, chart, latency};
+use super::{Measured, Round, chart, latency};
 use crate::{Fallible, figures::Spread, page};
 use sim_pace::Pace;
 
 pub(super) fn part(all: &[Measured]) -> Fallible<String> {
-    let seconds: String = all.iter().map(seconds).collect();
+    let rows = all.iter().map(row).collect::<Fallible<String>>()?;
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
-         ![Seconds until the first write, for the agents and for a script]({})\n\n\
-         All three members lose their data, or etcd's leader and another one. Seconds count from an agent's first report \
-         of a lost quorum to the first acknowledged write; both are seen up to 0.1 s late. The cluster is down for longer: \
-         the agents confirm a loss for {} s before that report, or for {} s with the short timers of drills. In that time \
-         they [prepare the restore](../protocol.md#preparing-a-restore). All three do that on the same cores and the same disk \
-         here, so a large database may need a longer window: a higher `ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT`.\n\n\
-         The script downloads a snapshot on each machine, runs `etcdutl snapshot restore` and starts etcd. It fences and \
-         compares nothing, and gives up a survivor's later writes. To keep most of them, it must first run `etcdctl \
-         snapshot save` there and upload the file. All members and the S3 server share the machine, and the agents are \
-         paused while the script runs. With short timers they save no regular snapshots. Each figure is the median of \
-         the rounds, with the least and the most. An agent's memory is without the tools that it runs.\n\n\
-         | database | rounds | 3 of 3 lost | 2 of 3 lost | script | script that saves first | etcd's start | peak MB of an agent |\n\
-         |---|--:|--:|--:|--:|--:|--:|--:|\n{seconds}",
+         ![Seconds from the failure to the first write, for the agents and for a script]({})\n\n\
+         Two of three members lose their data while clients write about 200 keys a second. One of them is etcd's leader. \
+         The agents have the default settings. Seconds count from the failure to the first acknowledged write. Each figure \
+         is the median of the rounds, with the least and the most. All members and the S3 server share the cores and the \
+         disk. Values have 1 kB and do not compress.\n\n\
+         - **During a save:** the survivor has just begun a regular save.\n\
+         - **Long log, no page cache:** values have 20 kB, etcd's log still holds all of them, and all files are evicted \
+         from the page cache every second, for the script too.\n\
+         - **3 of 3 lost:** without a survivor there is no [early attempt](../protocol.md#early-attempts).\n\n\
+         The script begins at the moment of the failure. It downloads a snapshot on each machine, runs `etcdutl snapshot \
+         restore` and starts etcd. It fences and compares nothing, and gives up a survivor's later writes. To keep most of \
+         them, it must first run `etcdctl snapshot save` there and upload the file. The ratio is that of the agents' time \
+         to that script's plus {} s. An agent's memory is without the tools that it runs.\n\n\
+         | database | rounds (at the slow pace) | failure to first write | loss confirmed after | script | script that saves first | ratio | peak MB of an agent |\n\
+         |---|--:|--:|--:|--:|--:|--:|--:|\n{rows}",
         page::RECOVERY,
         page::machine()?,
         chart::FILE,
-        Pace::Production.timers().confirm.0 / 1000,
-        Pace::Quick.timers().confirm.0 / 1000,
+        early_window(),
     ))
 }
 
-fn seconds(measured: &Measured) -> String {
-    let Measured {
-        case, all_lost, two_lost, manual, manual_with_save, etcd_start, peak_mb, ..
-    } = measured;
-    let cells = [all_lost, two_lost, manual, manual_with_save, etcd_start].map(|it| cell(it, 1));
-    format!("| {case} | {} | {} | {peak_mb:.0} |\n", manual.count, cells.join(" | "))
+fn early_window() -> f64 {
+    Pace::Production.timers().confirm_early().0 as f64 / 1000.0
+}
+
+fn row(measured: &Measured) -> Fallible<String> {
+    let Measured { case, rounds } = measured;
+    let seconds = |figure: fn(&Round) -> f64| Fallible::Ok(cell(&measured.spread(figure)?, 1));
+    let ratio = |it: &Round| it.outage.first_write / (early_window() + it.script_with_save);
+    Ok(format!(
+        "| {case} | {} ({}) | **{}** | {} | {} | {} | {} | {:.0} |\n",
+        rounds.len(),
+        rounds.iter().filter(|it| it.outage.was_slow).count(),
+        seconds(|it| it.outage.first_write)?,
+        seconds(|it| it.outage.confirmed)?,
+        seconds(|it| it.script)?,
+        seconds(|it| it.script_with_save)?,
+        cell(&measured.spread(ratio)?, 2),
+        measured.spread(|it| it.peak_mb)?.most,
+    ))
 }
 
 fn cell(Spread { median, least, most, count, .. }: &Spread, digits: usize) -> String {
