@@ -167,8 +167,6 @@ fn a_member_that_etcd_lists_at_another_url_keeps_its_seat() {
     assert_eq!(after(&change.expect("older")).members, plan(3).1.members());
 }
 
-/// While a phase lasts, only the lease and the seats change. An older copy of these would let a second machine
-/// run a member.
 #[test]
 fn a_node_that_had_another_seat_in_the_backup_keeps_only_that_of_the_plan() {
     let mut records = table([3; 3]);
@@ -179,6 +177,8 @@ fn a_node_that_had_another_seat_in_the_backup_keeps_only_that_of_the_plan() {
     }
 }
 
+/// While a phase lasts, only the lease and the seats change. An older copy of these would let a second machine
+/// run a member.
 #[test]
 fn a_record_with_an_earlier_lease_is_an_older_copy() {
     let mut records = table([3; 3]);
