@@ -136,7 +136,7 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     if let Verb::Setup(flags) = &cli.verb {
         // it reads the settings as they will be, not as they are
         if cli::setup::pod::applies(flags)? {
-            let etcd_of = |settings: &Settings| Arc::new(etcd_client(Some(settings))) as _;
+            let etcd_of = |settings: &Settings| Arc::new(etcd_client(Some(settings), false)) as _;
             return cli::setup::pod::run(flags, &cli.flags, cli.output, etcd_of).await;
         }
         let installer = SystemdInstaller { config_of: exec };
@@ -165,7 +165,7 @@ async fn run(cli: Cli) -> Result<(), Problem> {
         tracing::warn!("{}", warning.sentence);
     }
     let factory = RealPortFactory {
-        etcd: Arc::new(etcd_client(settings.as_ref().ok())),
+        etcd: Arc::new(etcd_client(settings.as_ref().ok(), matches!(cli.verb, Verb::Agent { .. }))),
         unfinished: OpenUploads::default(),
         requests: RequestCounter::default(),
     };
@@ -185,9 +185,11 @@ async fn run(cli: Cli) -> Result<(), Problem> {
     done
 }
 
-fn etcd_client(settings: Option<&Settings>) -> EtcdClient {
-    // an observation of etcd must end well before the agent counts it as missing
-    let gap = settings.map_or(Timers::PRODUCTION.gap, |settings| settings.timers.gap);
+fn etcd_client(settings: Option<&Settings>, is_agent: bool) -> EtcdClient {
+    // An observation of etcd must end well before the agent counts it as missing. A command asks only once, so the
+    // short timers of tests would make it fail whenever etcd waits for its disk.
+    let timers = settings.filter(|_| is_agent).map(|settings| &settings.timers);
+    let gap = timers.unwrap_or(&Timers::PRODUCTION).gap;
     let timeout = Duration::from_millis(gap.0 / 5);
     let certificates = settings.and_then(|settings| settings.certificates.clone());
     let user = settings.and_then(|settings| settings.user.clone());

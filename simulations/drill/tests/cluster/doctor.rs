@@ -138,6 +138,31 @@ async fn doctor_reports_each_fault() {
     assert_eq!(unseen, ["bucket", "etcd", "listing", "transfers", "uploads", "versions"]);
 }
 
+/// A slow disk stalls etcd. An agent asks again, but a command has one answer to go by.
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_wait_for_an_etcd_that_stalls() {
+    const STALL: Duration = Duration::from_secs(1);
+    let _alone = protection::ADDRESSES.lock().await;
+    let cluster = cluster::cluster().await;
+    let host = &cluster.hosts[0];
+    for verb in ["doctor", "check"] {
+        host.pause_etcd().expect("paused");
+        let stall = async {
+            tokio::time::sleep(STALL).await;
+            host.resume_etcd().expect("resumed");
+        };
+        let words = [verb, "-o", "json"];
+        let ((_, printed), ()) = tokio::join!(cluster::run(host, &words), stall);
+        let document = serde_json::Deserializer::from_str(&printed).into_iter::<Value>().next();
+        let document = document.expect("a document").expect("valid JSON");
+        let answered = match verb {
+            "doctor" => document["verdict"] == "warning",
+            _ => document["members"][0]["answers"] == true,
+        };
+        assert!(answered, "{verb}: {printed}");
+    }
+}
+
 async fn an_alarm_is_reported(hosts: &mut [Host]) {
     hosts.iter_mut().for_each(Host::kill_agent); // they would disarm it
     let mut etcd = Etcd::connect([&hosts[0].client_url.url], None).await.expect("a client");
