@@ -72,11 +72,13 @@ impl PatroniDrill {
     pub(super) const fn prepare(self, options: &mut DrillOptions) {
         // As in production, etcd is away for longer than Patroni's `ttl`.
         const SLOW: (&str, &str) = ("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "20");
+        // An early attempt would be over before `ttl`.
+        const FULL: (&str, &str) = ("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "60");
         // No snapshot may follow the switchover.
         const RARE: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "1h");
         options.settings = match (self, options.pace) {
             (Self::QuorumLost | Self::Failsafe, Pace::Quick) => &[SLOW],
-            (Self::QuorumLost | Self::Failsafe, Pace::Production) => &[],
+            (Self::QuorumLost | Self::Failsafe, Pace::Production) => &[FULL],
             (Self::Approved, _) => &[RARE, ("REQUORUM_MODE", "ask")],
             (_, Pace::Quick) => &[RARE, SLOW],
             (_, Pace::Production) => &[RARE],
