@@ -355,6 +355,21 @@ async fn data_that_etcd_refuses_is_reported_as_bad() {
     assert!(matches!(refused, Err(SnapshotError::Bad(_))), "{refused:?}");
 }
 
+/// The agent reads no page above 48 MiB, and leaves such a file to etcdutl.
+#[tokio::test]
+async fn a_database_with_a_huge_value_is_salvaged() {
+    let mut cluster = Cluster::start(1, &["--max-request-bytes=67108864"]);
+    let client = etcd_client::Client::connect([&cluster.members[0].client], None).await;
+    let written = client.expect("a client").put("huge", vec![b'v'; 49 << 20], None).await;
+    let revision = written.expect("it is written").header().expect("a header").revision();
+    cluster.kill_all();
+    let tools = Etcdutl::new(etcd_dir(), &cluster.members[0].dir);
+    let file = tools.scratch().join("salvaged.db");
+    tools.salvage(&file).await.expect("salvaged");
+    let inspected = tools.inspect_salvaged(&file).await.expect("a good snapshot");
+    assert_eq!((inspected.revision, inspected.trailer_matches), (revision.cast_unsigned(), true));
+}
+
 /// `inspect_salvaged` relies on etcd for this check.
 #[tokio::test]
 async fn a_database_whose_pages_form_no_tree_is_not_salvaged() {

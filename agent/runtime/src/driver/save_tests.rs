@@ -15,7 +15,7 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     wire::{Keys, encode_manifest},
 };
-use std::sync::Arc;
+use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll};
 
 pub(super) const UID: &str = "u";
 
@@ -62,6 +62,43 @@ async fn a_failed_upload_does_not_change_the_chain() {
     let second = saved(&snapshots, &chained()).await;
     assert_eq!(second.needs, [base.data.clone(), first.data.clone()]);
     assert_eq!(fetched(&fakes, &second).await, fakes.file());
+}
+
+/// The agent cancels a regular save for a salvage, by dropping it wherever it waits.
+#[tokio::test]
+async fn a_chain_is_extended_after_a_cancelled_save() {
+    for export in [false, true] {
+        let fakes = FakePorts::new(40);
+        let (snapshots, request) = (fakes.snapshots(), SaveRequest { export, ..chained() });
+        let base = saved(&snapshots, &request).await;
+        let mut waits = 0;
+        loop {
+            fakes.write(3);
+            if cancelled_after(waits, save(&snapshots, &request)).await.is_some() {
+                break;
+            }
+            fakes.write(5);
+            let next = saved(&snapshots, &request).await;
+            assert_eq!(next.needs.first(), Some(&base.data), "after {waits} waits");
+            assert_eq!(fetched(&fakes, &next).await, fakes.file(), "after {waits} waits");
+            waits += 1;
+        }
+        assert!(waits > 1, "no save was cancelled halfway");
+    }
+}
+
+/// The result of `work`, unless it has to wait more than `waits` times.
+async fn cancelled_after<T>(mut waits: usize, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    poll_fn(|context| match work.as_mut().poll(context) {
+        Poll::Pending if waits > 0 => {
+            waits -= 1;
+            Poll::Pending
+        }
+        Poll::Pending => Poll::Ready(None),
+        Poll::Ready(result) => Poll::Ready(Some(result)),
+    })
+    .await
 }
 
 #[tokio::test]

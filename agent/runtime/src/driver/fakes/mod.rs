@@ -148,6 +148,7 @@ impl FakePorts {
 struct Stream {
     bytes: Vec<u8>,
     taken: usize,
+    is_from_etcd: bool,
     keys: Option<KeyCounts>,
     revision: u64,
     database: u64,
@@ -156,6 +157,9 @@ struct Stream {
 #[async_trait]
 impl ChunkSource for Stream {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
+        if self.is_from_etcd {
+            tokio::task::yield_now().await; // so that a save can be cancelled between any two chunks
+        }
         let rest = &self.bytes[self.taken..];
         let chunk = &rest[..rest.len().min(3 * BLOCK / 2)];
         into.extend_from_slice(chunk);
@@ -209,6 +213,7 @@ impl Etcd for FakePorts {
         Ok(Box::new(Stream {
             bytes: state.pages.clone(),
             taken: 0,
+            is_from_etcd: true,
             keys: state.leased_keys.map(|leased| KeyCounts { live: state.live_keys, leased }),
             revision: state.revision,
             database,
