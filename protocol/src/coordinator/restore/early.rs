@@ -4,7 +4,7 @@
 //! word of all voters. That only decides when an attempt begins: its fences and its commit are those of any other.
 
 use crate::{
-    cluster::{SeatId, blocking},
+    cluster::SeatId,
     coordinator::{cluster_view::ClusterView, policy::Mode},
     mutant::{self, Mutant},
     time::{Moment, Span},
@@ -58,11 +58,8 @@ impl<'a> ClusterView<'a> {
         }
         let lost =
             votes.iter().filter(|vote| is_lost(vote) || mutant::is(Mutant::EarlyWithoutLoss));
-        let mut since: Vec<Moment> =
-            lost.filter_map(|vote| self.failing_since(vote.seat_id)).collect();
-        since.sort_unstable();
-        let since = since.get(blocking(self.ctrl.members.len()).checked_sub(1)?)?;
-        Some(self.left_of(self.timers().confirm_early(), *since))
+        let since = self.blocked_since(lost.filter_map(|vote| self.failing_since(vote.seat_id)))?;
+        Some(self.left_of(self.timers().confirm_early(), since))
     }
 
     /// A seat's vote, if it allows an early attempt. An agent that died stays fresh for longer than that takes, so

@@ -40,7 +40,12 @@ impl<'a> ClusterView<'a> {
             let is_gone = self.records.is_attested(member.seat_id, self.ctrl.inc);
             self.failing_since(member.seat_id).or_else(|| is_gone.then(Moment::default))
         });
-        let mut since: Vec<Moment> = failing.collect();
+        self.blocked_since(failing)
+    }
+
+    /// Since when the voters that have failed since these moments are enough to block a quorum.
+    pub(crate) fn blocked_since(&self, failed: impl Iterator<Item = Moment>) -> Option<Moment> {
+        let mut since: Vec<Moment> = failed.collect();
         since.sort_unstable();
         since.get(blocking(self.ctrl.members.len()).checked_sub(1)?).copied()
     }
