@@ -12,7 +12,7 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          Two of three members lose their data while clients write about 200 keys a second. One of them is etcd's leader. \
          The agents have the default settings. Seconds count from the failure to the first acknowledged write. Each figure \
          is the median of the rounds, with the least and the most. All members and the S3 server share the cores and the \
-         disk. Values have 1 kB and do not compress.\n\n\
+         disk. Values have 1 kB and do not compress, and `ETCD_SNAPSHOT_COUNT=1000` keeps etcd's log short.\n\n\
          - **During a save:** the survivor has just begun a regular save.\n\
          - **Long log, no page cache:** values have 20 kB, etcd's log still holds all of them, and all files are evicted \
          from the page cache every second, for the script too.\n\
