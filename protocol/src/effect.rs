@@ -199,6 +199,8 @@ pub enum EtcdEffect {
     },
     /// Promote a learner. The cluster record must name the intended voters before.
     Promote(MemberId),
+    /// Commit a raft entry that changes nothing, to see which members receive it.
+    CommitEmptyEntry,
     /// Disarm these alarms if all members at these client URLs hold the same data as this one. If no URL is
     /// given, disarm them without a comparison.
     Disarm {
@@ -464,6 +466,7 @@ impl EtcdEffect {
             Self::RemoveMember(_) => "remove member",
             Self::AddLearner { .. } => "add learner",
             Self::Promote(_) => "promote",
+            Self::CommitEmptyEntry => "commit empty entry",
             Self::Disarm { .. } => "disarm alarms",
         }
     }

@@ -110,6 +110,10 @@ pub trait Etcd: Send + Sync {
     ) -> Result<MemberId, EtcdError>;
     /// Promotes a learner to a voter.
     async fn promote(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
+    /// Commits a raft entry that changes nothing.
+    async fn commit_empty_entry(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(EtcdError("this client does not commit entries".into()))
+    }
     /// Removes a member. Succeeds if there is no such member.
     async fn remove(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
     /// Disarms this alarm and no other. Succeeds if it is not raised.

@@ -221,6 +221,19 @@ async fn a_member_is_replaced_and_each_step_may_be_repeated() {
     assert!(listed.iter().filter(|member| member.id != id).all(|member| member.started));
 
     cluster.rejoin(2);
+    let learner = cluster.members[2].endpoint();
+    let before = wait_until("the learner has all entries", async || {
+        let ProbeResult::Status(its) = adapter().probe(&learner).await else { return None };
+        let has_started = adapter().members(&endpoint).await.ok()?.iter().all(|it| it.started);
+        (has_started && its.applied == status(&endpoint).await.applied).then_some(its)
+    })
+    .await;
+    adapter().commit_empty_entry(&endpoint).await.expect("etcd has a quorum");
+    let after = wait_until("the learner applies the empty entry", async || {
+        Some(status(&learner).await).filter(|its| its.applied > before.applied)
+    })
+    .await;
+    assert_eq!(after.revision, before.revision);
     for _ in 0..2 {
         wait_until("the learner is promoted", async || adapter().promote(&endpoint, id).await.ok())
             .await;

@@ -169,6 +169,9 @@ impl Executor {
             EtcdEffect::Promote(id) => {
                 etcd.promote(&endpoint, *id).await.map(|()| Outcome::Ok).map_err(unavailable)
             }
+            EtcdEffect::CommitEmptyEntry => {
+                etcd.commit_empty_entry(&endpoint).await.map(|()| Outcome::Ok).map_err(unavailable)
+            }
             EtcdEffect::Disarm { alarms, same_as } => {
                 disarm(&**etcd, &endpoint, alarms, same_as).await.map(|()| Outcome::Ok)
             }

@@ -128,7 +128,9 @@ impl VolatileState {
             | Effect::ReadInstanceStates(_) => {}
             Effect::Machine(effect) => self.machine_failed(now, effect, failure.kind),
             Effect::Data(effect) => self.data_failed(effect, failure.kind),
-            Effect::Etcd(EtcdEffect::ListMembers | EtcdEffect::Ping(_)) => {}
+            Effect::Etcd(
+                EtcdEffect::ListMembers | EtcdEffect::Ping(_) | EtcdEffect::CommitEmptyEntry,
+            ) => {}
             Effect::Etcd(EtcdEffect::Disarm { .. }) => self.etcd.disarmed = Some(now),
             // etcd may have changed its members, and only the answer was lost.
             Effect::Etcd(

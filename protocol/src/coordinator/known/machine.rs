@@ -66,6 +66,8 @@ pub(crate) struct EtcdHistory {
     pub(crate) listed: Option<(Moment, Vec<ListedMember>)>,
     /// When this agent last disarmed alarms, or tried to.
     pub(crate) disarmed: Option<Moment>,
+    /// When this agent last committed an empty entry.
+    pub(crate) empty_entry: Option<Moment>,
 }
 
 impl EtcdHistory {

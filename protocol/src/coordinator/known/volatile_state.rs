@@ -12,7 +12,9 @@ use crate::{
         snapshots::{Catalogue, KnownPlans, KnownSnapshots, SaveHistory},
         stores::{Discovery, LastAsked, LastRead, RecordAges, VoteExchange},
     },
-    effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, SaveRequest, TableEffect},
+    effect::{
+        DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, SaveRequest, TableEffect,
+    },
     event::{Failure, Outcome},
     lease::LeaseWatch,
     limits::Timers,
@@ -144,6 +146,9 @@ impl VolatileState {
             (Effect::Machine(effect), Outcome::Ok) => self.machine_changed(now, &effect),
             (Effect::Data(DataEffect::Restore(_, plan)), done) => {
                 self.has_restored(now, plan, &done)
+            }
+            (Effect::Etcd(EtcdEffect::CommitEmptyEntry), Outcome::Ok) => {
+                self.etcd.empty_entry = Some(now);
             }
             (Effect::Etcd(effect), Outcome::Ok | Outcome::LearnerAdded(_)) => {
                 self.etcd_changed(now);

@@ -179,9 +179,9 @@ impl ClusterView<'_> {
     pub(crate) fn would_be_missed(&self, seat_id: SeatId) -> bool {
         let voters = &self.ctrl.members;
         let healthy = voters.iter().filter(|voter| self.is_healthy(voter.seat_id)).count();
-        let applied = self.answer().map_or(0, |status| status.applied);
+        // No index is enough: while nothing is written, a learner that is cut off has all entries.
         healthy < quorum(voters.len() + 1)
-            && self.core.known.votes.learner_stalls(seat_id, applied, self.now, self.timers())
+            && self.core.known.votes.learner_stalls(seat_id, u64::MAX, self.now, self.timers())
     }
 
     fn serves(&self, id: MemberId) -> bool {

@@ -165,6 +165,14 @@ impl Etcd for Host {
         .await
     }
 
+    async fn commit_empty_entry(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
+        pause(30).await;
+        let mut world = self.shared.lock();
+        let (cluster, peers) = world.followed_cluster(self.at).ok_or_else(no_answer)?;
+        world.change_members(cluster, peers);
+        Ok(())
+    }
+
     async fn remove(&self, _: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError> {
         self.change_peers(|peers, _| peers.retain(|peer| peer.id != id)).await
     }

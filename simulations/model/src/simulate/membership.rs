@@ -68,20 +68,11 @@ impl Sim {
             (all.iter().filter(|id| self.reaches(leader, **id)).count(), quorum(all.len()))
         };
         let ((were, needed), (are, need)) = (live(before), live(after));
-        if were >= needed && are < need && !self.promotes_in_silence(leader, before, after) {
+        if were >= needed && are < need {
             self.fail(format!(
                 "S18: {were} voters ran of {needed} needed, {are} of {need} do after the change"
             ));
         }
-    }
-
-    /// Whether a learner is promoted that runs and knows all that is committed. While nothing is written, nobody can tell
-    /// that it is cut off (docs/protocol.md#replacing-one-member).
-    fn promotes_in_silence(&self, leader: usize, before: &[Peer], after: &[Peer]) -> bool {
-        let Some((_, leading)) = self.machines[leader].running() else { return false };
-        let is_promoted = |id| voters(after).contains(&id) && !voters(before).contains(&id);
-        let mut running = self.machines.iter().filter_map(|machine| machine.running());
-        running.any(|(_, state)| is_promoted(state.id) && state.commit >= leading.commit)
     }
 
     /// S16: the data of a voter of the present incarnation is neither moved aside nor swapped out. It may be

@@ -5,7 +5,7 @@ use crate::{
     simulate::late_answers::Deferred,
     world::{
         bad,
-        etcd::{self, MemberState, Peer},
+        etcd::{self, Entry, MemberState, Peer},
         machine::{EtcdProcess, Role},
         unavailable,
     },
@@ -244,6 +244,10 @@ impl Sim {
             EtcdEffect::ListMembers => {
                 let listed = peers.iter().map(|peer| self.listed(peer)).collect();
                 return Deferred::Ready(Outcome::Members(listed));
+            }
+            EtcdEffect::CommitEmptyEntry => {
+                let index = self.propose(leader, Entry::Blank);
+                return Deferred::Proposed { cluster, index, term, then: Outcome::Ok };
             }
             EtcdEffect::Disarm { .. } => {
                 return Deferred::Ready(self.disarm(machine, effect));

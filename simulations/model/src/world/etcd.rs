@@ -328,7 +328,10 @@ pub fn change_peers(
         EtcdEffect::Promote(id) => {
             peers.iter_mut().filter(|peer| peer.id == *id).for_each(|peer| peer.learner = false);
         }
-        EtcdEffect::ListMembers | EtcdEffect::Ping(_) | EtcdEffect::Disarm { .. } => {
+        EtcdEffect::ListMembers
+        | EtcdEffect::Ping(_)
+        | EtcdEffect::CommitEmptyEntry
+        | EtcdEffect::Disarm { .. } => {
             return ControlFlow::Break(Outcome::Ok);
         }
     }

@@ -12,7 +12,7 @@ use std::{
 /// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// The empty entry of a new leader.
+    /// The empty entry of a new leader, or of an agent.
     Blank,
     /// A client's write, by its number.
     Put(u64),

@@ -16,7 +16,7 @@ use protocol::{
 };
 use simulations::world::{
     bad,
-    etcd::{self, MemberState, Peer},
+    etcd::{self, Entry, MemberState, Peer},
     instant_raft,
     stores::{self, Content},
     unavailable,
@@ -346,6 +346,11 @@ impl World {
         let (cluster, mut peers) = (state.cluster, state.peers().to_vec());
         if *effect == EtcdEffect::ListMembers {
             return Outcome::Members(peers.iter().map(|peer| self.raft.listed(peer)).collect());
+        }
+        if *effect == EtcdEffect::CommitEmptyEntry {
+            let mut machines: Vec<_> = self.machines.iter_mut().collect();
+            instant_raft::InstantRaft::propose(cluster, &Entry::Blank, &mut machines);
+            return Outcome::Ok;
         }
         match etcd::change_peers(&mut peers, effect, self.now, |id| self.follows(id)) {
             ControlFlow::Break(outcome) => outcome,

@@ -261,6 +261,13 @@ impl Etcd for EtcdClient {
         in_time(&receiver, "member promote", self.call, client.member_promote(id.0)).await.map(drop)
     }
 
+    /// etcd lists its alarms through raft, also while one is raised ([SRC] v3_server.go Alarm).
+    async fn commit_empty_entry(&self, address: &MemberEndpoint) -> Result<(), EtcdError> {
+        let mut client = self.open(address).await?;
+        let listing = client.alarm(AlarmAction::Get, AlarmType::None, None);
+        in_time(address, "alarm list", self.call, listing).await.map(drop)
+    }
+
     async fn remove(&self, address: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError> {
         let mut client = self.open(address).await?;
         let listed = self.list(address, &mut client).await?;
