@@ -68,22 +68,20 @@ async fn a_failed_upload_does_not_change_the_chain() {
 #[tokio::test]
 async fn a_chain_is_extended_after_a_cancelled_save() {
     for export in [false, true] {
-        let fakes = FakePorts::new(40);
-        let (snapshots, request) = (fakes.snapshots(), SaveRequest { export, ..chained() });
-        let base = saved(&snapshots, &request).await;
-        let mut waits = 0;
-        loop {
+        for waits in 0.. {
+            let fakes = FakePorts::new(40);
+            let (snapshots, request) = (fakes.snapshots(), SaveRequest { export, ..chained() });
+            let base = saved(&snapshots, &request).await;
             fakes.write(3);
             if cancelled_after(waits, save(&snapshots, &request)).await.is_some() {
+                assert!(waits > 1, "no save was cancelled halfway");
                 break;
             }
             fakes.write(5);
             let next = saved(&snapshots, &request).await;
             assert_eq!(next.needs.first(), Some(&base.data), "after {waits} waits");
             assert_eq!(fetched(&fakes, &next).await, fakes.file(), "after {waits} waits");
-            waits += 1;
         }
-        assert!(waits > 1, "no save was cancelled halfway");
     }
 }
 
