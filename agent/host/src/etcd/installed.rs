@@ -13,9 +13,10 @@ use protocol::version::{EtcdVersion, InstalledVersions};
 use std::{
     collections::BTreeMap,
     fs,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
-    time::{Duration, SystemTime},
+    time::Duration,
 };
 use tokio::{process::Command, time::timeout};
 
@@ -27,16 +28,31 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct InstalledEtcd {
     program: PathBuf,
     last: Mutex<Option<Answer>>,
-    /// The version of each program, with the time at which its file was changed.
-    versions: Mutex<BTreeMap<PathBuf, (SystemTime, Option<EtcdVersion>)>>,
+    /// The version of each program, with the file that reported it.
+    versions: Mutex<BTreeMap<PathBuf, (FileStamp, Option<EtcdVersion>)>>,
 }
 
 /// What etcd said about these flags. It counts until the file or the flags change.
 #[derive(Clone, Debug)]
 struct Answer {
     arguments: Vec<String>,
-    changed: SystemTime,
+    stamp: FileStamp,
     conflict: Option<String>,
+}
+
+/// Differs once a file was replaced or written to. The modification time would not do: archives and packages set it,
+/// and reproducible builds of two versions have the same.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FileStamp {
+    inode: u64,
+    changed: (i64, i64),
+}
+
+impl FileStamp {
+    fn of(file: &Path) -> Option<Self> {
+        let found = fs::metadata(file).ok()?;
+        Some(Self { inode: found.ino(), changed: (found.ctime(), found.ctime_nsec()) })
+    }
 }
 
 impl InstalledEtcd {
@@ -55,8 +71,8 @@ impl InstalledEtcd {
 
     async fn version(&self, program: &Path, argument: &str) -> Option<EtcdVersion> {
         let known = || self.versions.lock().unwrap_or_else(PoisonError::into_inner);
-        let changed = fs::metadata(program).and_then(|found| found.modified()).ok()?;
-        if let Some((_, version)) = known().get(program).filter(|(then, _)| *then == changed) {
+        let stamp = FileStamp::of(program)?;
+        if let Some((_, version)) = known().get(program).filter(|(then, _)| *then == stamp) {
             return *version;
         }
         // A program that hangs is not asked again, because each observation would wait for it.
@@ -65,7 +81,7 @@ impl InstalledEtcd {
             Ok(printed) => EtcdVersion::parse(&printed.ok()?),
             Err(_) => None,
         };
-        known().insert(program.to_owned(), (changed, version));
+        known().insert(program.to_owned(), (stamp, version));
         version
     }
 
@@ -79,15 +95,14 @@ impl InstalledEtcd {
     /// Why no restored member can start with these flags; `None` also if etcd does not answer. `place`: what sets
     /// them.
     pub(crate) async fn conflict(&self, arguments: &[String], place: &str) -> Option<String> {
-        let changed = fs::metadata(&self.program).and_then(|found| found.modified()).ok()?;
+        let stamp = FileStamp::of(&self.program)?;
         let known = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let is_current = |known: &Answer| known.changed == changed && known.arguments == arguments;
+        let is_current = |known: &Answer| known.stamp == stamp && known.arguments == arguments;
         if let Some(known) = known.filter(is_current) {
             return known.conflict;
         }
         let conflict = self.ask(arguments, place).await?;
-        let answer =
-            Answer { arguments: arguments.to_owned(), changed, conflict: conflict.clone() };
+        let answer = Answer { arguments: arguments.to_owned(), stamp, conflict: conflict.clone() };
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(answer);
         conflict
     }
@@ -122,7 +137,7 @@ impl InstalledEtcd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::os::unix::fs::PermissionsExt as _;
+    use std::{os::unix::fs::PermissionsExt as _, time::UNIX_EPOCH};
 
     /// An etcd that reads flags as etcd does. The real ones are tested in tests/service.rs.
     fn install(dir: &Path, version: &str) {
@@ -133,6 +148,9 @@ mod tests {
         let file = dir.join("new");
         fs::write(&file, text).expect("written");
         fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).expect("executable");
+        // as in a reproducible build
+        let dated = fs::File::open(&file).and_then(|it| it.set_modified(UNIX_EPOCH));
+        dated.expect("its time is set");
         fs::rename(&file, dir.join("etcd")).expect("installed");
     }
 
