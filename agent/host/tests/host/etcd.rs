@@ -259,6 +259,10 @@ async fn only_the_given_alarm_is_disarmed() {
     }
     let full = |id| Alarm { kind: AlarmKind::NoSpace, member: Some(id) };
     let corrupt = Alarm { kind: AlarmKind::Corrupt, member: None };
+    let before = status(&endpoint).await.applied;
+    adapter().commit_empty_entry(&endpoint).await.expect("alarms do not prevent it");
+    let applies = async || (status(&endpoint).await.applied > before).then_some(());
+    wait_until("the empty entry is applied", applies).await;
     assert_eq!(status(&endpoint).await.alarms, [full(MemberId(7)), full(own), corrupt]);
     for _ in 0..2 {
         adapter().disarm(&endpoint, &full(own)).await.expect("disarmed");
