@@ -179,7 +179,7 @@ impl ClusterView<'_> {
     pub(crate) fn would_be_missed(&self, seat_id: SeatId) -> bool {
         let voters = &self.ctrl.members;
         let healthy = voters.iter().filter(|voter| self.is_healthy(voter.seat_id)).count();
-        // No index is enough: while nothing is written, a learner that is cut off has all entries.
+        // Only progress counts, not its index: while nothing is written, a learner that is cut off has all entries.
         healthy < quorum(voters.len() + 1)
             && self.core.known.votes.learner_stalls(seat_id, u64::MAX, self.now, self.timers())
     }

@@ -344,7 +344,7 @@ impl ClusterView<'_> {
                  depend on it: check that the other members reach its peer URL",
                 self.name(op.seat_id)
             );
-            // Clients may write nothing for it to receive.
+            // If clients write nothing, the learner needs another entry to show that it receives them.
             let last = self.core.known.etcd.empty_entry;
             if last.is_none_or(|at| self.now.since(at) >= self.timers().vote) {
                 return Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::ReplaceWaits, text);

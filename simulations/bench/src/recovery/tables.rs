@@ -9,7 +9,8 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          ![Seconds from the failure to the first write, for the agents and for a script]({})\n\n\
-         Two of three members lose their data while clients write about 200 keys a second. One of them is etcd's leader. \
+         Two of three members lose their data while clients write about 200 keys a second. One of them is etcd's leader, \
+         unless it is the survivor that saves. \
          The agents have the default settings. Seconds count from the failure to the first acknowledged write. Each figure \
          is the median of the rounds, with the least and the most. All members and the S3 server share the cores and the \
          disk. Values have 1 kB and do not compress, and `ETCD_SNAPSHOT_COUNT=1000` keeps etcd's log short.\n\n\
@@ -19,8 +20,8 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          - **3 of 3 lost:** without a survivor there is no [early attempt](../protocol.md#early-attempts).\n\n\
          The script begins at the moment of the failure. It downloads a snapshot on each machine, runs `etcdutl snapshot \
          restore` and starts etcd. It fences and compares nothing, and gives up a survivor's later writes. To keep most of \
-         them, it must first run `etcdctl snapshot save` there and upload the file. The ratio is that of the agents' time \
-         to that script's plus {} s. An agent's memory is without the tools that it runs.\n\n\
+         them, it must first run `etcdctl snapshot save` there and upload the file. The ratio is the agents' time \
+         divided by ({} s + the script that saves first). An agent's memory is without the tools that it runs.\n\n\
          | database | rounds (at the slow pace) | failure to first write | loss confirmed after | script | script that saves first | ratio | peak MB of an agent |\n\
          |---|--:|--:|--:|--:|--:|--:|--:|\n{rows}",
         page::RECOVERY,
