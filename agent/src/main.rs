@@ -17,10 +17,10 @@ use agent::{
         webhook::HttpWebhook,
     },
     cli::{
-        self, Cli, Context, LogFormat, PortFactory, Verb,
+        self, AddedFlags, Cli, Context, LogFormat, PortFactory, Verb,
         etcdadm::{self, ParsedCommandLine},
     },
-    config::{self, EtcdOwner, Settings, SourcedValue, SourcedValues, flags::Flags},
+    config::{self, EtcdOwner, Settings, SourcedValue, flags::Flags},
     driver::{
         Ports,
         background::{BackgroundSettings, WebhookTarget},
@@ -76,7 +76,8 @@ fn main() -> ExitCode {
 }
 
 async fn start() -> ExitCode {
-    let ParsedCommandLine { cli, new_name } = match etcdadm::parse(std::env::args_os()) {
+    let (ParsedCommandLine { cli, new_name }, added) = match etcdadm::parse_all(std::env::args_os())
+    {
         Ok(parsed) => parsed,
         Err(error) => {
             // --help and --version end with 0, a wrong command line with 2
@@ -101,7 +102,7 @@ async fn start() -> ExitCode {
         render::notice(&format!("this verb is now called `{name}`"), cli.output);
     }
     let (output, gate) = (cli.output, matches!(cli.verb, Verb::Reconfigure { gate: true, .. }));
-    match run(cli).await {
+    match run(cli, &added).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             let problem = if gate { cli::as_gate_problem(problem) } else { problem };
@@ -122,7 +123,7 @@ fn restart_with(more: &config::Environment) -> std::io::Error {
     }
 }
 
-async fn run(cli: Cli) -> Result<(), Problem> {
+async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
     let gate = matches!(cli.verb, Verb::Reconfigure { .. });
     // the SDK's warnings contain whole responses; the agent logs the same failures in one sentence
     let level = if matches!(cli.verb, Verb::Agent { .. }) {
@@ -180,7 +181,16 @@ async fn run(cli: Cli) -> Result<(), Problem> {
         }
     }
     let state_dir = dir.as_ref().map_or_else(|| config::state_dir(&env), |dir| dir.path().into());
-    let done = act(cli, values, state_dir, settings, &factory).await;
+    let context = Context {
+        settings,
+        values,
+        state_dir,
+        output: cli.output,
+        etcd: factory.etcd.clone(),
+        factory: &factory,
+        progress: ProgressMeter::default(),
+    };
+    let done = act(cli, added, &context, &factory).await;
     factory.unfinished.wait_until_done().await;
     done
 }
@@ -212,16 +222,12 @@ fn workstation_dir() -> Result<TempDir, Problem> {
 
 async fn act(
     cli: Cli,
-    values: SourcedValues,
-    state_dir: PathBuf,
-    settings: Result<Settings, Problem>,
+    added: &AddedFlags,
+    context: &Context<'_>,
     factory: &RealPortFactory,
 ) -> Result<(), Problem> {
-    let etcd = factory.etcd.clone();
-    let (output, progress) = (cli.output, ProgressMeter::default());
-    let context = Context { settings, values, state_dir, output, etcd, factory, progress };
     let Verb::Agent { bootstrap, create_table, .. } = cli.verb else {
-        return cli::run(cli.verb, &context).await;
+        return cli::run_with(cli.verb, added, context).await;
     };
     let settings = &context.settings.clone()?;
     let agent = async {
@@ -234,7 +240,7 @@ async fn act(
     let EtcdOwner::StaticPod(pod) = &settings.owner else { return agent.await };
     tokio::select! {
         done = agent => done,
-        never = serve_gate(&context, settings, pod.files(&settings.state_dir)) => match never {},
+        never = serve_gate(context, settings, pod.files(&settings.state_dir)) => match never {},
     }
 }
 

@@ -3,9 +3,9 @@
 //! The old verbs are aliases of the new ones. The program prints the new name of the verb on stderr, so that
 //! scripts can be changed.
 
-use super::Cli;
+use super::{Cli, added_flags::AddedFlags};
 use crate::exit::{Code, Problem};
-use clap::{CommandFactory, Parser};
+use clap::{Command, CommandFactory as _, FromArgMatches as _};
 use std::{ffi::OsString, path::Path};
 
 /// A command line that was parsed.
@@ -17,11 +17,29 @@ pub struct ParsedCommandLine {
     pub new_name: Option<String>,
 }
 
-/// Parses a command line that begins with the program's name.
+/// Parses a command line that begins with the program's name. Added flags are refused, because the result has no
+/// place for them.
 ///
 /// # Errors
 /// The message of clap. `--help` and `--version` are returned as errors too.
 pub fn parse(arguments: impl Iterator<Item = OsString>) -> Result<ParsedCommandLine, clap::Error> {
+    parse_as(Cli::command(), arguments).map(|(parsed, _)| parsed)
+}
+
+/// Like [`parse`], and accepts the added flags too.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_all(
+    arguments: impl Iterator<Item = OsString>,
+) -> Result<(ParsedCommandLine, AddedFlags), clap::Error> {
+    parse_as(super::command(), arguments)
+}
+
+fn parse_as(
+    command: Command,
+    arguments: impl Iterator<Item = OsString>,
+) -> Result<(ParsedCommandLine, AddedFlags), clap::Error> {
     let mut arguments: Vec<OsString> = arguments.collect();
     let program = arguments.first().and_then(|argument| Path::new(argument).file_name());
     let old = program.is_some_and(|name| name == "etcdadm");
@@ -29,9 +47,10 @@ pub fn parse(arguments: impl Iterator<Item = OsString>) -> Result<ParsedCommandL
     if old && needs_reason(verb.as_deref(), &arguments) {
         arguments.extend(["--because".into(), "asked for as etcdadm".into()]);
     }
-    let cli = Cli::try_parse_from(arguments)?;
+    let matches = command.try_get_matches_from(arguments)?;
+    let cli = Cli::from_arg_matches(&matches)?;
     let new_name = verb.filter(|_| old).map(|verb| format!("requorum {verb}"));
-    Ok(ParsedCommandLine { cli, new_name })
+    Ok((ParsedCommandLine { cli, new_name }, AddedFlags::of(&matches)))
 }
 
 /// A wrong command line as a failure for `-o json`; `None` if it does not ask for JSON, or asks for help.

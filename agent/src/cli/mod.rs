@@ -6,6 +6,7 @@
 //! may start. [`etcdadm`] accepts the verbs by their old names.
 
 pub mod etcdadm;
+mod added_flags;
 mod confirm;
 mod cost;
 mod direct;
@@ -45,9 +46,10 @@ use crate::{
     render::{self, OutputFormat},
     report::progress::ProgressMeter,
 };
+pub use added_flags::AddedFlags;
 use async_trait::async_trait;
 use clap::{
-    Parser, Subcommand,
+    CommandFactory as _, Parser, Subcommand,
     builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser},
 };
 pub use gate::decide_for_pod;
@@ -74,6 +76,14 @@ pub struct Cli {
     /// Settings that are given as flags.
     #[command(flatten)]
     pub flags: Flags,
+}
+
+/// The flags that [`Verb`] has no fields for. [`run_with`] passes them to their verbs.
+const ADDED_FLAGS: &[added_flags::Addition] = &[];
+
+/// The definition of the whole command line: [`Cli`] and the added flags.
+pub fn command() -> clap::Command {
+    added_flags::add(Cli::command(), ADDED_FLAGS)
 }
 
 /// How log lines are written.
@@ -376,6 +386,18 @@ impl Context<'_> {
 /// # Errors
 /// Why the verb failed, with its exit code.
 pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
+    run_with(verb, &AddedFlags::default(), context).await
+}
+
+/// Like [`run`], with the verb's added flags.
+///
+/// # Errors
+/// Why the verb failed, with its exit code.
+pub async fn run_with(
+    verb: Verb,
+    _added: &AddedFlags,
+    context: &Context<'_>,
+) -> Result<(), Problem> {
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
         Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),

@@ -3,6 +3,7 @@
 
 pub mod check;
 pub mod documents;
+pub mod extended;
 pub mod doctor;
 pub mod keys;
 pub mod setup;

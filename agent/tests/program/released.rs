@@ -4,8 +4,8 @@
 //! When a version is released, `RECORD_RELEASED=VERSION` writes the first list from the current build, and
 //! the second is copied from `config/table.rs`. No line is ever removed from them.
 
-use agent::{cli::Cli, exit::Code};
-use clap::{Arg, Command, CommandFactory as _};
+use agent::{cli, exit::Code};
+use clap::{Arg, Command};
 use std::{
     collections::BTreeSet,
     fs,
@@ -16,7 +16,7 @@ use std::{
 /// All verbs, flags and exit codes of this build, such as `snapshot ls --all`, `status --output=json` and
 /// `exit 12 Refused`.
 fn command_line() -> BTreeSet<String> {
-    let mut command = Cli::command();
+    let mut command = cli::command();
     command.build();
     let mut lines = BTreeSet::new();
     for verb in command.get_subcommands() {

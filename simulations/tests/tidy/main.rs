@@ -302,7 +302,7 @@ fn unknown(command: &str, targets: &[String]) -> Option<String> {
         return None;
     }
     let arguments = words.iter().map(|word| OsString::from(word.trim_matches(['[', ']'])));
-    let error = etcdadm::parse(arguments).err()?;
+    let error = etcdadm::parse_all(arguments).err()?;
     let by_name = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
     by_name.then(|| format!("{program}: {}", error.to_string().lines().next().unwrap_or_default()))
 }

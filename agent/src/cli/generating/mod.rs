@@ -6,12 +6,12 @@
 pub mod iam;
 mod units;
 
-use super::{Cli, Context};
+use super::{Context, command};
 use crate::{
     exit::{Code, Problem},
     render,
 };
-use clap::{CommandFactory as _, Subcommand};
+use clap::Subcommand;
 use clap_complete::Shell;
 use std::path::PathBuf;
 
@@ -67,10 +67,10 @@ pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem>
     let shell = match what {
         Generate::Man { into: Some(dir) } => {
             std::fs::create_dir_all(dir).map_err(failed)?;
-            return clap_mangen::generate_to(Cli::command(), dir).map_err(failed);
+            return clap_mangen::generate_to(command(), dir).map_err(failed);
         }
         Generate::Man { into: None } => {
-            clap_mangen::Man::new(Cli::command()).render(&mut text).map_err(failed)?;
+            clap_mangen::Man::new(command()).render(&mut text).map_err(failed)?;
             None
         }
         Generate::Bash => Some(Shell::Bash),
@@ -95,7 +95,7 @@ pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem>
         }
     };
     if let Some(shell) = shell {
-        clap_complete::generate(shell, &mut Cli::command(), "requorum", &mut text);
+        clap_complete::generate(shell, &mut command(), "requorum", &mut text);
     }
     render::raw(&String::from_utf8_lossy(&text));
     Ok(())

@@ -1,0 +1,70 @@
+//! Flags of verbs whose released types can't gain a field.
+//!
+//! Such flags are a `clap::Args` struct of their own. They are parsed together with the verb's other flags, so
+//! `requires` and `conflicts_with` may name those.
+
+use crate::exit::{Code, Problem};
+use clap::{ArgMatches, Command, FromArgMatches};
+
+/// The name of a verb, and `augment_args` of the flags that it gains.
+pub(super) type Addition = (&'static str, fn(Command) -> Command);
+
+/// Adds flags to the verbs of `command`.
+pub(super) fn add(command: Command, additions: &[Addition]) -> Command {
+    command.mut_subcommands(|mut verb| {
+        for (name, augment) in additions {
+            if verb.get_name() == *name {
+                // clap would describe the verb with the doc comment of the struct
+                let about = verb.get_about().cloned().unwrap_or_default();
+                verb = augment(verb).about(about).long_about(None);
+            }
+        }
+        verb
+    })
+}
+
+/// The added flags on a command line. The default has none.
+#[derive(Clone, Debug, Default)]
+pub struct AddedFlags(Option<ArgMatches>);
+
+impl AddedFlags {
+    pub(super) fn of(command_line: &ArgMatches) -> Self {
+        Self(command_line.subcommand().map(|(_, verb)| verb.clone()))
+    }
+
+    /// The flags `F`, which must have been added to this verb.
+    ///
+    /// # Errors
+    /// [`Code::Usage`]: a required value is missing.
+    pub fn get<F: FromArgMatches + Default>(&self) -> Result<F, Problem> {
+        let Some(verb) = &self.0 else { return Ok(F::default()) };
+        F::from_arg_matches(verb).map_err(|error| Problem::new(Code::Usage, error.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Args, error::ErrorKind};
+
+    /// Not a description of the verb.
+    #[derive(Default, Args)]
+    struct Example {
+        #[arg(long, conflicts_with = "undo")]
+        example: Option<u64>,
+    }
+
+    #[test]
+    fn an_added_flag_is_parsed_and_shown_with_the_released_ones() {
+        let command = add(crate::cli::command(), &[("restore", Example::augment_args)]);
+        let parse = |line: &str| command.clone().try_get_matches_from(line.split(' '));
+        let given = parse("requorum restore --dry-run --example 7").expect("valid");
+        assert_eq!(AddedFlags::of(&given).get::<Example>().expect("valid").example, Some(7));
+        let error = |line| parse(line).expect_err(line);
+        assert_eq!(error("requorum abort --example 7").kind(), ErrorKind::UnknownArgument);
+        let both = error("requorum restore --dry-run --undo --example 7");
+        assert_eq!(both.kind(), ErrorKind::ArgumentConflict);
+        let help = error("requorum restore --help").to_string();
+        assert!(help.starts_with("Restore the cluster") && help.contains("--example"), "{help}");
+    }
+}
