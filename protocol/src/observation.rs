@@ -4,6 +4,8 @@
 //! The coordinator gets it, and [`vote`](crate::vote) is made from it. What could not be read has a value of
 //! its own, such as [`Process::Unknown`], and never counts as "no".
 
+pub mod probes;
+
 use crate::{
     cluster::{ClusterId, Instance, MemberId, Nonce, SeatId},
     limits::LOG_TERMS_MAX,

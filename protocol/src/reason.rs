@@ -19,7 +19,7 @@ impl Reason {
         Self { code, text: text.into() }
     }
 
-    /// The refusal to rename an unknown seat. It shares its code with other refusals, so clients compare with it.
+    /// The refusal of a command that names an unknown seat. Older commands recognize it by its text.
     pub fn unknown_seat(name: &str) -> Self {
         let text =
             format!("this cluster has no seat named {name}; `requorum status` lists the names");

@@ -48,6 +48,13 @@ pub struct RepairFacts<'a> {
 }
 
 impl RepairFacts<'_> {
+    /// The incarnation that has this cluster id; `None` for an unrelated etcd.
+    pub fn incarnation_of(&self, id: ClusterId) -> Option<u64> {
+        let recorded = self.records.ctrl.iter().filter(|ctrl| ctrl.cluster_id == Some(id));
+        let planned = self.plans.iter().filter(|(_, plan)| plan.cluster_id() == id);
+        recorded.map(|ctrl| ctrl.inc).chain(planned.map(|(_, plan)| plan.inc)).max()
+    }
+
     /// The state that the cluster record must have reached, judging by all of this.
     pub fn reached(&self) -> TableState {
         self.persistent_state.reached().furthest(self.records.reached()).furthest(self.shown)

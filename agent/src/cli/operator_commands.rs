@@ -1,17 +1,17 @@
 //! Verbs that show the state of the cluster (`status`, `explain`, `metrics`), and operators' commands such as
 //! `restore` and `pause`. All of them go through [`ClusterClient`].
 
-use super::{Context, MemberFlags, Verb, direct::alarm_problem};
+use super::{
+    Context, MemberFlags, Verb,
+    direct::{alarm_problem, connection},
+};
 use crate::{
     cli::cluster_client::{ClusterClient, WatchTime},
     exit::{Code, Problem},
-    local::{
-        AgentRequest, ReplyDocument, documents::StatusDocument, operator_name,
-        server::NO_SUCH_MEMBER,
-    },
+    local::{AgentRequest, ReplyDocument, documents::StatusDocument, operator_name},
     render::{self, OutputFormat},
 };
-use protocol::reason::Reason;
+use protocol::{observation::probes::TWO_CLUSTERS, reason::ReasonCode};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -79,7 +79,9 @@ fn blocking_problem(status: &StatusDocument) -> Option<Problem> {
         let sentence = format!("an operator paused automation: {why}");
         Problem::new(Code::Paused, sentence).next("requorum resume")
     });
-    let reason = status.reasons.iter().find_map(|reason| {
+    let shared = status.overview.iter().flat_map(|it| &it.reasons).map(|it| &it.reason);
+    let split = shared.filter(|reason| reason.code == TWO_CLUSTERS);
+    let reason = split.chain(&status.reasons).find_map(|reason| {
         // it keeps only one node out of a restore, so a lost quorum is reported instead
         let passes = reason.code == "SETTINGS_CONFLICT" && status.verdict != "quorum-alive";
         let code = exit_code_of(&reason.code).filter(|_| !passes)?;
@@ -95,7 +97,7 @@ fn exit_code_of(reason: &str) -> Option<Code> {
         "STORE_UNREACHABLE" | "RECORD_UNREADABLE" | "REGISTRY_LOST" | "REGISTRY_OUTDATED"
         | "BUCKET_LOST" => Code::StoreUnreachable,
         "STORES_UNPROVEN" => Code::StoreUnconditional,
-        "FOREIGN" | "NO_SEAT" | "SEATS_DIFFER" => Code::Foreign,
+        "FOREIGN" | "NO_SEAT" | "SEATS_DIFFER" | TWO_CLUSTERS => Code::Foreign,
         "SEAT_TAKEN" => Code::Held,
         "PAUSED" => Code::Paused,
         "SETTINGS_CONFLICT" => Code::Refused,
@@ -151,14 +153,31 @@ pub(super) async fn command(
         client.write_history(context).await;
         return Ok(reply);
     }
-    let is_unknown =
-        request.names().iter().any(|name| reply.sentence == Reason::unknown_seat(name).text);
-    if is_unknown || reply.sentence == NO_SUCH_MEMBER {
+    if reply.code == ReasonCode::NoSeat.name() && names_no_member(context, &client, request).await {
         return Err(Problem::new(Code::Usage, reply.sentence)
             .because(reply.code)
             .next("requorum status"));
     }
     Err(refusal(reply))
+}
+
+/// Whether the request has a name that no seat has. `NO_SEAT` may also be about this node.
+async fn names_no_member(
+    context: &Context<'_>,
+    client: &ClusterClient,
+    request: &AgentRequest,
+) -> bool {
+    let status = client.ask::<StatusDocument>(&AgentRequest::Status).await;
+    let mut seats = Vec::from_iter(status.into_iter().flat_map(|it| it.members).map(|it| it.name));
+    let mut names = request.names();
+    if let AgentRequest::Replace { name, .. } = request {
+        names = std::slice::from_ref(name);
+    } else if seats.is_empty() && !names.is_empty() {
+        // The status of a node without a seat lists no members.
+        let ctrl = connection::cluster_record(context).await;
+        seats.extend(ctrl.into_iter().flat_map(|it| it.seats).map(|it| it.name));
+    }
+    !seats.is_empty() && names.iter().any(|name| !seats.contains(name))
 }
 
 /// A command that depends on missing votes wakes slow agents, and is refused until they are fast. Nothing is recorded then, so
@@ -194,7 +213,7 @@ pub(super) fn show_reply(context: &Context<'_>, reply: ReplyDocument) -> Result<
     Ok(())
 }
 
-fn refusal(reply: ReplyDocument) -> Problem {
+pub(super) fn refusal(reply: ReplyDocument) -> Problem {
     let code = match reply.code.as_str() {
         "LEASE_HELD" => Code::Held,
         "OBSERVING" => Code::NoAgent,

@@ -5,13 +5,15 @@
 //! etcd's answer. [`protocol::repair`] decides from them what to write, or refuses. Agents may run meanwhile:
 //! they decide nothing until the table is up to date.
 
-use super::{Context, direct::not_allowed};
+use super::{
+    Context,
+    direct::connection::{self, not_allowed},
+};
 use crate::{
     cli::without_agent::{failed, open_founded_cluster, read_records, read_votes},
-    config::Settings,
     driver::{Executor, perform, store_failed},
     exit::{Code, Problem},
-    ports::{etcd::MemberEndpoint, object_store::StoreError},
+    ports::object_store::StoreError,
     render,
 };
 use protocol::{
@@ -50,13 +52,13 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
     let is_rewritten = rewrite_save_row(&executor, &uid).await?;
     for _ in 0..TRIES {
         let records = read_records(&executor, uid.clone()).await?;
-        let serving = serving(context, settings).await?;
+        let serving = serving(context).await?;
         let shown = shown_by_bucket(&executor, &uid, records.ctrl.as_ref()).await?;
         let mut facts = RepairFacts {
             records: &records,
             persistent_state: &memory,
             shown,
-            serving,
+            serving: None,
             plans: Vec::new(),
         };
         let table = records.ctrl.as_ref().map_or(0, |ctrl| ctrl.inc);
@@ -64,6 +66,7 @@ pub(super) async fn repair_table(context: &Context<'_>) -> Result<(), Problem> {
         for inc in table..=(facts.reached().inc + 1).min(table + INCARNATIONS) {
             facts.plans.extend(plans(&executor, &uid, inc).await?);
         }
+        facts.serving = serving.into_iter().max_by_key(|(id, _)| facts.incarnation_of(*id));
         let Some(change) =
             repair_change(&facts, uuid::Uuid::new_v4().to_string()).map_err(refused)?
         else {
@@ -133,28 +136,25 @@ fn refused(refusal: reason::Reason) -> Problem {
     Problem::new(Code::Refused, refusal.text).because(refusal.code.name()).next("requorum status")
 }
 
-/// The cluster that has a quorum, and its members as etcd lists them; `None` if no member proves a quorum.
+/// The clusters that have a quorum, each with its members as etcd lists them. The cluster id on record may be outdated.
 ///
 /// # Errors
 /// A member refuses requests, so there may be a quorum that can't be seen.
-async fn serving(
-    context: &Context<'_>,
-    settings: &Settings,
-) -> Result<Option<(ClusterId, Vec<ListedMember>)>, Problem> {
+async fn serving(context: &Context<'_>) -> Result<Vec<(ClusterId, Vec<ListedMember>)>, Problem> {
+    let mut serving = Vec::new();
     let mut hidden = None;
-    for seat in &settings.seats {
-        let endpoint = MemberEndpoint::Client(seat.client_url.clone());
-        match context.etcd.probe(&endpoint).await {
+    for member in connection::configured(context).await? {
+        match &member.answer {
             ProbeResult::Status(status) if status.linearizable => {
-                if let Ok(listed) = context.etcd.members(&endpoint).await {
-                    return Ok(Some((status.cluster_id, listed)));
+                if let Ok(listed) = context.etcd.members(&member.endpoint()).await {
+                    serving.push((status.cluster_id, listed));
                 }
             }
-            ProbeResult::Refused { why, .. } => hidden = Some(not_allowed(&seat.client_url, &why)),
+            ProbeResult::Refused { why, .. } => hidden = Some(not_allowed(&member.client_url, why)),
             ProbeResult::Status(_) | ProbeResult::NoAnswer => {}
         }
     }
-    hidden.map_or(Ok(None), Err)
+    hidden.filter(|_| serving.is_empty()).map_or(Ok(serving), Err)
 }
 
 /// The latest state of the lock table of which there are traces in the votes and other objects of the bucket.

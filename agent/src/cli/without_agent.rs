@@ -4,7 +4,7 @@
 use super::{
     Context,
     agent::{node_config, node_config_with_keys},
-    direct::expect_status,
+    direct::connection::{self, expect_status},
     interrupted::unless_interrupted,
     progress::with_progress,
 };
@@ -72,7 +72,7 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
                 let manifest = save_directly(settings, &executor, uid).await?;
                 render::saved(&SavedDocument::from(&manifest), context.output);
             }
-            None => render::message(&export_directly(settings, &executor).await?, context.output),
+            None => render::message(&export_directly(context, &executor).await?, context.output),
         }
         Ok(())
     };
@@ -110,12 +110,12 @@ async fn is_bucket_silent(context: &Context<'_>, problem: &Problem) -> bool {
 
 /// Saves only the plain file `snapshot.db`, as `etcdadm` did, because no agent ever made records of this
 /// cluster.
-async fn export_directly(settings: &Settings, executor: &Executor) -> Result<String, Problem> {
+async fn export_directly(context: &Context<'_>, executor: &Executor) -> Result<String, Problem> {
+    let settings = context.settings()?;
     if !settings.export {
         return Err(not_founded(settings, known_cluster(executor).await.as_deref()));
     }
-    let answer = executor.ports.etcd.probe(&executor.endpoint().await).await;
-    expect_status(answer, &executor.config.client_url)?; // so that a missing answer of etcd is not taken for one of the store
+    connection::own_running(context).await?;
     let exported = executor.snapshots.export_unrecorded().await;
     let revision = exported.map_err(|failure| failed(failure, "the save"))?;
     let key = Keys::exported_snapshot(&settings.prefix);

@@ -2,9 +2,9 @@
 
 use super::documents::AlarmDocument;
 use protocol::{
-    cluster::MemberId,
+    cluster::{ClusterId, MemberId},
     coordinator::RaisedAlarm,
-    observation::{self, ProbeResult},
+    observation::{self, ProbeResult, probes::SeenCluster},
 };
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -16,12 +16,40 @@ pub struct CheckDocument {
     pub schema: &'static str,
     /// `healthy`; `degraded`; `no-quorum-proven`: no linearizable read succeeded, so etcd has no quorum or
     /// can't be reached; `not-allowed`: none succeeded, but a member refuses our requests and may serve
-    /// others.
+    /// others; `two-clusters` or `another-cluster`: an etcd with another cluster id answers on a seat.
     pub verdict: &'static str,
     /// All members.
     pub members: Vec<MemberCheckDocument>,
     /// etcd's alarms, each once, however many members report it.
     pub alarms: Vec<AlarmDocument>,
+}
+
+/// The fields of `requorum.check/1` about cluster ids.
+#[derive(Serialize)]
+pub(crate) struct ClustersDocument {
+    cluster_id: Option<String>,
+    clusters: Vec<ClusterDocument>,
+}
+
+#[derive(Serialize)]
+struct ClusterDocument {
+    id: String,
+    members: Vec<String>,
+    has_quorum: bool,
+}
+
+impl ClustersDocument {
+    pub(crate) fn new(known: Option<ClusterId>, seen: Vec<SeenCluster>) -> Self {
+        let cluster = |it: SeenCluster| ClusterDocument {
+            id: it.id.to_string(),
+            members: it.names,
+            has_quorum: it.has_quorum,
+        };
+        Self {
+            cluster_id: known.map(|id| id.to_string()),
+            clusters: seen.into_iter().map(cluster).collect(),
+        }
+    }
 }
 
 /// The answer at the client URL of one member.

@@ -18,9 +18,10 @@ use crate::{
     exit::{Code, Problem},
     local::{
         ReplyDocument, SavedDocument,
-        check::{CheckDocument, MemberCheckDocument},
+        check::{CheckDocument, ClustersDocument, MemberCheckDocument},
         doctor::DoctorDocument,
         documents::StatusDocument,
+        extended::Extended,
         keys::{KeyLogDocument, KeysDocument, RestoredKeysDocument, escaped},
         preview::DryRunDocument,
         rehearsed::RehearsalDocument,
@@ -116,6 +117,20 @@ pub fn message(sentence: &str, output: OutputFormat) {
     }
 }
 
+/// Prints warnings to stderr, before a verb writes anything.
+pub(crate) fn warnings(warnings: &[String], output: OutputFormat) {
+    warnings.iter().for_each(|warning| notice(&format!("warning: {warning}"), output));
+}
+
+/// Like [`message`]. JSON has no notices, so its document carries the [`warnings`].
+pub(crate) fn message_after_warnings(sentence: &str, warnings: &[String], output: OutputFormat) {
+    let mut whole = sentence.to_owned();
+    whole.extend(warnings.iter().map(|warning| format!("; warning: {warning}")));
+    let document =
+        serde_json::json!({ "schema": "requorum.done/1", "sentence": whole, "warnings": warnings });
+    show(&document, |_| sentence.into(), output);
+}
+
 /// Prints the agent's reply to a command.
 pub fn reply(reply: &ReplyDocument, output: OutputFormat) {
     show(reply, |reply| reply.sentence.clone(), output);
@@ -162,6 +177,14 @@ pub fn bill(
 /// Prints the result of `check`.
 pub fn check(check: &CheckDocument, output: OutputFormat) {
     show(check, check_text, output);
+}
+
+/// Like [`check`], with the cluster ids.
+pub(crate) fn check_with_clusters(
+    check: &Extended<CheckDocument, ClustersDocument>,
+    output: OutputFormat,
+) {
+    show(check, |check| check_text(&check.released), output);
 }
 
 /// Prints the findings of `doctor`.

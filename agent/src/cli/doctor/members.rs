@@ -3,12 +3,12 @@
 
 use super::super::{
     Context,
+    direct::connection,
     without_agent::{open_cluster, read_records},
 };
 use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
-    ports::etcd::MemberEndpoint,
 };
 use protocol::{cluster::Seat, registry::ClusterRecord};
 
@@ -38,8 +38,8 @@ fn compare_record(settings: &Settings, ctrl: &ClusterRecord, held: Option<&Seat>
 /// `None` if etcd has no quorum or does not answer, which another check reports.
 pub(super) async fn listed(context: &Context<'_>, settings: &Settings) -> Option<Finding> {
     let own = settings.own_seat()?;
-    let listed =
-        context.etcd.members(&MemberEndpoint::Client(own.client_url.clone())).await.ok()?;
+    let (endpoint, _) = connection::own_running(context).await.ok()?;
+    let listed = context.etcd.members(&endpoint).await.ok()?;
     let listed = listed.into_iter().map(|member| member.peer_url).collect();
     let next = "correct ETCD_INITIAL_CLUSTER, or if this node has moved: etcdctl member update ID --peer-urls=URL";
     Some(compare(("members", "etcd's member list"), &own.peer_url, listed, next))

@@ -4,17 +4,19 @@
 //! another one.
 
 use crate::{
-    cli::{Context, direct::check_members, snapshot::SnapshotCatalog, without_agent::failed},
+    cli::{
+        Context,
+        direct::connection::{Members, Probed},
+        snapshot::SnapshotCatalog,
+        without_agent::failed,
+    },
     config::{is_workstation, snapshots::seconds},
     driver::snapshot::temporary_file::DownloadedSnapshot,
     exit::{Code, Problem},
     render,
     report::units::moment,
 };
-use agent_ports::{
-    etcd::MemberEndpoint,
-    keys::{KeyHistory, KeySelection, KeysError, LiveKeys, StoredKey},
-};
+use agent_ports::keys::{KeyHistory, KeySelection, KeysError, LiveKeys, StoredKey};
 use clap::Args;
 use protocol::{
     manifest::{
@@ -116,7 +118,7 @@ struct Listed {
 pub(in crate::cli) struct Sources<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) keys: KeySelection,
-    live: Result<Arc<dyn LiveKeys>, Problem>,
+    live: Result<(Probed, Arc<dyn LiveKeys>), Problem>,
     bucket: OnceCell<(SnapshotCatalog, Vec<Listed>)>,
 }
 
@@ -140,7 +142,12 @@ impl<'a> Sources<'a> {
     }
 
     pub(super) fn live(&self) -> Result<Arc<dyn LiveKeys>, Problem> {
-        self.live.clone()
+        Ok(self.live.clone()?.1)
+    }
+
+    /// Fails unless the cluster that was read still answers.
+    pub(super) async fn check_again(&self) -> Result<(), Problem> {
+        self.live.clone()?.0.check_again(self.context).await
     }
 
     /// The present state of the running etcd.
@@ -327,11 +334,11 @@ impl<'a> Sources<'a> {
 }
 
 /// Connects to a member that has a quorum, if possible to this node's.
-async fn connect(context: &Context<'_>) -> Result<Arc<dyn LiveKeys>, Problem> {
-    let (members, own) = (check_members(context).await?.members, &context.settings()?.name);
-    let best = members.into_iter().filter(|it| it.linearizable).max_by_key(|it| it.name == *own);
-    let endpoint = MemberEndpoint::Client(best.ok_or_else(no_etcd)?.client_url);
-    Ok(context.etcd.keys(&endpoint).await.map_err(|why| no_etcd().because(why))?.into())
+async fn connect(context: &Context<'_>) -> Result<(Probed, Arc<dyn LiveKeys>), Problem> {
+    let members = Members::find(context).await?;
+    let member = members.serving(context)?.ok_or_else(no_etcd)?;
+    let keys = context.etcd.keys(&member.endpoint()).await.map_err(|why| no_etcd().because(why))?;
+    Ok((member.clone(), keys.into()))
 }
 
 fn no_etcd() -> Problem {

@@ -89,6 +89,7 @@ pub(super) async fn run(
             let catalog = sources.catalog().await?;
             document.saved = Some(save_silently(context, &catalog.executor, &catalog.uid).await?);
         }
+        sources.check_again().await?;
         if let Err(warning) = record(sources, &document, &because).await {
             render::notice(&warning, context.output);
             document.warnings.push(warning);

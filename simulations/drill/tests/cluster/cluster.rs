@@ -11,6 +11,7 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
     stores::{BUCKET, Client},
+    writer::connect,
 };
 use std::path::{Path, PathBuf};
 
@@ -53,4 +54,23 @@ pub(crate) async fn run(host: &Host, words: &[&str]) -> (i32, String) {
     let output = host.run(words).await.expect("the program runs");
     let text = [output.stdout, output.stderr].concat();
     (output.status.code().expect("it ended by itself"), String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Runs a command whose words are separated by spaces, checks its exit code, and returns its output.
+pub(crate) async fn exits(host: &Host, line: &str, expected: i32) -> String {
+    let (code, text) = run(host, &Vec::from_iter(line.split(' '))).await;
+    assert_eq!(code, expected, "{line} on {}: {text}", host.name);
+    text
+}
+
+/// Writes `key` through this host's etcd.
+pub(crate) async fn put(host: &Host, value: &str) {
+    connect(&host.client_url).await.expect("etcd").put("key", value, None).await.expect("written");
+}
+
+/// Reads it.
+pub(crate) async fn get(host: &Host) -> String {
+    let found =
+        connect(&host.client_url).await.expect("etcd").get("key", None).await.expect("read");
+    found.kvs()[0].value_str().expect("text").into()
 }

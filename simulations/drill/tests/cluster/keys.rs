@@ -1,5 +1,7 @@
 //! Tests `keys` and `restore --revision` against what a real etcd returned at those revisions.
 
+mod other_clusters;
+
 use crate::cluster::{self, etcd_dir, program, run};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use etcd_client::{

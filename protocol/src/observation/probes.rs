@@ -1,0 +1,275 @@
+//! Judges what etcd's members answer when they are asked directly.
+//!
+//! Votes say nothing about a member whose agent is down, and an address may belong to another etcd by now. An answer
+//! with the recorded cluster id and member id proves that the member runs. Silence proves nothing, so answers only
+//! refuse commands and correct reports; they never permit anything.
+
+use crate::{
+    cluster::{ClusterId, MemberId, Seat},
+    coordinator::{
+        Advice, ClusterState, ClusterStatus, Coordinator, MemberState, Outlook, PreconditionKind,
+    },
+    event::Command,
+    observation::{EtcdStatus, MemberData, PersistentState},
+    reason::{Reason, ReasonCode},
+    registry::ClusterRecord,
+    vote::Health,
+};
+use alloc::{format, string::String, vec, vec::Vec};
+
+/// The code in reports for two clusters that both have a quorum. No decision of the coordinator has this reason.
+pub const TWO_CLUSTERS: &str = "TWO_CLUSTERS";
+
+/// An etcd cluster that answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SeenCluster {
+    /// Its id.
+    pub id: ClusterId,
+    /// The names at whose addresses it answered.
+    pub names: Vec<String>,
+    /// It served a linearizable read.
+    pub has_quorum: bool,
+}
+
+/// Groups answers, each with the name that was asked for, by cluster id.
+pub fn clusters<'a>(
+    answers: impl IntoIterator<Item = (&'a String, &'a EtcdStatus)>,
+) -> Vec<SeenCluster> {
+    let mut seen: Vec<SeenCluster> = Vec::new();
+    for (name, status) in answers {
+        if let Some(cluster) = seen.iter_mut().find(|it| it.id == status.cluster_id) {
+            cluster.names.push(name.clone());
+            cluster.names.dedup();
+            cluster.has_quorum |= status.linearizable;
+        } else {
+            seen.push(SeenCluster {
+                id: status.cluster_id,
+                names: vec![name.clone()],
+                has_quorum: status.linearizable,
+            });
+        }
+    }
+    seen
+}
+
+/// Whether an answer counts for the cluster. Without a known id every answer does.
+pub fn belongs(known: Option<ClusterId>, answered: ClusterId) -> bool {
+    known.is_none_or(|id| id == answered)
+}
+
+/// Says which cluster answers where, unless all answers are from the one that is expected.
+pub fn conflict(known: Option<ClusterId>, seen: &[SeenCluster]) -> Option<String> {
+    if seen.len() < 2 && seen.iter().all(|it| belongs(known, it.id)) {
+        return None;
+    }
+    let place = |it: &SeenCluster| {
+        let quorum = if it.has_quorum { "with" } else { "without" };
+        format!("cluster {} answers on {}, {quorum} a quorum", it.id, it.names.join(", "))
+    };
+    let recorded = known.map(|id| format!("the recorded cluster is {id}"));
+    Some(Vec::from_iter(seen.iter().map(place).chain(recorded)).join("; "))
+}
+
+/// The member that this machine ran, unless a restore may have ended its incarnation.
+pub fn own_member(state: &PersistentState) -> Option<MemberId> {
+    let ended = state.fence_marker.map_or(0, |it| it.inc).max(state.retired);
+    let ran = state.ran.as_ref().filter(|ran| ran.inc > ended && ran.inc >= state.reached().inc)?;
+    Some(ran.member_id)
+}
+
+/// The cluster id in the log of that member.
+pub fn own_cluster(state: &PersistentState, data: &MemberData) -> Option<ClusterId> {
+    let (cluster_id, member_id) = data.log.owner()?;
+    (own_member(state) == Some(member_id)).then_some(cluster_id)
+}
+
+/// Whether a command states that machines are gone, so that the members must be asked first.
+pub fn attests(command: &Command) -> bool {
+    if let Command::DryRun(command) = command {
+        return attests(command);
+    }
+    matches!(
+        command,
+        Command::Attest { .. } | Command::AttestNamed { .. } | Command::RestoreWithout { .. }
+    )
+}
+
+/// Whether the votes leave open what runs on some seat.
+pub fn are_needed(status: &ClusterStatus) -> bool {
+    status.opened && status.members.iter().any(|it| !it.fresh || it.vote != Some(Health::Healthy))
+}
+
+/// One round of questions to the recorded seats.
+#[derive(Clone, Debug)]
+pub struct Probes {
+    ctrl: ClusterRecord,
+    configured: Vec<Seat>,
+    answers: Vec<(String, EtcdStatus)>,
+}
+
+impl Coordinator {
+    /// A round without answers; `None` until the cluster record was read.
+    pub fn probes(&self) -> Option<Probes> {
+        let ctrl = self.known.table.records.as_ref()?.1.ctrl.clone()?;
+        Some(Probes { ctrl, configured: self.policy.seats.clone(), answers: Vec::new() })
+    }
+}
+
+impl Probes {
+    /// The names and client URLs to ask. This node's settings may have a URL that suits it better than the recorded one.
+    pub fn targets(&self) -> Vec<(String, String)> {
+        let mut targets = Vec::new();
+        for seat in &self.ctrl.seats {
+            let configured = self.configured.iter().filter(|it| it.peer_url == seat.peer_url);
+            targets.extend(
+                configured.chain([seat]).map(|it| (seat.name.clone(), it.client_url.clone())),
+            );
+        }
+        targets.dedup();
+        targets
+    }
+
+    /// Adds the answer at a URL of this name.
+    pub fn add(&mut self, name: String, status: EtcdStatus) {
+        self.answers.push((name, status));
+    }
+
+    /// The answer of a seat's recorded member, at whichever address.
+    fn answer_of(&self, seat: &Seat) -> Option<&EtcdStatus> {
+        let voter = self.ctrl.members.iter().find(|it| it.seat_id == seat.id).map(|it| it.id);
+        let learner =
+            self.ctrl.op.as_ref().filter(|op| op.seat_id == seat.id).and_then(|op| op.added);
+        self.answers.iter().map(|(_, status)| status).find(|status| {
+            Some(status.cluster_id) == self.ctrl.cluster_id
+                && [voter, learner].contains(&Some(status.member_id))
+        })
+    }
+
+    /// Refuses a command that states that the machine of a running member is gone.
+    pub fn refusal(&self, command: &Command) -> Option<Reason> {
+        if let Command::DryRun(command) = command {
+            return self.refusal(command);
+        }
+        let is_named = |seat: &&Seat| {
+            matches!(command, Command::Attest { seat_id, .. } if *seat_id == seat.id)
+                || matches!(command, Command::AttestNamed { name, .. } if *name == seat.name)
+                || matches!(command, Command::RestoreWithout { names, .. } if names.contains(&seat.name))
+        };
+        let mut named = self.ctrl.seats.iter().filter(is_named);
+        let (name, status) = named.find_map(|seat| Some((&seat.name, self.answer_of(seat)?)))?;
+        let runs = format!(
+            "{name} still answers as member {} of this cluster, so its machine is not gone: start its agent if that is down",
+            status.member_id
+        );
+        Some(if status.linearizable && matches!(command, Command::RestoreWithout { .. }) {
+            Reason::new(
+                ReasonCode::QuorumAlive,
+                format!("etcd has a quorum, so nothing has to be restored. {runs}"),
+            )
+        } else {
+            Reason::new(ReasonCode::SeatTaken, runs)
+        })
+    }
+
+    /// What the answers add to the votes.
+    pub fn findings(&self, status: &ClusterStatus, outlook: &Outlook) -> ProbeFindings {
+        if status.inc != self.ctrl.inc {
+            return ProbeFindings::default();
+        }
+        // A running agent knows better than an answer that is some seconds old.
+        let silent = status.members.iter().zip(&outlook.members).filter(|(member, state)| {
+            !member.fresh && matches!(state, MemberState::Unreachable | MemberState::Dead)
+        });
+        let running = Vec::from_iter(silent.filter_map(|(member, _)| {
+            Some((
+                member.name.clone(),
+                self.answer_of(self.ctrl.seat(member.seat_id)?)?.linearizable,
+            ))
+        }));
+        let is_unproven = matches!(
+            outlook.state,
+            ClusterState::QuorumLost | ClusterState::Stopped | ClusterState::Unknown
+        );
+        let seen = clusters(self.answers.iter().map(|(name, status)| (name, status)));
+        let is_split = seen.iter().filter(|it| it.has_quorum).count() > 1;
+        ProbeFindings {
+            has_unreported_quorum: is_unproven && running.iter().any(|(_, serves)| *serves),
+            running,
+            two_clusters: conflict(self.ctrl.cluster_id, &seen).filter(|_| is_split),
+        }
+    }
+}
+
+/// What the members' answers show and the votes do not.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ProbeFindings {
+    /// The members that run although their agents are silent, and whether each is part of a quorum.
+    pub running: Vec<(String, bool)>,
+    /// Only these members show that there is a quorum.
+    pub has_unreported_quorum: bool,
+    /// Which clusters answer where, if more than one has a quorum.
+    pub two_clusters: Option<String>,
+}
+
+impl ProbeFindings {
+    /// Withdraws the advice that the answers disprove.
+    #[must_use]
+    pub fn corrected(&self, mut advice: Advice) -> Advice {
+        advice.actions.retain(|action| {
+            let gone =
+                action.precondition.as_ref().filter(|it| it.kind == PreconditionKind::MachineGone);
+            // Without a member, the precondition is about all silent ones.
+            gone.is_none_or(|gone| {
+                !self
+                    .running
+                    .iter()
+                    .any(|(name, _)| gone.member.as_ref().is_none_or(|it| it == name))
+            })
+        });
+        if self.has_unreported_quorum {
+            advice.actions.retain(|action| action.code != ReasonCode::QuorumLost);
+            let text = "the members that serve clients have no running agent";
+            advice.protection.gaps = vec![Reason::new(ReasonCode::EvidenceMissing, text)];
+        }
+        advice
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        cluster::{Member, SeatId},
+        example,
+    };
+
+    #[test]
+    fn only_an_answer_with_both_recorded_ids_refuses_an_attestation() {
+        let ctrl = ClusterRecord {
+            cluster_id: Some(ClusterId(1)),
+            members: vec![Member { seat_id: SeatId(0), id: MemberId(7) }],
+            ..ClusterRecord::new("u".into(), example::seats(&["a", "b"]))
+        };
+        let commands = [
+            Command::Attest { seat_id: SeatId(0), by: String::new(), because: String::new() },
+            Command::AttestNamed { name: "a".into(), by: String::new(), because: String::new() },
+        ];
+        for (at, cluster, member, refuses) in
+            [("a", 1, 7, true), ("b", 1, 7, true), ("a", 2, 7, false), ("a", 1, 8, false)]
+        {
+            let mut probes =
+                Probes { ctrl: ctrl.clone(), configured: Vec::new(), answers: Vec::new() };
+            let status = example::status(MemberId(member), 1);
+            probes.add(
+                at.into(),
+                EtcdStatus { cluster_id: ClusterId(cluster), linearizable: false, ..status },
+            );
+            for command in &commands {
+                assert!(attests(command));
+                assert_eq!(probes.refusal(command).is_some(), refuses, "{at} {cluster} {member}");
+            }
+        }
+    }
+}
