@@ -94,6 +94,23 @@ pub fn holds_the_past(manifest: &Manifest) -> bool {
     is_real && manifest.reason != SnapshotTrigger::Adopted
 }
 
+/// Whether `other` is doubtful, and may have acknowledged writes that `chosen` lacks.
+pub fn is_newer_and_doubtful(other: &Manifest, chosen: &Manifest) -> bool {
+    let is_further = (other.inc, other.revision) > (chosen.inc, chosen.revision);
+    let is_later = other.taken.zip(chosen.taken).is_some_and(|(other, chosen)| other > chosen);
+    match other.doubt {
+        None => false,
+        // In a later term the other members continued without the end of this log.
+        Some(Doubt::Uncommitted) => {
+            is_further && (other.inc, other.term) >= (chosen.inc, chosen.term)
+        }
+        // A cluster that was rewound by hand has its newer writes at lower revisions.
+        Some(_) => {
+            is_further || (is_later && other.inc == chosen.inc && other.revision < chosen.revision)
+        }
+    }
+}
+
 /// Whether two members hold different data. Only hashes of the same revisions can be compared.
 fn contradicts(one: &MemberContent, other: &MemberContent) -> bool {
     let same = (one.revision, one.compact) == (other.revision, other.compact);

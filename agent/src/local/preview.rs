@@ -1,5 +1,6 @@
 //! The JSON document of `restore --dry-run`, and the agent's part of it.
 
+use super::ReplyDocument;
 use crate::report::node::ReasonDocument;
 use protocol::coordinator::RestorePreview;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,9 @@ pub(crate) struct PreviewAnswer {
     /// Each member's name, and why its node would be left out.
     pub(crate) nodes: Vec<(String, Option<String>)>,
     pub(crate) highest_revision: u64,
+    /// Why the request would not be recorded. Other obstacles only make it wait. Older agents omit this.
+    #[serde(default)]
+    pub(crate) refusal: Option<ReplyDocument>,
 }
 
 impl From<RestorePreview> for PreviewAnswer {
@@ -19,6 +23,7 @@ impl From<RestorePreview> for PreviewAnswer {
             obstacles: obstacles.iter().map(ReasonDocument::from).collect(),
             nodes,
             highest_revision,
+            refusal: None,
         }
     }
 }

@@ -46,8 +46,7 @@ pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(1830);
 /// The most clients that are served at the same time. Others wait in the kernel's queue.
 const CLIENTS_MAX: usize = 16;
 /// The refusal of a command that names no member.
-pub(crate) const NO_SUCH_MEMBER: &str =
-    "no member has that name; `requorum status` lists the names";
+const NO_SUCH_MEMBER: &str = "no member has that name; `requorum status` lists the names";
 
 /// Creates the socket with permissions 0600, and replaces one that an earlier agent left. It is created under
 /// another name and renamed, so that it never has wider permissions at its path. That no other agent runs is
@@ -189,13 +188,7 @@ pub(crate) async fn ask(
     if let AgentRequest::Preview { rollback, source, min_etcd } = request {
         let request = restore_request(rollback, source, String::new(), String::new());
         let min_etcd = min_etcd.as_deref().and_then(EtcdVersion::parse);
-        return match ask_loop(messages, |reply| AgentMessage::Preview(request, min_etcd, reply))
-            .await
-        {
-            Some(Ok(preview)) => serde_json::json!(PreviewAnswer::from(preview)),
-            Some(Err(reason)) => refused(reason.code.name(), reason.text),
-            None => ending(),
-        };
+        return preview(request, min_etcd, messages).await.unwrap_or_else(ending);
     }
     if let Err(why) = request.check_texts() {
         return refused("BAD_REQUEST", why);
@@ -223,6 +216,27 @@ pub(crate) async fn ask(
     let by = operator.unwrap_or_else(|| "an operator".into());
     let reply = ask_loop(messages, |reply| AgentMessage::Command(command, by, reply)).await;
     reply.map_or_else(ending, |reply| serde_json::json!(document(reply)))
+}
+
+/// What would become of a restore; `None` if the agent is shutting down.
+async fn preview(
+    request: registry::RestoreRequest,
+    min_etcd: Option<EtcdVersion>,
+    messages: &mpsc::Sender<AgentMessage>,
+) -> Option<serde_json::Value> {
+    let dry_run = Command::DryRun(Box::new(Command::Restore(request.clone())));
+    let tried = ask_loop(messages, |reply| AgentMessage::Command(dry_run, String::new(), reply));
+    let tried = document(tried.await?);
+    let preview =
+        match ask_loop(messages, |reply| AgentMessage::Preview(request, min_etcd, reply)).await? {
+            Ok(preview) => preview,
+            Err(reason) => return Some(refused(reason.code.name(), reason.text)),
+        };
+    // A dry run reads no manifest, so only the preview compares versions.
+    let too_old = preview.obstacles.iter().find(|it| it.code == ReasonCode::EtcdTooOld);
+    let too_old = too_old.cloned().map(core::CommandReply::Refused).map(document);
+    let refusal = if tried.accepted { too_old } else { Some(tried) };
+    Some(serde_json::json!(PreviewAnswer { refusal, ..preview.into() }))
 }
 
 const fn restore_request(

@@ -2,6 +2,7 @@
 //!
 //! It downloads and checks the snapshot as the leader would. The time that this takes is the measure for the rest.
 
+use super::precheck::unstored_key;
 use crate::{
     cli::{
         Context,
@@ -135,8 +136,8 @@ pub(super) async fn show(
 ) -> Result<(), Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
-    // An undo or an earlier state names a snapshot too, which gets its key only when it is stored.
-    let unstored = is_unstored.then(|| Manifest::folder(source::lineage(&catalog.ctrl)));
+    // An undo, a file or an earlier state names a snapshot too, which gets its key only when it is stored.
+    let unstored = is_unstored.then(|| unstored_key(catalog));
     let named = source.named.clone().or(unstored);
     let request = AgentRequest::Preview { rollback, source: named.clone(), min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;

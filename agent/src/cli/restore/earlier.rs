@@ -1,7 +1,7 @@
 //! Restores a state that is not among the snapshots that the agents choose from: one revision (`--revision`, `--at`),
 //! or a snapshot of an earlier incarnation. It is made into a file, and adopted like any other.
 
-use super::dry_run::TriedSource;
+use super::{dry_run::TriedSource, precheck};
 use crate::{
     cli::{
         Context,
@@ -12,7 +12,7 @@ use crate::{
     driver::snapshot::temporary_file::DownloadedSnapshot,
     exit::{Code, Problem},
 };
-use protocol::{manifest::Manifest, source::lineage, time::Span};
+use protocol::{manifest::Manifest, source::lineage, time::Span, version::EtcdVersion};
 
 /// A snapshot that was downloaded, and perhaps rewound.
 pub(super) struct EarlierState {
@@ -57,6 +57,10 @@ impl EarlierState {
             );
         }
         Ok(Some(Self { summary, manifest, file, revision, took: clock.now().since(began) }))
+    }
+
+    pub(super) const fn min_etcd(&self) -> Option<EtcdVersion> {
+        self.manifest.min_etcd
     }
 
     /// For `--dry-run`.
@@ -106,6 +110,7 @@ async fn save_up_to(context: &Context<'_>, revision: u64, may_save: bool) -> Res
         return Ok(());
     }
     if may_save {
+        precheck::ask_agent(context, true, None).await?;
         return save_silently(context, &catalog.executor, &catalog.uid).await.map(drop);
     }
     let text = format!("no snapshot has revision {revision} yet, and a dry run saves none");

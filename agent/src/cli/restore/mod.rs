@@ -1,9 +1,12 @@
 //! `restore`: asks the agents for a restore, shows what one would do (`dry_run`), takes the last one back (`undo`), goes
-//! back further (`earlier`), or begins another cluster (`new_cluster`).
+//! back further (`earlier`), restores a local file (`file`), or begins another cluster (`new_cluster`).
 
 mod dry_run;
 mod earlier;
+mod file;
 mod new_cluster;
+mod origin;
+mod precheck;
 mod undo;
 
 use super::{
@@ -20,6 +23,8 @@ use crate::{
     render,
 };
 use clap::Args;
+use earlier::EarlierState;
+use file::LocalFile;
 use protocol::{manifest::Manifest, source};
 
 /// What to restore.
@@ -70,64 +75,109 @@ pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<()
         let done = "run it again: it continues, or reports that the cluster exists";
         return unless_interrupted(new_cluster::run(context, &flags), done).await;
     }
-    if !flags.without.is_empty() {
-        return restore_without(context, flags).await;
-    }
-    let past = PastFlags { revision: flags.revision, at: flags.at, from: flags.from.clone() };
-    if flags.dry_run {
-        let work = async {
-            let catalog = SnapshotCatalog::open(context).await?;
-            let earlier = earlier::EarlierState::find(context, &past, false).await?;
-            let source = match &earlier {
-                Some(state) => state.tried(&catalog).await,
-                None if flags.undo => undo::try_out(context, &catalog).await?,
-                None => dry_run::try_out(&catalog, flags.from.as_deref()).await?,
-            };
-            earlier.iter().for_each(|state| render::notice(&state.summary, context.output));
-            let is_unstored = flags.undo || earlier.is_some();
-            dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored)
-                .await
-        };
-        return unless_interrupted(work, "nothing was changed").await;
-    }
-    let because = flags.because.unwrap_or_default();
+    let work = async {
+        let past = PastFlags { revision: flags.revision, at: flags.at, from: flags.from.clone() };
+        let file = LocalFile::read(context, &past).await?;
+        if !flags.without.is_empty() {
+            restore_without(context, &flags, file).await
+        } else if flags.dry_run {
+            preview(context, &flags, &past, file).await
+        } else {
+            restore(context, &flags, &past, file).await
+        }
+    };
+    let done = match flags.dry_run {
+        true => "nothing was changed",
+        false => "`requorum status` shows whether a restore is requested",
+    };
+    unless_interrupted(Box::pin(work), done).await
+}
+
+async fn preview(
+    context: &Context<'_>,
+    flags: &RestoreFlags,
+    past: &PastFlags,
+    file: Option<LocalFile>,
+) -> Result<(), Problem> {
+    let catalog = SnapshotCatalog::open(context).await?;
+    let (source, is_unstored) = if let Some(file) = file {
+        (file.tried().await, true)
+    } else if flags.undo {
+        (undo::try_out(context, &catalog).await?, true)
+    } else if let Some(state) = EarlierState::find(context, past, false).await? {
+        render::notice(&state.summary, context.output);
+        (state.tried(&catalog).await, true)
+    } else {
+        (dry_run::try_out(&catalog, flags.from.as_deref()).await?, false)
+    };
+    dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored).await
+}
+
+async fn restore(
+    context: &Context<'_>,
+    flags: &RestoreFlags,
+    past: &PastFlags,
+    file: Option<LocalFile>,
+) -> Result<(), Problem> {
+    let because = flags.because.as_deref().unwrap_or_default();
+    let rollback = flags.rollback || flags.undo;
     let request = |source| AgentRequest::Restore {
-        rollback: flags.rollback || flags.undo,
+        rollback,
         source,
         by: operator_name(),
-        because: because.clone(),
+        because: because.into(),
     };
     check_texts(&request(flags.from.clone()))?;
-    let work = async {
-        let earlier = earlier::EarlierState::find(context, &past, true).await?;
-        let source = match &earlier {
-            Some(state) => Some(state.adopt(context, &because).await?),
-            None if flags.undo => Some(undo::prepare(context, &because).await?),
-            None => source_key(context, flags.from.as_deref()).await?,
-        };
-        let mut reply = command(context, &request(source)).await?;
-        reply.sentence.extend(earlier.map(|state| format!("; {}", state.summary)));
-        show_reply(context, reply)
+    let (source, summary) = if let Some(file) = file {
+        precheck::ask_agent(context, rollback, file.min_etcd()).await?;
+        (Some(file.adopt(context, because).await?), Some(file.summary()))
+    } else if flags.undo {
+        precheck::ask_agent(context, rollback, None).await?;
+        (Some(undo::prepare(context, because).await?), None)
+    } else if let Some(state) = EarlierState::find(context, past, true).await? {
+        precheck::ask_agent(context, rollback, state.min_etcd()).await?;
+        (Some(state.adopt(context, because).await?), Some(state.summary))
+    } else {
+        (source_key(context, flags.from.as_deref()).await?, None)
     };
-    unless_interrupted(work, "`requorum status` shows whether a restore is requested").await
+    let mut reply = command(context, &request(source)).await?;
+    reply.sentence.extend(summary.map(|summary| format!("; {summary}")));
+    show_reply(context, reply)
 }
 
 /// The agent's answer to a dry run names the risk and the loss, so it is the question too.
-async fn restore_without(context: &Context<'_>, flags: RestoreFlags) -> Result<(), Problem> {
-    let source = source_key(context, flags.from.as_deref()).await?;
-    let request = |dry_run| AgentRequest::RestoreWithout {
+async fn restore_without(
+    context: &Context<'_>,
+    flags: &RestoreFlags,
+    file: Option<LocalFile>,
+) -> Result<(), Problem> {
+    let because = flags.because.as_deref().unwrap_or_default();
+    let mut source = match &file {
+        Some(file) => Some(file.unstored_key()),
+        None => source_key(context, flags.from.as_deref()).await?,
+    };
+    let request = |source, dry_run| AgentRequest::RestoreWithout {
         names: flags.without.iter().map(|name| name.trim().to_owned()).collect(),
-        source: source.clone(),
+        source,
         by: operator_name(),
-        because: flags.because.clone().unwrap_or_default(),
+        because: because.into(),
         dry_run,
     };
-    if !flags.dry_run && !flags.yes {
-        render::notice(&command(context, &request(true)).await?.sentence, context.output);
-        confirm("can these machines never boot again?", "nothing was changed", context.output)
-            .await?;
+    if flags.dry_run {
+        return send(context, &request(source, true)).await;
     }
-    send(context, &request(flags.dry_run)).await
+    if !flags.yes || file.is_some() {
+        let tried = command(context, &request(source.clone(), true)).await?;
+        if !flags.yes {
+            render::notice(&tried.sentence, context.output);
+            confirm("can these machines never boot again?", "nothing was changed", context.output)
+                .await?;
+        }
+    }
+    if let Some(file) = file {
+        source = Some(file.adopt(context, because).await?);
+    }
+    send(context, &request(source, false)).await
 }
 
 /// The key of the snapshot that a name means.

@@ -4,12 +4,12 @@
 //! It stores the snapshot, the plan and the cluster record under a fresh uid, and then creates `cluster.json`. Only
 //! that write decides, so the command may be interrupted, or run on several hosts at once. The agents do the rest.
 
-use super::RestoreFlags;
+use super::{RestoreFlags, origin::OriginFile};
 use crate::{
     cli::{
         Context,
         agent::node_config_with_keys,
-        snapshot::SnapshotCatalog,
+        snapshot::{SnapshotCatalog, names::SnapshotName},
         without_agent::{discover, failed, read_cluster_record, unless_failed},
     },
     config::Settings,
@@ -19,18 +19,18 @@ use crate::{
     },
     exit::{Code, Problem},
     local::operator_name,
-    render::{self, OutputFormat},
+    render,
 };
 use protocol::{
     change,
     cluster::{ClusterId, Seat, SeatId},
     effect::{DataEffect, Effect, NewCluster, TableEffect},
     event::{Failure, FailureKind, Outcome},
-    manifest::SnapshotTrigger,
+    manifest::{Manifest, SnapshotTrigger},
     observation::{EntryId, LogState},
     plan::Plan,
     registry::{ClusterRecord, WriteOutcome},
-    source,
+    snapshot_checks, source,
     url::MemberUrl,
 };
 use std::path::Path;
@@ -41,6 +41,14 @@ const KUBERNETES: &str = "the snapshot holds Kubernetes objects. The new control
     certificates, its sa.key and any encryption keys. The controllers of a clone may change or delete the original's \
     cloud resources, such as load balancers and volumes";
 
+/// What the new cluster begins with.
+struct Source {
+    imported: ImportedFile,
+    /// The highest revision that the file's cluster is known to have reached.
+    highest: u64,
+    warnings: Vec<String>,
+}
+
 pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(), Problem> {
     let settings = context.settings()?;
     let executor = context.executor(node_config_with_keys(settings)?).await?;
@@ -49,7 +57,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
     }
     check_node(context, &executor, None).await?;
     read_cluster_record(&executor, "none".into()).await?; // the lock table may be lost too
-    let (imported, highest) = read_source(context, &executor, flags).await?;
+    let Source { imported, highest, mut warnings } = read_source(context, &executor, flags).await?;
     if let Some(why) = executor.ports.service.versions().await.too_old_for(imported.min_etcd) {
         return Err(
             refused(format!("this node can't open the snapshot: {why}")).next("upgrade etcd")
@@ -57,8 +65,9 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
     }
     let login = executor.snapshots.login_refusal(&imported.file.0).await;
     let kubernetes = imported.is_kubernetes.then_some(KUBERNETES);
-    let warnings = [Some(SOURCE_RUNS_ON), kubernetes, login.as_deref()];
-    let unshown = warn(context, warnings.into_iter().flatten());
+    let general = [Some(SOURCE_RUNS_ON), kubernetes, login.as_deref()];
+    warnings.extend(general.into_iter().flatten().map(String::from));
+    render::warnings(&warnings, context.output);
     let (revision, members) = (imported.revision, list(&settings.seats));
     let result = if flags.dry_run {
         format!(
@@ -73,18 +82,8 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
             "a new cluster of {members} begins with revision {revision}; start the agent on each node"
         )
     };
-    render::message(&(result + &unshown), context.output);
+    render::message_after_warnings(&result, &warnings, context.output);
     Ok(())
-}
-
-/// Prints warnings before anything is written. `-o json` has no notices, so it returns them for the result's sentence.
-fn warn<'a>(context: &Context<'_>, warnings: impl Iterator<Item = &'a str>) -> String {
-    let warnings = Vec::from_iter(warnings.map(|it| format!("warning: {it}")));
-    warnings.iter().for_each(|warning| render::notice(warning, context.output));
-    match context.output {
-        OutputFormat::Table => String::new(),
-        OutputFormat::Json => format!("; {}", warnings.join("; ")),
-    }
 }
 
 fn refused(sentence: impl Into<String>) -> Problem {
@@ -95,10 +94,8 @@ fn list(seats: &[Seat]) -> String {
     Vec::from_iter(seats.iter().map(|seat| format!("{}={}", seat.name, seat.peer_url))).join(",")
 }
 
-/// How the plan names its source.
-fn origin(flags: &RestoreFlags) -> String {
-    let from = flags.from.as_deref().unwrap_or_default().trim_end_matches('/');
-    format!("a new cluster from {from} ({})", flags.snapshot.as_deref().unwrap_or("latest"))
+fn origin(flags: &RestoreFlags) -> OriginFile {
+    OriginFile::new(flags.from.as_deref().unwrap_or_default(), flags.snapshot.as_deref())
 }
 
 /// Refuses a node that has data, belongs to another cluster than `uid`, or could not start a restored member.
@@ -143,12 +140,11 @@ async fn check_node(
     }
 }
 
-/// The source as a plain file, and the highest revision that its cluster is known to have reached.
 async fn read_source(
     context: &Context<'_>,
     own: &Executor,
     flags: &RestoreFlags,
-) -> Result<(ImportedFile, u64), Problem> {
+) -> Result<Source, Problem> {
     let from = flags.from.as_deref().unwrap_or_default();
     let unusable = |failure: Failure| match failure.kind {
         FailureKind::Bad => Problem::new(Code::NoSnapshot, format!("{from} can't be used"))
@@ -158,7 +154,10 @@ async fn read_source(
             failed(failure, &format!("reading {from}"))
         }
     };
-    let import = async |file: &Path| own.snapshots.import(file).await.map_err(unusable);
+    let import = async |file: &Path| {
+        let imported = own.snapshots.import(file).await.map_err(unusable)?;
+        Ok(Source { imported, highest: 0, warnings: Vec::new() })
+    };
     let only_a_file = || match &flags.snapshot {
         Some(_) => Err(Problem::new(
             Code::Usage,
@@ -168,7 +167,7 @@ async fn read_source(
     };
     let Some(place) = from.strip_prefix("s3://") else {
         only_a_file()?;
-        return Ok((import(Path::new(from)).await?, 0));
+        return import(Path::new(from)).await;
     };
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
     let prefix = prefix.trim_matches('/');
@@ -189,30 +188,63 @@ async fn read_source(
     let Some(catalog) = catalog else {
         only_a_file()?;
         let file = other.snapshots.download_foreign(prefix).await.map_err(unusable)?;
-        return Ok((import(file.path()).await?, 0));
+        return import(file.path()).await;
     };
     let (manifest, passed) = catalog.find_complete(flags.snapshot.as_deref()).await?;
-    let mut text = format!("using {}", manifest.key());
-    text.extend(manifest.doubt.map(|doubt| format!(", which is doubtful: {}", doubt.sentence())));
+    refuse_newer_doubtful(&catalog, &manifest, flags.snapshot.as_deref()).await?;
     let newest = catalog.manifests(catalog.ctrl.inc, 1).await?.0.pop();
     let highest = newest.map_or(0, |newest| newest.revision);
-    text.extend(
-        (highest > manifest.revision)
-            .then(|| format!("; the source has reached revision {highest}")),
-    );
-    text.extend(
-        (passed > 0).then(|| format!("; {passed} newer snapshots are incomplete or doubtful")),
-    );
     let found = other.cluster_in_bucket().await;
     let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
-    if found.is_some_and(|(_, incs)| incs.first() > Some(&manifest.inc)) {
-        text.push_str(
-            "; warning: the source was restored or rolled back since, or was about to be",
-        );
-    }
-    render::notice(&text, context.output);
+    let was_restored = found.is_some_and(|(_, incs)| incs.first() > Some(&manifest.inc));
+    let warnings = [
+        manifest.doubt.map(|doubt| format!("the snapshot is doubtful: {}", doubt.sentence())),
+        (highest > manifest.revision).then(|| format!("the source has reached revision {highest}")),
+        (passed > 0).then(|| format!("{passed} newer snapshots are incomplete or unusable")),
+        was_restored
+            .then(|| "the source was restored or rolled back since, or was about to be".into()),
+    ];
+    let warnings = warnings.into_iter().flatten().collect();
+    render::notice(&format!("using {}", manifest.key()), context.output);
     let file = catalog.download(&manifest).await?;
-    Ok((import(file.verified.path()).await?, highest))
+    Ok(Source { highest, warnings, ..import(file.verified.path()).await? })
+}
+
+/// Only an operator can tell whether a doubtful snapshot is right, and adoptions were in the source's lock table.
+async fn refuse_newer_doubtful(
+    catalog: &SnapshotCatalog,
+    chosen: &Manifest,
+    name: Option<&str>,
+) -> Result<(), Problem> {
+    let min_age = match name.map_or(SnapshotName::Latest, SnapshotName::parse) {
+        SnapshotName::Latest => None,
+        SnapshotName::Age(age) => Some(age),
+        SnapshotName::Id(_) | SnapshotName::Key(_) => return Ok(()),
+    };
+    let chosen_key = chosen.key();
+    let listed = catalog.keys(chosen.inc..=catalog.ctrl.inc).await?;
+    let (above, below) =
+        listed.split_at(listed.iter().take_while(|(key, _)| *key != chosen_key).count());
+    let chosen_age = below.first().and_then(|(_, age)| *age);
+    let younger = below.iter().filter(|(_, age)| *age < chosen_age);
+    for (key, _) in above.iter().chain(younger).filter(|(_, age)| *age >= min_age) {
+        let other = match catalog.at_key(key).await {
+            Ok(other) => other,
+            Err(problem) if problem.code == Code::StoreUnreachable => return Err(problem),
+            Err(_) => continue, // a damaged manifest can't be restored
+        };
+        if let Some(doubt) =
+            other.doubt.filter(|_| snapshot_checks::is_newer_and_doubtful(&other, chosen))
+        {
+            return Err(refused(format!("the source's newer snapshot {key} is doubtful ({})", doubt.name()))
+                .because(doubt.sentence())
+                .next(format!(
+                    "add --snapshot {key} if its data is correct, or --snapshot {chosen_key} to lose the writes after revision {}",
+                    chosen.revision
+                )));
+        }
+    }
+    Ok(())
 }
 
 /// Stores all that the agents need. Returns this host's uid, and that of the host that was first.
@@ -251,7 +283,11 @@ async fn found(
     let (token, source) =
         (format!("{uid}-1-{}", random()), source::from_manifest(&manifest, highest));
     let mut plan = Plan::draft(uid.clone(), 1, token, seats.clone(), source);
-    plan.because = format!("{}, asked for by {}", origin(flags), operator_name());
+    let origin = origin(flags);
+    origin.write(executor, &uid).await?;
+    let OriginFile { from, snapshot } = origin;
+    plan.because =
+        format!("a new cluster from {from} ({snapshot}), asked for by {}", operator_name());
     plan.because.extend(flags.because.as_ref().map(|why| format!(": {why}")));
     let what = "writing the plan";
     let Outcome::PlanWritten(pin) =
@@ -274,7 +310,7 @@ async fn found(
         return Err(unknown(what));
     };
     if first != uid {
-        for key in [manifest.key(), manifest.data, pin.key] {
+        for key in [manifest.key(), manifest.data, pin.key, OriginFile::KEY.into()] {
             drop(executor.ports.store.delete(&executor.keys(&uid).under(&key)).await); // nobody reads them
         }
     }
@@ -301,6 +337,7 @@ async fn follow(
     let pin = ctrl.filter(|ctrl| ctrl.inc == 1 && !ctrl.began_empty()).and_then(|ctrl| ctrl.plan);
     let pin =
         pin.ok_or_else(|| taken("it was not begun by this command, or was restored since"))?;
+    let first = OriginFile::read(executor, &uid).await?;
     let cluster = EffectContext { uid: Some(uid), seat_id: None };
     let read = perform(executor, &cluster, &DataEffect::FetchPlan(pin).into()).await;
     let Outcome::Plan(plan) = unless_failed(read, "reading the plan")? else {
@@ -310,9 +347,10 @@ async fn follow(
         return Err(taken(&format!("its members are {}", list(&plan.seats))));
     }
     // A source that is still saved to has another latest snapshot by now. A local path says nothing about the file.
-    let is_same_name = origin(flags).contains(" s3://") && plan.because.starts_with(&origin(flags));
+    let is_same_name = first.is_some_and(|it| it == origin(flags) && it.from.starts_with("s3://"));
     let pinned = plan.source.object.as_ref().map(|object| object.sha256);
-    if !is_same_name && Some(read_source(context, executor, flags).await?.0.sha256) != pinned {
+    if !is_same_name && Some(read_source(context, executor, flags).await?.imported.sha256) != pinned
+    {
         return Err(taken(&format!("it begins with another snapshot: {}", plan.because)));
     }
     if executor.ports.machine.data().await.log.owner().is_none_or(|(id, _)| id != plan.cluster_id())
@@ -322,11 +360,12 @@ async fn follow(
             check_node(context, executor, cluster.uid.as_deref()).await?;
         }
     }
-    let unshown = warn(context, [SOURCE_RUNS_ON].into_iter());
+    let warnings = [SOURCE_RUNS_ON.into()];
+    render::warnings(&warnings, context.output);
     let text = format!(
-        "this cluster was already begun with revision {}; start the agent on this node{unshown}",
+        "this cluster was already begun with revision {}; start the agent on this node",
         plan.source.revision
     );
-    render::message(&text, context.output);
+    render::message_after_warnings(&text, &warnings, context.output);
     Ok(())
 }

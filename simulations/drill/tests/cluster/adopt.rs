@@ -1,6 +1,8 @@
 //! Tests `requorum snapshot adopt` in a cluster that began empty, with files that it did not make: a damaged
 //! one, and a copy of a member's `snap/db`.
 
+mod restore_file;
+
 use crate::cluster::{self, bucket, run};
 use agent::{
     adapters::s3::S3Store,

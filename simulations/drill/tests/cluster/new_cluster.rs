@@ -2,6 +2,7 @@
 
 use crate::cluster::{self, bucket, etcd_dir, program, run};
 use agent::ports::object_store::ObjectStore as _;
+use etcd_client::DeleteOptions;
 use protocol::wire::parse_manifest;
 use sim_drill::{
     cluster::{Cluster, free_ips},
@@ -144,4 +145,43 @@ async fn a_prefix_is_only_read_and_snapshots_without_data_are_skipped() {
     let mut after = store.list(PREFIX).await.expect("listed");
     after.retain(|key| !key.contains("/clone/"));
     assert_eq!(after, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_newer_doubtful_snapshot_is_passed_over_only_by_name() {
+    let cluster = cluster::cluster().await;
+    let mut etcd = connect(&cluster.hosts[0].client_url).await.expect("etcd");
+    for key in ["a1", "a2", "a3"] {
+        etcd.put(key, "", None).await.expect("written");
+    }
+    put_and_save(&cluster.hosts[0], "sound").await;
+    let source = format!("s3://{BUCKET}/{PREFIX}");
+    let early = new_hosts(&cluster, "early", 2);
+    assert_eq!(begin(&early[0], &source, &[]).await.0, 0);
+    etcd.delete("a", Some(DeleteOptions::new().with_prefix())).await.expect("deleted");
+    put_and_save(&cluster.hosts[0], "shrunk").await;
+    // The second host names the same source, which has changed meanwhile.
+    let (code, said) = begin(&early[1], &format!("{source}/"), &[]).await;
+    assert!(code == 0 && said.contains("already begun"), "{said}");
+
+    let mut hosts = new_hosts(&cluster, "late", 1);
+    let mut refusal = String::new();
+    for more in [&[][..], &["--dry-run"], &["--snapshot", "latest"], &["--snapshot", "0s"]] {
+        let (code, said) = begin(&hosts[0], &source, more).await;
+        assert!(code == 12 && said.contains("doubtful (shrunk)"), "{more:?}: {said}");
+        refusal = said;
+    }
+    let offered =
+        Vec::from_iter(refusal.split("--snapshot ").skip(1).filter_map(|it| it.split(' ').next()));
+    let [doubtful, sound] = offered[..] else { panic!("two choices: {refusal}") };
+    assert_eq!(begin(&early[1], &source, &["--snapshot", doubtful]).await.0, 17);
+    for (more, warning) in
+        [(&[sound, "--dry-run"][..], "has reached revision"), (&[doubtful], "is doubtful")]
+    {
+        let (_, said) =
+            begin(&hosts[0], &source, &[&["-o", "json", "--snapshot"], more].concat()).await;
+        let done: serde_json::Value = serde_json::from_str(&said).expect("JSON");
+        assert!(done["warnings"][0].as_str().is_some_and(|it| it.contains(warning)), "{done}");
+    }
+    assert_eq!(serve(&cluster, &mut hosts).await.0, "shrunk");
 }

@@ -1,0 +1,65 @@
+//! Tests `restore --from FILE`, and that a refused restore stores nothing, whatever its source.
+
+use crate::cluster::{self, etcd_dir, exits, get, put};
+use sim_drill::host::Host;
+use std::process::Command;
+
+/// The lines of `snapshot ls` and `explain` about adopted snapshots.
+async fn adoptions(host: &Host) -> usize {
+    let shown = exits(host, "snapshot ls --all", 0).await + &exits(host, "explain", 0).await;
+    shown.lines().filter(|line| line.contains("adopted")).count()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
+    let cluster = cluster::cluster().await;
+    let host = &cluster.hosts[0];
+    let [file, cut] =
+        ["saved.db", "cut.db"].map(|name| cluster.dir().join(name).display().to_string());
+    put(host, "in the file").await;
+    let mut etcdctl = Command::new(etcd_dir().join("etcdctl"));
+    etcdctl.args([
+        "--endpoints",
+        &host.env()["ETCD_ADVERTISE_CLIENT_URLS"],
+        "snapshot",
+        "save",
+        &file,
+    ]);
+    assert!(etcdctl.output().expect("etcdctl runs").status.success());
+    std::fs::write(&cut, &std::fs::read(&file).expect("saved")[..5000]).expect("written");
+    put(host, "later").await;
+    let saved = exits(host, "save", 0).await;
+    let old = saved.split_whitespace().find(|word| word.starts_with("inc/")).expect("a key");
+
+    for (flags, code, text) in [
+        ("./missing.db --rollback".into(), 10, "can't be read"),
+        (format!("{cut} --rollback"), 10, "can't be used"),
+        (format!("{file} --rollback --revision 2"), 2, "is a file"),
+        (file.clone(), 12, "etcd has a quorum"),
+        (format!("{file} --rollback --dry-run"), 0, "all current data"),
+    ] {
+        let said = exits(host, &format!("restore --because test --from {flags}"), code).await;
+        assert!(said.contains(text), "{flags}: {said}");
+    }
+    assert_eq!(adoptions(host).await, 0);
+    exits(host, &format!("restore --rollback --from {file} --because test"), 0).await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(get(host).await, "in the file");
+
+    let before = adoptions(host).await;
+    assert!(before > 0);
+    exits(host, &format!("restore --from {old} --because test"), 12).await;
+    // A request that waits refuses all others.
+    exits(host, "pause --because test", 0).await;
+    exits(host, "restore --rollback --because test", 0).await;
+    for flags in ["--undo", "--rollback --revision 3"] {
+        let said = exits(host, &format!("restore {flags} --because test"), 12).await;
+        assert!(said.contains("already been requested"), "{said}");
+    }
+    assert_eq!(adoptions(host).await, before);
+    for line in ["abort", "resume", "restore --undo --because test"] {
+        exits(host, line, 0).await;
+    }
+    cluster.healed(3).await.expect("it is undone");
+    assert_eq!(get(host).await, "later");
+}
