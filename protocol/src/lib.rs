@@ -39,6 +39,7 @@ pub mod change;
 pub mod effect;
 pub mod boot;
 pub mod unit_exit;
+pub mod pod;
 pub mod restart;
 pub mod repair;
 pub mod event;
