@@ -16,7 +16,11 @@ use crate::{
 };
 use agent_ports::machine::MachineError;
 use protocol::effect::ExpectedMember;
-use rustix::fs::{Access, access};
+use rustix::{
+    fs::{Access, access},
+    io::Errno,
+    process::geteuid,
+};
 use serde::{Deserialize, Serialize};
 use std::{
     fs, io,
@@ -191,15 +195,19 @@ impl LogDir {
                 self.data_dir.display()
             ));
         }
-        let dir = Some(self.place()).filter(|_| self.is_apart())?;
-        let is_writable = access(nearest(&dir)?, Access::WRITE_OK).is_ok();
-        (!is_writable).then(|| {
-            format!(
-                "the agent can't write to etcd's log directory {}: add its parent directory to ReadWritePaths= of \
-                 the agent's unit, and restart the agent",
-                dir.display()
-            )
-        })
+        let refusal = |dir: &Path| access(nearest(dir)?, Access::WRITE_OK).err();
+        // `doctor` may run as a user who has no access to the data
+        let of_data =
+            refusal(&self.data_dir).filter(|why| *why == Errno::ROFS || geteuid().is_root());
+        let (dir, why) = match of_data {
+            Some(why) => (self.data_dir.clone(), why),
+            None => (self.place(), refusal(&self.place()).filter(|_| self.is_apart())?),
+        };
+        Some(format!(
+            "the agent can't write to {}: {why}. If the volume itself is writable, run `requorum setup`, which adds it to \
+             ReadWritePaths= of the agent's unit, and restart the agent",
+            dir.display()
+        ))
     }
 
     /// A directory to which or from which members are renamed, if it is on another file system than the data:

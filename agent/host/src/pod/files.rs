@@ -69,6 +69,26 @@ impl GateFiles {
         self.gate_dir().join("in-manifest")
     }
 
+    /// Says when the present manifest was first seen.
+    pub(super) fn sighting(&self) -> PathBuf {
+        self.gate_dir().join("manifest-seen.json")
+    }
+
+    /// The manifest as it was without the gate.
+    pub(super) fn original_manifest(&self) -> PathBuf {
+        self.state_dir.join("etcd.yaml.before-setup")
+    }
+
+    /// The names of the settings that the user had written before the first setup.
+    pub(super) fn users_settings(&self) -> PathBuf {
+        self.state_dir.join("settings.before-setup")
+    }
+
+    /// Names the two directories for whose difference a gate last ended its container.
+    pub(super) fn remount(&self) -> PathBuf {
+        self.runtime_dir.join("gate-remount.json")
+    }
+
     /// Locked by a gate from its last check until its etcd has ended.
     pub(super) fn start_lock(&self) -> PathBuf {
         self.runtime_dir.join("etcd.lock")

@@ -149,10 +149,10 @@ impl Gate {
         };
         let decision = match answers::ask(&self.files).await {
             Some(answer) => {
-                self.check_mount(answer.data_dir)?;
-                self.was_refused.set(answer.refusal.is_some());
+                let refusal = self.check_mount(answer.data_dir)?.or(answer.refusal);
+                self.was_refused.set(refusal.is_some());
                 let start = StartDecision::Start("the agent agrees".into());
-                answer.refusal.map_or(start, StartDecision::Pending)
+                refusal.map_or(start, StartDecision::Pending)
             }
             None if self.was_refused.get() => StartDecision::Pending(
                 "the agent refused this start, and does not answer now: start it".into(),
@@ -169,7 +169,10 @@ impl Gate {
         };
         durable::remove(&self.files.permit())?;
         let permit: Permit = serde_json::from_slice(&bytes)?;
-        self.check_mount(permit.data_dir)?;
+        if let Some(why) = self.check_mount(permit.data_dir)? {
+            self.was_refused.set(true);
+            return Ok(Err(why));
+        }
         Ok(self.read().await.and_then(|(data, state)| {
             // A container can't look up the volume's UUID, but this is the directory that the agent checked.
             let data = MemberData { mounted: true, ..data };
@@ -190,11 +193,23 @@ impl Gate {
         Ok((self.disk.data().await, state))
     }
 
-    fn check_mount(&self, on_host: DirId) -> io::Result<()> {
-        if on_host == DirId::of(&self.data_dir) {
-            return Ok(());
+    /// Fails if the agent has another data directory, so that the next container mounts that one. If the last container
+    /// has tried this in vain, returns the reason for a refusal.
+    fn check_mount(&self, on_host: DirId) -> io::Result<Option<String>> {
+        let mounted = DirId::of(&self.data_dir);
+        if on_host == mounted {
+            drop(fs::remove_file(self.files.remount())); // there is usually none
+            return Ok(None);
         }
         let dir = self.data_dir.display();
+        let both = serde_json::to_vec(&[on_host, mounted])?;
+        if fs::read(self.files.remount()).is_ok_and(|last| last == both) {
+            return Ok(Some(format!(
+                "{dir} in the pod is not the agent's data directory: set hostPath, mountPath and --data-dir in \
+                 etcd's manifest to the agent's ETCD_DATA_DIR, and move the data there"
+            )));
+        }
+        fs::write(self.files.remount(), both)?;
         Err(io::Error::other(format!(
             "{dir} was replaced on the host; the next container mounts it again"
         )))

@@ -1,16 +1,17 @@
 //! Adds the gate to etcd's static pod or removes it, for `requorum setup`. Each step can be repeated.
 
 use super::{
-    files::{GateFiles, replace},
+    files::{DirId, GateFiles, replace},
     manifest::Manifest,
+    requirements,
     static_pod::StaticPod,
 };
 use crate::{
     disk::{Disk, durable},
-    env_file::OWN_FILE,
+    env_file::{self, OWN_FILE},
     process::{
         etcd_settings::variable,
-        process_table::{self, ServesMember},
+        process_table::{self, EtcdProcess, ServesMember},
     },
     systemd::installer::{AddedLines, write_file},
 };
@@ -21,8 +22,8 @@ use protocol::{
 };
 use std::{
     fs, io,
+    os::unix::fs::{MetadataExt as _, chown},
     path::{Path, PathBuf},
-    process::Command,
 };
 
 /// The flags that the agent needs as they are.
@@ -42,6 +43,8 @@ const FILES: [&str; 6] = [
 pub struct PodInstaller {
     pod: StaticPod,
     manifest: Manifest,
+    /// `false`: the manifest is gone, and the one from before the setup stands in for it.
+    has_manifest: bool,
     /// What the gate shares with the agent.
     pub files: GateFiles,
 }
@@ -54,7 +57,62 @@ impl PodInstaller {
     pub fn new(pod: StaticPod, state_dir: &Path) -> Result<Self, String> {
         let manifest =
             pod.read()?.ok_or_else(|| format!("{} does not exist", pod.manifest.display()))?;
-        Ok(Self { files: pod.files(state_dir), pod, manifest })
+        Ok(Self { files: pod.files(state_dir), pod, manifest, has_manifest: true })
+    }
+
+    /// The same for a removal, which also works after `kubeadm reset` has deleted the manifest.
+    ///
+    /// # Errors
+    /// As for [`Self::new`].
+    pub fn for_removal(pod: StaticPod, state_dir: &Path) -> Result<Self, String> {
+        let files = pod.files(state_dir);
+        match (pod.read()?, original(&files)) {
+            (None, Some(manifest)) => Ok(Self { pod, manifest, has_manifest: false, files }),
+            _ => Self::new(pod, state_dir),
+        }
+    }
+
+    /// Whether the manifest is in its place.
+    pub const fn has_manifest(&self) -> bool {
+        self.has_manifest
+    }
+
+    /// Whether the manifest's command begins with a gate, even one that does not work.
+    pub const fn names_a_gate(&self) -> bool {
+        self.has_manifest && self.manifest.names_a_gate()
+    }
+
+    /// Checks, without writing, that the pod will run with the gate from `dir`, and an agent beside it. `etcd_dir`: where
+    /// that agent looks for etcd's programs. `version`: of the running etcd, if it answers.
+    ///
+    /// # Errors
+    /// The first requirement that is not met.
+    pub fn check(&self, dir: &Path, etcd_dir: &Path, version: Option<&str>) -> Result<(), String> {
+        version.or_else(|| self.manifest.tagged_version()).map_or(Ok(()), requirements::version)?;
+        if let Some(path) = self.manifest.taken_mount(&self.files) {
+            return Err(format!(
+                "the pod mounts {}, as the gate will: remove that mount",
+                path.display()
+            ));
+        }
+        let patches = self.pod.patches();
+        if let Some(why) = patches.disorder(&patches.own()) {
+            return Err(format!("{why}: rename the former so that it sorts first"));
+        }
+        self.manifest.rewritten(Some(&self.files))?;
+        if etcd_dir == self.files.tools() {
+            self.processes().iter().flatten().try_for_each(requirements::tools)?;
+        }
+        requirements::gate(dir, &self.files)?;
+        requirements::machine_id()
+    }
+
+    /// Checks that all these files can be written.
+    ///
+    /// # Errors
+    /// Names one that can't.
+    pub fn check_writable(files: &[AddedLines]) -> Result<(), String> {
+        files.iter().try_for_each(|file| requirements::writable(&file.path))
     }
 
     /// Why the gate or a restore can't work in this pod.
@@ -97,7 +155,7 @@ impl PodInstaller {
 
     /// The directory for `kubeadm upgrade --patches`.
     pub fn patches(&self) -> PathBuf {
-        self.pod.manifest.ancestors().nth(2).unwrap_or_else(|| Path::new("/")).join("patches")
+        self.pod.patches().0
     }
 
     fn patch(&self) -> AddedLines {
@@ -105,7 +163,7 @@ impl PodInstaller {
             self.manifest.patch(&self.files).iter().map(ToString::to_string).collect::<Vec<_>>();
         let text = format!("[\n{}\n]", operations.join(",\n"));
         let lines = text.lines().map(ToOwned::to_owned).collect();
-        AddedLines { path: self.patches().join("etcd-requorum+json.json"), lines }
+        AddedLines { path: self.pod.patches().own(), lines }
     }
 
     /// What [`Self::install`] changes besides the settings.
@@ -115,8 +173,10 @@ impl PodInstaller {
             limits::read_text(&patch.path).is_ok_and(|old| old.lines().eq(&patch.lines));
         let said =
             |path: &Path, text: &str| AddedLines { path: path.into(), lines: vec![text.into()] };
+        let former = self.pod.patches().former();
         let changes = [
             (!program.exists()).then(|| said(&program, "(a copy of the gate)")),
+            former.exists().then(|| said(&former, "(renamed, so that kubeadm applies it last)")),
             (!is_current).then_some(patch),
             (!self.has_gate())
                 .then(|| said(&self.pod.manifest, "(the gate, as in kubeadm's patch)")),
@@ -126,18 +186,55 @@ impl PodInstaller {
 
     /// Whether an etcd runs on the pod's data directory, or might.
     pub fn runs_etcd(&self) -> bool {
-        let setting = |name| self.manifest.setting(name).unwrap_or_default();
-        let peers = Vec::from_iter(setting("listen-peer-urls").split(',').map(ToOwned::to_owned));
-        process_table::etcds().map_or(true, |all| {
-            all.iter()
-                .any(|etcd| etcd.serves(Path::new(setting("data-dir")), &peers) != ServesMember::No)
-        })
+        self.processes().map_or(true, |all| !all.is_empty())
+    }
+
+    /// The pid of the member's etcd, if there is exactly one, and a gate has started it or not, as asked. After a restart of
+    /// the kubelet the old container may run beside the new one.
+    pub fn only_etcd(&self, with_gate: bool) -> Option<i32> {
+        let [etcd] = <[EtcdProcess; 1]>::try_from(self.processes().ok()?).ok()?;
+        let lock = self.files.start_lock();
+        let input = PathBuf::from(format!("/proc/{}/fd/0", etcd.id.pid));
+        let holds_lock = lock.exists() && DirId::of(&input) == DirId::of(&lock);
+        (holds_lock == with_gate && self.files.has_gate() == with_gate).then_some(etcd.id.pid)
+    }
+
+    fn processes(&self) -> io::Result<Vec<EtcdProcess>> {
+        let peers = self.manifest.setting("listen-peer-urls").unwrap_or_default();
+        let peers = Vec::from_iter(peers.split(',').map(ToOwned::to_owned));
+        let mut all = process_table::etcds()?;
+        all.retain(|etcd| etcd.serves(&self.data_dir(), &peers) != ServesMember::No);
+        Ok(all)
+    }
+
+    /// The directory of the host on which the pod runs etcd.
+    fn data_dir(&self) -> PathBuf {
+        let inside = self.manifest.setting("data-dir").unwrap_or_default();
+        self.manifest.on_host(inside).unwrap_or_else(|| inside.into())
+    }
+
+    fn disk(&self) -> Disk {
+        Disk::new(
+            self.manifest.setting("name").unwrap_or_default(),
+            self.data_dir(),
+            &self.files.state_dir,
+        )
+    }
+
+    /// See [`protocol::pod::risk_without_gate`].
+    ///
+    /// # Errors
+    /// The gate holds a fence, or might.
+    pub async fn risk_without_gate(&self, instance: &Instance) -> Result<Option<String>, String> {
+        let disk = self.disk();
+        let state =
+            disk.memory().await.map_err(|why| format!("this machine may be fenced: {why}"))?;
+        protocol::pod::risk_without_gate(instance, &disk.data().await, &state)
     }
 
     /// What the gate would decide without an agent.
     pub async fn decision(&self, instance: &Instance) -> StartDecision {
-        let setting = |name| self.manifest.setting(name).unwrap_or_default();
-        let disk = Disk::new(setting("name"), setting("data-dir"), &self.files.state_dir);
+        let disk = self.disk();
         let data = disk.data().await;
         match disk.memory().await {
             Ok(state) => {
@@ -158,18 +255,27 @@ impl PodInstaller {
         dir: &Path,
         instance: Option<&str>,
     ) -> io::Result<()> {
-        self.files.install(dir, instance)?;
-        let program = self.files.program();
-        // such as on a file system with `noexec`
-        let tried = Command::new(&program).arg("--check").output();
-        let tried =
-            tried.map_err(|why| io::Error::other(format!("{}: {why}", program.display())))?;
-        if !tried.status.success() {
-            return Err(io::Error::other(String::from_utf8_lossy(&tried.stderr).trim().to_owned()));
+        requirements::gate(dir, &self.files).map_err(io::Error::other)?;
+        let gated = self.manifest.rewritten(Some(&self.files)).map_err(io::Error::other)?;
+        if settings.is_some() && !self.files.program().exists() {
+            let text = durable::read(Path::new(OWN_FILE))?.unwrap_or_default();
+            let set = env_file::parse(&String::from_utf8_lossy(&text)).map_err(io::Error::other)?;
+            durable::write(
+                &self.files.users_settings(),
+                Vec::from_iter(set.into_keys()).join("\n").as_bytes(),
+            )?;
         }
+        self.files.install(dir, instance)?;
         settings.map(write_file).transpose()?;
+        let patches = self.pod.patches();
+        if patches.former().exists() {
+            durable::rename(&patches.former(), &patches.own())?; // kubeadm must never find both
+        }
         write_file(&self.patch())?;
-        if self.has_gate() { Ok(()) } else { self.rewrite(Some(&self.files)) }
+        if !self.names_a_gate() {
+            replace(&self.files.original_manifest(), self.manifest.text().as_bytes(), 0o600)?;
+        }
+        if self.has_gate() { Ok(()) } else { self.rewrite(&gated) }
     }
 
     /// Removes the patch, and the gate from the manifest.
@@ -178,33 +284,61 @@ impl PodInstaller {
     /// A file can't be written.
     pub fn remove_gate(&self) -> io::Result<()> {
         durable::remove(&self.patch().path)?;
-        if self.has_gate() { self.rewrite(None) } else { Ok(()) }
+        durable::remove(&self.pod.patches().former())?;
+        if !self.names_a_gate() {
+            return Ok(());
+        }
+        self.rewrite(
+            &self
+                .manifest
+                .without_gate(original(&self.files).as_ref())
+                .map_err(io::Error::other)?,
+        )
     }
 
-    /// Removes the programs, which no container may use any more, and these lines of the settings.
+    /// Removes the programs, which no container may use any more, and those of these settings that the user had
+    /// not written. Without a manifest the programs stay, because it may come back with the gate.
     ///
     /// # Errors
     /// A file can't be written.
     pub fn remove_files(&self, lines: &[String]) -> io::Result<()> {
-        for dir in [self.files.gate_dir(), self.files.tools()].iter().filter(|dir| dir.exists()) {
-            fs::remove_dir_all(dir)?;
+        for dir in [self.files.gate_dir(), self.files.tools()] {
+            if self.has_manifest && dir.exists() {
+                fs::remove_dir_all(dir)?;
+            }
         }
         let Some(old) = durable::read(Path::new(OWN_FILE))? else { return Ok(()) };
-        let is_ours = |line: &[u8]| lines.iter().any(|own| own.as_bytes() == line.trim_ascii_end());
+        let users = durable::read(&self.files.users_settings())?.unwrap_or_default();
+        let users = String::from_utf8_lossy(&users);
+        // `setup` overrides the package's REQUORUM_SERVICE, and no other setting
+        let is_added = |line: &&String| {
+            let name = line.split('=').next().unwrap_or_default();
+            name == "REQUORUM_SERVICE" || users.lines().all(|known| known != name)
+        };
+        let is_ours = |line: &[u8]| {
+            lines.iter().filter(is_added).any(|own| own.as_bytes() == line.trim_ascii_end())
+        };
         let kept = old.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_ours(line));
-        replace(&fs::canonicalize(OWN_FILE)?, &kept.collect::<Vec<_>>().concat(), 0o600)
+        replace_content(Path::new(OWN_FILE), &kept.collect::<Vec<_>>().concat())
     }
 
-    fn rewrite(&self, gate: Option<&GateFiles>) -> io::Result<()> {
-        let new = self.manifest.rewritten(gate).map_err(io::Error::other)?;
+    fn rewrite(&self, new: &str) -> io::Result<()> {
         let file = &self.pod.manifest;
         if limits::read_text(file)? != self.manifest.text() {
             return Err(io::Error::other(format!("{} was changed meanwhile", file.display())));
         }
-        if gate.is_some() {
-            let copy = self.files.state_dir.join("etcd.yaml.before-setup");
-            replace(&copy, self.manifest.text().as_bytes(), 0o600)?;
-        }
-        replace(file, new.as_bytes(), 0o600)
+        replace_content(file, new.as_bytes())
     }
+}
+
+fn original(files: &GateFiles) -> Option<Manifest> {
+    Manifest::parse(&limits::read_text(&files.original_manifest()).ok()?).ok()
+}
+
+/// A file of the user keeps its owner and its mode, and a link stays a link.
+fn replace_content(file: &Path, bytes: &[u8]) -> io::Result<()> {
+    let file = fs::canonicalize(file)?;
+    let old = file.metadata()?;
+    replace(&file, bytes, old.mode())?;
+    chown(&file, Some(old.uid()), Some(old.gid()))
 }

@@ -4,21 +4,24 @@
 
 use super::{
     files::{GateFiles, PROGRAM},
-    probes::{READINESS_PATH, STARTUP_PATH},
+    probes::{marked, unmarked},
 };
 use crate::{
     etcd::flags::flags,
     etcd_file::{dump, root, string, word, written},
     process::etcd_settings::variable,
 };
+use protocol::version::EtcdVersion;
 use saphyr::{Scalar, Yaml};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
 const CONTAINER: &str = "/spec/containers/0";
 const STARTUP_PROBE: &str = "/spec/containers/0/startupProbe/httpGet/path";
-/// How the names of the gate's volumes begin.
-const OURS: &str = "requorum-";
+const GATE_VOLUMES: [&str; 4] =
+    ["requorum-state", "requorum-tools", "requorum-run", "requorum-machine-id"];
+/// The startup probe that version 0.3.0 wrote, whatever it had been.
+const FORMER_PROBE: &str = "/readyz?requorum";
 
 /// The manifest of a pod whose first container runs etcd.
 #[derive(Clone, Debug)]
@@ -40,7 +43,10 @@ impl Manifest {
         let words = list("command").iter().chain(list("args")).filter_map(Value::as_str);
         let words = Vec::from_iter(words.map(ToOwned::to_owned));
         let is_gate = |word: &String| Path::new(word).ends_with(PROGRAM);
-        let etcd_at = if words.first().is_some_and(is_gate) { 3 } else { 0 };
+        let skipped = if words.first().is_some_and(is_gate) { 3 } else { 0 };
+        // a patch that kubeadm applied after the gate's may have put etcd's flags among the gate's words
+        let mut operands = (0..words.len()).filter(|at| *at == 0 || !words[*at].starts_with('-'));
+        let etcd_at = operands.nth(skipped).unwrap_or(words.len());
         let is_etcd = words.get(etcd_at).is_some_and(|word| Path::new(word).ends_with("etcd"));
         if !is_etcd || list("command").len() <= etcd_at {
             return Err("the `command` of its first container is not etcd".into());
@@ -54,6 +60,35 @@ impl Manifest {
 
     pub(super) fn pod_name(&self) -> Option<String> {
         self.pod["metadata"]["name"].as_str().map(ToOwned::to_owned)
+    }
+
+    fn value(&self, path: &str) -> Option<&str> {
+        self.pod.pointer(path)?.as_str()
+    }
+
+    fn image(&self) -> Option<&str> {
+        self.value(&format!("{CONTAINER}/image"))
+    }
+
+    /// The image's tag, if it looks like a version of etcd.
+    pub(super) fn tagged_version(&self) -> Option<&str> {
+        let (_, tag) = self.image()?.split('@').next()?.rsplit_once(':')?;
+        Some(tag.trim_start_matches('v'))
+            .filter(|tag| matches!(EtcdVersion::parse(tag), Some(EtcdVersion(3, ..))))
+    }
+
+    /// Whether the command begins with a gate, even one that does not work.
+    pub(super) const fn names_a_gate(&self) -> bool {
+        self.etcd_at > 0
+    }
+
+    /// A path that the gate needs, and at which the container has another volume. The kubelet rejects a pod with both.
+    pub(super) fn taken_mount(&self, files: &GateFiles) -> Option<PathBuf> {
+        let mounts = items(&self.pod, &format!("{CONTAINER}/volumeMounts"));
+        let is_taken = |path: &PathBuf| {
+            mounts.iter().any(|it| !is_gate_volume(it) && it["mountPath"] == text_of(path))
+        };
+        volumes(files).into_iter().map(|(_, path, ..)| path).find(is_taken)
     }
 
     /// etcd's flags.
@@ -86,9 +121,9 @@ impl Manifest {
 
     /// Why the gate or a restore can't work in this pod.
     pub(super) fn unfit(&self) -> Option<String> {
-        let text = |path: &str| self.pod.pointer(path).and_then(Value::as_str);
-        let user = text(&format!("{CONTAINER}/securityContext/runAsUser"))
-            .or_else(|| text("/spec/securityContext/runAsUser"));
+        let user = self
+            .value(&format!("{CONTAINER}/securityContext/runAsUser"))
+            .or_else(|| self.value("/spec/securityContext/runAsUser"));
         let is_in_place =
             |dir: &str| self.on_host(dir).is_some_and(|on_host| on_host == Path::new(dir));
         let mut refused = ["config-file", "wal-dir", "force-new-cluster"].into_iter();
@@ -97,10 +132,18 @@ impl Manifest {
             Some(format!("etcd has --{flag}, which is not supported in a static pod"))
         } else if user.is_some_and(|user| user != "0") {
             Some("etcd does not run as root, so the gate could not read the agent's state".into())
-        } else if text("/spec/hostNetwork") != Some("true") {
+        } else if self.value("/spec/hostNetwork") != Some("true") {
             Some("the pod does not use the host's network".into())
         } else if !self.setting("data-dir").is_some_and(is_in_place) {
-            Some("etcd's --data-dir must be a hostPath with the same path on the host".into())
+            let dir = self.setting("data-dir").unwrap_or_default();
+            let cure = self.on_host(dir).map(|other| {
+                let other = other.display();
+                format!(", but {dir} is {other} there: while etcd is stopped, move the data to {dir}, and set hostPath to it")
+            });
+            Some(format!(
+                "etcd's --data-dir must be a hostPath with the same path on the host{}",
+                cure.unwrap_or_default()
+            ))
         } else {
             None
         }
@@ -121,33 +164,49 @@ impl Manifest {
             command.map(|(at, word)| add(format!("{CONTAINER}/command/{at}"), word.into())),
         );
         for (name, path, kind, read_only) in volumes(files) {
-            let (name, path) = (format!("{OURS}{name}"), text_of(&path));
+            let path = text_of(&path);
             let mount = json!({ "name": name, "mountPath": path, "readOnly": read_only });
             all.push(add(format!("{CONTAINER}/volumeMounts/-"), mount));
             let volume = json!({ "name": name, "hostPath": { "path": path, "type": kind } });
             all.push(add("/spec/volumes/-".into(), volume));
         }
         all.extend(
-            self.pod.pointer(STARTUP_PROBE).map(|_| add(STARTUP_PROBE.into(), STARTUP_PATH.into())),
+            self.value(STARTUP_PROBE).map(|path| add(STARTUP_PROBE.into(), marked(path).into())),
         );
         all
+    }
+
+    /// The manifest without the gate. It is the text of `original` unless something else was changed since.
+    pub(super) fn without_gate(&self, original: Option<&Self>) -> Result<String, String> {
+        let plain = self.rewritten(None)?;
+        let Some(original) = original else { return Ok(plain) };
+        let mut pod = written(Yaml::Mapping(root(&plain)?));
+        if self.value(STARTUP_PROBE) == Some(FORMER_PROBE)
+            && self.image() == original.image()
+            && let Some(path) = original.value(STARTUP_PROBE)
+        {
+            add(&mut pod, STARTUP_PROBE, string(unmarked(path).into()));
+        }
+        let text = dump(&pod)?;
+        Ok(if Self::parse(&text)?.pod == original.pod { original.text.clone() } else { text })
     }
 
     /// The manifest with this gate, or with none. It has no comments.
     pub(super) fn rewritten(&self, gate: Option<&GateFiles>) -> Result<String, String> {
         let mut pod = written(Yaml::Mapping(root(&self.text)?));
         if let Some(Yaml::Sequence(words)) = node(&mut pod, &format!("{CONTAINER}/command")) {
-            words.drain(..self.etcd_at);
+            let is_flag =
+                |word: &Yaml<'_>| to_json(word).as_str().is_some_and(|it| it.starts_with('-'));
+            let misplaced = Vec::from_iter(words.drain(..self.etcd_at).filter(is_flag));
+            words.splice(1..1, misplaced);
         }
         for list in [format!("{CONTAINER}/volumeMounts"), "/spec/volumes".into()] {
             if let Some(Yaml::Sequence(all)) = node(&mut pod, &list) {
-                all.retain(|it| {
-                    !to_json(it)["name"].as_str().is_some_and(|name| name.starts_with(OURS))
-                });
+                all.retain(|it| !is_gate_volume(&to_json(it)));
             }
         }
-        if let Some(path) = node(&mut pod, STARTUP_PROBE).filter(|it| to_json(it) == STARTUP_PATH) {
-            *path = string(READINESS_PATH.into());
+        if let Some(path) = self.value(STARTUP_PROBE) {
+            add(&mut pod, STARTUP_PROBE, string(unmarked(path).into()));
         }
         for operation in gate.map(|files| self.patch(files)).unwrap_or_default() {
             let path = operation["path"].as_str().unwrap_or_default();
@@ -162,12 +221,17 @@ impl Manifest {
 type Volume = (&'static str, PathBuf, &'static str, bool);
 
 fn volumes(files: &GateFiles) -> [Volume; 4] {
+    let [state, tools, run, machine_id] = GATE_VOLUMES;
     [
-        ("state", files.state_dir.clone(), "Directory", true),
-        ("tools", files.tools(), "DirectoryOrCreate", false),
-        ("run", files.runtime_dir.clone(), "DirectoryOrCreate", false),
-        ("machine-id", "/etc/machine-id".into(), "File", true),
+        (state, files.state_dir.clone(), "Directory", true),
+        (tools, files.tools(), "DirectoryOrCreate", false),
+        (run, files.runtime_dir.clone(), "DirectoryOrCreate", false),
+        (machine_id, "/etc/machine-id".into(), "File", true),
     ]
+}
+
+fn is_gate_volume(volume: &Value) -> bool {
+    GATE_VOLUMES.iter().any(|name| volume["name"] == *name)
 }
 
 fn gate_command(files: &GateFiles) -> [String; 3] {
@@ -252,11 +316,51 @@ mod tests {
             let gated = changed(&plain, Some(&files));
             assert!(gated.has_gate(&files), "{}", gated.text);
             assert_eq!(gated.arguments(), plain.arguments());
-            assert_eq!(gated.pod.pointer(STARTUP_PROBE), Some(&STARTUP_PATH.into()));
+            assert_eq!(gated.value(STARTUP_PROBE), Some("/readyz?requorum"));
             assert_eq!(changed(&gated, Some(&files)).pod, gated.pod);
             assert_eq!(changed(&gated, None).pod, plain.pod);
             let other = GateFiles { state_dir: "/srv".into(), ..files.clone() };
             assert!(!gated.has_gate(&other), "that gate would not see this agent's fence");
+        }
+    }
+
+    fn parsed(text: &str) -> Manifest {
+        Manifest::parse(text).expect("valid")
+    }
+
+    #[test]
+    fn removal_undoes_the_gate_and_no_later_change() {
+        for probe in ["/readyz", "/health", "/health?serializable=false"] {
+            let text = KUBEADM.replace("/readyz", probe).replace("etcd-certs", "requorum-mine");
+            let plain = parsed(&format!("# mine\n{text}"));
+            let gated = plain.rewritten(Some(&files())).expect("rewritten");
+            assert_eq!(parsed(&gated).value(STARTUP_PROBE).map(unmarked), Some(probe));
+            let removed =
+                |text: &str, original| parsed(text).without_gate(original).expect("removed");
+            assert_eq!(parsed(&removed(&gated, None)).pod, plain.pod);
+            for gated in [gated.replace(&marked(probe), FORMER_PROBE), gated] {
+                assert_eq!(removed(&gated, Some(&plain)), plain.text);
+                let edited = |text: &str| text.replace("=10000", "=5000");
+                assert_eq!(
+                    parsed(&removed(&edited(&gated), Some(&plain))).pod,
+                    parsed(&edited(&text)).pod
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_flag_among_the_words_of_the_gate_goes_back_to_etcd() {
+        let gated = parsed(&parsed(KUBEADM).rewritten(Some(&files())).expect("rewritten"));
+        for at in 1..=3 {
+            let mut pod = gated.pod.clone();
+            let command = pod["spec"]["containers"][0]["command"].as_array_mut().expect("a list");
+            command.insert(at, "--log-outputs=/var/log/etcd".into());
+            let broken = parsed(&pod.to_string());
+            assert!(!broken.has_gate(&files()));
+            let repaired = parsed(&broken.rewritten(Some(&files())).expect("rewritten"));
+            assert!(repaired.has_gate(&files()));
+            assert_eq!(repaired.setting("log-outputs"), Some("/var/log/etcd"));
         }
     }
 

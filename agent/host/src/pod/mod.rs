@@ -11,7 +11,10 @@ mod image;
 pub mod installer;
 mod kubelet;
 mod manifest;
+mod patches;
 mod probes;
+mod requirements;
+mod sighting;
 pub mod static_pod;
 
 use crate::{
@@ -34,13 +37,13 @@ use async_trait::async_trait;
 use files::{DirId, GateFiles, Permit};
 use kubelet::Kubelet;
 use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
+use sighting::Sightings;
 use static_pod::StaticPod;
 use std::{
     io,
-    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 use tokio::time::{sleep, timeout};
 
@@ -48,8 +51,6 @@ use tokio::time::{sleep, timeout};
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the state is read meanwhile.
 const POLL: Duration = Duration::from_millis(20);
-/// How long the kubelet may take to apply a changed manifest. `kubeadm upgrade` waits as long.
-const APPLIED_WITHIN: Duration = Duration::from_secs(300);
 
 #[async_trait]
 impl ServiceKind for StaticPod {
@@ -73,6 +74,7 @@ impl ServiceKind for StaticPod {
         let (files, etcd) = (self.files(&config.state_dir), InstalledEtcd::new(&config.etcd_dir));
         Arc::new(Pod(Arc::new(Inner {
             pod: self.clone(),
+            sightings: Sightings::new(files.sighting()),
             files,
             config,
             etcd,
@@ -90,6 +92,11 @@ impl ServiceKind for StaticPod {
     }
 
     fn advice(&self, _: &Checked) -> (String, Option<String>) {
+        let patches = self.patches();
+        let own = [patches.former(), patches.own()].into_iter().find(|own| own.exists());
+        if let Some(why) = own.and_then(|own| patches.disorder(&own)) {
+            return (why, Some("requorum setup".into()));
+        }
         (format!("none: the kubelet starts etcd from {}", self.manifest.display()), None)
     }
 }
@@ -103,6 +110,7 @@ struct Inner {
     config: ExecConfig,
     etcd: InstalledEtcd,
     kubelet: Kubelet,
+    sightings: Sightings,
 }
 
 impl Pod {
@@ -275,11 +283,9 @@ impl Inner {
 
     /// Between two containers, as in an upgrade, etcd has not failed.
     fn is_being_replaced(&self) -> Option<String> {
-        // not the time of modification, which a file keeps when it is moved into place
-        let changed = self.pod.manifest.metadata().ok()?.ctime();
-        let changed = UNIX_EPOCH + Duration::from_secs(changed.try_into().ok()?);
-        let is_new = changed.elapsed().is_ok_and(|age| age < APPLIED_WITHIN);
-        (is_new && !self.files.has_gate())
+        let now = sighting::now();
+        let first_seen = self.sightings.first_seen(&self.pod.manifest.metadata().ok()?, now);
+        (protocol::pod::may_be_replacing(now, first_seen) && !self.files.has_gate())
             .then(|| "the kubelet has not applied the new manifest yet".into())
     }
 
@@ -303,7 +309,7 @@ impl Inner {
             )
         });
         let unfit = manifest.unfit().map(|why| format!("{file}: {why}"));
-        self.missing_gate().or(unfit).or(differ)
+        self.missing_gate().or(unfit).or(differ).or_else(|| self.config.log_dir().conflict())
     }
 
     fn issue(&self, start: &StartEtcd, skips_check: bool) -> io::Result<()> {

@@ -9,13 +9,22 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// kubeadm gives the startup probe the path of the readiness probe. etcd ignores the query, and the gate tells the two
-/// apart by it.
-pub(super) const STARTUP_PATH: &str = "/readyz?requorum";
-/// The path of the readiness probe.
-pub(super) const READINESS_PATH: &str = "/readyz";
+/// kubeadm gives the startup probe the path of the readiness probe. The gate tells the two apart by this parameter,
+/// which etcd ignores.
+const STARTUP_MARK: &str = "requorum";
 /// For one request, and between two attempts to open the port.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The path of a startup probe with the mark. The rest stays, because not every etcd serves every path.
+pub(super) fn marked(path: &str) -> String {
+    let path = unmarked(path);
+    format!("{path}{}{STARTUP_MARK}", if path.contains('?') { '&' } else { '?' })
+}
+
+/// The same without the mark.
+pub(super) fn unmarked(path: &str) -> &str {
+    path.strip_suffix(STARTUP_MARK).and_then(|rest| rest.strip_suffix(['?', '&'])).unwrap_or(path)
+}
 
 /// Answers until it is dropped. `urls`: the value of `--listen-metrics-urls`.
 pub(super) async fn answer(urls: &str) -> Infallible {
@@ -39,7 +48,8 @@ async fn reply(mut kubelet: TcpStream) -> io::Result<()> {
     while lines.next_line().await?.is_some_and(|header| !header.is_empty()) {}
     let path = request.split(' ').nth(1).unwrap_or_default();
     // `/health` without a query is what load balancers ask
-    let passes = path == STARTUP_PATH || path.starts_with("/livez") || path.starts_with("/health?");
+    let passes =
+        path != unmarked(path) || path.starts_with("/livez") || path.starts_with("/health?");
     let status = if passes { "200 OK" } else { "503 Service Unavailable" };
     let reply = format!("HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
     kubelet.write_all(reply.as_bytes()).await

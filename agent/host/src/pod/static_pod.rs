@@ -1,6 +1,6 @@
 //! The settings of a node whose etcd is a static pod, and what its manifest says now.
 
-use super::{files::GateFiles, kubelet::entries, manifest::Manifest};
+use super::{files::GateFiles, kubelet::entries, manifest::Manifest, patches::Patches};
 use agent_ports::limits;
 use std::{
     io,
@@ -25,6 +25,15 @@ impl StaticPod {
     /// The files that its gate shares with an agent that has this state directory.
     pub fn files(&self, state_dir: &Path) -> GateFiles {
         GateFiles { state_dir: state_dir.to_owned(), runtime_dir: self.runtime_dir.clone() }
+    }
+
+    /// A file or directory in kubeadm's directory, usually `/etc/kubernetes`.
+    fn of_kubeadm(&self, name: &str) -> PathBuf {
+        self.manifest.ancestors().nth(2).unwrap_or_else(|| Path::new("/")).join(name)
+    }
+
+    pub(super) fn patches(&self) -> Patches {
+        Patches(self.of_kubeadm("patches"))
     }
 
     /// `None`: there is no manifest. The error names the file.

@@ -33,7 +33,7 @@ const GATE: &str =
 /// The program that the gate runs.
 const PROGRAM: &str = "/opt/bin/requorum";
 /// The first line of each drop-in. By it `deploy/debian/scripts/prerm` knows them.
-const MARK: &str = "# Written by `requorum setup`, and removed with the package. Put your own lines into another file.";
+pub(super) const MARK: &str = "# Written by `requorum setup`, and removed with the package. Put your own lines into another file.";
 const GATE_FILE: &str = "40-requorum.conf";
 const RESTART_FILE: &str = "41-requorum-restart.conf";
 /// It comes after `override.conf`, where `systemctl edit` may have put the `ExecStart=` that it replaces.

@@ -13,6 +13,7 @@ mod launch;
 mod container;
 pub mod unit;
 pub mod installer;
+pub mod sandbox;
 pub mod permit;
 pub mod stops;
 mod journal;

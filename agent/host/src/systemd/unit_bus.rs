@@ -173,6 +173,11 @@ impl UnitBus {
         self.text(&self.path_of(&self.unit).await?, SERVICE, key).await
     }
 
+    /// A list of that section, such as `ReadWritePaths`.
+    pub(crate) async fn service_list(&self, key: &str) -> Result<Vec<String>, ServiceError> {
+        self.read(&self.path_of(&self.unit).await?, SERVICE, key).await
+    }
+
     /// The unit's own name, if it was named by an alias.
     pub(crate) async fn id(&self) -> Result<String, ServiceError> {
         self.text(&self.path_of(&self.unit).await?, UNIT, "Id").await

@@ -236,6 +236,22 @@ async fn a_log_that_can_not_be_replaced_is_a_conflict() {
     assert!(conflict.is_some_and(|text| text.contains("ReadWritePaths")));
 }
 
+#[tokio::test]
+#[ignore = "needs mount namespaces"]
+async fn a_data_directory_that_can_not_be_written_is_a_conflict() {
+    if !has_own_mounts() {
+        return;
+    }
+    let member = Supervised::new();
+    let data = member.dirs.data();
+    fs::create_dir_all(&data).expect("made");
+    run(Command::new("mount").args(["-o", "bind,ro"]).args([&data, &data]));
+    let conflict = member.exec().conflict().await;
+    run(Command::new("umount").arg(&data));
+    assert!(conflict.is_some_and(|text| text.contains("requorum setup")));
+    assert_eq!(member.exec().conflict().await, None);
+}
+
 /// If the member's volume is mounted at `member` instead of the data directory, the place of the log disappears
 /// with it.
 #[tokio::test]

@@ -8,12 +8,13 @@ use crate::common::{
     etcd_dir, free_url, retry_etcdctl, wait_for, wait_until, write_script,
 };
 use agent_host::{
-    pod::{files::GateFiles, gate, installer::PodInstaller, static_pod::StaticPod},
+    pod::{answers, files::GateFiles, gate, installer::PodInstaller, static_pod::StaticPod},
     process::exec::ExecKind,
     service_kind::ServiceKind,
 };
 use agent_ports::{machine::Machine, service::Service};
 use protocol::{
+    boot::StartDecision,
     cluster::Instance,
     observation::{AttemptId, Process},
 };
@@ -90,6 +91,10 @@ impl Managed {
         self.pod().files(&self.dirs.state())
     }
 
+    fn installer(&self) -> PodInstaller {
+        PodInstaller::new(self.pod().clone(), &self.dirs.state()).expect("a manifest")
+    }
+
     fn command(&self) -> Vec<String> {
         let (peer, client) = (&self.config.peer_url, self.client());
         let flags = format!(
@@ -124,8 +129,7 @@ impl Managed {
             own.display()
         );
         write_script(&dir.join("requorum-gate"), &line);
-        let installer =
-            PodInstaller::new(self.pod().clone(), &self.dirs.state()).expect("a manifest");
+        let installer = self.installer();
         // another thread's child may hold the script open for a moment
         wait_for("the gate is installed", || installer.install(None, dir, None).ok());
     }
@@ -198,8 +202,9 @@ async fn an_empty_directory_founds_no_cluster_and_stays_empty() {
     member.start_container();
     assert!(member.held_back().contains("would found an empty cluster"));
     assert_eq!(member.service().state().await, Process::Stopped);
-    let codes = ["/livez", "/readyz?requorum", "/readyz"].map(|path| member.probe(path));
-    assert_eq!(codes, ["200", "200", "503"]);
+    let codes = ["/livez", "/readyz?requorum", "/readyz?verbose&requorum", "/readyz"]
+        .map(|path| member.probe(path));
+    assert_eq!(codes, ["200", "200", "200", "503"]);
     assert!(member.dirs.disk().data().await.writable);
     assert_eq!(fs::read_dir(member.dirs.data()).expect("a directory").count(), 0);
     let copied =
@@ -282,4 +287,91 @@ async fn etcd_is_proven_stopped_only_if_the_next_container_has_the_gate() {
     assert_eq!(service.state().await, Process::StoppedByOperator);
     member.write_manifest();
     is_ungated("requorum setup").await;
+}
+
+#[tokio::test]
+async fn the_wait_for_the_kubelet_does_not_depend_on_the_date() {
+    let member = Managed::ungated();
+    member.install();
+    assert_eq!(member.service().state().await, Process::Unknown);
+    let file = member.dirs.state().join("gate/manifest-seen.json");
+    let record = fs::read_to_string(&file).expect("recorded");
+    let boot = agent_host::process::member_process::boot_id().expect("an id");
+    fs::write(&file, record.replace(&boot, "an earlier boot")).expect("written");
+    let service = member.service();
+    assert_eq!(service.state().await, Process::Stopped, "although the file is new by its date");
+    member.write_manifest();
+    member.install();
+    assert_eq!(service.state().await, Process::Unknown);
+}
+
+#[tokio::test]
+async fn the_etcd_of_the_old_container_is_not_taken_for_the_gates() {
+    let member = Managed::with_record().await;
+    let installer = member.installer();
+    member.exec().start(&member.founding(false)).await.expect("founded");
+    retry_etcdctl(member.client(), &["put", "a", "b"]);
+    member.exec().stop().await.expect("stopped");
+    let mut command = member.command();
+    command.retain(|word| !word.starts_with("--listen-metrics-urls")); // the gate has that port
+    let old = Command::new(&command[0]).args(&command[1..]).stderr(Stdio::null()).spawn();
+    let old = Guard(old.expect("etcd starts"));
+    retry_etcdctl(member.client(), &["get", "a"]);
+    assert_eq!([true, false].map(|with_gate| installer.only_etcd(with_gate)), [None, None]);
+    drop(old);
+    member.becomes(Process::Stopped).await;
+    member.service().start(&member.with_data()).await.expect("started");
+    let pid = wait_for("the gate's etcd is the only one", || installer.only_etcd(true));
+    assert_eq!(Pid::from_raw(pid), Some(member.etcd().0));
+}
+
+#[tokio::test]
+async fn a_gate_on_another_directory_than_the_agent_exits_once_and_then_says_why() {
+    let mut member = Managed::ungated();
+    member.install();
+    let files = member.files();
+    let elsewhere = member.dirs.root.path().to_owned();
+    let agent = answers::serve(&files, &elsewhere, async || StartDecision::Start(String::new()));
+    let kubelet = async {
+        member.start_container();
+        let first = &mut member.gate.as_mut().expect("a gate").0;
+        wait_until("the first gate exits", async || first.try_wait().expect("a child")).await;
+        member.start_container();
+        wait_until("the second gate stays", async || files.refusal()).await
+    };
+    tokio::select! {
+        biased;
+        ended = agent => panic!("{ended:?}"),
+        why = kubelet => assert!(why.contains("hostPath"), "{why}"),
+    }
+}
+
+#[test]
+fn the_patch_of_the_last_release_moves_behind_those_of_the_user() {
+    let member = Managed::ungated();
+    let dir = member.installer().patches();
+    fs::create_dir(&dir).expect("made");
+    for name in ["etcd-requorum+json.json", "etcd0+json.yaml"] {
+        fs::write(dir.join(name), "[]").expect("written");
+    }
+    let advice = || member.pod().advice(&Ok(Vec::new())).1;
+    assert_eq!(advice().as_deref(), Some("requorum setup"));
+    member.install();
+    assert_eq!(advice(), None);
+    assert_eq!(fs::read_dir(&dir).expect("a directory").count(), 2);
+}
+
+#[test]
+fn removal_puts_the_manifest_back_as_it_was() {
+    let member = Managed::ungated();
+    let link = &member.pod().manifest;
+    let file = member.dirs.root.path().join("etcd.yaml");
+    fs::rename(link, &file).and_then(|()| std::os::unix::fs::symlink(&file, link)).expect("linked");
+    let read = || (fs::read(&file).expect("read"), file.metadata().expect("read").permissions());
+    let before = read();
+    member.install();
+    assert_ne!(read(), before);
+    member.installer().remove_gate().expect("removed");
+    assert_eq!(read(), before);
+    assert!(link.is_symlink());
 }
