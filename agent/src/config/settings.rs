@@ -5,13 +5,17 @@ use agent_aws::{
     aws::{S3Access, proxy::Proxy},
     s3::encryption::Encryption,
 };
-use agent_host::etcd::client::{Certificates, User};
+use agent_host::{
+    etcd::client::{Certificates, User},
+    process::exec_config::ExecConfig,
+};
 use protocol::{
     cluster::{Instance, Seat},
     coordinator::{CloudTrust, Mode, Threshold},
     limits::Timers,
     lock::LockKind,
     restart::RestartMeans,
+    url::MemberUrl,
 };
 use std::path::PathBuf;
 
@@ -118,8 +122,32 @@ impl Settings {
         self.owner.kind().socket(&self.state_dir)
     }
 
+    /// How an agent with these settings runs etcd.
+    pub fn exec_config(&self) -> ExecConfig {
+        let seat = self.own_seat();
+        ExecConfig {
+            etcd_dir: self.etcd_dir.clone(),
+            data_dir: self.data_dir.clone(),
+            state_dir: self.state_dir.clone(),
+            socket: self.socket(),
+            name: self.name.clone(),
+            peer_url: seat.map(|seat| seat.peer_url.clone()).unwrap_or_default(),
+            listen_peer_urls: urls(&self.listen_peer_urls),
+            client_urls: urls(&self.listen_client_urls),
+            secure: seat.is_some_and(|seat| MemberUrl::new(&seat.client_url).is_secure()),
+            environment: self.etcd_environment.clone(),
+            advertise_client_urls: urls(&self.advertise_client_urls),
+            etcd_file: self.etcd_file.clone(),
+            extra_args: self.etcd_args.clone(),
+        }
+    }
+
     /// This node, as `ETCD_INITIAL_CLUSTER` describes it.
     pub fn own_seat(&self) -> Option<&Seat> {
         self.seats.iter().find(|seat| seat.name == self.name)
     }
+}
+
+fn urls(text: &str) -> Vec<String> {
+    text.split(',').map(|url| url.trim().to_owned()).collect()
 }

@@ -5,7 +5,10 @@
 use crate::config::{EtcdUnit, Settings};
 pub use agent_host::{
     pod::installer::PodInstaller,
-    systemd::installer::{AddedLines, UnitPlan},
+    systemd::{
+        installer::{AddedLines, UnitPlan},
+        sandbox::Sandbox,
+    },
 };
 use agent_ports::service::{NotOwned, ServiceError};
 use async_trait::async_trait;

@@ -51,6 +51,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     );
     let mut findings = vec![settings_finding(context, settings), tools, unit, start];
     findings.extend(node::disks(context, settings));
+    findings.extend(node::sandbox(settings).await);
     findings.extend(stores);
     findings.extend([pruning, etcd]);
     findings.extend(recorded);
@@ -61,6 +62,13 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
 
 /// The finding for valid settings, with their sources.
 fn settings_finding(context: &Context<'_>, settings: &Settings) -> Finding {
+    if let Some(phase) = settings.hold.as_ref().filter(|phase| !phase.is_empty()) {
+        let says = format!(
+            "REQUORUM_HOLD is set, so this agent would hang in the phase `{phase}` of a restore that it leads"
+        );
+        return Finding::new("settings", CheckOutcome::Failure, says)
+            .next("remove that setting, which is only for drills, and restart the agent");
+    }
     if let Some(flaw) = settings.webhook.as_ref().and_then(|webhook| webhook.flaw.as_ref()) {
         let problem = Problem::new(Code::Usage, flaw)
             .next("correct it; docs/reference/monitoring.md#webhook has examples");

@@ -6,11 +6,12 @@ use super::super::{
     direct::expect_status,
 };
 use crate::{
-    config::Settings,
+    config::{EtcdOwner, Settings},
     driver::snapshot::space,
     local::doctor::{CheckOutcome, Finding},
     ports::{
         etcd::MemberEndpoint,
+        installer::Sandbox,
         preflight::DiskFacts,
         service::NotOwned,
         snapshots::{keeps_promotions, supports_quarantine, supports_restore},
@@ -75,6 +76,19 @@ pub(super) fn disks(context: &Context<'_>, settings: &Settings) -> Vec<Finding> 
             vec![Finding::new("disks", CheckOutcome::Unknown, says).next("run it as root")]
         }
     }
+}
+
+/// Reports a directory that this command can write, and the agent in its unit can't.
+pub(super) async fn sandbox(settings: &Settings) -> Option<Finding> {
+    if settings.owner == EtcdOwner::Exec {
+        return None; // such an agent need not run in the unit, and reports this itself
+    }
+    let sandbox = Sandbox::read(&settings.exec_config()).await;
+    let says = format!(
+        "requorum.service may not write to {}, so no restore can use this node",
+        sandbox.closed()?.display()
+    );
+    Some(Finding::new("sandbox", CheckOutcome::Failure, says).next("requorum setup"))
 }
 
 /// Checks the owner of the data directory. Restored data is given to this owner, so etcd must run as the same

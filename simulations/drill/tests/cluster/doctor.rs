@@ -98,6 +98,7 @@ async fn doctor_reports_each_fault() {
         ("AWS_SECRET_ACCESS_KEY", "wrong", "listing", "s3:ListBucket"),
         ("AWS_REGION", "", "aws", "AWS_REGION"),
         ("REQUORUM_ETCD_DIR", "/nonexistent", "tools", "3.5.13"),
+        ("REQUORUM_HOLD", "fencing", "settings", "would hang"),
         ("REQUORUM_TABEL", "x", "settings", "REQUORUM_TABLE"),
     ] {
         // a role for one table and one bucket gets the same error whether others exist or not
