@@ -34,6 +34,7 @@ fn command_line() -> BTreeSet<String> {
         Code::StoreUnconditional,
         Code::Foreign,
         Code::NoAgent,
+        Code::PartlyWritten,
         Code::Degraded,
         Code::QuorumLost,
         Code::Warned,

@@ -310,6 +310,28 @@ async fn cluster_of_the_second_release_with_the_lock_in_s3() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_of_the_third_release_with_the_lock_in_dynamodb() {
+    runs_on_and_is_restored(&Archive {
+        folder: "fc15166-dynamodb",
+        lock: LockKind::DynamoDb,
+        volume: "fsid:47ce13a24415939a",
+        snapshots: 11,
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_of_the_third_release_with_the_lock_in_s3() {
+    runs_on_and_is_restored(&Archive {
+        folder: "fc15166-s3",
+        lock: LockKind::S3,
+        volume: "fsid:47ce13a24415939a",
+        snapshots: 11,
+    })
+    .await;
+}
+
 async fn runs_on_and_is_restored(archive: &Archive) {
     let _addresses = ADDRESSES.lock().await;
     let mut cluster = unpacked(archive).await;
