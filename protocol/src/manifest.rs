@@ -54,8 +54,8 @@ pub struct Manifest {
     pub compact: Option<u64>,
     /// Why no restore chooses it without an operator, if so.
     pub doubt: Option<Doubt>,
-    /// When it was taken, in seconds since 1970 by the agent's clock. It is only shown: retention uses the
-    /// bucket's clock.
+    /// When it was taken, in seconds since 1970 by the agent's clock. Retention may keep a snapshot because of
+    /// this time, but deletes none that the bucket's clock would keep.
     pub taken: Option<u64>,
 }
 

@@ -185,21 +185,47 @@ pub fn judge(
     policy: &RetentionPolicy,
     protected: &Protected,
 ) -> Vec<ManifestDecision> {
+    judge_by_both_times(entries, &BTreeMap::new(), now, policy, protected)
+}
+
+/// Like [`judge`], but keeps what either of two times would keep. `entries` have the times at which the store
+/// received the manifests, and `stated` has the times in the manifests, by key.
+///
+/// Neither is enough alone: an agent's clock may be wrong, and a copy of a bucket gives all objects the same time.
+pub fn judge_by_both_times(
+    entries: &[ManifestEntry],
+    stated: &BTreeMap<String, u64>,
+    now: u64,
+    policy: &RetentionPolicy,
+    protected: &Protected,
+) -> Vec<ManifestDecision> {
     let mut entries: Vec<&ManifestEntry> = entries.iter().collect();
     entries.sort();
     // a manifest that is listed twice must count once
     entries.dedup_by(|one, other| one.key == other.key);
-    let context = RetentionContext::of(&entries, now, policy, protected);
-    let mut verdicts: Vec<RetentionDecision> =
-        entries.iter().map(|entry| context.verdict(entry)).collect();
+    let restated = Vec::from_iter(entries.iter().map(|entry| with_stated_time(entry, stated)));
+    let restated = Vec::from_iter(&restated);
+    let by_store = RetentionContext::of(&entries, now, policy, protected);
+    let by_manifest = RetentionContext::of(&restated, now, policy, protected);
+    // decisions are ordered from the strongest reason to `Drop`
+    let stronger = |at: usize| by_store.verdict(entries[at]).min(by_manifest.verdict(restated[at]));
+    let mut verdicts = Vec::from_iter((0..entries.len()).map(stronger));
     if let Some(most) = policy.most {
-        apply_limit(&entries, &mut verdicts, most.max(policy.least));
+        apply_limit(&restated, &mut verdicts, most.max(policy.least));
     }
     let judged = |(entry, verdict): (&&ManifestEntry, RetentionDecision)| ManifestDecision {
         key: entry.key.clone(),
         verdict,
     };
     entries.iter().zip(verdicts).map(judged).collect()
+}
+
+/// The entry with the time in its manifest, unless that clock was evidently wrong: it was not set, or the snapshot
+/// claims to have been taken after it was stored. Such snapshots would otherwise be kept for ever.
+fn with_stated_time(entry: &ManifestEntry, stated: &BTreeMap<String, u64>) -> ManifestEntry {
+    let is_plausible = |time: &u64| *time >= CLOCK_SET && Some(*time) <= entry.taken;
+    let stated = stated.get(&entry.key).copied().filter(is_plausible);
+    ManifestEntry { taken: stated.or(entry.taken), ..entry.clone() }
 }
 
 /// Deletes snapshots that are kept only as the newest of an hour or a day until at most `most` are left, the

@@ -5,7 +5,7 @@ use protocol::{
     registry::{ClusterRecord, Phase, RestoreRequest},
     retention::{
         DataObject, GARBAGE_AFTER, KeepReason, ManifestDecision, ManifestEntry, Protected,
-        RetentionDecision, RetentionPolicy, garbage, judge, may_begin,
+        RetentionDecision, RetentionPolicy, garbage, judge, judge_by_both_times, may_begin,
     },
 };
 use std::collections::BTreeSet;
@@ -417,4 +417,35 @@ fn nothing_is_deleted_during_a_restore_or_before_a_requested_one() {
         attempt: None,
     };
     assert!(!may_begin(&ClusterRecord { request: Some(request), ..idle }));
+}
+
+/// The revisions that are kept of 40 daily snapshots. Both functions turn the true time into the one that is seen.
+fn kept_by(stored: fn(u64) -> u64, stated: fn(u64) -> u64, policy: &RetentionPolicy) -> Vec<u64> {
+    let time = |revision: u64| NOW - (40 - revision) * DAY;
+    let entries = Vec::from_iter((1..=40).map(|it| entry(INC, it, NOW - stored(time(it)))));
+    let stated = entries.iter().map(|it| (it.key.clone(), stated(time(it.revision)))).collect();
+    let judged = judge_by_both_times(&entries, &stated, NOW, policy, &protected(&[]));
+    let kept = entries.iter().filter(|it| verdict(&judged, it) != RetentionDecision::Drop);
+    kept.map(|it| it.revision).collect()
+}
+
+#[test]
+fn a_copied_bucket_keeps_what_the_original_would() {
+    let copied = |time: u64| time.max(NOW - 2 * DAY);
+    assert_eq!(kept_by(copied, |time| time, &ONE), Vec::from_iter(11..=40));
+    let limited = RetentionPolicy { most: Some(5), ..ONE };
+    assert_eq!(kept_by(copied, |time| time, &limited), Vec::from_iter(36..=40));
+}
+
+#[test]
+fn a_wrong_clock_of_the_saver_neither_deletes_snapshots_nor_keeps_all() {
+    let clocks: [fn(u64) -> u64; 4] = [
+        |_| 0,
+        |time| time + 400 * DAY,
+        |time| time - 400 * DAY,
+        |time| if time == NOW { time } else { time - 400 * DAY },
+    ];
+    for clock in clocks {
+        assert_eq!(kept_by(|time| time, clock, &ONE), Vec::from_iter(11..=40));
+    }
 }

@@ -66,7 +66,8 @@ pub(crate) async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<
         entry(&catalog, manifest, age.map(|age| now.saturating_sub(age)))
     };
     let entries: Vec<ManifestEntry> = manifests.iter().map(entry).collect();
-    let decided = retention::judge(&entries, now, &policy, &protected);
+    let stated = manifests.iter().filter_map(|it| Some((it.key(), it.taken?))).collect();
+    let decided = retention::judge_by_both_times(&entries, &stated, now, &policy, &protected);
     let mut deletion =
         Deletion { catalog: &catalog, dry_run, gone: BTreeSet::new(), refused: Vec::new() };
     let dropped = decided.iter().filter(|decided| is_dropped(decided));
@@ -189,8 +190,7 @@ fn bucket_problem(error: &StoreError) -> Problem {
     crate::cli::agent::store_problem("the bucket", error)
 }
 
-/// What retention needs to know about a manifest. `written` is the store's time and not that of the machine
-/// that saved it, because a clock that jumped would make all other snapshots look old. An adopted file does
+/// What retention needs to know about a manifest. `written` is the store's time. An adopted file does
 /// not count as a snapshot of this cluster. It is kept as long as its adoption is on record.
 fn entry(catalog: &SnapshotCatalog, manifest: &Manifest, written: Option<u64>) -> ManifestEntry {
     let own = manifest.reason != SnapshotTrigger::Adopted;

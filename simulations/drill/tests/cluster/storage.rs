@@ -2,6 +2,7 @@
 
 use crate::cluster::{self, bucket, etcd_dir, program, run};
 use agent::ports::object_store::ObjectStore as _;
+use protocol::wire::{encode_manifest, parse_manifest};
 use serde_json::Value;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
@@ -116,4 +117,37 @@ async fn a_restore_skips_all_snapshots_that_need_a_damaged_object() {
     assert_eq!(cluster.hosts.iter().map(tested).max(), Some(2));
     let mut etcd = etcd_client::Client::connect([&url], None).await.expect("a client");
     assert_eq!(etcd.get("large", None).await.expect("a read").count(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pruning_keeps_the_daily_snapshots_of_a_copied_bucket() {
+    const DAY: Duration = Duration::from_hours(24);
+    let settings = &[("REQUORUM_SNAPSHOT_FORMAT", "full")];
+    let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    save(&cluster, 5).await;
+    // Each snapshot is of another day, and the bucket received all of them two days ago.
+    let store = bucket(&cluster).await;
+    let copied = snapshot_objects(&cluster).await;
+    let mut needed = Vec::new();
+    let mut newest = None;
+    for (days, key) in (3..).zip(copied.iter().rev().filter(|key| key.contains("/snap/"))) {
+        let object = store.get(key, usize::MAX).await.expect("an answer").expect("a manifest");
+        let mut manifest = parse_manifest(&object.bytes).expect("a manifest");
+        newest = newest.or(manifest.taken);
+        manifest.taken = newest.map(|newest| newest - days * DAY.as_secs());
+        store.put_if_match(key, encode_manifest(&manifest), &object.etag).await.expect("replaced");
+        needed.extend([manifest.key(), manifest.data]);
+    }
+    assert!(needed.len() >= 10, "{needed:#?}");
+    cluster.stores.objects.age(BUCKET, 2 * DAY).expect("a bucket");
+    save(&cluster, 1).await;
+
+    let operator = cluster.stores.env(Client::Operator);
+    let pruned = cluster.hosts[0].run_with(&operator, &["snapshot", "prune", "--least", "1"]).await;
+    let left = snapshot_objects(&cluster).await;
+    needed.retain(|key| !left.iter().any(|it| it.ends_with(key)));
+    assert!(needed.is_empty(), "these were deleted: {needed:#?}");
+    assert!(pruned.as_ref().is_ok_and(|it| it.status.success()), "{pruned:?}");
 }
