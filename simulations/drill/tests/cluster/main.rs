@@ -8,6 +8,7 @@ mod drill_parts;
 mod drill_signals;
 mod keys;
 mod kubernetes;
+mod leased_keys;
 mod new_cluster;
 mod released_stores;
 mod storage;

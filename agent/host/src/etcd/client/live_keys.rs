@@ -8,15 +8,17 @@ use agent_ports::{
 };
 use async_trait::async_trait;
 use etcd_client::{
-    Client, Compare, CompareOp, Error, EventType, GetOptions, GetResponse, KvClient, Txn, TxnOp,
-    WatchClient, WatchOptions,
+    Client, Compare, CompareOp, Error, EventType, GetOptions, GetResponse, KeyValue, KvClient, Txn,
+    TxnOp, WatchClient, WatchOptions,
 };
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-/// Keys in one answer. etcd loads their values too, even if it does not send them.
+/// Keys in one answer. Before 3.7 etcd loads their values too, even if it does not send them.
 const PAGE: i64 = 1000;
+/// Keys in one answer with values, each of which may have 1.5 MiB.
+const PAGE_WITH_VALUES: usize = 100;
 /// After this silence, etcd is asked whether a watch has caught up.
 const QUIET: Duration = Duration::from_millis(100);
 
@@ -54,6 +56,26 @@ impl MemberKeys {
 
     async fn get(&self, key: &[u8], options: GetOptions) -> Result<GetResponse, KeysError> {
         self.call("reading keys", self.kv.clone().get(key, Some(options))).await
+    }
+
+    /// Reads adjacent keys of a listing again with their values. From etcd 3.7 on, a keys-only read omits the lease.
+    async fn read_in_full(
+        &self,
+        adjacent: &[KeyValue],
+        revision: u64,
+    ) -> Result<Vec<StoredKey>, KeysError> {
+        let Some((first, last)) = adjacent.first().zip(adjacent.last()) else {
+            return Ok(Vec::new());
+        };
+        let options = at_revision(revision).with_range([last.key(), &[0]].concat());
+        let stored = |it: &KeyValue| StoredKey {
+            key: it.key().into(),
+            created: it.create_revision().cast_unsigned(),
+            modified: it.mod_revision().cast_unsigned(),
+            is_leased: it.lease() != 0,
+            place: 0..0,
+        };
+        Ok(self.get(first.key(), options).await?.kvs().iter().map(stored).collect())
     }
 }
 
@@ -103,13 +125,10 @@ impl KeyHistory for MemberKeys {
         loop {
             let options = at_revision(revision).with_range(end.clone()).with_keys_only();
             let page = self.get(&from, options.with_limit(PAGE)).await?;
-            found.extend(page.kvs().iter().filter(|it| keys.has(it.key())).map(|it| StoredKey {
-                key: it.key().into(),
-                created: it.create_revision().cast_unsigned(),
-                modified: it.mod_revision().cast_unsigned(),
-                is_leased: it.lease() != 0,
-                place: 0..0,
-            }));
+            let selected = page.kvs().split(|it| !keys.has(it.key()));
+            for adjacent in selected.flat_map(|run| run.chunks(PAGE_WITH_VALUES)) {
+                found.extend(self.read_in_full(adjacent, revision).await?);
+            }
             let Some(last) = page.kvs().last().filter(|_| page.more()) else { return Ok(found) };
             from = [last.key(), &[0]].concat();
         }
