@@ -249,6 +249,8 @@ impl Timers {
             && self.vote.0 * 2 <= self.gap.0
             && self.vote.0 * 2 < self.lin.0 // a healthy vote is renewed before it is outdated
             && self.gather.0 < self.fence.0 // an attempt has time to wait for the other members
+            && self.confirm.0 <= self.gather.0 // an early attempt leaves an unfenced voter as much time as any other
+            && self.gather.0 <= self.permanent.0
             && self.lin.0 <= self.confirm.0
             && self.hurry.0 <= self.poll.0
             && self.gap.0 < self.alone.0 // one slow answer of a store does not count as an outage

@@ -6,6 +6,7 @@ mod credentials;
 mod doctor;
 mod drill_parts;
 mod drill_signals;
+mod early_attempt;
 mod keys;
 mod kubernetes;
 mod leased_keys;

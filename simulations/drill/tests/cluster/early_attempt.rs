@@ -1,0 +1,40 @@
+//! A drill of an early attempt (docs/protocol.md#early-attempts).
+//!
+//! The agents have their default timers: with the short ones, a delay of two seconds turns an early attempt into an
+//! ordinary one. The drill checks the leader's reason and measures no time.
+
+use crate::cluster::{etcd_dir, program};
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::{Host, Wipe},
+    verdict::connect_patiently,
+};
+use sim_pace::{Pace, lasting};
+use std::{fs, time::Duration};
+
+fn uptime() -> Duration {
+    let text = fs::read_to_string("/proc/uptime").expect("Linux");
+    Duration::from_secs(text.split('.').next().and_then(|it| it.parse().ok()).expect("seconds"))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_lost_disks_begin_an_early_attempt() {
+    let pace = Pace::Production;
+    let options = DrillOptions { pace, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.healed(1).await.expect("it serves");
+    let is_up = async |_: &Cluster| (uptime() > lasting(pace.timers().just_booted())).then_some(());
+    cluster.until("this machine has not just booted", is_up).await.expect("it has not");
+    // The survivor answers this write, so no other member has a higher revision.
+    let mut survivor = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    survivor.put("last", "write", None).await.expect("written");
+
+    cluster.hosts[1..].iter().try_for_each(|host| host.wipe(Wipe::Data)).expect("wiped");
+    cluster.healed(2).await.expect("it is restored");
+
+    let logs = String::from_iter(cluster.hosts.iter().map(Host::log));
+    let begun = Vec::from_iter(logs.lines().filter(|it| it.contains("begins restore attempt 1")));
+    assert!(begun.iter().any(|line| line.contains("waiting can't help")), "{begun:#?}");
+    let mut restored = connect_patiently(&cluster.hosts[1].client_url).await.expect("etcd answers");
+    assert_eq!(restored.get("last", None).await.expect("read").count(), 1);
+}
