@@ -84,7 +84,28 @@ pub fn gate(
     }
 }
 
-/// The answer of a gate that has no way to read the lock table, as in a static pod, while no agent answers it. Data that
+/// The answer of a static pod's gate while no agent answers it. That gate can't read the lock table.
+///
+/// A fenced machine that has lost its files looks like one that no agent has run on. `ran_at_setup` tells them apart:
+/// the state directory dates from a time when etcd ran here, so it would hold the marker of any later fence.
+pub fn gate_in_pod(
+    me: &Instance,
+    data: &MemberData,
+    state: &PersistentState,
+    ran_at_setup: bool,
+) -> StartDecision {
+    if ran_at_setup {
+        return gate_alone(me, data, state);
+    }
+    match gate(me, data, state, &StoredCluster::Unread) {
+        StartDecision::Unknown(_) => StartDecision::Unknown(
+            "only the lock table can tell whether this member is fenced: start the agent, which reads it".into(),
+        ),
+        decision @ (StartDecision::Start(_) | StartDecision::Pending(_) | StartDecision::Fenced(_)) => decision,
+    }
+}
+
+/// The answer without the lock table on a machine that is known to have lost no files ([`gate_in_pod`]). Data that
 /// nothing on this machine binds to a cluster starts as it did before the gate was installed.
 pub fn gate_alone(me: &Instance, data: &MemberData, state: &PersistentState) -> StartDecision {
     match gate(me, data, state, &StoredCluster::Unread) {
@@ -97,11 +118,13 @@ pub fn gate_alone(me: &Instance, data: &MemberData, state: &PersistentState) -> 
     }
 }
 
-/// Turns `Start` into `Pending` if etcd would found a cluster, as kubeadm's flags do on an empty data dir. `joins`: they say
+/// Answers `Pending` if etcd would found a cluster, as kubeadm's flags do on an empty data dir. `joins`: they say
 /// `initial-cluster-state=existing`.
 pub fn unless_founding(decision: StartDecision, joins: bool, data: &MemberData) -> StartDecision {
     match (&decision, &data.log) {
-        (StartDecision::Start(_), LogState::Missing) if !joins || data.occupied => {
+        (StartDecision::Start(_) | StartDecision::Unknown(_), LogState::Missing)
+            if !joins || data.occupied =>
+        {
             StartDecision::Pending(
                 "the data dir holds no member, and etcd would found an empty cluster".into(),
             )

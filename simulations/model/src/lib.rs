@@ -5,6 +5,7 @@
 //! faults into the coordinator, which explorer and simulator have to notice.
 
 pub mod world;
+pub mod new_cluster;
 pub mod simulate;
 #[cfg(debug_assertions)] // release builds don't expose the coordinator's state
 pub mod explore;

@@ -8,7 +8,9 @@
 mod advice;
 mod alarms;
 mod backups;
+mod gates;
 mod machines;
+mod new_cluster;
 mod outlooks;
 mod perform;
 pub(crate) mod script;

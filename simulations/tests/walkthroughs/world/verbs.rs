@@ -85,6 +85,9 @@ impl World {
                 (0..self.machines.len()).for_each(|machine| self.start_agent(machine))
             }
             ("etcd-runs", names) => self.run_etcd_without_agents(names),
+            ("pod-starts", [name, words @ ..]) => self.start_pod(name, words),
+            ("lose-files", [name, files @ ..]) => self.lose_files(name, files),
+            ("new-cluster", [uid, from]) => self.found_from_snapshot(uid, from),
             ("first-start", [name]) => self.start_etcd_first(name),
             ("start-by-hand", [name]) => self.join_by_hand(name),
             ("write", [count]) => self.write_keys(number(count)),
