@@ -32,12 +32,34 @@ impl<'a> ClusterView<'a> {
             if let Some(stray) = self.why_stray() {
                 return Err(stray);
             }
-            return Ok(self.unchanged(format!("{name} already has a seat in this cluster")));
+            let old = replaces.filter(|old| old != name).and_then(|old| self.ctrl.seat_named(old));
+            return self.join_again(old, because);
         }
         let seat = |old| self.ctrl.seat_named(old).ok_or_else(|| Reason::unknown_seat(old));
         let old = replaces.map(seat).transpose()?;
         let me = self.check_node(old)?;
         self.join_at(old, me, because).map_err(|why| self.unless_early(why))
+    }
+
+    /// A node that has a seat can still replace a failed voter, as long as it waits for its own member.
+    fn join_again(&self, old: Option<&Seat>, because: String) -> CommandResult {
+        let seated = format!("{} already has a seat in this cluster", self.core.me.name);
+        let Some(Seat { id, name, .. }) = old else { return Ok(self.unchanged(seated)) };
+        let waits = self.my_member().is_none();
+        if waits {
+            self.await_votes()?;
+        }
+        if self.ctrl.leaving() == Some(*id) || (waits && self.has_failed_voter(*id)) {
+            let (change, _) = self.decide_remove(name, because)?;
+            return Ok((change, self.joins(self.in_place_of(name))));
+        }
+        Ok(self.unchanged(format!(
+            "{seated}, so {name} stays: to take it out, run `requorum remove {name}`"
+        )))
+    }
+
+    fn in_place_of(&self, old: &str) -> String {
+        format!("{old} will be removed; then {} joins as a learner", self.core.me.name)
     }
 
     fn join_at(&self, old: Option<&Seat>, me: &Seat, because: String) -> CommandResult {
@@ -53,11 +75,13 @@ impl<'a> ClusterView<'a> {
                 Err(Reason::new(ReasonCode::EvidenceMissing, text))
             }
             Some(old) => {
-                let how = format!("{} is removed; then {name} joins as a learner", old.name);
-                self.add_node(self.removal_of(old, because)?, me, how)
+                let after = self.removal_of(old, because)?;
+                self.check_learner(Some(old.id))?;
+                self.add_node(after, me, self.in_place_of(&old.name))
             }
             None => {
-                self.check_change("added")?;
+                self.check_change(None)?;
+                self.check_learner(None)?;
                 self.add_node(self.ctrl.clone(), me, format!("{name} joins as a learner"))
             }
         }

@@ -140,7 +140,7 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
             timed("replace", &action, "unless its data comes back; no write is lost")
         }
         NextStep::ContinueReplacement(name) => {
-            plain("continue-replacement", &format!("finish the replacement of {name}"))
+            plain("continue-replacement", &format!("finish the membership change of {name}"))
         }
         NextStep::BeginRestore { quorum, asks } => {
             let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };

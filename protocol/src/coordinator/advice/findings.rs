@@ -17,7 +17,8 @@ impl Coordinator {
         let Some(view) = self.last_view(now).ok().filter(|_| !self.observes) else {
             return Vec::new();
         };
-        view.failed_save().into_iter().chain(view.needed_replacement()).collect()
+        let findings = [view.failed_save(), view.needed_replacement(), view.failed_change()];
+        findings.into_iter().flatten().collect()
     }
 }
 
@@ -34,6 +35,11 @@ impl ClusterView<'_> {
         let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
         let text = format!("the last snapshot could not be saved: {}", failure.text);
         (counts && !self.holds_nothing_new()).then(|| Reason::new(ReasonCode::SaveFailed, text))
+    }
+
+    fn failed_change(&self) -> Option<Reason> {
+        let error = self.core.known.failed_member_change().filter(|_| self.ctrl.op.is_some())?;
+        Some(Reason::new(ReasonCode::Retrying, format!("etcd's last error: {error}")))
     }
 
     /// The agents replace a member only if its vote says that its data is lost.

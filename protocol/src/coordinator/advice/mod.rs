@@ -4,7 +4,7 @@
 //!
 //! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
 //! from `for_members` and `for_cluster`, which read records and votes, and from `reported`, for what only one agent
-//! knows. `findings` adds such reasons to this agent's report.
+//! knows. `findings` adds such reasons to this agent's report. `stalls` covers any operation that stops making progress.
 
 mod action;
 mod backup;
@@ -13,6 +13,7 @@ mod for_cluster;
 mod for_members;
 mod protection;
 mod reported;
+mod stalls;
 
 use crate::{
     coordinator::state::Coordinator,
@@ -46,6 +47,7 @@ impl Coordinator {
         actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
+        actions.extend(view.stall_actions(reports));
         actions.sort_by_key(OperatorAction::only_diagnoses);
         Advice { protection: view.protection(reports), actions }
     }

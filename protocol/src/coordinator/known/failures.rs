@@ -43,6 +43,13 @@ impl VolatileState {
         unfinished.find(|(failed, _)| failed.name() == effect.name()).map(|(_, failure)| failure)
     }
 
+    /// The error of the last change of members that failed, unless the operation has made progress since.
+    pub(crate) fn failed_member_change(&self) -> Option<&str> {
+        let (failed_at, error) = self.etcd.failed_change.as_ref()?;
+        let (_, since) = self.since.milestone?;
+        (*failed_at >= since).then_some(error)
+    }
+
     /// Why this machine can't restore the plan.
     pub(crate) fn why_unable(&self) -> Option<&Failure> {
         let is_of_plan = |effect: &Effect| {
@@ -137,7 +144,10 @@ impl VolatileState {
                 EtcdEffect::RemoveMember(_)
                 | EtcdEffect::AddLearner { .. }
                 | EtcdEffect::Promote(_),
-            ) => self.etcd.listed = None,
+            ) => {
+                self.etcd.listed = None;
+                self.etcd.failed_change = Some((now, failure.text.clone()));
+            }
         }
         if effect.lane() == Lane::Data {
             self.unfinished.retain(|(failed, _)| failed.name() != effect.name());

@@ -64,6 +64,8 @@ pub(crate) struct EtcdHistory {
     pub(crate) revision: (u64, u64),
     pub(crate) progress: Progress,
     pub(crate) listed: Option<(Moment, Vec<ListedMember>)>,
+    /// When a change of members last failed, and why. The lane forgets its failure with the next list of members.
+    pub(crate) failed_change: Option<(Moment, String)>,
     /// When this agent last disarmed alarms, or tried to.
     pub(crate) disarmed: Option<Moment>,
     /// When this agent last committed an empty entry.

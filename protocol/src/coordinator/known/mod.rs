@@ -4,6 +4,7 @@ pub(crate) mod volatile_state;
 pub(crate) mod failures;
 pub(crate) mod stores;
 pub(crate) mod machine;
+pub(crate) mod milestone;
 pub(crate) mod snapshots;
 pub(crate) mod contradictions;
 pub(crate) mod instance_history;

@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{Digest, MemberId, Nonce, SeatId},
-    coordinator::known::contradictions::Contradictions,
+    coordinator::known::{contradictions::Contradictions, milestone::Milestone},
     fence::fence_status,
     registry::{ClusterRecord, Phase, Records, SeatRecord},
     time::{Moment, Span},
@@ -75,6 +75,8 @@ pub(crate) struct RecordAges {
     pub(crate) request: Option<Moment>,
     /// Since when phase, attempt and plan are unchanged.
     pub(crate) phase: Option<(Standstill, Moment)>,
+    /// The last progress of any operation, and when it was read.
+    pub(crate) milestone: Option<(Milestone, Moment)>,
     /// Since when each seat's last member is on record.
     pub(crate) ran: BTreeMap<SeatId, (MemberId, Moment)>,
     /// Since when each seat's owner is on record.
@@ -92,6 +94,10 @@ impl RecordAges {
         let stands = (ctrl.phase, ctrl.attempt, ctrl.plan.as_ref().map(|pin| pin.sha256));
         if self.phase.is_none_or(|(stood, _)| stood != stands) {
             self.phase = Some((stands, now));
+        }
+        let milestone = Milestone::of(ctrl, records);
+        if self.milestone.is_none_or(|(earlier, _)| milestone.is_beyond(earlier)) {
+            self.milestone = Some((milestone, now));
         }
         if self.version.is_none_or(|(version, _)| version != ctrl.version) {
             self.version = Some((ctrl.version, now));

@@ -70,6 +70,15 @@ impl ClusterView<'_> {
     /// The last stage of a cancelled replacement: removes the learner from etcd, then the replacement from
     /// the record. A learner that was promoted by hand meanwhile is recorded as a change made by hand.
     pub(crate) fn take_back(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
+        self.remove_learner(at_seat).or_else(|| {
+            let drift = at_seat.map(unrecorded).or_else(|| self.ctrl.drift.clone());
+            let after = ClusterRecord { op: None, intent: None, drift, ..self.ctrl.clone() };
+            self.write_operation(after, "the replacement is cancelled")
+        })
+    }
+
+    /// Removes a seat's learner, or waits for a call that may still add one.
+    pub(crate) fn remove_learner(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
         if let Some(learner) = at_seat.filter(|member| member.learner) {
             let effect = Effect::Etcd(EtcdEffect::RemoveMember(learner.id));
             return Step::act(effect, ReasonCode::Replacing, "removes the learner again");
@@ -81,9 +90,7 @@ impl ClusterView<'_> {
                 "waits for etcd's response to the last membership change",
             );
         }
-        let drift = at_seat.map(unrecorded).or_else(|| self.ctrl.drift.clone());
-        let after = ClusterRecord { op: None, intent: None, drift, ..self.ctrl.clone() };
-        self.write_operation(after, "the replacement is cancelled")
+        None
     }
 
     /// Whether this is a learner at one of the seats that was never started, or is stopped according to its
@@ -94,6 +101,20 @@ impl ClusterView<'_> {
         listed.learner && seat.is_some_and(|seat| !listed.started || is_idle(seat.id))
     }
 
+    /// Why `op` keeps another change from beginning. It suggests `abort` only if that would be accepted.
+    pub(crate) fn why_busy(&self, op: &Operation) -> String {
+        let name = self.name(op.seat_id);
+        let what =
+            if op.stage == Stage::Leaving { "being removed" } else { "getting a new member" };
+        let otherwise = match self.decide_cancel(op) {
+            Ok(_) => ", or run `requorum abort`",
+            Err(_) => "; `requorum status` shows what it waits for",
+        };
+        alloc::format!(
+            "{name} is {what}, and members are changed one at a time: wait until that is done{otherwise}"
+        )
+    }
+
     /// Cancels the replacement for an operator.
     pub(crate) fn decide_cancel(&self, op: &Operation) -> CommandResult {
         let name = self.name(op.seat_id);
@@ -102,7 +123,7 @@ impl ClusterView<'_> {
             Stage::Removed | Stage::Added | Stage::Promoting => {
                 let text = if op.stage == Stage::Promoting {
                     alloc::format!(
-                        "the new member of {name} is removed and another one added; to leave the seat without \
+                        "the new member of {name} will be removed and another one added; to leave the seat without \
                          a voter, run `requorum abort` again at that point"
                     )
                 } else {

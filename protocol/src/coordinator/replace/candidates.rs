@@ -250,13 +250,8 @@ impl ClusterView<'_> {
             return Some(Reason::new(ReasonCode::Paused, text)); // S19
         }
         let other = self.ctrl.op.as_ref().filter(|_| !begun && !mutant::is(Mutant::TwoOperations));
-        if let Some(other) = other {
-            let text = alloc::format!(
-                "{} is being replaced, and only one member can be replaced at a time: wait until \
-                 that is done, or run `requorum abort`",
-                self.name(other.seat_id)
-            );
-            return refuse(text.into());
+        if let Some(other) = other.filter(|other| !self.yields_to(other, seat_id)) {
+            return refuse(self.why_busy(other).into());
         }
         if self.verdict() != QuorumState::QuorumAlive {
             return refuse(
@@ -295,6 +290,7 @@ impl ClusterView<'_> {
                         one of them back first";
             return refuse(text.into());
         }
-        None
+        let loses_a_voter = self.is_healthy(seat_id) && !mutant::is(Mutant::ReplacesAtTheEdge);
+        self.check_learner(Some(seat_id)).err().filter(|_| loses_a_voter)
     }
 }

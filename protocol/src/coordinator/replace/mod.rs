@@ -2,6 +2,7 @@
 
 pub(crate) mod replacing;
 pub(crate) mod compare_members;
+pub(crate) mod blocked;
 pub(crate) mod cancel;
 pub(crate) mod candidates;
 pub(crate) mod removing;

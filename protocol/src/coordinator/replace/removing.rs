@@ -2,11 +2,12 @@
 
 use crate::{
     change,
-    cluster::{Member, Seat, quorum},
+    cluster::{Member, Seat, SeatId, quorum},
     coordinator::{
         cluster_view::{ClusterView, Step},
         operator::CommandResult,
     },
+    effect::ListedMember,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Operation, Stage},
 };
@@ -17,7 +18,7 @@ impl ClusterView<'_> {
         let seat = self.ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?;
         let voters = self.ctrl.members.iter().filter(|member| member.seat_id != seat.id).count();
         let text = format!(
-            "{name} is removed, and its data is kept; voters that remain: {voters}, of which {} may fail",
+            "{name} will be removed, and its data is kept; voters that remain: {voters}, of which {} may fail",
             voters.saturating_sub(quorum(voters))
         );
         if self.ctrl.leaving() == Some(seat.id) {
@@ -28,9 +29,9 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }
 
-    /// The cluster record with the removal of a seat's voter begun. A seat without a voter is dropped at once.
+    /// The cluster record with the removal of a seat's voter begun. A seat without a member is dropped at once.
     pub(crate) fn removal_of(&self, seat: &Seat, because: String) -> Result<ClusterRecord, Reason> {
-        self.check_change("removed")?;
+        self.check_change(Some(seat.id))?;
         let (its, others): (Vec<Member>, Vec<Member>) =
             self.ctrl.members.iter().partition(|member| member.seat_id == seat.id);
         let healthy = others.iter().filter(|member| self.is_healthy(member.seat_id)).count();
@@ -41,17 +42,19 @@ impl ClusterView<'_> {
         }
         if healthy < quorum(others.len()) {
             let text = format!(
-                "removing {} would cost the quorum: {healthy} of the {} other voters are healthy; bring more \
-                 of them back, or add one with `requorum join`",
+                "removing {} would cost the quorum: {healthy} of the {} other voters are healthy; bring the \
+                 others back, or remove them first",
                 seat.name,
                 others.len()
             );
             return Err(Reason::new(ReasonCode::ReplaceWaits, text));
         }
-        let Some(voter) = its.first() else { return Ok(self.ctrl.clone().without_seat(seat.id)) };
+        if its.is_empty() && self.ctrl.op.is_none() {
+            return Ok(self.ctrl.clone().without_seat(seat.id));
+        }
         let op = Operation {
             seat_id: seat.id,
-            removed: Some(voter.id),
+            removed: its.first().map(|voter| voter.id),
             added: None,
             stage: Stage::Leaving,
             on_other_volume: false,
@@ -60,8 +63,12 @@ impl ClusterView<'_> {
         Ok(ClusterRecord { op: Some(op), intent: Some(others), ..self.ctrl.clone() })
     }
 
-    /// Checks that etcd's members can be changed now. `done`: "added" or "removed".
-    pub(crate) fn check_change(&self, done: &str) -> Result<(), Reason> {
+    /// Checks that etcd's members can be changed now. `leaving`: the seat to remove, or `None` to add one.
+    pub(crate) fn check_change(&self, leaving: Option<SeatId>) -> Result<(), Reason> {
+        let gives_way = |op: &Operation| {
+            let has_no_voter = matches!(op.stage, Stage::Removed | Stage::Added | Stage::CalledOff);
+            leaving.is_some_and(|id| self.yields_to(op, id) || (id == op.seat_id && has_no_voter))
+        };
         if let Some(Step::Wait(paused)) = self.paused() {
             return Err(paused); // S19
         }
@@ -70,20 +77,29 @@ impl ClusterView<'_> {
                 .into()
         } else if !self.is_at_rest() || self.ctrl.request.is_some() {
             "a restore is in progress; wait until it has ended".into()
-        } else if let Some(op) = &self.ctrl.op {
-            format!(
-                "the member of {} is being changed; wait until that is done, or run `requorum abort`",
-                self.name(op.seat_id)
-            )
+        } else if let Some(op) = self.ctrl.op.as_ref().filter(|op| !gives_way(op)) {
+            self.why_busy(op)
         } else {
             return Ok(());
         };
+        let done = if leaving.is_some() { "removed" } else { "added" };
         Err(Reason::new(ReasonCode::ReplaceWaits, format!("no member can be {done} now: {why}")))
     }
 
     /// Ends a removal once etcd no longer lists the member.
-    pub(crate) fn finish_removal(&self, op: &Operation) -> Option<Step> {
-        let after = self.ctrl.with_voters(self.records, self.others(op).collect());
+    pub(crate) fn finish_removal(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
+        let after = if op.removed.is_some() {
+            self.ctrl.with_voters(self.records, self.others(op).collect())
+        } else {
+            let url = &self.ctrl.seat(op.seat_id)?.peer_url;
+            if let Some(step) = self.remove_learner(listed.iter().find(|it| it.peer_url == *url)) {
+                return Some(step);
+            }
+            // The learner may have been promoted by hand.
+            let drift =
+                self.drift_of(&self.ctrl.members, listed).or_else(|| self.ctrl.drift.clone());
+            ClusterRecord { intent: None, drift, ..self.ctrl.clone() }.without_seat(op.seat_id)
+        };
         let text = format!("{} is removed from the cluster", self.name(op.seat_id));
         self.write_operation(ClusterRecord { op: None, ..after }, text)
     }

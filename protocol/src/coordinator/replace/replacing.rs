@@ -232,7 +232,7 @@ impl ClusterView<'_> {
             );
         }
         if op.stage == Stage::Leaving {
-            return self.finish_removal(op);
+            return self.finish_removal(op, listed);
         }
         let members = self.others(op).collect();
         let seats = self.seats_for_learner(op.seat_id, listed);
@@ -255,11 +255,17 @@ impl ClusterView<'_> {
             if let Some(wait) = self.await_other_learner(listed) {
                 return Some(wait);
             }
+            if let Some(step) = self.give_way_to_removal(op, listed) {
+                return Some(step);
+            }
             let effect = Effect::Etcd(EtcdEffect::AddLearner { peer_url: seat.peer_url.clone() });
             return Step::act(effect, ReasonCode::Replacing, "adds a learner in its place");
         };
         if found.learner && !found.started {
-            let after = self.at_stage(op, Stage::Added, Some(found.id));
+            // The learner's machine needs to know of changes by hand before its first start.
+            let drift =
+                self.drift_of(&self.ctrl.members, listed).or_else(|| self.ctrl.drift.clone());
+            let after = ClusterRecord { drift, ..self.at_stage(op, Stage::Added, Some(found.id)) };
             return self
                 .write_operation(after, "etcd lists the learner, and its machine may start it");
         }
@@ -477,17 +483,20 @@ impl ClusterView<'_> {
         )
     }
 
+    /// etcd joins a cluster only if it is given exactly the present members, so changes by hand count too.
     fn join(&self, seat_id: SeatId) -> Join {
+        let voters = || self.ctrl.members.iter().filter(|voter| !self.is_unlisted(voter.seat_id));
         let listed = self
             .ctrl
             .seats
             .iter()
-            .filter(|seat| seat.id == seat_id || self.ctrl.is_member(seat.id));
+            .filter(|seat| seat.id == seat_id || voters().any(|it| it.seat_id == seat.id));
         let pairs = listed.map(|seat| alloc::format!("{}={}", seat.name, seat.peer_url));
-        // etcd joins a cluster only if it is given all members.
-        let others = self.ctrl.unattended.iter().filter(|member| self.is_recorded_voter(member.id));
+        let others =
+            self.ctrl.unattended.iter().filter(|member| voters().any(|it| it.id == member.id));
         let others = others.map(|member| alloc::format!("{}={}", member.id, member.peer_url));
-        let pairs: Vec<String> = pairs.chain(others).collect();
+        let added = self.unrecorded_voters().map(|(id, url)| alloc::format!("{id}={url}"));
+        let pairs: Vec<String> = pairs.chain(others).chain(added).collect();
         Join { initial_cluster: pairs.join(","), token: self.ctrl.token.clone(), existing: true }
     }
 }

@@ -247,6 +247,7 @@ impl Sim {
             let (by, because) = ("op".to_owned(), "it is gone".to_owned());
             self.send_command(Command::Attest { seat_id: *seat_id, by, because });
         }
+        waited.then(|| self.unblock_learner(ctrl, &unhealthy));
         let needs_request = ctrl.drift.is_some() && ctrl.request.is_none();
         if lost && waited && (needs_request || is_latest_log_outdated(ctrl, &records)) {
             self.operator_acted_at = self.now;
@@ -286,6 +287,27 @@ impl Sim {
         } else {
             Command::Replace { seat_id, because }
         });
+    }
+
+    /// Removes or replaces a voter whose absence makes etcd refuse a learner.
+    fn unblock_learner(&mut self, ctrl: &ClusterRecord, unhealthy: &[SeatId]) {
+        let awaits_learner = match &ctrl.op {
+            Some(op) => op.stage == Stage::Removed && self.strict_version().is_some(),
+            // `join` is refused
+            None => (0..self.machines.len())
+                .any(|at| !self.machines[at].terminated && !self.has_seat(at)),
+        };
+        let mut voters = ctrl.seats.iter().filter(|it| awaits_learner && ctrl.is_member(it.id));
+        let command = voters.find_map(|seat| {
+            let because = "etcd adds no member without it".to_owned();
+            if self.has_no_machine(seat) {
+                return Some(Command::Remove { name: seat.name.clone(), because });
+            }
+            unhealthy.contains(&seat.id).then_some(Command::Replace { seat_id: seat.id, because })
+        });
+        if let Some(command) = command {
+            self.send_command(command);
+        }
     }
 
     /// A voter without a machine that the removal of another one waits for.

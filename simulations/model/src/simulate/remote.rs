@@ -17,6 +17,7 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     plan::Plan,
     registry::RestoreSource,
+    version::EtcdVersion,
     vote::{Health, Vote},
 };
 use std::{ops::ControlFlow, sync::Arc};
@@ -266,10 +267,26 @@ impl Sim {
         {
             return Deferred::Ready(unavailable("unhealthy cluster"));
         }
+        if let Some(version) = self.strict_version().filter(|_| peers.len() > before.len())
+            && !etcd::accepts_new_member(version, &before, |id| self.reaches(machine, id))
+        {
+            self.history.count("learner refused");
+            return Deferred::Ready(unavailable("unhealthy cluster"));
+        }
         self.check_membership(process, leader, &before, &peers);
         match self.propose_members(leader, peers) {
             Some(index) => Deferred::Proposed { cluster, index, term, then },
             None => Deferred::Ready(unavailable("a change of members is on its way")),
+        }
+    }
+
+    /// The version of etcd whose check of new members this seed has. The others run with
+    /// `--strict-reconfig-check=false`, which leaves the quorum to the agents' checks.
+    pub(super) const fn strict_version(&self) -> Option<EtcdVersion> {
+        match self.options.seed % 7 {
+            1 | 6 => Some(EtcdVersion(3, 5, 16)),
+            0 => Some(EtcdVersion(3, 5, 30)),
+            _ => None,
         }
     }
 

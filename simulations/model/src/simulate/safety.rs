@@ -16,7 +16,7 @@ use protocol::{
     observation::{AttemptId, ContentCheck, LogSummary},
     registry::{
         ApprovalReason, Change, ClusterRecord, Evidence, Fence, Phase, RecordChange, Records,
-        WaitingFor,
+        Stage, WaitingFor,
     },
 };
 use std::collections::BTreeSet;
@@ -165,7 +165,8 @@ impl Sim {
         }
     }
 
-    /// S17: no replacement begins while another one is under way.
+    /// S17: no replacement begins while another one may change the voters or start a learner. One that waits for
+    /// etcd to accept its learner gives way to the removal of a voter.
     fn check_operation(&mut self, old: &ClusterRecord, new: &ClusterRecord) {
         let (Some(was), Some(is)) = (&old.op, &new.op) else {
             if old.op.is_some() && new.op.is_none() && new.inc == old.inc {
@@ -173,7 +174,8 @@ impl Sim {
             }
             return;
         };
-        if was.seat_id != is.seat_id {
+        let gives_way = was.stage == Stage::Removed && old.intent.is_none() && is.removed.is_some();
+        if was.seat_id != is.seat_id && !gives_way {
             self.fail("S17: a replacement began while another one was under way".to_owned());
         }
     }

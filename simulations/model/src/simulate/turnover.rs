@@ -62,7 +62,7 @@ impl Sim {
         self.seats().iter().any(|seat| seat.name == self.machines[machine].name)
     }
 
-    fn has_no_machine(&self, seat: &Seat) -> bool {
+    pub(super) fn has_no_machine(&self, seat: &Seat) -> bool {
         self.machines.iter().all(|it| it.name != seat.name || it.terminated)
     }
 

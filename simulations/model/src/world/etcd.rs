@@ -6,13 +6,14 @@
 pub use super::log::{Entry, Peer};
 use super::{log::Log, stores::Content, unavailable};
 use protocol::{
-    cluster::{ClusterId, Digest, MemberId, cluster_id, member_id},
+    cluster::{ClusterId, Digest, MemberId, cluster_id, member_id, quorum},
     effect::EtcdEffect,
     event::Outcome,
     limits::LOG_TERMS_MAX,
     manifest::{Doubt, Manifest},
     observation::{Alarm, ContentCheck, EtcdStatus, LogSummary, LogTerms},
     plan::Plan,
+    version::EtcdVersion,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -336,6 +337,19 @@ pub fn change_peers(
         }
     }
     ControlFlow::Continue(Outcome::Ok)
+}
+
+/// Whether etcd of this version adds a member to `peers` (`docs/internals/etcd.md#changing-members`).
+pub fn accepts_new_member(
+    version: EtcdVersion,
+    peers: &[Peer],
+    is_connected: impl Fn(MemberId) -> bool,
+) -> bool {
+    let voters = voters(peers);
+    let connected = voters.iter().filter(|id| is_connected(**id)).count();
+    let is_lenient = version >= EtcdVersion(3, 6, 11)
+        || (EtcdVersion(3, 5, 30)..EtcdVersion(3, 6, 0)).contains(&version);
+    connected == voters.len() || (is_lenient && connected >= quorum(voters.len() + 1))
 }
 
 /// The ids of the voters, sorted.

@@ -39,7 +39,8 @@ impl World {
         let gaps: Vec<&str> = protection.gaps.iter().map(|gap| gap.code.name()).collect();
         let unprotected = format!("not protected: {}", gaps.join(", "));
         self.lines.push(if gaps.is_empty() { "protected".into() } else { unprotected });
-        for OperatorAction { node, argv, precondition, .. } in actions {
+        for OperatorAction { code, text, node, argv, precondition } in actions {
+            self.lines.extend((code == ReasonCode::Retrying).then_some(text));
             let condition = precondition.map(|it| format!(" if {}", it.kind.name()));
             let node = node.as_deref().unwrap_or("any node");
             self.lines.push(format!(
@@ -70,7 +71,9 @@ impl World {
             }
             let actions: Vec<_> = advice.into_iter().flat_map(|(_, it)| it.actions).collect();
             actions.iter().for_each(check_command);
-            if let Some(action) = actions.iter().find(|action| before.contains(*action)) {
+            // The report of a stall is no way out, so it must not end this check.
+            let mut remedies = actions.iter().filter(|action| action.code != ReasonCode::Retrying);
+            if let Some(action) = remedies.find(|action| before.contains(*action)) {
                 let Some(order) = self.order_for(action) else { return };
                 self.run_command(&order);
                 given.push(order);

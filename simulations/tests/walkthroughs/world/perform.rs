@@ -232,8 +232,21 @@ impl World {
         if joins && joining.is_none() && held.is_none() {
             return unavailable("no member of the cluster answers the one that joins");
         }
+        let join = start.join.as_ref().filter(|_| joins && held.is_none());
+        if join.is_some_and(|join| !self.has_members(&join.initial_cluster)) {
+            return unavailable("error validating peerURLs: member count is unequal");
+        }
         self.machines[machine].start(start, joining);
         Outcome::Ok
+    }
+
+    /// Whether a running cluster has exactly the peer URLs of this `--initial-cluster`.
+    fn has_members(&self, initial: &str) -> bool {
+        let urls = Vec::from_iter(initial.split(',').filter_map(|it| Some(it.split_once('=')?.1)));
+        let led = self.machines.iter().filter(|machine| machine.leader().is_some());
+        led.filter_map(|machine| Some(machine.running()?.1.peers())).any(|peers| {
+            peers.len() == urls.len() && peers.iter().all(|it| urls.contains(&&*it.peer_url))
+        })
     }
 
     /// The content of a snapshot, unless it is damaged.
@@ -351,6 +364,13 @@ impl World {
             let mut machines: Vec<_> = self.machines.iter_mut().collect();
             instant_raft::InstantRaft::propose(cluster, &Entry::Blank, &mut machines);
             return Outcome::Ok;
+        }
+        // Without `install-etcd`, etcd behaves as with `--strict-reconfig-check=false`.
+        if matches!(effect, EtcdEffect::AddLearner { .. })
+            && let Some(version) = self.faults[machine].version
+            && !etcd::accepts_new_member(version, &peers, |id| self.follows(id))
+        {
+            return unavailable("etcdserver: unhealthy cluster");
         }
         match etcd::change_peers(&mut peers, effect, self.now, |id| self.follows(id)) {
             ControlFlow::Break(outcome) => outcome,

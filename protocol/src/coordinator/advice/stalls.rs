@@ -1,0 +1,102 @@
+//! Calls for an operator when any operation stops making progress, whatever the cause
+//! (docs/reference/status.md#stalled-operations).
+
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    reported::AgentReports,
+};
+use crate::{
+    cluster::{Member, Seat},
+    coordinator::{cluster_view::ClusterView, outlook::NextStep},
+    limits::time_to_start,
+    reason::ReasonCode,
+    registry::{Phase, Stage},
+    time::{Moment, Span},
+    vote::Health,
+};
+use alloc::{format, string::String, vec::Vec};
+
+/// An operation has stalled after so many times the expected duration of a step.
+const STALL_FACTOR: u64 = 5;
+/// How often one step may pass over the database: to transfer, to check and to open it.
+const PASSES: u64 = 3;
+
+impl ClusterView<'_> {
+    pub(super) fn stall_actions(&self, reports: &AgentReports) -> Vec<OperatorAction> {
+        let limit = self.expected_step().times(STALL_FACTOR);
+        let stalled = self.current_operation().filter(|(_, since)| self.now.since(*since) >= limit);
+        let Some((operation, _)) = stalled else { return Vec::new() };
+        let errors = self.about_seats(|id| self.last_error(self.ctrl.seat(id)?, reports));
+        let text = format!(
+            "{operation} has made no progress for over {} s; {}",
+            limit.0 / 1000,
+            errors.as_deref().unwrap_or("no agent reports an error")
+        );
+        let explain = OperatorAction::new(ReasonCode::Retrying, text, &["requorum", "explain"]);
+        let awaits_learner = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Removed);
+        let blocking = self.blocking_voters(None).into_iter().filter(|_| awaits_learner);
+        blocking.filter_map(|voter| self.for_blocking_voter(voter)).chain([explain]).collect()
+    }
+
+    /// How long one step should take. A node without data may know the size of the database from a snapshot.
+    fn expected_step(&self) -> Span {
+        let known = &self.core.known;
+        let listed = known.snapshots.catalogue.iter().flat_map(|it| &it.manifests);
+        let manifests = listed.chain(known.saves.last.iter().map(|(_, manifest)| manifest));
+        let sizes = manifests.map(|it| it.size).chain(self.ctrl.source.iter().map(|it| it.size));
+        self.timers().lin + time_to_start(sizes.fold(self.data().size, u64::max)).times(PASSES)
+    }
+
+    /// What the agents should be working on, and when it last made progress.
+    fn current_operation(&self) -> Option<(String, Moment)> {
+        let ctrl = self.ctrl;
+        let (_, since) = self.core.known.since.milestone?;
+        // These states have their own advice.
+        if ctrl.phase == Phase::Genesis || ctrl.parked.is_some() || self.pause().is_some() {
+            return None;
+        }
+        if let Some(op) = ctrl.op.as_ref().filter(|_| self.is_at_rest()) {
+            let name = self.name(op.seat_id);
+            let stage = op.stage.name();
+            return Some((format!("the membership change of {name} (stage {stage})"), since));
+        }
+        if let (NextStep::Replace(name), _) = self.next() {
+            let seat_id = ctrl.seat_named(&name)?.id;
+            let delay = self.timers().replace.times(ctrl.is_member(seat_id).into());
+            let due = self.failing_since(seat_id)? + delay;
+            return Some((format!("the replacement of {name}"), since.max(due)));
+        }
+        let operation = match (ctrl.phase, &ctrl.request) {
+            (Phase::Idle, None) => return None,
+            (Phase::Idle, Some(_)) => "the requested restore".into(),
+            (phase, _) if ctrl.attempt == 0 => format!("the new cluster (phase {})", phase.name()),
+            (phase, _) => format!("the restore (phase {})", phase.name()),
+        };
+        Some((operation, since))
+    }
+
+    /// The error with which a node's etcd exited, or else the last failure that its agent reports.
+    fn last_error(&self, seat: &Seat, reports: &AgentReports) -> Option<String> {
+        if let Some(error) = &self.vote(seat.id)?.etcd_error {
+            return Some(format!("its etcd exited with: {error}"));
+        }
+        let failures = [ReasonCode::Retrying, ReasonCode::Unable, ReasonCode::ReplaceWaits];
+        let mut reasons = reports.reasons.iter().filter(|(node, _)| *node == seat.name);
+        let (_, reason) = reasons.rfind(|(_, reason)| failures.contains(&reason.code))?;
+        Some(reason.text.as_ref().into())
+    }
+
+    /// `for_members` has the actions for a vacant seat, and for a member that still has its data.
+    fn for_blocking_voter(&self, voter: Member) -> Option<OperatorAction> {
+        let seat = self.ctrl.seat(voter.seat_id).filter(|seat| !self.is_vacant(seat.id))?;
+        let name = &seat.name;
+        let text = format!("etcd adds no member while {name} is missing");
+        if let Some(vote) = self.vote(seat.id) {
+            return self.replace_action(seat, text).filter(|_| vote.health == Health::DataLost);
+        }
+        self.decide_remove(name, String::new()).ok()?;
+        let remove =
+            OperatorAction::new(ReasonCode::ReplaceWaits, text, &["requorum", "remove", name]);
+        Some(remove.only_if(PreconditionKind::MemberUnwanted, Some(name), "it will not come back"))
+    }
+}
