@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-kubeadm drill-versions drill-stores drill-patroni test test-kubernetes test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-kubeadm drill-versions drill-stores drill-patroni test test-kubernetes test-members test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -27,7 +27,7 @@ drill-kubeadm: build
 # Runs the main drills with each version of etcd, upgrades and downgrades, and released agents beside new ones.
 drill-versions: build
 	.ci/tools-etcd 3.6 3.7
-	@for etcd in $(REQUORUM_ETCD_DIR) target/tools/etcd-*/bin; do \
+	@for etcd in $(REQUORUM_ETCD_DIR) target/tools/etcd-3.?/bin; do \
 		test -x $$etcd/etcd || continue; \
 		$$etcd/etcd --version | head -n 1; \
 		for name in $(DRILLS); do target/debug/drill --etcd $$etcd $$name || exit 1; done; \
@@ -57,6 +57,11 @@ drill-patroni: build
 test-kubernetes: build
 	.ci/tools-kubernetes
 	cargo test --workspace --locked --test cluster -- --ignored kubernetes::
+
+# Changes members while others are down, with the slow cases that CI leaves out.
+test-members: build
+	.ci/tools-etcd 3.5.16
+	cargo test --workspace --locked --test cluster -- --include-ignored members::
 
 # Runs the quick checks before a commit.
 check: tools
@@ -105,7 +110,7 @@ test-hosts:
 test-tools:
 	$(IDLE) .ci/tools-moto
 	$(IDLE) .ci/tools-deploy
-	$(IDLE) .ci/tools-etcd 3.6 3.7
+	$(IDLE) .ci/tools-etcd 3.5.16 3.6 3.7
 	$(IDLE) .ci/tools-versitygw
 	$(IDLE) .ci/tools-prometheus
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
@@ -117,7 +122,7 @@ test-processes:
 	target/debug/drill lock-moved
 	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
-	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes::
+	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes:: --skip members::slow_
 	target/debug/drill --prometheus target/tools/prometheus operator
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost

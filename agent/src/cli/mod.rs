@@ -12,6 +12,7 @@ mod cost;
 mod direct;
 mod cluster_client;
 mod operator_commands;
+mod wait;
 mod waking;
 mod without_agent;
 mod restarting;
@@ -79,7 +80,12 @@ pub struct Cli {
 }
 
 /// The flags that [`Verb`] has no fields for. [`run_with`] passes them to their verbs.
-const ADDED_FLAGS: &[added_flags::Addition] = &[];
+const ADDED_FLAGS: &[added_flags::Addition] = &[
+    ("restore", <wait::WaitFlags as clap::Args>::augment_args),
+    ("join", <wait::WaitFlags as clap::Args>::augment_args),
+    ("remove", <wait::WaitFlags as clap::Args>::augment_args),
+    ("replace", <wait::WaitFlags as clap::Args>::augment_args),
+];
 
 /// The definition of the whole command line: [`Cli`] and the added flags.
 pub fn command() -> clap::Command {
@@ -395,9 +401,10 @@ pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
 /// Why the verb failed, with its exit code.
 pub async fn run_with(
     verb: Verb,
-    _added: &AddedFlags,
+    added: &AddedFlags,
     context: &Context<'_>,
 ) -> Result<(), Problem> {
+    let wait = wait::Wait::prepare(context, &verb, added).await?;
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
         Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),
@@ -443,5 +450,7 @@ pub async fn run_with(
         | Verb::Abort
         | Verb::Pause { .. }
         | Verb::Resume => operator_commands::send_command(context, verb).await,
-    }
+    }?;
+    let Some(wait) = wait else { return Ok(()) };
+    wait.finish(context).await
 }

@@ -1,6 +1,7 @@
 //! The agent's unix socket, `<state dir>/agent.sock`: a client sends one JSON request in a line and gets one
 //! JSON answer in a line. Only the user who runs the agent may open it.
 
+pub(crate) mod awaited;
 pub mod check;
 pub mod documents;
 pub mod extended;

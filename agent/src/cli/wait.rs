@@ -1,0 +1,162 @@
+//! `--wait` of `restore`, `join`, `remove` and `replace`: follows the status until the command has had its effect.
+
+use super::{
+    Context, Verb,
+    cluster_client::{ClusterClient, WatchTime},
+    interrupted::unless_interrupted,
+};
+use crate::{
+    exit::{Code, Problem},
+    local::{AgentRequest, awaited::Goal, documents::StatusDocument},
+    render,
+    report::units::duration,
+};
+use protocol::limits::{COMMAND_TIMEOUT, Timers};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+const POLL: Duration = Duration::from_millis(500);
+const DEFAULT_TIMEOUT_SECS: u64 = 30 * 60;
+const CONTINUES: &str = "the command is recorded, and the agents continue with it";
+const WATCH: &str = "requorum status -w 2";
+
+/// Whether and how long to wait.
+#[derive(Debug, Default, clap::Args)]
+pub(super) struct WaitFlags {
+    /// Show the progress, and return only when the agents have finished
+    #[arg(long)]
+    wait: bool,
+    /// With --wait: exit with 1 after this time, such as 90s or 2h; the agents continue (default: 30m)
+    #[arg(long, value_name = "TIME", requires = "wait", value_parser = super::pause_time)]
+    timeout: Option<u64>,
+}
+
+/// The wait that follows a command.
+pub(super) struct Wait {
+    client: ClusterClient,
+    goal: Goal,
+    seconds: u64,
+}
+
+impl Wait {
+    /// Notes the state before the command. `None` without `--wait`, and for a dry run.
+    pub(super) async fn prepare(
+        context: &Context<'_>,
+        verb: &Verb,
+        added: &super::AddedFlags,
+    ) -> Result<Option<Self>, Problem> {
+        let acts = matches!(verb, Verb::Replace { .. })
+            || matches!(verb, Verb::Restore(flags) if !flags.dry_run)
+            || matches!(verb, Verb::Join { flags, .. } | Verb::Remove { flags, .. } if !flags.dry_run);
+        let flags: WaitFlags = if acts { added.get()? } else { WaitFlags::default() };
+        if !flags.wait {
+            return Ok(None);
+        }
+        let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
+        let own_name = || context.settings().map(|settings| settings.name.clone());
+        let goal = if let Verb::Restore(restore) = verb {
+            match restore.new_cluster {
+                true => Goal::Restored { inc: 0 },
+                false => Goal::restore(&known_status(&client).await?, &restore.without),
+            }
+        } else if let Verb::Remove { name, .. } = verb {
+            known_status(&client).await?;
+            Goal::Removed(name.clone())
+        } else if let Verb::Replace { name, .. } = verb {
+            known_status(&client).await?;
+            Goal::Replaced(name.clone().map_or_else(own_name, Ok)?)
+        } else {
+            Goal::Voter(own_name()?)
+        };
+        Ok(Some(Self { client, goal, seconds: flags.timeout.unwrap_or(DEFAULT_TIMEOUT_SECS) }))
+    }
+
+    /// Waits for the effect of the command, which was accepted.
+    pub(super) async fn finish(mut self, context: &Context<'_>) -> Result<(), Problem> {
+        let seconds = self.seconds;
+        let work = async {
+            let mut shown = Vec::new();
+            let ended =
+                timeout(Duration::from_secs(seconds), self.follow(context, &mut shown)).await;
+            ended.unwrap_or_else(|_| {
+                let sentence = format!("not finished after {}; {CONTINUES}", duration(seconds));
+                Err(Problem::new(Code::Failed, sentence).because(shown.join("; ")))
+            })
+        };
+        // Repeating the command, as after other interruptions, could begin a second rollback.
+        unless_interrupted(work, CONTINUES).await.map_err(|problem| problem.next(WATCH))
+    }
+
+    /// Prints each new line of the progress. `shown` keeps the latest lines.
+    async fn follow(
+        &mut self,
+        context: &Context<'_>,
+        shown: &mut Vec<String>,
+    ) -> Result<(), Problem> {
+        let timers = context.settings().map_or(Timers::PRODUCTION, |settings| settings.timers);
+        // The first vote of a new seat takes up to `lin` to count.
+        let settles = Duration::from_millis(timers.lin.times(2).0);
+        let mut idle_since = None;
+        let mut round = 0;
+        loop {
+            // An error does not end the wait, because the agent may be restarting.
+            let answer = self.client.ask::<StatusDocument>(&AgentRequest::Status).await;
+            let is_idle = answer.as_ref().is_ok_and(|status| self.goal.is_idle(status));
+            idle_since = is_idle.then(|| idle_since.unwrap_or_else(Instant::now));
+            let is_settled = idle_since.is_some_and(|since| since.elapsed() >= settles);
+            if let Some(result) =
+                answer.as_ref().ok().and_then(|it| self.goal.reached(it, is_settled))
+            {
+                render::notice(&result, context.output);
+                return Ok(());
+            }
+            let lines = answer.as_ref().map_or_else(|problem| vec![problem.clause()], describe);
+            if is_settled {
+                let sentence = "the agents are not carrying out the command: it was aborted, or needs another one";
+                return Err(Problem::new(Code::Refused, sentence).because(lines.join("; ")));
+            }
+            // An idle status may predate the command.
+            for line in lines.iter().filter(|line| !is_idle && !shown.contains(line)) {
+                render::notice(line, context.output);
+            }
+            *shown = lines;
+            round += 1;
+            let mut members = answer.iter().flat_map(|it| &it.overview).flat_map(|it| &it.members);
+            if let Some(progress) = members.find_map(|member| member.progress.as_ref()) {
+                render::progress(progress, round, context.output);
+            }
+            sleep(POLL).await;
+        }
+    }
+}
+
+/// A status that shows the cluster. An agent that has just started needs a moment for that.
+async fn known_status(client: &ClusterClient) -> Result<StatusDocument, Problem> {
+    let deadline = Instant::now() + Duration::from_millis(COMMAND_TIMEOUT.0);
+    loop {
+        let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
+        if status.uid.is_some() && status.overview.is_some() {
+            return Ok(status);
+        }
+        if Instant::now() >= deadline {
+            let sentence = "this node cannot follow the cluster for --wait, so nothing was changed";
+            return Err(Problem::new(Code::Failed, sentence)
+                .because(status.waiting)
+                .next("run the command on another node, or without --wait"));
+        }
+        sleep(POLL).await;
+    }
+}
+
+/// The state of the members with the agents' next step, and then what is asked of an operator.
+fn describe(status: &StatusDocument) -> Vec<String> {
+    let Some(overview) = status.overview.as_ref().filter(|_| status.uid.is_some()) else {
+        return vec![status.waiting.clone()];
+    };
+    let members = overview.members.iter().map(|member| format!("{} {}", member.name, member.state));
+    let members = Vec::from_iter(members).join(", ");
+    let condition =
+        overview.next.condition.as_ref().map(|it| format!(", {it}")).unwrap_or_default();
+    let state = format!("{members}; next: {}{condition}", overview.next.action);
+    [state].into_iter().chain(overview.asked.iter().cloned()).collect()
+}

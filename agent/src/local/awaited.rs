@@ -1,0 +1,98 @@
+//! Tells from the status whether an operator's command has had its effect.
+
+use super::documents::{MemberDocument, StatusDocument};
+use protocol::{cluster::quorum, coordinator::MemberState, reason::ReasonCode, registry::Phase};
+
+/// What a command waits for.
+#[derive(Debug)]
+pub(crate) enum Goal {
+    /// This incarnation, or a later one, serves clients.
+    Restored { inc: u64 },
+    /// This seat has a healthy voter.
+    Voter(String),
+    /// This seat loses its voter, and then has a healthy one.
+    Replaced(String),
+    /// This seat no longer exists.
+    Removed(String),
+}
+
+impl Goal {
+    /// The goal of a restore that is requested after `before`. One without members that are already out may be a
+    /// repeated command, which begins no other restore.
+    pub(crate) fn restore(before: &StatusDocument, without: &[String]) -> Self {
+        let is_out = |name: &String| !is_voter(before, name.trim());
+        let is_repeated = !without.is_empty() && without.iter().all(is_out);
+        Self::Restored { inc: before.inc + u64::from(before.opened && !is_repeated) }
+    }
+
+    /// The result in words, once the goal is reached. `is_settled`: the agents have been [idle](Self::is_idle) for so
+    /// long that the status cannot predate the command.
+    pub(crate) fn reached(&mut self, status: &StatusDocument, is_settled: bool) -> Option<String> {
+        if status.uid.is_none() && !has_no_seat(status) {
+            return None;
+        }
+        if let Self::Replaced(name) = self
+            && (is_settled || !is_voter(status, name))
+        {
+            *self = Self::Voter(std::mem::take(name));
+        }
+        match self {
+            Self::Restored { inc } => {
+                let revision = status.source.as_ref()?.revision;
+                (status.inc >= *inc && is_at_rest(status) && has_healthy_quorum(status)).then(
+                    || {
+                        format!(
+                            "the cluster is restored from revision {revision}, and serves clients"
+                        )
+                    },
+                )
+            }
+            Self::Voter(name) => (is_voter(status, name) && is_healthy(status, name))
+                .then(|| format!("{name} is a healthy voter")),
+            Self::Replaced(_) => None,
+            // On the removed node itself the status has no members at all.
+            Self::Removed(name) => {
+                seat(status, name).is_none().then(|| format!("{name} is removed"))
+            }
+        }
+    }
+
+    /// Whether the agents do nothing that leads to the goal.
+    pub(crate) fn is_idle(&self, status: &StatusDocument) -> bool {
+        if let Self::Restored { inc } = self {
+            return status.inc < *inc && is_at_rest(status);
+        }
+        let step = status.overview.as_ref().map(|overview| overview.next.step.as_str());
+        let has_no_work = matches!(step, Some("nothing" | "await-request"));
+        has_no_seat(status) || (has_no_work && has_healthy_quorum(status))
+    }
+}
+
+/// Whether this node is outside the cluster. Its status then shows nothing else.
+fn has_no_seat(status: &StatusDocument) -> bool {
+    let first = status.overview.as_ref().and_then(|overview| overview.reasons.first());
+    status.uid.is_none() && first.is_some_and(|it| it.reason.code == ReasonCode::NoSeat.name())
+}
+
+fn is_at_rest(status: &StatusDocument) -> bool {
+    status.request.is_none()
+        && matches!(Phase::parse(&status.phase), Some(Phase::Idle | Phase::Healing))
+}
+
+fn seat<'a>(status: &'a StatusDocument, name: &str) -> Option<&'a MemberDocument> {
+    status.members.iter().find(|member| member.name == name)
+}
+
+fn is_voter(status: &StatusDocument, name: &str) -> bool {
+    seat(status, name).is_some_and(|seat| seat.member)
+}
+
+fn is_healthy(status: &StatusDocument, name: &str) -> bool {
+    let mut members = status.overview.iter().flat_map(|overview| &overview.members);
+    members.any(|it| it.name == name && it.state == MemberState::Healthy.name())
+}
+
+fn has_healthy_quorum(status: &StatusDocument) -> bool {
+    let voters = || status.members.iter().filter(|seat| seat.member);
+    voters().filter(|voter| is_healthy(status, &voter.name)).count() >= quorum(voters().count())
+}
