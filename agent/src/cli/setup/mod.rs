@@ -4,7 +4,9 @@
 //! A gate without its settings keeps etcd down. So nothing is written unless an agent would accept the result.
 //! Variables of the caller's shell don't count for that, because no unit has them.
 
+mod member;
 pub mod pod;
+mod removal;
 
 use super::confirm::{ask, confirm};
 use crate::{
@@ -12,7 +14,7 @@ use crate::{
     exit::{Code, Problem, SettingError},
     local::setup::SetupDocument,
     ports::{
-        installer::{AddedLines, Installer},
+        installer::{AddedLines, Installer, Sandbox},
         service::NotOwned,
     },
     render::{self, OutputFormat},
@@ -36,6 +38,9 @@ pub struct SetupFlags {
     /// Remove the gate from etcd's static pod, with its patch and settings
     #[arg(long, conflicts_with_all = ["unit", "region", "prune"])]
     remove: bool,
+    /// With --remove: accept the risk while etcd is down or not healthy. A fence is never removed
+    #[arg(long, requires = "remove")]
+    force: bool,
     /// Region of the bucket and the table, written as AWS_REGION
     #[arg(long)]
     region: Option<String>,
@@ -70,16 +75,30 @@ pub async fn run(
     }
     plan(flags, given, installer).await?; // no question is asked of a host that can't be set up
     let flags = &ask_about_pruning(flags, output).await?;
-    let (unit, document) = plan(flags, given, installer).await?;
+    let (unit, settings, mut document) = plan(flags, given, installer).await?;
+    let sandbox = Sandbox::read(&settings.exec_config()).await;
+    document.files.extend(sandbox.drop_in());
     let write = async |document: &SetupDocument| {
         installer.write(&unit, &document.files).await.map_err(|why| {
             Problem::new(Code::Failed, format!("the setup of {} did not complete", unit.name))
                 .because(why)
                 .next("as root: systemctl daemon-reload, then rerun this command; it adds what is missing")
         })?;
-        Ok("written; etcd was not restarted, and its next start passes the gate\n  next: requorum doctor".into())
+        Ok(format!(
+            "written; etcd was not restarted, and its next start passes the gate\n  next: {}",
+            next_step(&sandbox)
+        ))
     };
     show_and_write(document, "write these lines?", flags, output, write).await
+}
+
+/// A running agent keeps the sandbox that it was started in.
+fn next_step(sandbox: &Sandbox) -> &'static str {
+    if sandbox.closed().is_some() {
+        "systemctl try-restart requorum; requorum doctor"
+    } else {
+        "requorum doctor"
+    }
 }
 
 /// The flags, with the user's choice for a new node.
@@ -153,7 +172,7 @@ async fn plan(
     flags: &SetupFlags,
     given: &Flags,
     installer: &dyn Installer,
-) -> Result<(EtcdUnit, SetupDocument), Problem> {
+) -> Result<(EtcdUnit, Settings, SetupDocument), Problem> {
     let mut wanted = wanted_by_flags(flags, given)?;
     let stored = config::stored_values()?;
     let name = unit_name(flags, &stored, installer).await?;
@@ -183,12 +202,12 @@ async fn plan(
     let document = SetupDocument {
         schema: "requorum.setup/1",
         unit: name,
-        member: settings.name,
+        member: settings.name.clone(),
         data_dir: settings.data_dir.display().to_string(),
         files: own.into_iter().chain(plan.drop_ins).collect(),
         written: false,
     };
-    Ok((unit, document))
+    Ok((unit, settings, document))
 }
 
 /// The unit that the flag names, else the settings, else the only one that runs etcd.

@@ -3,25 +3,24 @@
 //! The kubelet restarts etcd when its manifest changes. So that is done only while the other members are healthy, and
 //! the command ends only when this one is back.
 
-use super::{SetupFlags, line, missing_lines, settings_of, wanted_by_flags};
+use super::{
+    SetupFlags,
+    member::{PodMember, incomplete},
+    missing_lines, removal, settings_of, wanted_by_flags,
+};
 use crate::{
-    cli::{agent::lock_state_dir, confirm::confirm},
     config::{self, OWN_FILE, Settings, SourcedValues, StaticPod, flags::Flags},
     exit::{Code, Problem},
     local::setup::SetupDocument,
     ports::{
-        etcd::{Etcd, MemberEndpoint},
-        installer::{AddedLines, PodInstaller},
+        etcd::Etcd,
+        installer::{AddedLines, PodInstaller, Sandbox},
     },
-    render::{self, OutputFormat},
+    render::OutputFormat,
 };
-use protocol::{boot::StartDecision, observation::ProbeResult};
-use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
-use tokio::time::{sleep, timeout};
+use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 const MANIFEST: &str = "REQUORUM_POD_MANIFEST";
-/// How long the kubelet may take to replace the pod. `kubeadm upgrade` waits as long.
-const BACK_WITHIN: Duration = Duration::from_secs(300);
 
 /// Makes a client for the etcd of these settings.
 pub type EtcdOf = fn(&Settings) -> Arc<dyn Etcd>;
@@ -37,6 +36,7 @@ pub fn applies(flags: &SetupFlags) -> Result<bool, Problem> {
     }
     Ok(flags.manifest.is_some()
         || stored.contains_key(MANIFEST)
+        || stored.get("REQUORUM_SERVICE").is_some_and(|set| set.value == "static-pod")
         || Path::new(StaticPod::MANIFEST).exists())
 }
 
@@ -50,42 +50,72 @@ pub async fn run(
     output: OutputFormat,
     etcd_of: EtcdOf,
 ) -> Result<(), Problem> {
-    plan(flags, given)?; // no question is asked of a host that can't be set up
-    let flags = &super::ask_about_pruning(flags, output).await?;
-    let (installer, settings, lines) = plan(flags, given)?;
-    let node = Node { etcd: etcd_of(&settings), installer, settings, output };
+    let (installer, settings, _) = plan(flags, given)?;
+    let member = PodMember { etcd: etcd_of(&settings), installer, settings, output };
     if flags.remove {
-        return node.remove(flags).await;
+        return removal::run(&member, flags).await;
     }
+    let PodMember { installer, settings, .. } = &member;
+    let dir = std::env::current_exe().map_err(incomplete)?.with_file_name("");
+    let runs = installer.runs_etcd();
+    let version = if runs { member.version().await } else { None };
+    installer.check(&dir, &settings.etcd_dir, version.as_deref()).map_err(unfit)?;
+    let flags = &super::ask_about_pruning(flags, output).await?;
+    let (.., lines) = plan(flags, given)?;
     let own = (!lines.is_empty()).then(|| AddedLines { path: OWN_FILE.into(), lines });
-    let restarts = !node.installer.has_gate() && node.installer.runs_etcd();
+    let sandbox = Sandbox::read(&settings.exec_config()).await;
     let document = SetupDocument {
         schema: "requorum.setup/1",
         unit: "kubelet.service".into(),
-        member: node.settings.name.clone(),
-        data_dir: node.settings.data_dir.display().to_string(),
-        files: own.iter().cloned().chain(node.installer.changes()).collect(),
+        member: settings.name.clone(),
+        data_dir: settings.data_dir.display().to_string(),
+        files: sandbox
+            .drop_in()
+            .into_iter()
+            .chain(own.clone())
+            .chain(installer.changes())
+            .collect(),
         written: false,
     };
+    PodInstaller::check_writable(&document.files).map_err(unfit)?;
+    let restarts = runs && !installer.has_gate();
+    // also if an earlier run has changed the manifest, and was interrupted
+    let waits = restarts || (runs && installer.only_etcd(true).is_none());
+    if waits && document.files.is_empty() && !flags.dry_run {
+        member.await_restart(true).await?;
+    }
     let question =
         if restarts { "write these lines, and restart etcd?" } else { "write these lines?" };
     let write = async |_: &SetupDocument| {
-        if restarts {
-            node.check_others().await?;
+        if restarts && let Some(why) = member.risk_of_restart().await {
+            return Err(Problem::new(
+                Code::Refused,
+                "etcd is not restarted now, and nothing was written",
+            )
+            .because(why)
+            .next("run this command again when all members are healthy"));
         }
-        let dir = std::env::current_exe().map_err(incomplete)?.with_file_name("");
-        let instance = config::named_instance(&node.settings);
-        node.installer.install(own.as_ref(), &dir, instance).map_err(incomplete)?;
-        if restarts {
-            node.await_restart(true).await?;
+        sandbox.open().await.map_err(incomplete)?;
+        installer
+            .install(own.as_ref(), &dir, config::named_instance(settings))
+            .map_err(incomplete)?;
+        if waits {
+            member.await_restart(true).await?;
         }
-        let patches = node.installer.patches();
         Ok(format!(
-            "written; etcd's pod has the gate. From now on, run `kubeadm upgrade` with --patches {}\n  next: requorum doctor",
-            patches.display()
+            "written; etcd's pod has the gate. From now on, run `kubeadm upgrade` with --patches {}, or with that \
+             directory in its --config (docs/guides/protect-kubeadm.md#upgrade-kubernetes)\n  next: {}",
+            installer.patches().display(),
+            super::next_step(&sandbox)
         ))
     };
     super::show_and_write(document, question, flags, output, write).await
+}
+
+fn unfit(why: String) -> Problem {
+    Problem::new(Code::Refused, "etcd's pod can't be set up, and nothing was written")
+        .because(why)
+        .next("fix the cause and run this command again")
 }
 
 /// The pod, the settings as the agent will read them, and the lines that those lack.
@@ -100,15 +130,10 @@ fn plan(
         config::merge_settings(&Flags::default(), variables, true)
     };
     let env = merged(&wanted)?.into_iter().map(|(name, set)| (name, set.value)).collect();
-    let refused = |why: String| {
-        Problem::new(Code::Refused, "etcd's pod can't be set up, and nothing was written")
-            .because(why)
-            .next("fix the cause and run this command again")
-    };
-    let installer =
-        PodInstaller::new(config::static_pod(&env)?, &config::state_dir(&env)).map_err(refused)?;
+    let read = if flags.remove { PodInstaller::for_removal } else { PodInstaller::new };
+    let installer = read(config::static_pod(&env)?, &config::state_dir(&env)).map_err(unfit)?;
     if let Some(why) = installer.unfit().filter(|_| !flags.remove) {
-        return Err(refused(why));
+        return Err(unfit(why));
     }
     let mut stored = config::stored_values()?;
     // the package's file has this line, and a later one wins
@@ -119,119 +144,4 @@ fn plan(
     let settings = settings_of(merged(&wanted)?, "", &BTreeMap::new())?;
     let lines = if flags.remove { Vec::new() } else { missing_lines(&wanted, &stored)? };
     Ok((installer, settings, lines))
-}
-
-struct Node {
-    installer: PodInstaller,
-    settings: Settings,
-    etcd: Arc<dyn Etcd>,
-    output: OutputFormat,
-}
-
-impl Node {
-    async fn remove(&self, flags: &SetupFlags) -> Result<(), Problem> {
-        // held to the end, so that no agent fences this node meanwhile
-        let _lock = lock_state_dir(&self.settings).map_err(|problem| {
-            Problem::new(problem.code, "the agent is running, and nothing was removed")
-                .next("systemctl disable --now requorum.service")
-        })?;
-        if let StartDecision::Pending(why)
-        | StartDecision::Fenced(why)
-        | StartDecision::Unknown(why) = self.installer.decision(&self.settings.instance).await
-            && self.installer.has_gate()
-        {
-            return Err(Problem::new(
-                Code::Refused,
-                "the gate stays, because etcd must not start on this node",
-            )
-            .because(why)
-            .next("start the agent and let it repair the member, or run `kubeadm reset`"));
-        }
-        let what = "the gate, kubeadm's patch and the settings that came from the manifest";
-        if flags.dry_run {
-            render::message(&format!("this would remove {what} (--dry-run)"), self.output);
-            return Ok(());
-        }
-        if !flags.yes {
-            confirm(
-                &format!("remove {what}, and restart etcd?"),
-                "nothing was removed",
-                self.output,
-            )
-            .await?;
-        }
-        let restarts = self.installer.has_gate() && self.installer.runs_etcd();
-        if restarts {
-            self.check_others().await?;
-        }
-        self.installer.remove_gate().map_err(incomplete)?;
-        if restarts {
-            self.await_restart(false).await?;
-        }
-        let lines = self.installer.settings();
-        let lines = Vec::from_iter(lines.iter().filter_map(|(name, value)| line(name, value).ok()));
-        self.installer.remove_files(&lines).map_err(incomplete)?;
-        render::message(
-            &format!("removed {what}; etcd's data and the snapshots are kept"),
-            self.output,
-        );
-        Ok(())
-    }
-
-    fn own(&self) -> MemberEndpoint {
-        MemberEndpoint::Client(
-            self.settings.own_seat().map(|seat| seat.client_url.clone()).unwrap_or_default(),
-        )
-    }
-
-    async fn serves(&self, endpoint: &MemberEndpoint) -> bool {
-        matches!(self.etcd.probe(endpoint).await, ProbeResult::Status(status) if status.linearizable)
-    }
-
-    async fn check_others(&self) -> Result<(), Problem> {
-        let refused = |why: String| {
-            Problem::new(Code::Refused, "etcd is not restarted now, and nothing was written")
-                .because(why)
-                .next("run this command again when all members are healthy")
-        };
-        let members = self.etcd.addresses(&self.own()).await;
-        let members =
-            members.map_err(|why| refused(format!("this member does not answer: {why}")))?;
-        for [name, _, url] in members.into_iter().filter(|[name, ..]| *name != self.settings.name) {
-            if !self.serves(&MemberEndpoint::Client(url)).await {
-                return Err(refused(format!("the member {name} is not healthy")));
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits until etcd serves again, with a gate or without one.
-    async fn await_restart(&self, with_gate: bool) -> Result<(), Problem> {
-        render::notice(
-            "waiting for the kubelet to restart etcd, which takes about a minute",
-            self.output,
-        );
-        let files = &self.installer.files;
-        let back = async {
-            while files.has_gate() != with_gate || !self.serves(&self.own()).await {
-                if let Some(why) = files.refusal().filter(|_| with_gate) {
-                    return Err(format!("the gate holds it back: {why}"));
-                }
-                sleep(Duration::from_millis(500)).await;
-            }
-            Ok(())
-        };
-        let late = format!("it does not serve after {} s", BACK_WITHIN.as_secs());
-        timeout(BACK_WITHIN, back).await.unwrap_or(Err(late)).map_err(|why| {
-            Problem::new(Code::Failed, "the manifest was changed, but etcd is not back")
-                .because(why)
-                .next("requorum doctor; journalctl -u kubelet. Change no other node before this one is healthy")
-        })
-    }
-}
-
-fn incomplete(why: std::io::Error) -> Problem {
-    Problem::new(Code::Failed, "the setup of etcd's pod did not complete")
-        .because(why)
-        .next("fix the cause and run this command again as root; it does what is left")
 }

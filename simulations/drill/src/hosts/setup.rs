@@ -243,7 +243,38 @@ impl HostCluster {
             .lay_out(&format!("{wrapped}--- {OWN}\nETCD_NAME={{name}}\n"), 1)
             .await?;
         self.hosts.nodes[0].must(&["systemctl", "start", "dcs"]).await?;
-        self.check_unwritten(&setup("--yes"), 12, "etcd runs with --name").await
+        self.check_unwritten(&setup("--yes"), 12, "etcd runs with --name").await?;
+        self.hosts.nodes[0].must(&["systemctl", "stop", "dcs"]).await?;
+        self.clean(&wrapped).await?;
+        self.data_elsewhere().await
+    }
+
+    async fn data_elsewhere(&mut self) -> Result<(), Trouble> {
+        self.print("etcd has its data outside the agent's sandbox");
+        let node = &self.hosts.nodes[0];
+        node.lay_out(&layouts::PATRONI_FLAGS.replace("/var/lib/etcd", "/data/etcd"), 1).await?;
+        sh(node, "install -d -o etcd /data/etcd; systemctl start dcs").await?;
+        self.check_answer(&setup("--yes"), 0, r#"ReadWritePaths="-/data""#).await?;
+        self.check_unwritten("requorum setup", 0, "nothing is missing").await?;
+        let closed = format!("rm -r /etc/systemd/system/{AGENT}.d; systemctl daemon-reload");
+        self.check_answer(&format!("{closed}; requorum doctor"), 24, "may not write to /data/etcd")
+            .await?;
+        sh(&self.hosts.nodes[0], "requorum setup --yes; systemctl start requorum").await?;
+        self.status_shows("protected  yes").await?;
+        sh(&self.hosts.nodes[0], &format!("{closed}; systemctl restart requorum")).await?;
+        self.status_shows("can't write to /data/etcd").await?;
+        sh(&self.hosts.nodes[0], "requorum setup --yes; systemctl try-restart requorum").await?;
+        self.status_shows("protected  yes").await
+    }
+
+    async fn status_shows(&mut self, text: &str) -> Result<(), Trouble> {
+        let what = format!("`status` shows `{text}`");
+        let shows = async |hosts: &Hosts| {
+            sh(&hosts.nodes[0], "requorum status").await.ok()?.contains(text).then_some(())
+        };
+        self.hosts.until(&what, shows).await?;
+        self.checks.note(what, true, text);
+        Ok(())
     }
 
     /// What `setup` needs to be told before it writes.

@@ -1,0 +1,108 @@
+//! Asks the members of a static pod's cluster before `setup` changes the manifest, and waits for the restart afterwards.
+
+use crate::{
+    config::Settings,
+    exit::{Code, Problem},
+    ports::{
+        etcd::{Etcd, MemberEndpoint},
+        installer::PodInstaller,
+    },
+    render::{self, OutputFormat},
+};
+use protocol::{observation::ProbeResult, pod::APPLIED_WITHIN};
+use std::{sync::Arc, time::Duration};
+use tokio::time::{sleep, timeout};
+
+/// This node's member.
+pub(super) struct PodMember {
+    pub(super) installer: PodInstaller,
+    pub(super) settings: Settings,
+    pub(super) etcd: Arc<dyn Etcd>,
+    pub(super) output: OutputFormat,
+}
+
+impl PodMember {
+    fn own(&self) -> MemberEndpoint {
+        MemberEndpoint::Client(
+            self.settings.own_seat().map(|seat| seat.client_url.clone()).unwrap_or_default(),
+        )
+    }
+
+    pub(super) async fn version(&self) -> Option<String> {
+        let ProbeResult::Status(status) = self.etcd.probe(&self.own()).await else { return None };
+        Some(status.version)
+    }
+
+    pub(super) async fn serves(&self) -> bool {
+        self.serves_at(&self.own()).await
+    }
+
+    async fn serves_at(&self, endpoint: &MemberEndpoint) -> bool {
+        matches!(self.etcd.probe(endpoint).await, ProbeResult::Status(status) if status.linearizable)
+    }
+
+    /// Why a restart of this member could cost the quorum.
+    pub(super) async fn risk_of_restart(&self) -> Option<String> {
+        let members = match self.etcd.addresses(&self.own()).await {
+            Ok(members) => members,
+            Err(why) => return Some(format!("this member does not answer: {why}")),
+        };
+        for [name, _, url] in members.into_iter().filter(|[name, ..]| *name != self.settings.name) {
+            if !self.serves_at(&MemberEndpoint::Client(url)).await {
+                return Some(format!("the member {name} is not healthy"));
+            }
+        }
+        None
+    }
+
+    /// Waits until the etcd of the new container serves, with a gate or without one.
+    pub(super) async fn await_restart(&self, with_gate: bool) -> Result<(), Problem> {
+        self.await_kubelet("etcd is not back", async || {
+            if let Some(why) = self.installer.files.refusal().filter(|_| with_gate) {
+                return Err(format!("the gate holds it back: {why}"));
+            }
+            // the same process before and after, so that the answer is its own
+            let pid = self.installer.only_etcd(with_gate);
+            Ok(pid.is_some() && self.serves().await && self.installer.only_etcd(with_gate) == pid)
+        })
+        .await
+    }
+
+    /// Waits until a gate runs, or none does, whether etcd serves or not.
+    pub(super) async fn await_container(&self, with_gate: bool) -> Result<(), Problem> {
+        self.await_kubelet("the kubelet has not applied it", async || {
+            Ok(self.installer.files.has_gate() == with_gate)
+        })
+        .await
+    }
+
+    async fn await_kubelet(
+        &self,
+        failure: &str,
+        is_done: impl AsyncFn() -> Result<bool, String>,
+    ) -> Result<(), Problem> {
+        render::notice(
+            "waiting for the kubelet to restart etcd, which takes about a minute",
+            self.output,
+        );
+        let done = async {
+            while !is_done().await? {
+                sleep(Duration::from_millis(500)).await;
+            }
+            Ok(())
+        };
+        let limit = Duration::from_millis(APPLIED_WITHIN.0);
+        let late = format!("{} s have passed", limit.as_secs());
+        timeout(limit, done).await.unwrap_or(Err(late)).map_err(|why| {
+            Problem::new(Code::Failed, format!("the manifest was changed, but {failure}"))
+                .because(why)
+                .next("requorum doctor; journalctl -u kubelet. Then run this command again, and change no other node before it succeeds")
+        })
+    }
+}
+
+pub(super) fn incomplete(why: std::io::Error) -> Problem {
+    Problem::new(Code::Failed, "the setup of etcd's pod did not complete")
+        .because(why)
+        .next("fix the cause and run this command again as root; it does what is left")
+}
