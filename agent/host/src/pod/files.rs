@@ -89,6 +89,11 @@ impl GateFiles {
         self.runtime_dir.join("gate-remount.json")
     }
 
+    /// Exists if etcd was running when `setup` installed the gate ([`protocol::boot::gate_in_pod`]).
+    pub(super) fn ran_at_setup(&self) -> PathBuf {
+        self.gate_dir().join("ran-at-setup")
+    }
+
     /// Locked by a gate from its last check until its etcd has ended.
     pub(super) fn start_lock(&self) -> PathBuf {
         self.runtime_dir.join("etcd.lock")

@@ -157,7 +157,10 @@ impl Gate {
             None if self.was_refused.get() => StartDecision::Pending(
                 "the agent refused this start, and does not answer now: start it".into(),
             ),
-            None => boot::gate_alone(&self.instance(), &data, &state),
+            None => {
+                let ran_at_setup = self.files.ran_at_setup().exists();
+                boot::gate_in_pod(&self.instance(), &data, &state, ran_at_setup)
+            }
         };
         let joins = self.etcd.setting("initial-cluster-state").is_some_and(|it| it == "existing");
         Ok(allowed(boot::unless_founding(decision, joins, &data)).map(|()| (data, state)))

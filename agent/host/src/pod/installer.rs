@@ -200,11 +200,15 @@ impl PodInstaller {
     }
 
     fn processes(&self) -> io::Result<Vec<EtcdProcess>> {
+        let mut all = process_table::etcds()?;
+        all.retain(|etcd| self.is_served_by(etcd) != ServesMember::No);
+        Ok(all)
+    }
+
+    fn is_served_by(&self, etcd: &EtcdProcess) -> ServesMember {
         let peers = self.manifest.setting("listen-peer-urls").unwrap_or_default();
         let peers = Vec::from_iter(peers.split(',').map(ToOwned::to_owned));
-        let mut all = process_table::etcds()?;
-        all.retain(|etcd| etcd.serves(&self.data_dir(), &peers) != ServesMember::No);
-        Ok(all)
+        etcd.serves(&self.data_dir(), &peers)
     }
 
     /// The directory of the host on which the pod runs etcd.
@@ -232,7 +236,7 @@ impl PodInstaller {
         protocol::pod::risk_without_gate(instance, &disk.data().await, &state)
     }
 
-    /// What the gate would decide without an agent.
+    /// What the gate would decide without an agent, if it was installed beside a running etcd.
     pub async fn decision(&self, instance: &Instance) -> StartDecision {
         let disk = self.disk();
         let data = disk.data().await;
@@ -266,6 +270,9 @@ impl PodInstaller {
             )?;
         }
         self.files.install(dir, instance)?;
+        if self.processes()?.iter().any(|etcd| self.is_served_by(etcd) == ServesMember::Yes) {
+            durable::write(&self.files.ran_at_setup(), b"")?;
+        }
         settings.map(write_file).transpose()?;
         let patches = self.pod.patches();
         if patches.former().exists() {

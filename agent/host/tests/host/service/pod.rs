@@ -240,6 +240,28 @@ async fn without_an_agent_a_member_starts_unless_it_is_fenced() {
 }
 
 #[tokio::test]
+async fn without_an_agent_unrecorded_data_starts_only_if_it_ran_at_setup() {
+    let mut member = Managed::ungated();
+    member.exec().start(&member.founding(false)).await.expect("founded");
+    retry_etcdctl(member.client(), &["put", "a", "b"]);
+    member.install();
+    member.exec().stop().await.expect("stopped");
+    member.start_container();
+    retry_etcdctl(member.client(), &["get", "a"]);
+
+    member.dirs.disk().write_fence_marker(AttemptId { inc: 1, attempt: 1 }).await.expect("fenced");
+    member.service().stop().await.expect("stopped");
+    member.gate = None;
+    for dir in [member.dirs.state(), member.dirs.data().join(".requorum")] {
+        fs::remove_dir_all(dir).expect("the fence marker is lost");
+    }
+    member.install();
+    member.start_container();
+    assert!(member.held_back().contains("start the agent"));
+    assert_eq!(member.service().state().await, Process::Stopped);
+}
+
+#[tokio::test]
 async fn the_corruption_check_is_skipped_only_in_quarantine_and_right_after_it() {
     let member = Managed::with_record().await;
     let service = member.service();
