@@ -152,6 +152,8 @@ impl HostCluster {
             self.refuses(first, &line, "etcd is not restarted now").await;
             self.sh(last, "kill -CONT $(pgrep -x etcd)").await?;
             self.eventually(last, "kubectl get nodes").await?;
+        } else {
+            self.set_up_a_copy().await?;
         }
         for name in &names {
             self.set_up(name, "first").await?;

@@ -2,6 +2,7 @@
 //! and the agents have their default timers.
 
 mod control_plane;
+mod setup;
 
 use super::test_cluster::{DWELL, HostCluster};
 use crate::{
@@ -74,6 +75,7 @@ impl HostCluster {
         )
         .await?;
         self.check_held_back("without its data and its agent").await?;
+        self.sh(on, "requorum setup --remove --force --dry-run | grep 'empty cluster'").await?;
 
         self.print("the agent pauses in the restore, and is stopped");
         self.set(on, "REQUORUM_HOLD=committed").await?;
@@ -81,7 +83,7 @@ impl HostCluster {
         self.eventually(on, "grep -i fenced /run/requorum/gate.lock").await?;
         self.sh(on, "systemctl disable --now --no-block requorum; systemctl kill -s KILL requorum")
             .await?;
-        self.refuses(on, "requorum setup --remove --yes", "etcd must not start").await;
+        self.refuses(on, "requorum setup --remove --force --yes", "etcd must not start").await;
         self.sh(on, "systemctl restart kubelet").await?;
         self.check_held_back("after a restart of the kubelet").await?;
         self.sh(on, "kill -KILL $(pgrep -x requorum-gate); systemctl restart containerd").await?;
@@ -118,7 +120,7 @@ impl HostCluster {
         self.sh(on, "ctr -n k8s.io images import /opt/kubeadm/images/etcd-3.6*.tar").await?;
         self.write_config(on, "3.6").await?;
         self.sh(on, "kubeadm init phase upload-config kubeadm --config /root/kubeadm.yaml").await?;
-        self.sh(on, &format!("{UPGRADE} {PATCHES}")).await?;
+        self.upgrade_with_config(UPGRADE).await?;
         self.holds(
             "the tools are the new image's",
             on,
@@ -127,10 +129,12 @@ impl HostCluster {
         .await?;
         self.protected().await?;
 
-        self.sh(on, UPGRADE).await?;
+        // the kubelet may be restarting the API server, which had no etcd during the first upgrade
+        self.eventually(on, UPGRADE).await?;
         let line = "requorum status >/run/status; grep 'protected  no' /run/status; grep 'requorum setup' /run/status";
         self.holds("without the patch, `status` says what to run", on, line).await?;
-        self.sh(on, "requorum setup --yes").await?;
+        self.sh(on, "systemctl restart kubelet; requorum setup --yes").await?;
+        self.sh(on, r#"test "$(pgrep -x etcd)" = "$(pgrep -P $(pgrep -x requorum-gate))""#).await?;
         self.protected().await?;
 
         self.sh(on, "kubeadm certs renew all").await?;
@@ -170,15 +174,15 @@ impl HostCluster {
         self.writer.move_to(&self.hosts.urls()).await?;
         self.eventually(
             "etcd1",
-            "requorum restore --without etcd2,etcd3 --because 'the rack is gone' --yes",
+            "requorum restore --without etcd2,etcd3 --because 'the rack is gone' --yes --wait",
         )
         .await?;
         self.hosts.until("etcd accepts a write", async |_| self.writer.first_after(lost)).await?;
         self.inc += 1;
-        self.eventually("etcd1", "kubectl delete node etcd2 etcd3 --ignore-not-found").await?;
         for gone in &ALL[1..] {
-            self.eventually("etcd1", &format!("requorum remove {gone}")).await?;
+            self.sh("etcd1", &format!("requorum remove {gone} --wait")).await?;
         }
+        self.eventually("etcd1", "kubectl delete node etcd2 etcd3 --ignore-not-found").await?;
         for name in ["etcd4", "etcd5"] {
             self.hosts.launch(&[name]).await?;
             self.prepare(name, "etcd1", "3.6").await?;

@@ -1,0 +1,76 @@
+//! The steps that show that `requorum setup` does no harm to a control plane of one host.
+
+use crate::{
+    hosts::{node::OWN, test_cluster::HostCluster},
+    stores::{BUCKET, PREFIX},
+    trouble::Trouble,
+};
+
+const ON: &str = "etcd1";
+const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
+/// A manifest that no kubelet reads.
+const COPY: &str = "/root/copy/manifests/etcd.yaml";
+/// Prints a digest of all that `setup` may write for it.
+const DIGEST: &str = "(find /etc/requorum /etc/systemd/system /var/lib/requorum /root/copy -type f || true) | sort | xargs -d '\\n' sha256sum | sha256sum";
+const GUIDE: &str = include_str!("../../../../../docs/guides/protect-kubeadm.md");
+
+impl HostCluster {
+    /// Sets up a pod that does not run, and removes the gate again. No step waits for the kubelet.
+    pub(super) async fn set_up_a_copy(&mut self) -> Result<(), Trouble> {
+        let setup = format!(
+            "requorum setup --manifest {COPY} --snapshots s3://{BUCKET}/{PREFIX}/copy --region eu-central-1 --yes"
+        );
+        let fresh = format!(
+            "rm -rf /root/copy; mkdir -p /root/copy/{{manifests,patches}}
+             sed 's/:23/:33/g; s,/var/lib/etcd,/data/etcd,; s,/readyz,/health?serializable=false,' {MANIFEST} >{COPY}"
+        );
+        for (change, text) in [
+            (format!("sed -i 's/etcd:3.*/etcd:3.5.10-0/' {COPY}"), "needs 3.5.13"),
+            (
+                format!(
+                    "sed -i 's,^    volumeMounts:,&\\n    - {{name: id\\, mountPath: /etc/machine-id}},' {COPY}"
+                ),
+                "remove that mount",
+            ),
+            ("echo [] >/root/copy/patches/etcdzzz+json.yaml".into(), "so that it sorts first"),
+        ] {
+            let before = self.quietly(ON, &format!("{fresh}; {change}; {DIGEST}")).await?;
+            self.refuses(ON, &setup, text).await;
+            self.checks.equal("nothing was written", &self.quietly(ON, DIGEST).await?, &before);
+        }
+        let is_open = "systemctl show -P ReadWritePaths requorum | grep /data";
+        self.quietly(
+            ON,
+            &format!("{fresh}; cp {COPY} {OWN} /root/copy; echo ETCD_NAME={ON} >>{OWN}"),
+        )
+        .await?;
+        self.sh(ON, &format!("{setup}; {is_open}; grep 'serializable=false&requorum' {COPY}"))
+            .await?;
+        self.refuses(ON, "requorum setup --remove --yes", "may found an empty cluster").await;
+        self.sh(ON, "requorum setup --remove --force --yes | grep risk:").await?;
+        self.sh(ON, &format!("cmp {COPY} /root/copy/etcd.yaml; grep ETCD_NAME {OWN}; ! {is_open}"))
+            .await?;
+        self.sh(
+            ON,
+            &format!("{setup}; rm {COPY}; requorum setup --remove --yes; rmdir /root/copy/patches"),
+        )
+        .await?;
+        self.quietly(
+            ON,
+            &format!("cp /root/copy/environment {OWN}; rm -r /root/copy /var/lib/requorum"),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Upgrades with the guide's configuration, beside a patch of the user.
+    pub(super) async fn upgrade_with_config(&mut self, upgrade: &str) -> Result<(), Trouble> {
+        let machine = &self.hosts.named(ON)?.machine;
+        let config = GUIDE.split("```").find_map(|block| block.strip_prefix("yaml\n"));
+        machine.put("/root/upgrade.yaml", config.unwrap_or_default(), 0o600)?;
+        let patch = "- {op: add, path: /spec/containers/0/command/1, value: --max-txn-ops=256}";
+        machine.put("/etc/kubernetes/patches/etcd0+json.yaml", patch, 0o600)?;
+        self.sh(ON, &format!("{upgrade} --config /root/upgrade.yaml")).await?;
+        self.holds("etcd has the user's flag", ON, "pgrep -ax etcd | grep -o max-txn-ops=256").await
+    }
+}
