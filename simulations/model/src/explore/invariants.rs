@@ -12,6 +12,7 @@ use super::{
     world::{MACHINES, State, World},
 };
 use protocol::{
+    boot::{self, StartDecision, StoredCluster},
     cluster::{MemberId, quorum},
     effect::{Effect, MachineEffect, TableEffect},
     registry::{ClusterRecord, Evidence, Fence, Phase, Records, SeatRecord},
@@ -117,7 +118,9 @@ impl World {
                 return Some(EARLY_CLIENT);
             }
         }
-        None
+        let records = self.records(state);
+        let escapes = |it: &&ModelMachine| is_fenced(it, ctrl, records) && pod_may_start(it, ctrl);
+        machines.iter().any(escapes).then_some(EVIDENCE)
     }
 
     fn is_of_source(&self, ctrl: &ClusterRecord, member: &Member) -> bool {
@@ -166,6 +169,33 @@ fn old_quorum(machines: &[&ModelMachine], inc: u64) -> bool {
         };
         voters.iter().filter(is_live).count() >= quorum(voters.len())
     })
+}
+
+/// Whether the machine wrote a fence that no abort has ended, and has no member of a later incarnation yet.
+fn is_fenced(machine: &ModelMachine, ctrl: &ClusterRecord, records: &Records) -> bool {
+    let mut fences = records.seats.iter().filter_map(|(_, record)| record.fence.as_ref());
+    fences.any(|fence| {
+        fence.instance == machine.instance
+            && fence.kind != Evidence::Attested
+            && ctrl.aborted.is_none_or(|aborted| aborted.attempt < fence.attempt)
+            && machine.member().is_none_or(|member| member.inc <= fence.inc)
+    })
+}
+
+/// Whether the gate of a static pod would start etcd, alone or by its agent's answer. The manifest is that of
+/// `kubeadm join`, with which an empty member takes its old id. Agents founded the cluster, so no etcd ran at setup.
+fn pod_may_start(machine: &ModelMachine, ctrl: &ClusterRecord) -> bool {
+    let data = machine.data();
+    let state = machine.memory();
+    let table = StoredCluster::Read(ctrl.clone());
+    let alone = boot::gate_in_pod(&machine.instance, &data, &state, false);
+    let node = ctrl.seats.iter().find(|seat| usize::from(seat.id.0) == machine.seat);
+    let answer = node.map(|node| {
+        let decision = boot::gate(&machine.instance, &data, &state, &table);
+        boot::unless_added_by_hand(decision, (node, true), &data, &state, &table)
+    });
+    let starts = |it| matches!(boot::unless_founding(it, true, &data), StartDecision::Start(_));
+    !machine.gone && answer.into_iter().chain([alone]).any(starts)
 }
 
 /// The fences of one attempt, with the records of their seats.
