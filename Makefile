@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-kubeadm drill-versions drill-stores drill-patroni test test-kubernetes test-members test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -37,6 +37,10 @@ drill-versions: build
 		older=$$etcd; \
 	done
 	target/debug/drill members
+	$(MAKE) drill-mixed-agents
+
+# Runs the agents of each release beside new ones. Needs the git history.
+drill-mixed-agents: build
 	.ci/tools-released
 	for agent in target/tools/released*/requorum; do \
 		test ! -e $$agent || target/debug/drill --released $$agent mixed-agents || exit 1; \
@@ -63,6 +67,11 @@ test-members: build
 	.ci/tools-etcd 3.5.16
 	cargo test --workspace --locked --test cluster -- --include-ignored members::
 
+# Checks that the public Rust API of the releases is intact. Needs Python 3.10 or newer.
+test-api: tools
+	$(JOB) python3 -B -m unittest discover -s .ci/api
+	$(JOB) python3 -B .ci/api
+
 # Runs the quick checks before a commit.
 check: tools
 	cargo fmt --all --check
@@ -78,7 +87,7 @@ test: test-build
 
 # Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go, Python and micromamba.
 test-system: test-build
-	$(MAKE) --jobs=2 --output-sync=line test-tools test-disk proof
+	$(MAKE) --jobs=2 --output-sync=line test-tools test-disk proof test-api
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 	.ci/drill-hosts kubeadm-gate
 
@@ -115,6 +124,10 @@ test-tools:
 	$(IDLE) .ci/tools-prometheus
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -B deploy/check
+	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m ruff check --no-cache .ci/api
+	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m mypy --strict --cache-dir /dev/null .ci/api
+	$(IDLE) .ci/tools-shellcheck
+	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/tools-*
 
 test-processes:
 	target/debug/drill snapshots
@@ -126,6 +139,8 @@ test-processes:
 	target/debug/drill --prometheus target/tools/prometheus operator
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
+	test ! -e target/tools/etcd-3.7 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.7/bin \
+		$(JOB) cargo test --workspace --locked --test cluster leased_keys::
 
 test-models:
 	$(IDLE) cargo check --workspace --locked $(RELEASED)

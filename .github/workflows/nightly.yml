@@ -18,6 +18,18 @@ jobs:
       - uses: actions/checkout@v4
       - run: make prove
 
+  mixed-agents:
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # released agents are built from the history
+      - run: git config --global --add safe.directory "$PWD"
+      - run: make drill-mixed-agents
+
   deny:
     runs-on: ubuntu-24.04
     steps:
