@@ -11,7 +11,10 @@ use crate::{
     render,
     report::units::duration,
 };
-use protocol::limits::{COMMAND_TIMEOUT, Timers};
+use protocol::{
+    limits::{COMMAND_TIMEOUT, Timers},
+    registry::Phase,
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -157,6 +160,10 @@ fn describe(status: &StatusDocument) -> Vec<String> {
     let members = Vec::from_iter(members).join(", ");
     let condition =
         overview.next.condition.as_ref().map(|it| format!(", {it}")).unwrap_or_default();
-    let state = format!("{members}; next: {}{condition}", overview.next.action);
+    // During a restore the next step mostly says what happens if the phase fails.
+    let state = match Phase::parse(&status.phase) {
+        Some(Phase::Idle) => format!("{members}; next: {}{condition}", overview.next.action),
+        _ => format!("{members}; phase {}", status.phase),
+    };
     [state].into_iter().chain(overview.asked.iter().cloned()).collect()
 }

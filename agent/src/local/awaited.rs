@@ -38,14 +38,8 @@ impl Goal {
         }
         match self {
             Self::Restored { inc } => {
-                let revision = status.source.as_ref()?.revision;
-                (status.inc >= *inc && is_at_rest(status) && has_healthy_quorum(status)).then(
-                    || {
-                        format!(
-                            "the cluster is restored from revision {revision}, and serves clients"
-                        )
-                    },
-                )
+                let serves = status.inc >= *inc && is_at_rest(status) && has_healthy_quorum(status);
+                serves.then(|| "the cluster is restored, and serves clients".into())
             }
             Self::Voter(name) => (is_voter(status, name) && is_healthy(status, name))
                 .then(|| format!("{name} is a healthy voter")),
