@@ -10,6 +10,7 @@ mod early_attempt;
 mod keys;
 mod kubernetes;
 mod leased_keys;
+mod members;
 mod new_cluster;
 mod released_stores;
 mod storage;

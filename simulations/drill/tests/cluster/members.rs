@@ -1,6 +1,6 @@
 //! Tests changes of members while others are down, and `--wait`.
 
-use crate::cluster::{self, program, run};
+use crate::cluster::{self, exits, get, program, put, run};
 use etcd_client::MemberAddOptions;
 use sim_drill::{
     cluster::{Cluster, DrillOptions, free_ips},
@@ -12,13 +12,8 @@ use std::path::Path;
 
 /// Runs a command, and checks its exit code and that it prints `text`.
 async fn expect(host: &Host, command: &str, code: i32, text: &str) {
-    let (ended, printed) = run(host, &Vec::from_iter(command.split(' '))).await;
-    eprintln!("{}$ requorum {command}\n{printed}", host.name);
-    assert!(
-        ended == code && printed.contains(text),
-        "{command}: exit code {ended}\n{}",
-        host.log_tail()
-    );
+    let printed = exits(host, command, code).await;
+    assert!(printed.contains(text), "{command}: {printed}");
 }
 
 /// Waits until `status` prints all these texts, and returns its output.
@@ -60,14 +55,12 @@ async fn five_members_of_etcd_3_5_16_lose_two_disks() {
     let options = DrillOptions { members: 5, ..DrillOptions::new(etcd, program()) };
     let cluster = Cluster::start(&options).await.expect("it starts");
     let inc = cluster.ready().await.expect("it serves");
-    let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd");
-    client.put("kept", "yes", None).await.expect("written");
+    put(&cluster.hosts[0], "kept").await;
     let lost = &cluster.hosts[3..];
     lost.iter().for_each(|host| host.wipe(Wipe::Data).expect("wiped"));
     cluster.healed(inc).await.expect("both are replaced, without a restore");
     for host in lost {
-        let mut client = connect(&host.client_url).await.expect("etcd");
-        assert_eq!(client.get("kept", None).await.expect("read").count(), 1);
+        assert_eq!(get(host).await, "kept");
     }
 }
 
@@ -155,14 +148,15 @@ async fn slow_wait_follows_a_replacement_a_rollback_and_an_abort() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guide_for_two_lost_machines_can_be_pasted() {
     let mut cluster = cluster::cluster().await;
+    put(&cluster.hosts[0], "kept").await;
     cluster.hosts[1..].iter_mut().for_each(|host| host.vanish().expect("it is gone"));
     let host = &cluster.hosts[0];
     status_shows(&cluster, host, &["restore --without"]).await;
     let restore = "restore --without etcd2,etcd3 --because gone --yes --wait --timeout 2m";
     expect(host, restore, 0, "and serves clients").await;
-    assert!(cluster.serves(0).await);
+    assert_eq!(get(host).await, "kept");
     expect(host, restore, 0, "already").await;
     expect(host, "remove etcd2 --wait --timeout 2m", 0, "etcd2 is removed").await;
     expect(host, "remove etcd3 --wait --timeout 2m", 0, "etcd3 is removed").await;
-    expect(host, "status --exit-code", 0, "HEALTHY").await;
+    status_shows(&cluster, host, &["HEALTHY", "no action required"]).await;
 }
