@@ -129,6 +129,19 @@ async fn a_snapshot_tells_who_could_log_in_after_its_restore() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refusal_by_another_cluster_does_not_end_the_login() {
+    let (_own, endpoint, root) = logged_in(&[]).await;
+    let other = Cluster::start(1, &[]);
+    let other = &other.members[0];
+    other.enable_authentication();
+    let options = ConnectOptions::new().with_user("root", "secret");
+    let mut admin = Client::connect([&other.client], Some(options)).await.expect("root");
+    admin.user_change_password("root", "another").await.expect("changed");
+    assert!(root.live_keys(&other.endpoint(), 1).await.is_err());
+    assert_eq!(root.live_keys(&endpoint, 2).await, Ok(1));
+}
+
 /// After a restore the old token is refused. The error depends on the kind of token and on whether users were
 /// changed since the snapshot was taken.
 #[tokio::test(flavor = "multi_thread")]

@@ -74,7 +74,7 @@ impl EtcdClient {
         // Without a user this makes no call, so it can't hang.
         let client = match &self.session {
             None => Client::from_channel(Channel::Tonic(channel), None).await,
-            Some(session) => session.client_with_token(channel, self.call).await,
+            Some(session) => session.client_with_token(address, channel, self.call).await,
         };
         client.map_err(|error| CallError::of(address, "connect", &error))
     }

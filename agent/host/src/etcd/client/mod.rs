@@ -82,7 +82,8 @@ impl EtcdClient {
             Err(CallError::Denied(error)) => {
                 // etcd refuses the user of a read only after a quorum has confirmed the read
                 let quorum = Some(self.is_linearizable(&mut client).await);
-                let login_error = self.session.as_ref().and_then(|session| session.refusal());
+                let login_error =
+                    self.session.as_ref().and_then(|session| session.refusal(address));
                 return Ok(ProbeResult::Refused { why: login_error.unwrap_or(error.0), quorum });
             }
             answer => answer?,

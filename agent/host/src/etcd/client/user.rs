@@ -11,6 +11,7 @@
 //! may never get there.
 
 use super::errors::{NO_USER, OLD_TOKEN};
+use agent_ports::etcd::MemberEndpoint;
 use etcd_client::{Channel, Client, Error, GetOptions};
 use http::HeaderValue;
 use std::{
@@ -47,14 +48,15 @@ impl fmt::Debug for User {
     }
 }
 
-/// A user, and the result of its last login.
+/// A user, and the result of its last login at each address. An address may belong to another cluster, whose token or
+/// refusal must not replace the login at this node's member.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(super) user: User,
-    login: Mutex<Login>,
+    logins: Mutex<Vec<(MemberEndpoint, Login)>>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Login {
     NotTried,
     Token(HeaderValue),
@@ -63,12 +65,12 @@ enum Login {
 
 impl Session {
     pub(crate) const fn new(user: User) -> Self {
-        Self { user, login: Mutex::new(Login::NotTried) }
+        Self { user, logins: Mutex::new(Vec::new()) }
     }
 
     /// Why etcd refuses the password, if it does.
-    pub(crate) fn refusal(&self) -> Option<String> {
-        match &*self.login() {
+    pub(crate) fn refusal(&self, address: &MemberEndpoint) -> Option<String> {
+        match &self.login(address) {
             Login::Refused { why, .. } => Some(format!("{why} (ETCDCTL_USER {})", self.user.name)),
             Login::NotTried | Login::Token(_) => None,
         }
@@ -78,15 +80,18 @@ impl Session {
     /// client has no token.
     pub(crate) async fn client_with_token(
         &self,
+        address: &MemberEndpoint,
         channel: transport::Channel,
         limit: Duration,
     ) -> Result<Client, Error> {
         let connecting = async {
-            if let Some(client) = self.with_kept_token(&channel, limit / KEPT_TOKEN_SHARE).await? {
+            if let Some(client) =
+                self.with_kept_token(address, &channel, limit / KEPT_TOKEN_SHARE).await?
+            {
                 return Ok(client);
             }
             let mut client = client_sending(channel.clone(), None).await?;
-            match self.new_token(&mut client).await {
+            match self.new_token(address, &mut client).await {
                 Some(token) => client_sending(channel.clone(), Some(token)).await,
                 None => Ok(client),
             }
@@ -102,10 +107,11 @@ impl Session {
     /// is another: a slow member may still accept it, and a member without a quorum issues no other.
     async fn with_kept_token(
         &self,
+        address: &MemberEndpoint,
         channel: &transport::Channel,
         limit: Duration,
     ) -> Result<Option<Client>, Error> {
-        let token = match &*self.login() {
+        let token = match &self.login(address) {
             Login::Token(token) => token.clone(),
             Login::NotTried | Login::Refused { .. } => return Ok(None),
         };
@@ -115,9 +121,13 @@ impl Session {
     }
 
     /// A new token, if etcd requires one and issues one.
-    async fn new_token(&self, client: &mut Client) -> Option<HeaderValue> {
+    async fn new_token(
+        &self,
+        address: &MemberEndpoint,
+        client: &mut Client,
+    ) -> Option<HeaderValue> {
         let is_refused =
-            matches!(&*self.login(), Login::Refused { until, .. } if Instant::now() < *until);
+            matches!(&self.login(address), Login::Refused { until, .. } if Instant::now() < *until);
         if is_user_accepted(client).await || is_refused {
             return None;
         }
@@ -126,12 +136,12 @@ impl Session {
             Ok(answer) => {
                 let mut token = HeaderValue::from_str(answer.token()).ok()?;
                 token.set_sensitive(true); // keeps it out of logs
-                *self.login() = Login::Token(token.clone());
+                self.keep(address, Login::Token(token.clone()));
                 Some(token)
             }
             Err(Error::GRpcStatus(status)) if status.message().contains(WRONG_PASSWORD) => {
                 let (why, until) = (status.message().to_owned(), Instant::now() + REFUSED_FOR);
-                *self.login() = Login::Refused { why, until };
+                self.keep(address, Login::Refused { why, until });
                 None
             }
             Err(error) => {
@@ -141,8 +151,22 @@ impl Session {
         }
     }
 
-    fn login(&self) -> MutexGuard<'_, Login> {
-        self.login.lock().unwrap_or_else(PoisonError::into_inner)
+    /// At a new address the latest token is tried, because all members of a cluster accept it.
+    fn login(&self, address: &MemberEndpoint) -> Login {
+        let logins = self.logins();
+        let latest = || logins.iter().rfind(|(_, login)| matches!(login, Login::Token(_)));
+        let found = logins.iter().find(|(at, _)| at == address).or_else(latest);
+        found.map_or(Login::NotTried, |(_, login)| login.clone())
+    }
+
+    fn keep(&self, address: &MemberEndpoint, login: Login) {
+        let mut logins = self.logins();
+        logins.retain(|(at, _)| at != address);
+        logins.push((address.clone(), login));
+    }
+
+    fn logins(&self) -> MutexGuard<'_, Vec<(MemberEndpoint, Login)>> {
+        self.logins.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
