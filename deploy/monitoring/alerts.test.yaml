@@ -11,6 +11,13 @@ tests:
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 0m }
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 2m, exp_samples: [{ labels: '{alertname="RequorumQuorumLost"}', value: 1 }] }
+  - name: TwoClusters
+    interval: 1m
+    input_series:
+      - { series: 'requorum_unprotected_reason{code="TWO_CLUSTERS",job="requorum",instance="a"}', values: 1x1 }
+      - { series: 'requorum_unprotected_reason{code="TWO_CLUSTERS",job="requorum",instance="b"}', values: 1x1 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 1m, exp_samples: [{ labels: '{alertname="RequorumTwoClusters"}', value: 1 }] }
   - name: ApprovalNeeded
     interval: 1m
     input_series:

@@ -8,6 +8,10 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations: { summary: "etcd has lost its quorum", runbook: "docs/reference/status.md#status" }
+      - alert: RequorumTwoClusters
+        expr: max without (instance) (max_over_time(requorum_unprotected_reason{code="TWO_CLUSTERS"}[1m]))
+        labels: { severity: critical }
+        annotations: { summary: "Two etcd clusters accept writes at the members' addresses", runbook: "docs/reference/reason-codes.md#two_clusters" }
       - alert: RequorumApprovalNeeded
         expr: max without (instance) (requorum_parked{for=~"approval-.*",for!="approval-no-source"}) == 1
         labels: { severity: critical }

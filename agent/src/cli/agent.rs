@@ -6,7 +6,7 @@
 use crate::{
     config::{Settings, boot_id},
     driver::{
-        NodeConfig, Ports,
+        Executor, NodeConfig, Ports,
         background::{self, BackgroundSettings},
         messages::AgentMessage,
         run::Agent,
@@ -143,6 +143,12 @@ pub async fn run(
             .because(error)
     })?;
     let (messages, inbox) = mpsc::channel::<AgentMessage>(16);
+    let policy = policy(settings, bootstrap, proven);
+    let messages = background::with_probes(
+        messages,
+        Executor::new(ports.clone(), node_config.clone()),
+        &policy,
+    );
     tokio::spawn(server::serve(listener, messages.clone(), settings.state_dir.clone()));
     if let Some(address) = settings.listen.clone() {
         let (messages, state_dir) = (messages.clone(), settings.state_dir.clone());
@@ -158,7 +164,6 @@ pub async fn run(
         stop.send(()).ok();
     });
     tracing::info!(name = settings.name, instance = %settings.instance, "agent starting");
-    let policy = policy(settings, bootstrap, proven);
     let agent = Agent::new(policy, identity(settings), ports, node_config)
         .with_watchdog(watchdog)
         .with_unit(settings.owner.kind().unit())

@@ -12,6 +12,7 @@ use super::{
 use crate::{
     driver::{
         Executor,
+        background::with_probes,
         messages::{AgentMessage, ask_loop},
         run::Agent,
     },
@@ -84,6 +85,8 @@ impl ClusterClient {
         let (messages, inbox) = mpsc::channel(4);
         let (stop, stopped) = oneshot::channel();
         let policy = policy(settings, false, true);
+        let messages =
+            with_probes(messages, Executor::new(ports.clone(), node_config(settings)), &policy);
         let observer = Agent::observer(policy, identity(settings), ports, node_config(settings))
             .with_unit(settings.owner.kind().unit());
         let executor = observer.executor();

@@ -14,7 +14,6 @@ use crate::{
     ports::etcd::EtcdError,
     render,
 };
-pub(super) use connection::expect_status;
 use connection::{Members, not_allowed};
 
 fn call_failed(error: EtcdError) -> Problem {

@@ -39,8 +39,8 @@ use tokio::{
 
 /// How long a client may take to send its request, and to read the answer.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the agent's loop may take to answer. Clients wait longer than that.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(8);
+/// How long the agent's loop may take to answer, with the probes before it. Clients wait longer than that.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(14);
 /// How long saving a snapshot may take: slightly more than the driver's own limit.
 pub(super) const SAVE_TIMEOUT: Duration = Duration::from_secs(1830);
 /// The most clients that are served at the same time. Others wait in the kernel's queue.

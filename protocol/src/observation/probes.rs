@@ -6,9 +6,7 @@
 
 use crate::{
     cluster::{ClusterId, MemberId, Seat},
-    coordinator::{
-        Advice, ClusterState, ClusterStatus, Coordinator, MemberState, Outlook, PreconditionKind,
-    },
+    coordinator::{ClusterState, ClusterStatus, MemberState, Outlook},
     event::Command,
     observation::{EtcdStatus, MemberData, PersistentState},
     reason::{Reason, ReasonCode},
@@ -104,24 +102,20 @@ pub fn are_needed(status: &ClusterStatus) -> bool {
 #[derive(Clone, Debug)]
 pub struct Probes {
     ctrl: ClusterRecord,
-    configured: Vec<Seat>,
     answers: Vec<(String, EtcdStatus)>,
 }
 
-impl Coordinator {
-    /// A round without answers; `None` until the cluster record was read.
-    pub fn probes(&self) -> Option<Probes> {
-        let ctrl = self.known.table.records.as_ref()?.1.ctrl.clone()?;
-        Some(Probes { ctrl, configured: self.policy.seats.clone(), answers: Vec::new() })
-    }
-}
-
 impl Probes {
+    /// A round without answers.
+    pub const fn new(ctrl: ClusterRecord) -> Self {
+        Self { ctrl, answers: Vec::new() }
+    }
+
     /// The names and client URLs to ask. This node's settings may have a URL that suits it better than the recorded one.
-    pub fn targets(&self) -> Vec<(String, String)> {
+    pub fn targets(&self, configured: &[Seat]) -> Vec<(String, String)> {
         let mut targets = Vec::new();
         for seat in &self.ctrl.seats {
-            let configured = self.configured.iter().filter(|it| it.peer_url == seat.peer_url);
+            let configured = configured.iter().filter(|it| it.peer_url == seat.peer_url);
             targets.extend(
                 configured.chain([seat]).map(|it| (seat.name.clone(), it.client_url.clone())),
             );
@@ -214,26 +208,9 @@ pub struct ProbeFindings {
 }
 
 impl ProbeFindings {
-    /// Withdraws the advice that the answers disprove.
-    #[must_use]
-    pub fn corrected(&self, mut advice: Advice) -> Advice {
-        advice.actions.retain(|action| {
-            let gone =
-                action.precondition.as_ref().filter(|it| it.kind == PreconditionKind::MachineGone);
-            // Without a member, the precondition is about all silent ones.
-            gone.is_none_or(|gone| {
-                !self
-                    .running
-                    .iter()
-                    .any(|(name, _)| gone.member.as_ref().is_none_or(|it| it == name))
-            })
-        });
-        if self.has_unreported_quorum {
-            advice.actions.retain(|action| action.code != ReasonCode::QuorumLost);
-            let text = "the members that serve clients have no running agent";
-            advice.protection.gaps = vec![Reason::new(ReasonCode::EvidenceMissing, text)];
-        }
-        advice
+    /// Whether the answers disprove that this member's machine is gone; `None`: the machines of all silent agents.
+    pub fn disproves_gone(&self, member: Option<&str>) -> bool {
+        self.running.iter().any(|(name, _)| member.is_none_or(|it| it == name))
     }
 }
 
@@ -259,8 +236,7 @@ mod tests {
         for (at, cluster, member, refuses) in
             [("a", 1, 7, true), ("b", 1, 7, true), ("a", 2, 7, false), ("a", 1, 8, false)]
         {
-            let mut probes =
-                Probes { ctrl: ctrl.clone(), configured: Vec::new(), answers: Vec::new() };
+            let mut probes = Probes::new(ctrl.clone());
             let status = example::status(MemberId(member), 1);
             probes.add(
                 at.into(),

@@ -123,6 +123,23 @@ fn commands_name_no_adapter() {
     all_hold("go through a port; main plugs the adapters in", &offenders);
 }
 
+/// `setup` runs before there is a cluster, and asks only the members that this node's etcd lists.
+#[test]
+fn commands_reach_etcd_through_one_place() {
+    let offenders: Vec<String> = rust_files()
+        .into_iter()
+        .filter(|(name, text)| {
+            name.starts_with("agent/src/cli") && text.contains("MemberEndpoint::")
+        })
+        .map(|(name, _)| name)
+        .filter(|name| !name.ends_with("cli/direct/connection.rs") && !name.contains("cli/setup/"))
+        .collect();
+    all_hold(
+        "get the endpoint from cli/direct/connection.rs, which checks the cluster id",
+        &offenders,
+    );
+}
+
 /// systemd takes a comment behind a value for a part of it.
 #[test]
 fn settings_in_pages_have_comments_on_lines_of_their_own() {

@@ -6,6 +6,7 @@
 pub mod node;
 pub mod advice;
 pub mod overview;
+mod probed;
 mod sentences;
 pub mod history;
 pub mod webhook_body;

@@ -6,15 +6,12 @@
 
 use crate::{
     cli::{Context, agent::node_config},
-    driver::perform::{EffectContext, perform},
     exit::{Code, Problem},
     ports::etcd::MemberEndpoint,
 };
 use futures_util::future::join_all;
 use protocol::{
     cluster::{ClusterId, Seat},
-    effect::TableEffect,
-    event::Outcome,
     observation::{
         EtcdStatus, PersistentState, ProbeResult,
         probes::{self, SeenCluster},
@@ -195,7 +192,7 @@ pub(in crate::cli) fn refuse_foreign(
     let Some(conflict) = probes::conflict(known, seen) else { return Ok(()) };
     Err(Problem::new(Code::Foreign, "another etcd cluster answers at a member's address")
         .because(conflict)
-        .next("requorum status"))
+        .next("requorum status; see docs/reference/reason-codes.md#two_clusters"))
 }
 
 async fn stored_state(context: &Context<'_>) -> PersistentState {
@@ -217,14 +214,7 @@ pub(in crate::cli) async fn cluster_record(context: &Context<'_>) -> Option<Clus
     let state = stored_state(context).await;
     let read = async {
         let executor = context.executor(node_config(context.settings().ok()?)).await.ok()?;
-        let mut cluster = EffectContext { uid: state.uid.clone(), seat_id: None };
-        if cluster.uid.is_none() {
-            let found = perform(&executor, &cluster, &TableEffect::Discover.into()).await;
-            let Outcome::Discovered(Some(uid)) = found else { return None };
-            cluster.uid = Some(uid);
-        }
-        let read = perform(&executor, &cluster, &TableEffect::ReadRecords.into()).await;
-        if let Outcome::Records(records) = read { records.ctrl.clone() } else { None }
+        executor.cluster_record(state.uid.clone()).await.ok()?
     };
     let ctrl = timeout(RECORD_TIMEOUT, Box::pin(read)).await.ok()??;
     (ctrl.inc >= state.reached().inc).then_some(ctrl)

@@ -3,14 +3,13 @@
 use super::super::{
     Context,
     agent::{no_tools, not_owned},
-    direct::expect_status,
+    direct::connection::{self, Probed, expect_status},
 };
 use crate::{
     config::{EtcdOwner, Settings},
     driver::snapshot::space,
     local::doctor::{CheckOutcome, Finding},
     ports::{
-        etcd::MemberEndpoint,
         installer::Sandbox,
         preflight::DiskFacts,
         service::NotOwned,
@@ -159,9 +158,10 @@ fn holds_no_member(context: &Context<'_>, settings: &Settings) -> bool {
 
 /// Checks that etcd answers an agent's requests. If etcd does not run, there is no result.
 pub(super) async fn etcd(context: &Context<'_>, settings: &Settings) -> Finding {
-    let seat = settings.seats.iter().find(|seat| seat.name == settings.name);
-    let url = seat.map(|seat| seat.client_url.clone()).unwrap_or_default();
-    let answer = context.etcd.probe(&MemberEndpoint::Client(url.clone())).await;
+    let Probed { client_url: url, answer, .. } = match connection::own(context).await {
+        Ok(own) => own,
+        Err(problem) => return Finding::of("etcd", CheckOutcome::Failure, problem),
+    };
     let is_silent = matches!(answer, ProbeResult::NoAnswer);
     let outcome = if is_silent { CheckOutcome::Unknown } else { CheckOutcome::Failure };
     match expect_status(answer, &url) {

@@ -11,7 +11,7 @@ use crate::{
 
 pub(super) const fn shows(attests: bool) -> &'static str {
     if attests {
-        "an agent dies at the slow pace; one `attest` is enough"
+        "a machine dies at the slow pace; one `attest` is enough"
     } else {
         "the agents go to the slow pace and save on; then the quorum is lost"
     }
@@ -27,8 +27,8 @@ async fn go_slow(test: &TestCluster) -> Result<(), Trouble> {
 
 pub(super) async fn attest(test: &mut TestCluster) -> Result<(), Trouble> {
     go_slow(test).await?;
-    test.print("the agent of one machine dies, which the others can't see yet");
-    test.cluster.hosts[2].kill_agent();
+    test.print("one machine dies, which the others can't see yet");
+    test.cluster.hosts[2].power_off()?;
     let command = format!("attest {} --because drill", test.cluster.hosts[2].name);
     test.check_command(0, &command, 0, "may never run this incarnation again").await
 }

@@ -1,11 +1,12 @@
 //! The tasks that run beside the agent's loop: they keep the history, call the webhook, look at this node, end a
-//! pause whose time is over, remove old members, and prune snapshots.
+//! pause whose time is over, remove old members, prune snapshots, and probe the other members.
 //!
 //! They ask the loop as a command does, and the loop waits for none of them. So a slow receiver, bucket or disk can't
 //! delay a recovery.
 
 mod changes;
 mod node_facts;
+mod prober;
 mod recorder;
 mod removal;
 mod storage;
@@ -13,6 +14,7 @@ mod task;
 mod webhook;
 
 use crate::driver::{executor::Executor, messages::AgentMessage};
+pub use prober::with_probes;
 use task::BackgroundTask;
 pub use task::{BackgroundSettings, WebhookTarget};
 use tokio::{sync::mpsc, task::JoinSet};

@@ -3,6 +3,7 @@
 
 pub mod in_bucket;
 mod moving;
+mod record;
 
 use crate::driver::lock::{
     in_bucket::BucketTable,

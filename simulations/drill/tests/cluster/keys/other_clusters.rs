@@ -2,6 +2,7 @@
 //! at a member's address.
 
 use crate::cluster::{self, etcd_dir, exits, get, put, run};
+use serde_json::{Value, json};
 use sim_drill::{
     cluster::Cluster,
     host::{Host, Wipe},
@@ -21,6 +22,58 @@ async fn until_prints(cluster: &Cluster, line: &str, text: &str) -> String {
 async fn until_serves(cluster: &Cluster, index: usize) {
     let serves = async |it: &Cluster| it.serves(index).await.then_some(());
     cluster.until("etcd serves", serves).await.expect("in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_answer_are_not_attested_and_two_clusters_are_reported() {
+    let mut cluster = cluster::cluster().await;
+    let file = cluster.dir().join("saved.db").display().to_string();
+    put(&cluster.hosts[0], "in the file").await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    exits(&cluster.hosts[0], &format!("snapshot get latest {file}"), 0).await;
+    put(&cluster.hosts[0], "later").await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    cluster.hosts[1..].iter_mut().for_each(Host::kill_agent);
+    cluster.hosts[0].wipe(Wipe::Data).expect("wiped");
+    let [first, second, third] = &cluster.hosts[..] else { panic!("three hosts") };
+
+    let status = until_prints(&cluster, "status", "no agent reports from etcd2 and etcd3").await;
+    assert!(
+        status.starts_with("DEGRADED") && status.contains("start the agent on etcd2"),
+        "{status}"
+    );
+    assert!(!status.contains("requorum attest") && !status.contains("--without"), "{status}");
+    let without = "restore --without etcd2,etcd3 --because gone --yes";
+    for more in ["", " --dry-run", &format!(" --from {file}")] {
+        // The exit code depends on whether the read that proves the quorum is fast enough.
+        let (code, said) = run(first, &Vec::from_iter(format!("{without}{more}").split(' '))).await;
+        assert!(matches!(code, 11 | 12) && said.contains("still answers"), "{code}: {said}");
+    }
+    assert!(!exits(first, "explain", 0).await.contains("adopted"));
+    for host in [first, second] {
+        assert!(
+            exits(host, "attest etcd3 --because gone", 11).await.contains("etcd3 still answers")
+        );
+    }
+
+    // Silence proves nothing, so the operator's word counts, and here it is wrong.
+    [second, third].into_iter().try_for_each(Host::pause_etcd).expect("paused");
+    until_prints(&cluster, &format!("{without} --from {file}"), "").await;
+    until_serves(&cluster, 0).await;
+    assert_eq!(get(first).await, "in the file");
+    [second, third].into_iter().try_for_each(Host::resume_etcd).expect("resumed");
+    until_prints(&cluster, "metrics", "requorum_unprotected_reason{code=\"TWO_CLUSTERS\"} 1").await;
+    let fails =
+        async |_: &Cluster| (run(first, &["status", "--exit-code"]).await.0 == 17).then_some(());
+    cluster.until("`status --exit-code` exits with 17", fails).await.expect("in time");
+    for host in [first, second] {
+        let output = host.run(&["check", "-o", "json"]).await.expect("it runs");
+        let check: Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        assert!(output.status.code() == Some(17) && check["verdict"] == "two-clusters", "{check}");
+        assert_eq!(check["clusters"][0]["id"], check["cluster_id"]);
+        assert_eq!(check["clusters"][1]["members"], json!(["etcd2", "etcd3"]));
+    }
+    exits(second, "compact", 17).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

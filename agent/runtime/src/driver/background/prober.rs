@@ -1,0 +1,153 @@
+//! Asks etcd's members directly: before a command states that a machine is gone, and regularly while the votes leave
+//! open what runs on a seat. [`probes`] judges the answers.
+//!
+//! It stands between the agent's loop and all who send messages to it, so the loop never waits for another member.
+
+use super::task::lasting;
+use crate::driver::{
+    executor::Executor,
+    messages::{AgentMessage, AgentView, ask_loop},
+};
+use agent_ports::etcd::MemberEndpoint;
+use futures_util::future::join_all;
+use protocol::{
+    cluster::Seat,
+    coordinator::{CommandReply, Policy},
+    event::Command,
+    limits::COMMAND_TIMEOUT,
+    observation::{
+        ProbeResult,
+        probes::{self, Probes},
+    },
+    reason::{Reason, ReasonCode},
+    received_votes::QuorumState,
+    registry::ClusterRecord,
+    time::Span,
+};
+use std::sync::Arc;
+use tokio::{
+    sync::{mpsc, oneshot, watch},
+    time::{sleep, timeout},
+};
+
+struct Prober {
+    executor: Executor,
+    configured: Vec<Seat>,
+    to_loop: mpsc::Sender<AgentMessage>,
+    /// The last regular round, while rounds are needed.
+    latest: watch::Sender<Option<Probes>>,
+}
+
+/// Returns the sender to use in place of `to_loop`. `executor` must not be the loop's own, which records what it reads.
+pub fn with_probes(
+    to_loop: mpsc::Sender<AgentMessage>,
+    executor: Executor,
+    policy: &Policy,
+) -> mpsc::Sender<AgentMessage> {
+    let (messages, inbox) = mpsc::channel(1);
+    let prober = Arc::new(Prober {
+        executor,
+        configured: policy.seats.clone(),
+        to_loop,
+        latest: watch::Sender::new(None),
+    });
+    tokio::spawn(Arc::clone(&prober).ask_regularly(policy.timers.vote));
+    tokio::spawn(prober.relay(inbox));
+    messages
+}
+
+impl Prober {
+    /// A send fails only if the agent is ending, or if nobody waits for the answer any more.
+    async fn relay(self: Arc<Self>, mut inbox: mpsc::Receiver<AgentMessage>) {
+        while let Some(message) = inbox.recv().await {
+            match message {
+                AgentMessage::Status(reply) => {
+                    let Some(view) = ask_loop(&self.to_loop, AgentMessage::Status).await else {
+                        return;
+                    };
+                    drop(reply.send(self.corrected(view)));
+                }
+                AgentMessage::Command(command, by, reply) if probes::attests(&command) => {
+                    tokio::spawn(Arc::clone(&self).pass_or_refuse(command, by, reply));
+                }
+                other @ (AgentMessage::Command(..) | AgentMessage::Preview(..)) => {
+                    drop(self.to_loop.send(other).await)
+                }
+            }
+        }
+    }
+
+    async fn pass_or_refuse(
+        self: Arc<Self>,
+        command: Command,
+        by: String,
+        reply: oneshot::Sender<CommandReply>,
+    ) {
+        let unread = |why: &str| {
+            let text =
+                format!("nothing was changed, because the cluster record can't be read: {why}");
+            Some(Reason::new(ReasonCode::StoreUnreachable, text))
+        };
+        let view = ask_loop(&self.to_loop, AgentMessage::Status).await;
+        let uid = view.and_then(|view| view.status.ok()).map(|status| status.uid);
+        let refusal =
+            match timeout(lasting(COMMAND_TIMEOUT), self.executor.cluster_record(uid)).await {
+                Ok(Ok(Some(ctrl))) => self.round(ctrl).await.refusal(&command),
+                Ok(Ok(None)) => None, // the coordinator says why there is no record
+                Ok(Err(failure)) => unread(&failure.text),
+                Err(_) => unread("the lock table does not answer"),
+            };
+        match refusal {
+            Some(reason) => drop(reply.send(CommandReply::Refused(reason))),
+            None => drop(self.to_loop.send(AgentMessage::Command(command, by, reply)).await),
+        }
+    }
+
+    async fn ask_regularly(self: Arc<Self>, period: Span) {
+        let mut ctrl: Option<ClusterRecord> = None;
+        while let Some(view) = ask_loop(&self.to_loop, AgentMessage::Status).await {
+            let mut probes = None;
+            if let Some(status) = view.status.ok().filter(probes::are_needed) {
+                // Reads cost money, so the record is kept until it changes.
+                if ctrl.as_ref().is_none_or(|ctrl| ctrl.version != status.version) {
+                    let read =
+                        timeout(lasting(period), self.executor.cluster_record(Some(status.uid)))
+                            .await;
+                    ctrl = read.ok().and_then(Result::ok).flatten().or(ctrl);
+                }
+                if let Some(ctrl) = ctrl.clone() {
+                    probes = Some(self.round(ctrl).await);
+                }
+            }
+            self.latest.send_replace(probes);
+            sleep(lasting(period)).await;
+        }
+    }
+
+    async fn round(&self, ctrl: ClusterRecord) -> Probes {
+        let mut probes = Probes::new(ctrl);
+        let etcd = &*self.executor.ports.etcd;
+        let ask =
+            |(name, url)| async move { (name, etcd.probe(&MemberEndpoint::Client(url)).await) };
+        for (name, answer) in join_all(probes.targets(&self.configured).into_iter().map(ask)).await
+        {
+            if let ProbeResult::Status(status) = answer {
+                probes.add(name, status);
+            }
+        }
+        probes
+    }
+
+    fn corrected(&self, mut view: AgentView) -> AgentView {
+        if let (Some(probes), Ok(status), Some(outlook)) =
+            (&*self.latest.borrow(), &mut view.status, &view.outlook)
+        {
+            let found = probes.findings(status, outlook);
+            if found.has_unreported_quorum {
+                status.verdict = QuorumState::QuorumAlive;
+            }
+            view.overview = view.overview.take().map(|overview| overview.with_probes(&found));
+        }
+        view
+    }
+}

@@ -1,0 +1,86 @@
+//! Adds to the overview what the members answered when they were asked directly.
+
+use super::{
+    advice::ActionDocument,
+    node::{NextDocument, ReasonDocument},
+    overview::{OverviewDocument, SharedReason},
+    sentences::listed,
+};
+use protocol::{
+    coordinator::{ClusterState, PreconditionKind},
+    observation::probes::{ProbeFindings, TWO_CLUSTERS},
+    reason::{Reason, ReasonCode},
+};
+
+impl OverviewDocument {
+    pub(crate) fn with_probes(mut self, found: &ProbeFindings) -> Self {
+        self.withdraw_disproved_actions(found);
+        for member in &mut self.members {
+            if let Some((_, serves)) = found.running.iter().find(|(name, _)| *name == member.name) {
+                let state = if *serves { "serves clients" } else { "is running" };
+                member.detail = format!("its agent is not reporting, but its etcd {state}");
+            }
+        }
+        if found.has_unreported_quorum {
+            let serving = found.running.iter().filter(|(_, serves)| *serves);
+            let names = listed(&Vec::from_iter(serving.map(|(name, _)| name.clone())));
+            self.state = ClusterState::Degraded.name().into();
+            self.summary = format!("etcd has a quorum, but no agent reports from {names}");
+            self.is_lost_long = false;
+            if let Some(protection) = &mut self.protection {
+                let text = "the members that serve clients have no running agent";
+                protection.reasons = vec![(&Reason::new(ReasonCode::EvidenceMissing, text)).into()];
+            }
+            self.reasons.retain(|it| it.reason.code != ReasonCode::QuorumLost.name());
+            self.next = NextDocument {
+                step: "await-operator".into(),
+                action: "nothing is saved or repaired until an agent runs beside a serving member"
+                    .into(),
+                ..NextDocument::default()
+            };
+        }
+        if let Some(clusters) = &found.two_clusters {
+            self.report_two_clusters(clusters);
+        }
+        self
+    }
+
+    fn withdraw_disproved_actions(&mut self, found: &ProbeFindings) {
+        let others = self.asked.split_off(self.actions.len().min(self.asked.len()));
+        self.actions.retain(|action| {
+            let attests = action.precondition.as_ref().is_some_and(|it| {
+                it.kind == PreconditionKind::MachineGone.name()
+                    && found.disproves_gone(it.member.as_deref())
+            });
+            let restores =
+                found.has_unreported_quorum && action.code == ReasonCode::QuorumLost.name();
+            !attests && !restores
+        });
+        self.asked = self.actions.iter().map(ActionDocument::sentence).chain(others).collect();
+    }
+
+    fn report_two_clusters(&mut self, clusters: &str) {
+        self.summary = "two etcd clusters accept writes at the members' addresses".into();
+        let reason = ReasonDocument {
+            code: TWO_CLUSTERS.into(),
+            text: clusters.into(),
+            needs_operator: true,
+        };
+        let action = ActionDocument {
+            code: TWO_CLUSTERS.into(),
+            text: "first keep clients away from the other cluster, and save its data \
+                   (docs/reference/reason-codes.md#two_clusters)"
+                .into(),
+            node: None,
+            argv: vec!["requorum".into(), "check".into()],
+            precondition: None,
+        };
+        self.asked.insert(0, action.sentence());
+        self.actions.insert(0, action);
+        if let Some(protection) = &mut self.protection {
+            protection.protected = false;
+            protection.reasons.insert(0, reason.clone());
+        }
+        self.reasons.insert(0, SharedReason { reason, members: Vec::new() });
+    }
+}
