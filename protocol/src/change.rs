@@ -5,6 +5,7 @@
 //! operator's command requires only the version. A write to a seat's record requires that the writer is
 //! entitled to it.
 
+mod diverged;
 mod seats;
 
 use crate::{
@@ -21,6 +22,7 @@ use crate::{
     },
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
+pub(crate) use diverged::{RECORD_DIVERGED, record_diverged, record_origin, unless_diverged_since};
 pub use seats::*;
 
 /// The name of the write that [`acquire`] makes.

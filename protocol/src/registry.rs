@@ -4,6 +4,7 @@
 //! The coordinator reads them as [`Records`] and asks for changes as [`Change`], which carries the new record
 //! and the condition under which it may be written (`docs/protocol.md#records`).
 
+pub mod added;
 pub mod adoption;
 mod conditional;
 mod membership;

@@ -12,6 +12,7 @@ use protocol::{
     observation::{
         AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, TableState,
     },
+    provenance::Provenance,
 };
 
 /// Why the disk could not be read or written.
@@ -38,6 +39,11 @@ pub trait Machine: Send + Sync {
     async fn last_index(&self) -> Option<u64>;
     /// The database of a stopped member; `None` if there is none or it can't be read.
     async fn database(&self) -> Option<MemberDatabase>;
+    /// What the member's files show about their history; `None` if there is no readable log. `term`: the raft term of
+    /// the running member. Forcing a member raises its term, so the log need not be searched again in the same one.
+    async fn provenance(&self, _term: Option<u64>) -> Option<Provenance> {
+        None
+    }
     /// The agent's durable state. It is kept on the root disk and on the data volume; if they differ, the
     /// higher value of each marker counts.
     async fn memory(&self) -> Result<PersistentState, MachineError>;

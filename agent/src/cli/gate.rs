@@ -8,16 +8,14 @@
 
 use super::{Context, restarting};
 use crate::{
-    cli::without_agent::{open_cluster, read_records, unless_failed},
+    cli::without_agent::{open_cluster, read_records},
     config::Settings,
-    driver::perform,
     exit::{Code, Problem},
     ports::{permits::StartPermits, service::ServiceError},
     render,
 };
 use protocol::{
     boot::{self, StartDecision, StoredCluster, gate, permitted, unless_outdated},
-    effect::{Effect, TableEffect},
     observation::{MemberData, PersistentState},
     registry::Records,
     restart::RestartMeans,
@@ -34,7 +32,12 @@ const PAUSE: Duration = Duration::from_secs(5);
 pub(super) async fn report(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
     let (data, state) = read_machine(context, settings).await?;
-    report_decision(decide(context, settings, &data, &state).await, Code::Failed, context)
+    let usual = decide(context, settings, &data, &state);
+    report_decision(
+        unless_diverged(usual, context, settings, &data, &state).await,
+        Code::Failed,
+        context,
+    )
 }
 
 /// `reconfigure --gate`: decides about a start of etcd's unit and prepares etcd's arguments for it.
@@ -48,9 +51,7 @@ pub(super) async fn decide_start(context: &Context<'_>) -> Result<(), Problem> {
         None => {
             let decision = decide_without_permit(context, settings, &data, &state).await;
             permits.clear_operator_stop().map_err(|error| unprepared(&error))?;
-            if matches!(decision, StartDecision::Start(_)) {
-                forget_progress(context, settings, &data, &state).await;
-            }
+
             decision
         }
     };
@@ -69,11 +70,8 @@ pub async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> Start
         Ok(read) => read,
         Err(problem) => return StartDecision::Pending(problem.clause()),
     };
-    let decision = decide(context, &settings, &data, &state).await;
-    if matches!(decision, StartDecision::Start(_)) {
-        forget_progress(context, &settings, &data, &state).await;
-    }
-    decision
+    let usual = decide(context, &settings, &data, &state);
+    unless_diverged(usual, context, &settings, &data, &state).await
 }
 
 /// Decides about a start that the agent did not ask for. If only the lock table can tell, it is tried for the
@@ -86,7 +84,8 @@ async fn decide_without_permit(
 ) -> StartDecision {
     let until = Instant::now() + TABLE_TIMEOUT;
     loop {
-        let decision = decide_once(context, settings, data, state).await;
+        let usual = decide_once(context, settings, data, state);
+        let decision = unless_diverged(usual, context, settings, data, state).await;
         if !matches!(decision, StartDecision::Unknown(_)) || Instant::now() >= until {
             return decision;
         }
@@ -138,41 +137,24 @@ fn unless_added_by_hand(
     boot::unless_added_by_hand(decision, (node, joins), data, state, table)
 }
 
-/// If an operator has restored this member by hand, records that its log was reset. An agent does that too,
-/// but perhaps none runs. Without the record the member counts as an older copy after its next stop.
-async fn forget_progress(
+/// The `usual` decision, unless this node's data has diverged. Both are made at once, so that a lock table that does
+/// not answer is waited for only once.
+async fn unless_diverged(
+    usual: impl Future<Output = StartDecision>,
     context: &Context<'_>,
     settings: &Settings,
     data: &MemberData,
     state: &PersistentState,
-) {
-    let Some(seat_id) = state.seat_id.filter(|_| data.last_index.is_none()) else { return };
-    let writing = async {
-        let Some((executor, uid)) = open_cluster(context, settings, state).await? else {
-            return Ok(());
-        };
-        let records = read_records(&executor, uid.clone()).await?;
-        if let Some(change) = boot::forget_progress(seat_id, records.seat(seat_id), data) {
-            let effect_context = perform::EffectContext { uid: Some(uid), seat_id: Some(seat_id) };
-            let written = perform::perform(
-                &executor,
-                &effect_context,
-                &Effect::Table(TableEffect::Write(change)),
-            )
-            .await;
-            unless_failed(written, "writing to the table")?;
-        }
-        Ok::<_, Problem>(())
+) -> StartDecision {
+    let comparing = async {
+        let (executor, uid) = open_cluster(context, settings, state).await.ok()??;
+        let decision = executor.gate_for_diverged(&uid, data, state).await;
+        decision
+            .inspect_err(|why| tracing::warn!("could not check for diverged data: {}", why.text))
+            .ok()?
     };
-    let why = match timeout(TABLE_TIMEOUT, writing).await {
-        Ok(Ok(())) => return,
-        Ok(Err(problem)) => problem.clause(),
-        Err(_) => "the lock table does not answer".into(),
-    };
-    tracing::warn!(
-        %why,
-        "could not record that etcd's log was reset; run the agent on this node before etcd stops again"
-    );
+    let (usual, diverged) = tokio::join!(usual, timeout(TABLE_TIMEOUT, comparing));
+    diverged.ok().flatten().unwrap_or(usual)
 }
 
 /// `reconfigure --stopped`: records for the agent whether an operator stopped etcd's unit.

@@ -5,6 +5,7 @@ use crate::{
     cluster::{Member, MemberId, Seat, SeatId},
     coordinator::{policy::Policy, state::Coordinator},
     effect::Effect,
+    extension::Addition,
     limits::Timers,
     member_data::DataState,
     mutant::{self, Mutant},
@@ -14,11 +15,12 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     reason::{Reason, ReasonCode},
+    registry::added::{AddedFields, Diverged},
     registry::{ClusterRecord, Owner, Records, SeatRecord},
     time::Moment,
     vote::Health,
 };
-use alloc::{borrow::Cow, string::String};
+use alloc::{borrow::Cow, boxed::Box, string::String};
 use core::fmt::Display;
 
 /// What a phase wants to do next.
@@ -26,6 +28,8 @@ use core::fmt::Display;
 pub(crate) enum Step {
     /// Begin this effect.
     Do(Effect, Reason),
+    /// Begin this effect with an addition.
+    DoWith(Effect, Addition, Reason),
     /// Wait; steps further down the list must not run before this.
     Wait(Reason),
 }
@@ -37,6 +41,15 @@ impl Step {
         text: impl Into<Cow<'static, str>>,
     ) -> Option<Self> {
         Some(Self::Do(effect.into(), Reason::new(code, text)))
+    }
+
+    pub(crate) fn act_with(
+        effect: impl Into<Effect>,
+        addition: Addition,
+        code: ReasonCode,
+        text: impl Into<Cow<'static, str>>,
+    ) -> Option<Self> {
+        Some(Self::DoWith(effect.into(), addition, Reason::new(code, text)))
     }
 
     pub(crate) fn wait(code: ReasonCode, text: impl Into<Cow<'static, str>>) -> Option<Self> {
@@ -57,6 +70,8 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) seat_id: SeatId,
     /// The record of this agent's seat.
     pub(crate) mine: &'a SeatRecord,
+    /// This machine's data, if it has left the cluster's history.
+    pub(crate) diverged: Option<Box<Diverged>>,
 }
 
 impl<'a> ClusterView<'a> {
@@ -66,6 +81,10 @@ impl<'a> ClusterView<'a> {
 
     pub(crate) const fn policy(&self) -> &'a Policy {
         &self.core.policy
+    }
+
+    pub(crate) fn added(&self) -> &'a AddedFields {
+        &self.core.known.added
     }
 
     pub(crate) fn data(&self) -> &'a MemberData {
@@ -174,10 +193,12 @@ impl<'a> ClusterView<'a> {
         inc <= retired || self.marker().is_some_and(|marker| inc <= marker.inc)
     }
 
-    /// The status of this machine's etcd, if it belongs to the present incarnation.
+    /// The status of this machine's etcd, if it belongs to the present incarnation and has not diverged.
     pub(crate) fn answer(&self) -> Option<&'a EtcdStatus> {
         match &self.observation.etcd {
-            ProbeResult::Status(status) if Some(status.cluster_id) == self.ctrl.cluster_id => {
+            ProbeResult::Status(status)
+                if Some(status.cluster_id) == self.ctrl.cluster_id && self.diverged.is_none() =>
+            {
                 Some(status)
             }
             ProbeResult::Status(_) | ProbeResult::Refused { .. } | ProbeResult::NoAnswer => None,

@@ -246,6 +246,9 @@ impl ClusterView<'_> {
         if self.request_cannot_begin() {
             return None;
         }
+        if let Some(why) = self.why_choice_is_needed() {
+            return Some(Step::Wait(why));
+        }
         // If a quorum is lost, the attempt begins at once and serves the request as well. An
         // abort then ends both.
         if let Some(step) = self.request_waits().filter(|_| !self.votes_report_lost_quorum()) {
@@ -311,6 +314,9 @@ impl ClusterView<'_> {
     /// to the bucket, and the snapshot was tested. So no etcd is stopped for a restore that can't succeed.
     fn request_waits(&self) -> Option<Step> {
         let request = self.ctrl.request.as_ref()?;
+        if let Some(why) = self.why_choice_is_needed() {
+            return Some(Step::Wait(why));
+        }
         let mut needed = request.scope.iter().chain(core::iter::once(&self.seat_id));
         let votes_or_is_gone = |seat_id: SeatId| {
             self.vote(seat_id).is_some() || self.records.is_attested(seat_id, self.ctrl.inc)

@@ -39,6 +39,7 @@ use crate::{
     cluster::{Digest, Seat},
     effect::{Effect, EtcdEffect, Lane, TableEffect},
     event::{Event, Outcome},
+    extension::Input,
     mutant::{self, Mutant},
     observation::Identity,
     reason::{Reason, ReasonCode},
@@ -60,7 +61,7 @@ pub use policy::{CloudTrust, Mode, Policy, Threshold};
 pub use restore::preview::RestorePreview;
 pub use state::Coordinator;
 pub use status::{ClusterStatus, MemberStatus};
-pub use turn::{RequestedEffect, Turn};
+pub use turn::{Output, RequestedEffect, Turn};
 
 impl Coordinator {
     /// An agent that has read nothing yet.
@@ -81,11 +82,19 @@ impl Coordinator {
         self.known.cluster.uid.as_deref()
     }
 
-    /// Takes one event at `now` and returns what to do.
+    /// [`Self::step`] without readings and additions, so diverged data goes unnoticed.
     pub fn handle(&mut self, now: Moment, event: Event) -> Turn {
-        match event {
+        self.step(now, event.into()).turn
+    }
+
+    /// Takes one input at `now` and returns what to do.
+    pub fn step(&mut self, now: Moment, input: Input) -> Output {
+        match input.event {
             Event::Tick => {}
-            Event::Done { lane, asked, outcome } => self.take_outcome(now, lane, asked, outcome),
+            Event::Done { lane, asked, outcome } => {
+                self.known.take_reading(&outcome, input.reading);
+                self.take_outcome(now, lane, asked, outcome);
+            }
             Event::Operator(ticket, command) => {
                 self.known.pace.disturb("an operator ran a command");
                 self.known.pace.commanded = Some(now);
@@ -124,35 +133,42 @@ impl Coordinator {
         }
     }
 
-    fn decide(&mut self, now: Moment) -> Turn {
+    fn decide(&mut self, now: Moment) -> Output {
         let periods = self.set_pace(now);
         let (effects, reasons, replies) = Default::default();
-        let mut turn =
+        let turn =
             Turn { effects, cancelled: self.needless_work(now), wake_at: now, reasons, replies };
-        self.answer_commands(now, &mut turn);
+        let mut output = Output { turn, additions: Vec::new() };
+        self.answer_commands(now, &mut output);
+        let Output { turn, additions } = &mut output;
         let view = self.view(now).is_ok();
         self.known.update_blind_since(now, view);
-        let steps = self.steps(now);
-        for step in steps {
-            match step {
-                Step::Do(effect, _) if self.needs_newer_records(now, &effect) => {
-                    self.known.table.must_read = true
+        for step in self.steps(now) {
+            let (effect, addition, reason) = match step {
+                Step::Do(effect, reason) => (effect, None, reason),
+                Step::DoWith(effect, addition, reason) => (effect, Some(addition), reason),
+                Step::Wait(reason) => {
+                    turn.reasons.push(reason);
+                    continue;
                 }
-                Step::Do(effect, reason) => {
-                    let failed = self.why_retried(&effect, &reason);
-                    let begins = self.begin(now, effect, Some(&reason), &mut turn);
-                    // A question stays visible while the work beside it runs or pauses.
-                    let is_shown = begins || reason.code.needs_operator();
-                    turn.reasons.extend(failed.or_else(|| is_shown.then_some(reason)));
-                }
-                Step::Wait(reason) => turn.reasons.push(reason),
+            };
+            if self.needs_newer_records(now, &effect) {
+                self.known.table.must_read = true;
+                continue;
             }
+            let lane = effect.lane();
+            let failed = self.why_retried(&effect, &reason);
+            let begins = self.begin(now, effect, Some(&reason), turn);
+            additions.extend(addition.filter(|_| begins).map(|addition| (lane, addition)));
+            // A question stays visible while the work beside it runs or pauses.
+            let is_shown = begins || reason.code.needs_operator();
+            turn.reasons.extend(failed.or_else(|| is_shown.then_some(reason)));
         }
         turn.reasons.sort_by_key(|reason| !reason.code.needs_operator());
-        self.begin_reads(now, periods, &mut turn);
-        self.begin_exchange(now, periods, &mut turn);
+        self.begin_reads(now, periods, turn);
+        self.begin_exchange(now, periods, turn);
         turn.wake_at = self.next_wake(now, periods);
-        turn
+        output
     }
 
     /// The lanes whose work is no longer needed. That is seen without the stores too, if the quorum is back.
@@ -249,10 +265,12 @@ impl Coordinator {
         steps.extend(view.leader_part());
         steps.extend(view.record_stop());
         steps.extend(view.record_volume());
+        steps.extend(view.record_origin());
         steps.extend(view.record_progress());
         steps.extend(view.saver_part());
         steps.extend(view.draft_part());
         steps.extend(view.prepare_part());
+        steps.extend(view.open_choice().map(Step::Wait));
         steps.extend(view.report_alarms());
         steps.extend(view.report_doubtful_snapshot());
         steps.extend(view.report_etcd_refusal());
@@ -340,7 +358,7 @@ impl Coordinator {
             return Err(another);
         }
         let mine = records.seat(seat.id);
-        Ok(ClusterView {
+        let view = ClusterView {
             now,
             core: self,
             ctrl,
@@ -349,7 +367,9 @@ impl Coordinator {
             observed_at: *observed_at,
             seat_id: seat.id,
             mine,
-        })
+            diverged: None,
+        };
+        Ok(ClusterView { diverged: view.find_diverged().map(Box::new), ..view })
     }
 
     fn registry_lost(&self) -> Reason {

@@ -11,10 +11,11 @@ use crate::{
         known::commands::{CommandReply, CommandState, PendingCommand},
         restore::unopened::ADOPT_AND_ROLL_BACK,
         state::Coordinator,
-        turn::Turn,
+        turn::Output,
     },
     effect::{DataEffect, Effect, Lane, TableEffect},
     event::Command,
+    extension::Addition,
     limits::{BECAUSE_MAX, COMMAND_TIMEOUT},
     manifest::{Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
@@ -24,6 +25,10 @@ use crate::{
         Attestation, Change, ClusterRecord, Phase, RestoreRequest,
         adoption::{self, Adoption},
     },
+    registry::{
+        Row,
+        added::{Confirmation, Field},
+    },
     source,
     time::Moment,
     vote::Health,
@@ -32,17 +37,17 @@ use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl Coordinator {
     /// Begins the commands that can begin now, and collects the replies.
-    pub(crate) fn answer_commands(&mut self, now: Moment, turn: &mut Turn) {
+    pub(crate) fn answer_commands(&mut self, now: Moment, output: &mut Output) {
         for mut pending in core::mem::take(&mut self.commands.open) {
             if pending.state != CommandState::Saving && pending.state != CommandState::Waiting {
                 self.commands.open.push(pending); // its record is being written
-            } else if let Some(reply) = self.start_command(now, &mut pending, turn) {
+            } else if let Some(reply) = self.start_command(now, &mut pending, output) {
                 self.commands.replies.push((pending.ticket, reply));
             } else {
                 self.commands.open.push(pending);
             }
         }
-        turn.replies = core::mem::take(&mut self.commands.replies);
+        output.turn.replies = core::mem::take(&mut self.commands.replies);
     }
 
     /// Checks a command against the present view and begins it. Returns the reply if there is nothing to wait for.
@@ -51,7 +56,7 @@ impl Coordinator {
         &mut self,
         now: Moment,
         pending: &mut PendingCommand,
-        turn: &mut Turn,
+        output: &mut Output,
     ) -> Option<CommandReply> {
         let running = self.lanes.running(Lane::Data);
         if matches!(running, Some(Effect::Data(DataEffect::Save(save))) if save.reason == SnapshotTrigger::Hand)
@@ -89,10 +94,10 @@ impl Coordinator {
                 Some(Step::Do(read, reason))
                     if now.since(pending.received_at) < COMMAND_TIMEOUT.half() =>
                 {
-                    self.begin(now, read, Some(&reason), turn);
+                    self.begin(now, read, Some(&reason), &mut output.turn);
                     return None;
                 }
-                Some(Step::Do(..)) | None => {}
+                Some(Step::Do(..) | Step::DoWith(..)) | None => {}
             }
         }
         let (change, reason) = match view.decide_command(pending.command.clone()) {
@@ -102,7 +107,14 @@ impl Coordinator {
         if matches!(pending.command, Command::DryRun(_)) {
             return Some(CommandReply::Accepted(reason));
         }
-        if self.begin(now, TableEffect::Write(change.clone()).into(), Some(&reason), turn) {
+        let shown = view.confirmation(&pending.command, &change);
+        if self.begin(
+            now,
+            TableEffect::Write(change.clone()).into(),
+            Some(&reason),
+            &mut output.turn,
+        ) {
+            output.additions.extend(shown.map(|addition| (Lane::LockTable, addition)));
             pending.state = CommandState::Writing(change, reason);
         }
         None
@@ -129,7 +141,7 @@ impl ClusterView<'_> {
             Command::Save => refuse(ReasonCode::Saving, "a save needs no record"),
             Command::Restore(request) => self.decide_restore(request),
             Command::Attest { seat_id, by, because } => self.decide_attest(seat_id, by, because),
-            Command::Replace { seat_id, because } => self.decide_replace(seat_id, because),
+            Command::Replace { seat_id, because } => self.decide_replace_diverged(seat_id, because),
             Command::AttestNamed { name, by, because } => {
                 let seat =
                     self.ctrl.seat_named(&name).ok_or_else(|| Reason::unknown_seat(&name))?;
@@ -183,6 +195,51 @@ impl ClusterView<'_> {
                 let after = ClusterRecord { paused: None, paused_until: None, ..ctrl() };
                 recorded(after, "automation is on again")
             }
+        }
+    }
+
+    /// Records what the reply to a command shows, because the command approves no more than that.
+    fn confirmation(&self, command: &Command, change: &Change) -> Option<Addition> {
+        let after = (change.record.row() == Row::Ctrl).then(|| change_target(change.clone()))?;
+        let ids = |only: Option<SeatId>| {
+            let seats = self.ctrl.seats.iter().filter(|seat| only.is_none_or(|id| id == seat.id));
+            Vec::from_iter(seats.filter_map(|seat| Some(self.diverged_at(seat.id)?.id.clone())))
+        };
+        let mut shown = Confirmation { inc: self.ctrl.inc, proposal: None, diverged: Vec::new() };
+        if let Command::Replace { seat_id, .. } = command {
+            self.diverged_at(*seat_id)?;
+            shown.diverged = ids(Some(*seat_id));
+        } else if matches!(command, Command::RestoreWithout { .. }) && self.ctrl.opened {
+            after.request.filter(RestoreRequest::accepts_fewer)?;
+            shown.proposal = self.expected_restore();
+        } else if matches!(command, Command::Restore(request) if self.ctrl.opened || self.is_choice(request))
+        {
+            shown.diverged = ids(None);
+        } else {
+            return None;
+        }
+        let has_content = shown.proposal.is_some() || !shown.diverged.is_empty();
+        Some(Addition::Field(Field::Confirmed(has_content.then_some(shown)).change()))
+    }
+
+    /// `replace`, which also lets a replacement go on that waits because the node's data has diverged.
+    pub(crate) fn decide_replace_diverged(
+        &self,
+        seat_id: SeatId,
+        because: String,
+    ) -> CommandResult {
+        let Some(diverged) = self.diverged_at(seat_id) else {
+            return self.decide_replace(seat_id, because);
+        };
+        let text = alloc::format!(
+            "{} is being replaced; its diverged data ({diverged}) is saved and set aside",
+            self.name(seat_id)
+        );
+        let is_under_way = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id);
+        match self.decide_replace(seat_id, because) {
+            Ok((change, reason)) => Ok((change, Reason::new(reason.code, text))),
+            Err(_) if is_under_way && self.quorum_is_proven() => Ok(self.unchanged(text)),
+            Err(refusal) => Err(refusal),
         }
     }
 
@@ -272,6 +329,9 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn decide_restore(&self, request: RestoreRequest) -> CommandResult {
+        if self.is_choice(&request) {
+            return self.decide_choice(request);
+        }
         match self.refuse_while_committed() {
             Some(_) if request.source.is_some() => return self.decide_other_source(request),
             // A quorum in quarantine serves no clients.

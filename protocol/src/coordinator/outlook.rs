@@ -137,7 +137,8 @@ impl Coordinator {
         let (state, (next, due)) = (view.cluster_state(), view.next());
         let is_long = |since: Moment| now.since(since) >= view.timers().confirm;
         let mut failing = view.voters().filter_map(|seat_id| view.failing_since(seat_id));
-        let is_lost_long = state == ClusterState::QuorumLost && failing.any(is_long);
+        let is_lost_long = state == ClusterState::QuorumLost
+            && (failing.any(is_long) || view.open_choice().is_some());
         let members = seats.map(|seat| view.member_state(seat.id)).collect();
         Ok(Outlook { state, is_lost_long, members, is_mute, next, due })
     }
@@ -226,6 +227,13 @@ impl ClusterView<'_> {
         if ctrl.inc == 0 || (ctrl.attempt == 0 && !ctrl.opened) {
             return ClusterState::Founding;
         }
+        if self.diverged_seats().next().is_some()
+            && !self.quorum_is_proven()
+            && (self.open_choice().is_some() || ctrl.phase != Phase::Fencing)
+        {
+            let serves = self.diverged_seats().any(|(_, it)| it.data.has_quorum);
+            return if serves { ClusterState::Unknown } else { ClusterState::QuorumLost };
+        }
         let is_lost = self.verdict() == QuorumState::QuorumLost;
         let rolls_back = ctrl.phase == Phase::Fencing && !ctrl.is_guarded();
         let opens = ctrl.phase == Phase::Open && !is_lost && !self.quorum_is_proven();
@@ -251,6 +259,9 @@ impl ClusterView<'_> {
     pub(crate) fn next(&self) -> Next {
         if self.cluster_state() == ClusterState::Founding {
             return (NextStep::Found, None);
+        }
+        if self.open_choice().is_some() {
+            return (NextStep::AwaitOperator, None);
         }
         let next = match self.ctrl.phase {
             Phase::Fencing => self.next_in_attempt(),

@@ -4,6 +4,7 @@ use crate::{
     coordinator::known::commands::CommandReply,
     effect::{Effect, Lane},
     event::Ticket,
+    extension::Addition,
     reason::Reason,
     time::Moment,
 };
@@ -31,4 +32,19 @@ pub struct Turn {
     pub reasons: Vec<Reason>,
     /// Replies to operators' commands that are finished now.
     pub replies: Vec<(Ticket, CommandReply)>,
+}
+
+/// The result of one call of `Coordinator::step`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Output {
+    /// The effects, reasons and replies.
+    pub turn: Turn,
+    pub(crate) additions: Vec<(Lane, Addition)>,
+}
+
+impl Output {
+    /// The addition to the effect that this turn begins in `lane`.
+    pub fn addition(&self, lane: Lane) -> Option<&Addition> {
+        self.additions.iter().find(|(of, _)| *of == lane).map(|(_, addition)| addition)
+    }
 }

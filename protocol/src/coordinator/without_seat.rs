@@ -74,6 +74,7 @@ impl Coordinator {
             observed_at: *observed_at,
             seat_id: NO_SEAT,
             mine: records.seat(NO_SEAT),
+            diverged: None,
         })
     }
 }

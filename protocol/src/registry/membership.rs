@@ -23,6 +23,12 @@ impl SeatRecord {
         self.ran.as_ref().is_none_or(|ran| ran.inc <= attest.inc || ran.instance != *machine)
     }
 
+    /// Whether `machine` owns the seat or may start its member, and is not gone.
+    pub(crate) fn is_held_by(&self, machine: &Instance, inc: u64) -> bool {
+        let owns = self.owner.as_ref().is_some_and(|owner| owner.instance == *machine);
+        (owns || self.starter(inc) == Some(machine)) && !self.is_gone(machine)
+    }
+
     /// Whether the seat's machine is gone, and no other one has claimed the seat.
     pub fn is_vacant(&self) -> bool {
         self.owner.as_ref().is_some_and(|owner| self.is_gone(&owner.instance))

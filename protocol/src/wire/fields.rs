@@ -46,7 +46,7 @@ pub(super) fn parse_row_of<T>(
     layout: u64,
     read: impl FnOnce(&Fields<'_>) -> Result<T, WireError>,
 ) -> Result<T, WireError> {
-    let fields = Fields { record, path: String::new(), map };
+    let fields = Fields::of(record, map);
     fields.version("layout", layout..=layout)?;
     read(&fields)
 }
@@ -66,6 +66,11 @@ pub(super) struct Node<'a> {
 }
 
 impl<'a> Fields<'a> {
+    /// The attributes of a row.
+    pub(super) const fn of(record: &'a str, map: &'a Map<String, Value>) -> Self {
+        Self { record, path: String::new(), map }
+    }
+
     /// The field called `name`.
     pub(super) fn get(&self, name: &str) -> Node<'a> {
         let path =

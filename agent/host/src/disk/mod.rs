@@ -23,6 +23,7 @@ use crate::{
     },
     etcd::bolt,
     wal::log,
+    wal::provenance::ProvenanceReader,
 };
 pub use agent_ports::local_file;
 use agent_ports::{
@@ -37,6 +38,7 @@ use protocol::{
         AttemptId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState,
         TableState,
     },
+    provenance::Provenance,
 };
 use rustix::{
     fs::{Access, Mode, OFlags, access, open, stat, statvfs},
@@ -84,6 +86,7 @@ pub struct Disk {
     last_index: LastRead<Option<u64>>,
     /// Reading a whole log may take minutes.
     summary: LastRead<LogSummary>,
+    provenance: Arc<Mutex<ProvenanceReader>>,
 }
 
 impl Disk {
@@ -95,8 +98,19 @@ impl Disk {
         let paths = SwapPaths::new(&data_dir, log.clone());
         let memory = MemoryFiles::new(state_dir.as_ref(), &data_dir);
         let state_dir = state_dir.as_ref().to_owned();
-        let (changing, last_index, summary) = (Arc::default(), Arc::default(), Arc::default());
-        Self { name, data_dir, state_dir, paths, log, memory, changing, last_index, summary }
+        let (changing, last_index, summary, provenance) = Default::default();
+        Self {
+            name,
+            data_dir,
+            state_dir,
+            paths,
+            log,
+            memory,
+            changing,
+            last_index,
+            summary,
+            provenance,
+        }
     }
 
     /// The same, for a member whose log may be outside its data dir.
@@ -249,6 +263,15 @@ impl Machine for Disk {
             .await
             .ok()
             .flatten()
+    }
+
+    async fn provenance(&self, term: Option<u64>) -> Option<Provenance> {
+        let read = self.on_disk(move |disk| {
+            let mut reader = disk.provenance.lock().unwrap_or_else(PoisonError::into_inner);
+            let database = disk.paths.member().join("snap/db");
+            Ok(disk.log_dir().and_then(|dir| reader.read(&dir, &database, term)).ok())
+        });
+        read.await.ok().flatten()
     }
 
     async fn memory(&self) -> Result<PersistentState, MachineError> {

@@ -37,6 +37,8 @@ pub(crate) const PAGE_SIZES: RangeInclusive<usize> = 512..=65_536;
 const PAGES_MAX: usize = 1024;
 /// The longest page with its overflow pages. A leaf holds up to four values, and etcd advises at most 10 MiB for one.
 const PAGE_BYTES_MAX: usize = 48 << 20;
+/// Most levels of a tree. A branch has at least two children.
+const DEPTH_MAX: usize = 32;
 /// Most pages that are read in one call.
 const RUN_MAX: usize = 64;
 
@@ -167,9 +169,42 @@ impl Database {
     ///
     /// # Errors
     /// As [`Self::open`].
-    fn members(&self) -> io::Result<Vec<MemberId>> {
+    pub(crate) fn members(&self) -> io::Result<Vec<MemberId>> {
+        self.ids(b"members")
+    }
+
+    /// The ids of the members that were removed.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub(crate) fn removed_members(&self) -> io::Result<Vec<MemberId>> {
+        self.ids(b"members_removed")
+    }
+
+    /// The revision of the last entry in the key space, or 1. Reads only the pages on the way to that entry.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub(crate) fn revision(&self) -> io::Result<u64> {
+        let Some(mut page) = self.root_of(b"key")? else { return Ok(1) };
+        for _ in 0..DEPTH_MAX {
+            if page.bytes.get(..HEADER).is_none_or(|header| short(header, 8) != BRANCH) {
+                let mut revision = None;
+                self.walk(page, usize::MAX, |page, _, key, _| {
+                    revision = page.bytes[key].first_chunk().copied().map(i64::from_be_bytes);
+                    Ok(())
+                })?;
+                return Ok(revision.map_or(1, |revision| revision.max(1).unsigned_abs()));
+            }
+            let Some(Some((_, child))) = children(&page.bytes).last() else { break };
+            page = self.page(child)?;
+        }
+        Err(self.damaged("a page is damaged"))
+    }
+
+    fn ids(&self, bucket: &[u8]) -> io::Result<Vec<MemberId>> {
         let id = |key: &Vec<u8>| u64::from_str_radix(str::from_utf8(key).ok()?, 16).ok();
-        let ids = self.bucket(b"members")?;
+        let ids = self.bucket(bucket)?;
         let ids = ids.keys().map(|key| id(key).map(MemberId));
         ids.collect::<Option<_>>().ok_or_else(|| self.damaged("a member's id is not a number"))
     }

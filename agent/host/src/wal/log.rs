@@ -407,7 +407,7 @@ pub(crate) struct HardState {
 }
 
 impl HardState {
-    fn parse(message: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn parse(message: &[u8]) -> Result<Self, Malformed> {
         let mut state = Self::default();
         for field in Fields::of(message) {
             match field? {
@@ -425,6 +425,11 @@ impl HardState {
     pub(crate) fn encode(self) -> Vec<u8> {
         message(&[(0x08, self.term), (0x10, self.vote), (0x18, self.commit)])
     }
+}
+
+/// The index in a snapshot record.
+pub(crate) fn snapshot_index(message: &[u8]) -> Result<u64, Malformed> {
+    Ok(record(message)?.at.index)
 }
 
 /// `walpb.Snapshot`: index = 1, term = 2, conf_state = 3.
@@ -471,6 +476,15 @@ impl<'a> WalEntry<'a> {
     /// The request that it carries, unless it changes the members.
     pub(crate) fn request(&self) -> Option<&'a [u8]> {
         (self.kind == 0).then_some(self.data)
+    }
+
+    /// Whether `--force-new-cluster` wrote this membership change. Every proposed one has a request id
+    /// ([SRC] storage/util.go CreateConfigChangeEnts).
+    pub(crate) fn is_forced(&self) -> bool {
+        self.kind == 1
+            && Fields::of(self.data)
+                .map_while(Result::ok)
+                .all(|field| !matches!(field, (1, Value::Number(1..))))
     }
 
     /// The membership changes that it makes; `None` for a write. A record's type is not covered by its

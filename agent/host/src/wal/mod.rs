@@ -17,6 +17,7 @@ pub mod thin_copy;
 pub mod log;
 pub(crate) mod protobuf;
 pub(crate) mod members;
+pub(crate) mod provenance;
 
 use crate::wal::protobuf::{Fields, Value};
 use std::{

@@ -11,8 +11,17 @@ use protocol::{
 };
 
 /// Writes of the lock table that say nothing to an operator.
-const ROUTINE: [&str; 7] =
-    ["pace", "renew", "release", "progress", "save turn", "claim", "first start"];
+const ROUTINE: [&str; 9] = [
+    "origin",
+    "diverged further",
+    "pace",
+    "renew",
+    "release",
+    "progress",
+    "save turn",
+    "claim",
+    "first start",
+];
 
 /// An event at the present state of the cluster. `at`: seconds since 1970.
 pub(super) fn event(

@@ -14,6 +14,7 @@ pub(crate) mod failures;
 mod table;
 mod objects;
 mod node;
+mod diverged;
 mod own_endpoint;
 mod listing;
 pub mod alarms;

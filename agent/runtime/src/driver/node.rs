@@ -13,6 +13,7 @@ use protocol::{
     cluster::ClusterId,
     effect::{EtcdEffect, MachineEffect, StartEtcd},
     event::{Failure, FailureKind, Outcome},
+    extension::Reading,
     observation::{ContentCheck, NodeObservation, ProbeResult, Process},
 };
 use std::{sync::Arc, time::Duration};
@@ -21,7 +22,10 @@ use std::{sync::Arc, time::Duration};
 const CHECK_WAIT: Duration = Duration::from_millis(500);
 
 impl Executor {
-    pub(super) async fn observe(&self, check_at: Option<u64>) -> EffectResult {
+    pub(super) async fn observe(
+        &self,
+        check_at: Option<u64>,
+    ) -> Result<(Outcome, Option<Reading>), Failure> {
         let mut process = self.ports.service.state().await;
         let mut etcd = match process {
             Process::Stopped | Process::StoppedByOperator => ProbeResult::NoAnswer,
@@ -53,7 +57,8 @@ impl Executor {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,
         };
-        Ok(Outcome::Observed(NodeObservation {
+        let provenance = self.provenance(&etcd).await;
+        let observation = NodeObservation {
             process,
             etcd,
             data: data.into(),
@@ -62,7 +67,8 @@ impl Executor {
             versions: self.ports.service.versions().await,
             etcd_error,
             peer_names: self.ports.service.peer_names(),
-        }))
+        };
+        Ok((Outcome::Observed(observation), provenance.map(|it| Reading::Provenance(it.into()))))
     }
 
     /// The content of the own member at a revision, once it is known. HashKV reads the whole database and may

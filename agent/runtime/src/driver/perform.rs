@@ -12,6 +12,7 @@ use protocol::{
     cluster::{Instance, SeatId},
     effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
     event::Outcome,
+    extension::{Addition, Reading},
     registry::RecordChange,
 };
 use std::time::Duration;
@@ -65,32 +66,56 @@ async fn size_of_data(executor: &Executor, effect: &Effect) -> u64 {
 
 /// Performs `effect` within its time limit.
 pub async fn perform(executor: &Executor, context: &EffectContext, effect: &Effect) -> Outcome {
+    perform_with(executor, context, effect, None).await.0
+}
+
+/// The same with the effect's addition. Also returns its reading.
+pub(super) async fn perform_with(
+    executor: &Executor,
+    context: &EffectContext,
+    effect: &Effect,
+    addition: Option<&Addition>,
+) -> (Outcome, Option<Reading>) {
     let bound = deadline(effect.lane(), size_of_data(executor, effect).await);
-    let done = tokio::time::timeout(bound, dispatch(executor, context, effect)).await;
+    let done = tokio::time::timeout(bound, dispatch(executor, context, effect, addition)).await;
     let done = done
         .unwrap_or_else(|_| Err(unavailable(format!("no answer within {} s", bound.as_secs()))));
     done.unwrap_or_else(|failure| {
         tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
-        Outcome::Failed(failure)
+        (Outcome::Failed(failure), None)
     })
 }
 
-async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect) -> EffectResult {
+async fn dispatch(
+    executor: &Executor,
+    context: &EffectContext,
+    effect: &Effect,
+    addition: Option<&Addition>,
+) -> Result<(Outcome, Option<Reading>), protocol::event::Failure> {
     let uid = uid_of(effect).or(context.uid.as_deref()).unwrap_or_default().to_owned();
     let snapshots = &executor.snapshots;
     // the advice is about the disk of etcd's data, and other effects write at most to the root disk
     let advised = |failure| snapshots.with_advice(failure);
-    match effect {
+    let outcome = match effect {
         Effect::Table(effect) => match effect {
             TableEffect::ProbeStores => executor.probe_stores().await,
             TableEffect::Discover => executor.discover(context.uid.as_deref()).await,
             TableEffect::CreateCluster(cluster) => executor.create_cluster(cluster).await,
-            TableEffect::ReadRecords => executor.read_registry(&uid).await,
-            TableEffect::Write(change) => executor.write(&uid, change).await,
+            TableEffect::ReadRecords => {
+                let (records, added) = executor.read_table(&uid).await?;
+                return Ok((Outcome::Records(records.into()), Some(Reading::Fields(added.into()))));
+            }
+            TableEffect::Write(change) => executor.write(&uid, change, addition).await,
         },
         Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_deref()).await,
-        Effect::Observe { check_at } => executor.observe(*check_at).await,
+        Effect::Observe { check_at } => return executor.observe(*check_at).await,
         Effect::Machine(effect) => executor.change_machine(effect).await,
+        Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
+            if addition == Some(&Addition::Diverged) =>
+        {
+            let saved = snapshots.salvage_diverged(&uid, seat(context)?, *inc, *cluster_id).await;
+            saved.map_err(|failure| advised(failure.into()))
+        }
         Effect::Data(effect) => move_data(executor, context, &uid, effect).await.map_err(advised),
         Effect::Draft(DraftEffect::Prepare(draft)) => {
             snapshots.prepare(&uid, draft).await.map_err(advised)
@@ -100,7 +125,8 @@ async fn dispatch(executor: &Executor, context: &EffectContext, effect: &Effect)
         }
         Effect::Etcd(effect) => executor.change_etcd(effect).await,
         Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,
-    }
+    };
+    Ok((outcome?, None))
 }
 
 async fn move_data(

@@ -5,7 +5,7 @@ use super::{
     crashes::CrashCounter,
     events,
     messages::{AgentMessage, AgentView},
-    perform::{EffectContext, perform},
+    perform::{EffectContext, perform_with},
     reason_log::ReasonLog,
     reporting::Reporter,
 };
@@ -22,11 +22,12 @@ use agent_ports::watchdog::Watchdog;
 use protocol::{
     cluster::SeatId,
     coordinator::{
-        BackupState, ClusterStatus, CommandReply, Coordinator, Outlook, Policy, RequestedEffect,
-        Turn,
+        BackupState, ClusterStatus, CommandReply, Coordinator, Outlook, Output, Policy,
+        RequestedEffect,
     },
     effect::{Effect, Lane, MachineEffect},
     event::{Event, Outcome, Ticket},
+    extension::{Addition, Input, Reading},
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::WriteOutcome,
@@ -43,6 +44,7 @@ struct EffectAnswer {
     lane: Lane,
     asked: Moment,
     outcome: Outcome,
+    reading: Option<Reading>,
     is_start: bool,
 }
 
@@ -151,28 +153,29 @@ impl Agent {
         mut messages: mpsc::Receiver<AgentMessage>,
         mut stop: oneshot::Receiver<()>,
     ) {
-        let mut turn = self.core.handle(self.now(), Event::Tick);
+        let mut output = self.core.step(self.now(), Event::Tick.into());
         loop {
             self.stop_if_held().await;
-            self.process(&turn);
+            self.process(&output);
             if let Some(watchdog) = &self.watchdog {
                 watchdog.keep_alive();
             }
-            let rest = Duration::from_millis(turn.wake_at.since(self.now()).0.max(1));
-            let event = tokio::select! {
+            let rest = Duration::from_millis(output.turn.wake_at.since(self.now()).0.max(1));
+            let input = tokio::select! {
                 biased;
                 _ = &mut stop => return,
                 Some(answer) = self.answers.1.recv() => {
                     self.count_crashes(&answer);
-                    Event::Done { lane: answer.lane, asked: answer.asked, outcome: answer.outcome }
+                    let EffectAnswer { lane, asked, outcome, reading, .. } = answer;
+                    Input::new(Event::Done { lane, asked, outcome }, reading)
                 }
                 Some(message) = messages.recv() => {
-                    turn = self.answer_message(message);
+                    output = self.answer_message(message);
                     continue;
                 }
-                () = tokio::time::sleep(rest) => Event::Tick,
+                () = tokio::time::sleep(rest) => Event::Tick.into(),
             };
-            turn = self.core.handle(self.now(), event);
+            output = self.core.step(self.now(), input);
         }
     }
 
@@ -181,7 +184,8 @@ impl Agent {
     }
 
     /// Logs the reasons of a turn, sends the replies to commands, and starts the effects.
-    fn process(&mut self, turn: &Turn) {
+    fn process(&mut self, output: &Output) {
+        let turn = &output.turn;
         self.log_reasons(&turn.reasons);
         for (ticket, reply) in &turn.replies {
             if let Some((sender, event)) = self.reply_senders.remove(ticket) {
@@ -208,7 +212,12 @@ impl Agent {
                     self.event(status, &self.identity.name, events::of_effect(effect, reason)?);
                 Some(HistoryEvent { code: Some(reason.code.name().into()), ..event })
             });
-            self.start_effect(effect.clone(), context.clone(), event);
+            self.start_effect(
+                effect.clone(),
+                output.addition(effect.lane()).cloned(),
+                context.clone(),
+                event,
+            );
         }
     }
 
@@ -244,6 +253,7 @@ impl Agent {
     fn start_effect(
         &mut self,
         effect: Effect,
+        addition: Option<Addition>,
         context: EffectContext,
         event: Option<HistoryEvent>,
     ) {
@@ -258,10 +268,10 @@ impl Agent {
         let is_start = matches!(effect, Effect::Machine(MachineEffect::Start(_)));
         self.effects.spawn(async move {
             tracing::debug!(effect = effect.name(), "begins");
-            let outcome = tokio::select! {
+            let (outcome, reading) = tokio::select! {
                 biased;
-                Ok(()) = cancelled => Outcome::Cancelled,
-                outcome = perform(&executor, &context, &effect) => outcome,
+                Ok(()) = cancelled => (Outcome::Cancelled, None),
+                done = perform_with(&executor, &context, &effect, addition.as_ref()) => done,
             };
             let is_refused = matches!(outcome, Outcome::Written(it) if it != WriteOutcome::Applied);
             if let Some(event) = event.filter(|_| {
@@ -271,7 +281,9 @@ impl Agent {
             }
             // this fails only if the agent is ending
             drop(
-                answers.send(EffectAnswer { lane: effect.lane(), asked, outcome, is_start }).await,
+                answers
+                    .send(EffectAnswer { lane: effect.lane(), asked, outcome, reading, is_start })
+                    .await,
             );
         });
     }
@@ -361,15 +373,15 @@ impl Agent {
         }
     }
 
-    fn answer_message(&mut self, message: AgentMessage) -> Turn {
+    fn answer_message(&mut self, message: AgentMessage) -> Output {
         match message {
             AgentMessage::Status(reply) => {
                 drop(reply.send(self.view())); // nobody may wait for it any more
-                self.core.handle(self.now(), Event::Tick)
+                self.core.step(self.now(), Event::Tick.into())
             }
             AgentMessage::Preview(request, min_etcd, reply) => {
                 drop(reply.send(self.core.preview(self.now(), &request, min_etcd)));
-                self.core.handle(self.now(), Event::Tick)
+                self.core.step(self.now(), Event::Tick.into())
             }
             AgentMessage::Command(command, by, reply) => {
                 let event = self.core.status(self.now()).ok().and_then(|status| {
@@ -379,7 +391,7 @@ impl Agent {
                 self.last_ticket += 1;
                 let ticket = Ticket(self.last_ticket);
                 self.reply_senders.insert(ticket, (reply, event));
-                self.core.handle(self.now(), Event::Operator(ticket, command))
+                self.core.step(self.now(), Event::Operator(ticket, command).into())
             }
         }
     }

@@ -11,10 +11,13 @@ use agent_ports::object_store::{ListedObject, PutOutcome, StoreError};
 use protocol::{
     effect::NewCluster,
     event::{Failure, Outcome},
+    extension::Addition,
     limits::{CLUSTER_BYTES, PLAN_BYTES},
     lock::LockKind,
     observation::TableState,
     registry::{Change, ClusterRecord, Row},
+    registry::{Records, added::AddedFields},
+    wire::parse_added,
     wire::{
         ClusterFile, Keys, changed, encode_cluster, is_later_cluster, is_record_of, parse_cluster,
         parse_records, row_name,
@@ -147,10 +150,12 @@ impl Executor {
         }
     }
 
-    pub(super) async fn read_registry(&self, uid: &str) -> EffectResult {
+    /// Reads all rows of the cluster.
+    pub async fn read_table(&self, uid: &str) -> Result<(Records, AddedFields), Failure> {
         let items = self.ports.registry.read(uid).await.map_err(store_failed)?;
         let rows = items.iter().map(|(row, attributes)| (row.as_str(), attributes));
-        let mut records = parse_records(rows).map_err(bad)?;
+        let mut records = parse_records(rows.clone()).map_err(bad)?;
+        let added = parse_added(rows).map_err(bad)?;
         if let Some(ctrl) = records.ctrl.as_ref().filter(|_| self.records_table_state) {
             self.record_table_state(ctrl).await?;
             self.ports.registry.update_copy(ctrl).await;
@@ -158,7 +163,7 @@ impl Executor {
         }
         records.is_one_object = self.ports.registry.address(uid).kind == LockKind::S3;
         self.unused_seats.lock().await.take_records(&records);
-        Ok(Outcome::Records(records.into()))
+        Ok((records, added))
     }
 
     /// How far the bucket shows the lock table to have come. The bucket is searched once, and only if this
@@ -247,10 +252,19 @@ impl Executor {
         Err(Failure { text, ..failure })
     }
 
-    pub(super) async fn write(&self, uid: &str, change: &Change) -> EffectResult {
+    pub(super) async fn write(
+        &self,
+        uid: &str,
+        change: &Change,
+        addition: Option<&Addition>,
+    ) -> EffectResult {
         let op_id = uuid::Uuid::new_v4().to_string();
-        let written =
-            self.ports.registry.write(uid, changed(change, &op_id)).await.map_err(store_failed)?;
+        let written = self
+            .ports
+            .registry
+            .write(uid, changed(change, &op_id).with(addition))
+            .await
+            .map_err(store_failed)?;
         Ok(Outcome::Written(written))
     }
 }

@@ -70,7 +70,8 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
         ClusterState::Unknown if matches!(outlook.next, NextStep::Unknown(_)) => {
             "this node can't read what the agents report; etcd may be fine, and `requorum check` asks it directly".into()
         }
-        ClusterState::Unknown => {
+        ClusterState::Unknown if outlook.next == NextStep::AwaitOperator => { "etcd serves clients, but its data has diverged from the recorded cluster".into() }
+ClusterState::Unknown => {
             "no agent reports whether etcd has a quorum; `requorum check` asks etcd directly".into()
         }
     }

@@ -18,8 +18,10 @@ use crate::{
     render,
 };
 use protocol::{
+    divergence::{SeatHistory, SetAside},
     event::FailureKind,
     manifest::Manifest,
+    manifest::SnapshotTrigger,
     old_members::{is_undo_useless, last_state},
     time::Span,
 };
@@ -40,6 +42,9 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
     let source = source
         .ok_or_else(|| refused("this cluster was never restored, so there is nothing to undo"))?;
     let oldest = source.object.as_ref().and_then(|pin| Manifest::inc_of(&pin.key)).unwrap_or(1);
+    if let Some(state) = other_history(context, catalog, oldest).await? {
+        return Ok(state);
+    }
     // The commits of released agents do not record which incarnation served last.
     let incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
     for inc in incs.rev() {
@@ -70,6 +75,48 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
         "the state before the last restore was not found in the bucket or on this node",
     )
     .next("run this command on a node that has old members; `requorum status` shows them"))
+}
+
+/// The history that the last restore did not keep, if data had diverged. Its revisions can't be compared with those of
+/// the source, which is of incarnation `inc`.
+async fn other_history(
+    context: &Context<'_>,
+    catalog: &SnapshotCatalog,
+    inc: u64,
+) -> Result<Option<AsideState>, Problem> {
+    let executor = &catalog.executor;
+    let read = executor.read_table(&catalog.uid).await;
+    let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
+    let Some(history) = SeatHistory::new(&records, &added, &executor.config.name) else {
+        return Ok(None);
+    };
+    let Some(ended) =
+        catalog.ctrl.predecessor().filter(|_| history.set_aside(&[]).is_some()).map(|it| it.inc)
+    else {
+        return Ok(None);
+    };
+    let (mut catalogue, _) = catalog.manifests(ended, usize::MAX).await?;
+    if inc != ended {
+        catalogue.extend(catalog.manifests(inc, usize::MAX).await?.0);
+    }
+    let snapshot = |manifest: &Manifest| AsideState::Snapshot(manifest.clone().into());
+    let state = match history.set_aside(&catalogue) {
+        Some(SetAside::Diverged(Some(manifest))) => Some(snapshot(manifest)),
+        Some(SetAside::OldMember) => state_of(context, catalog, catalog.ctrl.inc - 1, &[]).await?,
+        Some(SetAside::Recorded) => {
+            catalogue.retain(|it| it.reason != SnapshotTrigger::Adopted);
+            last_state(&catalogue).map(snapshot)
+        }
+        Some(_) | None => None,
+    };
+    let missing = || {
+        Problem::new(
+            Code::NoSnapshot,
+            "the history that the last restore set aside is not in the bucket",
+        )
+        .next("run this command on a node that had its data, or see `requorum snapshot ls --all`")
+    };
+    state.ok_or_else(missing).map(Some)
 }
 
 /// The last state of an ended incarnation.

@@ -41,7 +41,8 @@ impl ClusterView<'_> {
             self.for_opened_restore(),
             self.for_overdue_salvage(),
         ];
-        let mut actions: Vec<_> = single.into_iter().flatten().collect();
+        let mut actions = self.choices();
+        actions.extend(single.into_iter().flatten());
         if self.ctrl.opened && self.quorum_is_proven() {
             actions.extend(self.for_snapshots(reports));
             actions.extend(self.for_unknown_members());
@@ -127,7 +128,10 @@ impl ClusterView<'_> {
     /// A lost quorum that the agents may not repair, or keep failing to.
     fn for_lost_quorum(&self) -> Option<OperatorAction> {
         let ctrl = self.ctrl;
-        if self.cluster_state() != ClusterState::QuorumLost || ctrl.request.is_some() {
+        if self.cluster_state() != ClusterState::QuorumLost
+            || ctrl.request.is_some()
+            || self.open_choice().is_some()
+        {
             return None;
         }
         let waits = matches!(self.next().0, NextStep::AwaitRequest(_) | NextStep::AwaitOperator)

@@ -36,7 +36,9 @@ impl ClusterView<'_> {
             );
             actions.extend(self.attest_action(seat, ReasonCode::MachineChanged, text));
         }
-        actions.extend(self.for_failed_member(seat, vote, reports));
+        if self.diverged_at(seat.id).is_none() {
+            actions.extend(self.for_failed_member(seat, vote, reports));
+        }
         actions
     }
 
@@ -224,7 +226,8 @@ impl ClusterView<'_> {
             return self
                 .replace_action(seat, format!("{name} was removed from etcd; add it again"));
         }
-        let is_foreign = reports.of(name, ReasonCode::Foreign).is_some();
+        let is_foreign =
+            reports.of(name, ReasonCode::Foreign).is_some() && vote.health == Health::Unknown;
         let has_data = matches!(vote.health, Health::NoQuorum | Health::Stopped);
         let (kind, condition) = if vote.health == Health::Unmounted || is_foreign {
             (PreconditionKind::VolumeGone, "its data volume is permanently gone")

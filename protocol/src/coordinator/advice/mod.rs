@@ -10,6 +10,7 @@ mod action;
 mod backup;
 mod findings;
 mod for_cluster;
+mod for_diverged;
 mod for_members;
 mod protection;
 mod reported;

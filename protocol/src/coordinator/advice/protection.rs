@@ -37,6 +37,9 @@ impl ClusterView<'_> {
     pub(super) fn protection(&self, reports: &AgentReports) -> Protection {
         let gap = |code, text: &'static str| vec![Reason::new(code, text)];
         let gaps = match self.cluster_state() {
+            _ if self.open_choice().is_some() => {
+                gap(ReasonCode::Foreign, "data has diverged, which disables automatic restores")
+            }
             ClusterState::Healthy | ClusterState::Degraded => {
                 let mut gaps = self.restore_gaps();
                 gaps.extend(self.snapshot_gaps(reports));

@@ -2,7 +2,7 @@
 //! fence markers are on disk, and decisions are in the lock table.
 
 use crate::{
-    change::FIRST_START,
+    change::{FIRST_START, RECORD_DIVERGED},
     cluster::{Digest, SeatId},
     coordinator::known::{
         instance_history::InstanceHistory,
@@ -12,24 +12,28 @@ use crate::{
         snapshots::{Catalogue, KnownPlans, KnownSnapshots, SaveHistory},
         stores::{Discovery, LastAsked, LastRead, RecordAges, VoteExchange},
     },
+    divergence,
     effect::{
         DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, SaveRequest, TableEffect,
     },
     event::{Failure, Outcome},
+    extension::Reading,
     lease::LeaseWatch,
     limits::Timers,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     member_data::EtcdVerdict,
     observation::{NodeObservation, ProbeResult, Process},
     pace::AgentPace,
+    provenance::Provenance,
     received_votes::ReceivedVotes,
+    registry::added::AddedFields,
     registry::{
         ApprovalReason, Change, ClusterRecord, RecordChange, Records, WaitingFor, WriteOutcome,
     },
     time::Moment,
     vote::Vote,
 };
-use alloc::{collections::BTreeMap, sync::Arc, vec::Vec};
+use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
 /// After so many starts in vain, what a copy showed of the data no longer counts.
 const STARTS_PER_TEST: u32 = 8;
@@ -45,6 +49,8 @@ pub(crate) struct VolatileState {
     pub(crate) cluster: Discovery,
     pub(crate) asked: LastAsked,
     pub(crate) table: LastRead,
+    /// The added attributes of the same read.
+    pub(crate) added: Arc<AddedFields>,
     pub(crate) since: RecordAges,
     /// Since when there is no view to act on.
     pub(crate) blind_since: Option<Moment>,
@@ -53,6 +59,14 @@ pub(crate) struct VolatileState {
     pub(crate) exchange: VoteExchange,
     pub(crate) pace: PaceHistory,
     pub(crate) machine: MachineHistory,
+    /// What the last observation showed of the data's history.
+    pub(crate) provenance: Option<Arc<Provenance>>,
+    /// The same for the data that the progress and the revision in `etcd` were read from.
+    measured: Option<Arc<Provenance>>,
+    /// When this process last wrote the record of its diverged data.
+    pub(crate) diverged_written: Option<Moment>,
+    /// When the last save of diverged data began, and its manifest's key.
+    pub(crate) diverged_copy: Option<(Moment, String)>,
     pub(crate) etcd: EtcdHistory,
     pub(crate) fence: FenceProgress,
     /// What the cloud answered about machines.
@@ -76,6 +90,22 @@ impl VolatileState {
             Some(since) => Some(since),
             None => Some(now),
         };
+    }
+
+    /// Records what an effect has read besides this outcome.
+    pub(crate) fn take_reading(&mut self, outcome: &Outcome, reading: Option<Reading>) {
+        match reading {
+            Some(Reading::Fields(added)) => self.added = added,
+            Some(Reading::Provenance(found)) => {
+                let earlier = self.measured.replace(Arc::clone(&found));
+                if earlier.is_some_and(|earlier| !found.continues(&earlier)) {
+                    (self.etcd.progress, self.etcd.revision) = Default::default();
+                }
+                self.provenance = Some(found);
+            }
+            None if matches!(outcome, Outcome::Observed(_)) => self.provenance = None,
+            None => {}
+        }
     }
 
     /// Records the outcome of an effect.
@@ -186,6 +216,10 @@ impl VolatileState {
     }
 
     fn salvaged(&mut self, now: Moment, asked: Moment, salvage: &DataEffect, manifest: Manifest) {
+        if manifest.etcd_version == divergence::DIVERGED {
+            self.diverged_copy = Some((asked, manifest.key()));
+            return;
+        }
         self.preparation.is_salvaged = matches!(salvage, DataEffect::SalvageRunning { .. });
         self.saves.copied = (!self.preparation.is_salvaged).then_some(asked);
         self.saves.last = Some((now, manifest));
@@ -285,6 +319,9 @@ impl VolatileState {
 
     fn wrote(&mut self, asked: Moment, change: &Change, written: WriteOutcome) {
         self.table.must_read = true;
+        if change.name.starts_with(RECORD_DIVERGED) && written != WriteOutcome::Refused {
+            self.diverged_written = Some(asked);
+        }
         match (&*change.record, written) {
             (RecordChange::Ctrl { before: None, after }, WriteOutcome::Applied) => {
                 self.cluster.founding = Some((after.uid.clone(), true));

@@ -1,6 +1,7 @@
 //! What an agent does for the etcd member on its own machine.
 
 pub(crate) mod own_data;
+mod diverged;
 pub(crate) mod without_stores;
 pub(crate) mod progress;
 pub(crate) mod voting;

@@ -13,32 +13,17 @@ use crate::{
 impl ClusterView<'_> {
     /// Records the progress of this machine's member.
     pub(crate) fn record_progress(&self) -> Option<Step> {
-        let ran = self.mine.ran.as_ref().filter(|_| self.ran_here())?;
-        let progress = &self.core.known.etcd.progress;
-        let reached = if self.was_restored_by_hand() {
-            progress.on_disk.filter(|reached| reached.member_id == ran.member_id)?
-        } else {
-            progress
-                .due(
-                    self.now,
-                    ran.member_id,
-                    self.timers().slow_vote.times(2 * u64::from(self.spares_writes())),
-                )
-                .filter(|reached| reached.index > self.reached())?
-        };
+        let ran = self.mine.ran.as_ref().filter(|_| self.ran_here() && self.diverged.is_none())?;
+        let rarely = self.timers().slow_vote.times(2 * u64::from(self.spares_writes()));
+        let reached = self.core.known.etcd.progress.due(self.now, ran.member_id, rarely);
+        let reached = reached.filter(|reached| reached.index > self.reached())?;
         let change = change::record_progress(self.seat_id, self.mine, ran, reached);
         let text =
             alloc::format!("records that its member has reached raft index {}", reached.index);
         Step::act(TableEffect::Write(change), ReasonCode::AllWell, text)
     }
 
-    /// Whether the whole cluster has committed less than this member had. Then an operator restored it by
-    /// hand, its members kept their ids, and the old record would forbid the next start.
-    fn was_restored_by_hand(&self) -> bool {
-        self.answer().is_some_and(|status| status.linearizable && status.applied < self.reached())
-    }
-
-    /// The write before the first start of a member that was restored by hand.
+    /// The write before the first start of a member whose log has begun anew and holds no writes.
     pub(crate) fn forget_progress(&self) -> Option<Step> {
         let change = boot::forget_progress(self.seat_id, self.mine, self.data())?;
         let text = "records that its member's log has been reset";

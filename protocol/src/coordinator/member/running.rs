@@ -108,7 +108,7 @@ impl ClusterView<'_> {
             let text = "etcd stays stopped for the restore that was requested, provided that it begins soon";
             return Step::wait(ReasonCode::Requested, text);
         }
-        self.forget_progress().or_else(|| self.start(ran))
+        self.await_diverged_peers().or_else(|| self.forget_progress()).or_else(|| self.start(ran))
     }
 
     fn report_deleted_log(&self) -> Option<Step> {

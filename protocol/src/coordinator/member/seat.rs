@@ -142,6 +142,7 @@ impl ClusterView<'_> {
             .or_else(|| self.record_forgotten_member())
             .or_else(|| self.take_seat())
             .or_else(|| self.remember())
+            .or_else(|| self.diverged_part())
             .or_else(|| self.take_over_member())
             .or_else(|| self.own_phase_part())
             .or_else(|| self.replacement_part())

@@ -31,7 +31,7 @@ impl ClusterView<'_> {
             inc: self.ctrl.inc,
             health: self.my_health(),
             quarantined: self.observation.process == Process::Running { quarantined: true },
-            revision: if known.etcd.revision.0 == self.ctrl.inc {
+            revision: if known.etcd.revision.0 == self.ctrl.inc && self.diverged.is_none() {
                 known.etcd.revision.1.max(voted)
             } else {
                 voted
@@ -53,6 +53,9 @@ impl ClusterView<'_> {
     pub(crate) fn my_health(&self) -> Health {
         if self.reaches_quorum() {
             return Health::Healthy;
+        }
+        if self.diverged.is_some() && !self.is_volume_away() {
+            return Health::Unknown; // neither a failure nor proof of a quorum
         }
         let runs_this_inc = self.ran_here() && self.data_inc() == Some(self.ctrl.inc);
         match self.observation.process {

@@ -66,6 +66,13 @@ impl Coordinator {
                 )
             }
             (Ok(_), Process::Stopped) if self.is_outdated(observation) => None,
+            (Ok(_), Process::Stopped)
+                if self.last_view(now).is_ok_and(|it| {
+                    it.diverged.is_some() || it.await_diverged_peers().is_some()
+                }) =>
+            {
+                None
+            }
             (Ok(may), Process::Stopped) => self.start_without_stores(now, may),
             (Ok(_), _) if mutant::is(Mutant::SilenceStops) => {
                 Step::act(MachineEffect::Stop, ReasonCode::WithoutStores, "the stores are silent")
@@ -133,6 +140,7 @@ impl Coordinator {
         match self.view(now) {
             Ok(view) => {
                 steps.extend(view.report_cluster_state());
+                steps.extend(view.open_choice().map(Step::Wait));
                 steps.extend(view.report_alarms());
                 steps.extend(view.report_doubtful_snapshot());
                 steps.extend(view.report_conflicts());

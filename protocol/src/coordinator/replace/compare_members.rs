@@ -68,7 +68,11 @@ impl ClusterView<'_> {
         let (asked, listed) = known.etcd.listed.as_ref()?;
         let (_, since) = known.since.version?;
         let young = self.now.since(*asked) < self.timers().reconcile;
-        (young && *asked >= since).then(|| self.reconciled(listed))
+        // etcd may have been forced since the last observation, and only the next one shows that.
+        let is_split = listed.len() == 1 && self.ctrl.members.len() > 1;
+        let is_observed = !is_split || self.observed_at >= *asked;
+        (young && *asked >= since)
+            .then(|| if is_observed { self.reconciled(listed) } else { self.ctrl.clone() })
     }
 
     fn reconciled(&self, listed: &[ListedMember]) -> ClusterRecord {

@@ -140,15 +140,43 @@ impl ClusterView<'_> {
         self.propose(proposal, ApprovalReason::Doubt, &why, &otherwise)
     }
 
-    /// Asks if the settings require it: always, or above a certain loss. After a commit, only if the loss grew.
+    /// What `restore --without` has promised for the restore that is under way.
+    fn shown_restore(&self) -> Option<Proposal> {
+        let confirmed = self.added().confirmed.as_ref()?;
+        let is_under_way = !self.ctrl.opened || self.ctrl.request.is_some();
+        confirmed.proposal.filter(|_| {
+            is_under_way && self.served_last().is_some_and(|(inc, _)| inc == confirmed.inc)
+        })
+    }
+
+    /// Whether a snapshot of `revision` has all writes up to `wanted`. No write has revision 1, or one of the bump.
+    fn reaches(&self, revision: u64, wanted: u64) -> bool {
+        let again =
+            self.ctrl.source.as_ref().filter(|it| self.ctrl.opened && it.revision == revision);
+        (revision + again.map_or(0, |source| source.bump)).max(1) >= wanted
+    }
+
+    /// Asks if more is lost than an operator has confirmed, or if the settings require it: always, or above a certain
+    /// loss. After a commit, only if the loss grew.
     pub(crate) fn ask_about_loss(&self, proposal: Proposal) -> Option<Step> {
         let committed = self.committed_source();
         let is_accepted = committed.map_or_else(
-            || self.ctrl.request.is_some(),
+            || self.is_rollback() || self.ctrl.named_source().is_some(),
             |source| proposal.revision >= source.revision || self.ctrl.named_source().is_some(),
         );
         if is_accepted {
             return None;
+        }
+        let is_requested = committed.is_none() && self.ctrl.request.is_some();
+        if let Some(shown) = self.shown_restore() {
+            if !self.reaches(proposal.revision, shown.revision) {
+                let why =
+                    format!("revision {} was confirmed, but can't be restored", shown.revision);
+                return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
+            }
+            if is_requested && proposal.loss <= shown.loss {
+                return None;
+            }
         }
         if let Some(name) = self.returned_seat().map(|seat_id| self.name(seat_id)) {
             let why = format!(
@@ -162,7 +190,7 @@ impl ClusterView<'_> {
                 ApprovalReason::Loss,
                 "the committed snapshot can't be read, and the next one is older",
             )
-        } else if self.policy().mode != Mode::Automatic {
+        } else if self.policy().mode != Mode::Automatic && !is_requested {
             (ApprovalReason::Ask, "REQUORUM_MODE requires approval")
         } else if self.policy().max_loss.is_some_and(|limit| proposal.loss > limit) {
             (ApprovalReason::Loss, "the loss exceeds REQUORUM_MAX_LOSS")

@@ -109,6 +109,7 @@ impl ClusterView<'_> {
         let named = self.ctrl.request.as_ref().and_then(|request| request.source.clone());
         let mut keys = self.core.known.votes.manifests();
         keys.extend(salvages.filter_map(|salvage| salvage.manifest.clone()));
+        keys.extend(self.diverged_manifests().cloned());
         keys.extend(named);
         keys
     }
@@ -243,6 +244,9 @@ impl ClusterView<'_> {
     /// Why a requested restore can't begin yet: its snapshot is missing, was not tested, is too new, or would
     /// lock the agents out.
     pub(crate) fn requested_source_waits(&self, since: Moment) -> Option<Step> {
+        if self.kept_node().is_some() {
+            return None; // that data is saved only after its etcd has stopped
+        }
         let catalogue = match self.catalogue_of(source::lineage(self.ctrl), since) {
             Ok(catalogue) => catalogue,
             Err(step) => return Some(step),
@@ -334,7 +338,8 @@ impl ClusterView<'_> {
         let saved = catalogue.iter().map(|manifest| manifest.revision).max().unwrap_or(0);
         let saved = saved.min(REVISION_END);
         let began = self.ctrl.source.as_ref().map_or(0, |source| source.revision + source.bump);
-        self.core.known.votes.highest_revision().max(saved).max(began)
+        let diverged = self.diverged_seats().map(|(_, it)| it.data.revision).max().unwrap_or(0);
+        self.core.known.votes.highest_revision().max(saved).max(diverged).max(began)
     }
 
     fn park(
@@ -401,9 +406,10 @@ impl ClusterView<'_> {
                 self.ctrl.attempt,
                 self.ctrl.inc,
                 plan.source.revision,
-                loss_text(loss)
+                self.describe_choice().unwrap_or_else(|| loss_text(loss))
             );
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
+            let commit = change::unless_diverged_since(commit, self.ctrl, self.added());
             return Step::act(
                 TableEffect::Write(change::with_predecessor(
                     commit,
@@ -452,6 +458,8 @@ impl ClusterView<'_> {
             None if !self.ctrl.opened => "the last plan could not be completed".into(),
             None => alloc::format!("a quorum of incarnation {} was lost", inc - 1),
         } + &self.passed_over();
+        let because =
+            self.describe_choice().into_iter().fold(because, |text, choice| text + "; " + &choice);
         Plan {
             uid: self.ctrl.uid.clone(),
             inc,

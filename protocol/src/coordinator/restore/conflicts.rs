@@ -88,7 +88,8 @@ impl<'a> ClusterView<'a> {
         if ctrl.request.as_ref().is_some_and(RestoreRequest::accepts_fewer) {
             return 1;
         }
-        let is_out = |id| self.is_vacant(id) && !ctrl.is_member(id);
+        let has_diverged = self.diverged_seats().next().is_some();
+        let is_out = |id| self.is_vacant(id) && (has_diverged || !ctrl.is_member(id));
         let seats = ctrl.seats.iter().filter(|seat| !is_out(seat.id)).count();
         let configured = self.policy().min_members;
         configured.map_or_else(|| quorum(seats), |least| least.min(ctrl.seats.len())).max(1)

@@ -217,6 +217,17 @@ impl ClusterView<'_> {
             let text = "fences its seat: no member ran there in this incarnation";
             return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
+        self.publish_own_fence()
+    }
+
+    /// The fence of a member that ran on this machine.
+    fn publish_own_fence(&self) -> Option<Step> {
+        if self.diverged.is_some() {
+            let change =
+                change::fence_own(self.seat_id, self.mine, self.my_fence(Evidence::Consent, None));
+            let text = "fences its seat: etcd is stopped, its data has diverged";
+            return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
+        }
         let damaged = self.data_state() == DataState::Damaged;
         if self.data_is_lost() && !damaged {
             let fence = Fence {
@@ -324,8 +335,8 @@ impl ClusterView<'_> {
         {
             return Some(step);
         }
-        if let Some(paused) = self.paused() {
-            return Some(paused);
+        if let Some(wait) = self.paused().or_else(|| self.why_choice_is_needed().map(Step::Wait)) {
+            return Some(wait);
         }
         if let Some(step) = self.fence_attested(&standing).or_else(|| self.log_is_back(&standing)) {
             return Some(step);
@@ -333,7 +344,9 @@ impl ClusterView<'_> {
         if self.needs_more_fences(&standing) {
             return self.wait_for_evidence(&standing);
         }
-        self.wait_to_gather(&standing).or_else(|| self.choose_and_commit(&standing))
+        self.wait_to_gather(&standing)
+            .or_else(|| self.await_diverged_data())
+            .or_else(|| self.choose_and_commit(&standing))
     }
 
     pub(crate) fn abort_attempt(&self, code: ReasonCode, why: &str) -> Option<Step> {

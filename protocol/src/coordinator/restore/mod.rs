@@ -11,5 +11,6 @@ pub(crate) mod restoring;
 pub(crate) mod versions;
 mod preparing;
 mod early;
+mod diverged;
 pub(crate) mod preview;
 pub(crate) mod without;

@@ -66,8 +66,10 @@ impl ClusterView<'_> {
             return Some(Reason::new(ReasonCode::Paused, text));
         }
         let text = "a restore is in progress; `requorum status` shows it";
-        let is_busy =
-            !self.ctrl.opened && self.ctrl.phase != Phase::Fencing && request.source.is_none();
+        let is_busy = !self.ctrl.opened
+            && self.ctrl.phase != Phase::Fencing
+            && request.source.is_none()
+            && !self.is_choice(request);
         is_busy.then(|| Reason::new(ReasonCode::Restoring, text))
     }
 

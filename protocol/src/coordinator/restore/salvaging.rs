@@ -315,6 +315,9 @@ impl ClusterView<'_> {
     /// Whether the restore goes on without a member's data: an operator approved it, or its machine stopped
     /// voting. The plan names the loss.
     fn is_given_up(&self, seat_id: SeatId) -> bool {
+        if self.diverged_at(seat_id).is_some() {
+            return true; // its fence describes data that is no longer in place
+        }
         let refused = self.salvage_of(seat_id).is_some_and(|salvage| salvage.manifest.is_none());
         // A database that an earlier attempt relied on counts like a log.
         let database = self.ctrl.opened && self.has_only_database(seat_id);
@@ -351,7 +354,9 @@ impl ClusterView<'_> {
         let recorded = self.records.salvages().map(|(_, salvage)| salvage);
         let current = recorded.filter(|salvage| salvage.attempt == self.ctrl.attempt);
         let is_listed = |key: &String| read.manifests.iter().any(|m| m.key() == *key);
-        let mut keys = current.filter_map(|salvage| salvage.manifest.as_ref());
+        let mut keys = current
+            .filter_map(|salvage| salvage.manifest.as_ref())
+            .chain(self.diverged_manifests());
         keys.any(|key| !read.pointers.contains(key) && !is_listed(key))
     }
 }

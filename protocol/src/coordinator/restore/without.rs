@@ -10,8 +10,10 @@ use crate::{
         cluster_view::{ClusterView, Step},
         operator::{CommandResult, change_target},
     },
+    limits::REVISION_END,
     plan::loss_text,
     reason::{Reason, ReasonCode},
+    registry::Proposal,
     registry::{ClusterRecord, Phase, RestoreRequest},
     vote::Health,
 };
@@ -41,16 +43,16 @@ impl ClusterView<'_> {
             gone.iter().filter(is_open).map(attest).collect::<Result<Vec<_>, _>>()?;
         let source = request.source.or_else(|| ctrl.named_source().cloned());
         let text = format!(
-            "the cluster is restored on {}, without {list}. If one of those machines runs etcd again, there \
+            "the cluster will be restored on {}, without {list}. If one of those machines runs etcd again, there \
              may be two clusters. {}",
             Vec::from_iter(rest.iter().map(|seat| seat.name.as_str())).join(", "),
-            self.loss_without(&rest, source.as_deref())
+            self.loss_without(source.as_deref())
         );
         let change = match attestations.into_iter().next() {
             Some((attestation, _)) => attestation,
             None => change::operator_command(
                 ctrl,
-                self.with_request(RestoreRequest { source, ..request }),
+                self.with_request(RestoreRequest { rollback: false, source, ..request }),
             ),
         };
         Ok((change, Reason::new(ReasonCode::Requested, text)))
@@ -65,6 +67,13 @@ impl ClusterView<'_> {
         }
         if let Some(Step::Wait(paused)) = self.paused() {
             return Err(paused);
+        }
+        if let Some(all) = self.describe_diverged() {
+            let text = format!(
+                "data has diverged from the cluster's history on {all}: run `requorum attest NAME --because \
+                 TEXT` for each machine that is gone, and then follow `requorum status`"
+            );
+            return Err(Reason::new(ReasonCode::Foreign, text));
         }
         self.check_agents(gone)?;
         self.check_named_source(request)?;
@@ -90,7 +99,7 @@ impl ClusterView<'_> {
     }
 
     /// The request joins an attempt that is open. A committed restore that waits for the machines gets another attempt.
-    fn with_request(&self, request: RestoreRequest) -> ClusterRecord {
+    pub(crate) fn with_request(&self, request: RestoreRequest) -> ClusterRecord {
         let after = if self.ctrl.opened || self.ctrl.phase == Phase::Fencing {
             ClusterRecord { parked: None, ..self.ctrl.clone() }
         } else {
@@ -98,25 +107,31 @@ impl ClusterView<'_> {
         };
         let scope = after.voters_with_agents().map(|member| member.seat_id).collect();
         let attempt = (after.phase == Phase::Fencing).then_some(after.attempt);
-        let request = Some(RestoreRequest { rollback: false, scope, attempt, ..request });
+        let request = Some(RestoreRequest { scope, attempt, ..request });
         ClusterRecord { request, ..after }
     }
 
-    /// What is lost, as far as the last votes show.
-    fn loss_without(&self, rest: &[Seat], named: Option<&str>) -> String {
-        if let Some(key) = named {
-            return format!("All writes after the snapshot {key} are lost");
-        }
+    /// What the nodes that are left would keep and lose, as far as the last votes show.
+    pub(crate) fn expected_restore(&self) -> Option<Proposal> {
+        let rest = self.new_seats(None);
         let votes = rest.iter().filter_map(|seat| self.vote(seat.id));
         let has_data = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         let survivors = votes.filter(|it| it.inc == self.ctrl.inc && has_data.contains(&it.health));
-        let Some(kept) = survivors.map(|vote| vote.revision).max().max(self.saved_revision())
-        else {
+        let revision = survivors.map(|vote| vote.revision).max().max(self.saved_revision())?;
+        let revision = revision.min(REVISION_END);
+        Some(Proposal { revision, loss: self.latest_revision().saturating_sub(revision) })
+    }
+
+    fn loss_without(&self, named: Option<&str>) -> String {
+        if let Some(key) = named {
+            return format!("All writes after the snapshot {key} are lost");
+        }
+        let Some(Proposal { revision, loss }) = self.expected_restore() else {
             return "No remaining node has data, so the newest snapshot is restored".into();
         };
         format!(
-            "Writes up to revision {kept} are kept; later ones that reached only those machines are lost ({})",
-            loss_text(self.latest_revision().saturating_sub(kept))
+            "Writes up to revision {revision} are kept; later ones that reached only those machines are lost ({})",
+            loss_text(loss)
         )
     }
 }

@@ -3,6 +3,7 @@
 mod cluster;
 mod adopt;
 mod credentials;
+mod diverged;
 mod doctor;
 mod drill_parts;
 mod drill_signals;

@@ -36,8 +36,16 @@ impl InstantRaft {
         let clusters: BTreeSet<ClusterId> =
             machines.iter().filter_map(|machine| Some(machine.running()?.1.cluster)).collect();
         for cluster in clusters {
+            // a forced member exchanges no messages with those that it has removed
+            let running = machines.iter().filter_map(|machine| machine.running());
+            let out =
+                BTreeSet::from_iter(running.flat_map(|(_, it)| it.forced_out()).map(|(_, id)| id));
             let of_it = machines.iter_mut().filter(|machine| runs_in(machine, cluster));
-            self.replicate(&mut of_it.map(|machine| &mut **machine).collect::<Vec<_>>());
+            let (mut left, mut rest): (Vec<_>, Vec<_>) = of_it
+                .map(|machine| &mut **machine)
+                .partition(|it| it.running().is_some_and(|(_, state)| out.contains(&state.id)));
+            self.replicate(&mut left);
+            self.replicate(&mut rest);
         }
     }
 

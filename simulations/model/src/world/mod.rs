@@ -11,6 +11,7 @@ pub mod etcd;
 pub mod instant_raft;
 pub mod log;
 pub mod machine;
+mod manual;
 pub mod stores;
 
 use protocol::event::{Failure, FailureKind, Outcome};

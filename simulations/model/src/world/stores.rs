@@ -4,9 +4,11 @@
 use protocol::{
     cluster::{Digest, SeatId},
     effect::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
+    extension::Addition,
     manifest::{Manifest, SnapshotTrigger},
     observation::{Alarm, TableState},
     plan::Plan,
+    registry::added::AddedFields,
     registry::{Change, ObjectRef, Records, WriteOutcome},
     vote::Vote,
     wire,
@@ -21,6 +23,7 @@ use std::{
 struct Rows {
     table: wire::InMemoryTable,
     read: Option<Arc<Records>>,
+    added: Arc<AddedFields>,
 }
 
 /// The lock table.
@@ -37,6 +40,11 @@ impl LockTable {
         read.unwrap_or_default()
     }
 
+    /// The added attributes of those records.
+    pub fn added(&self, uid: &str) -> Arc<AddedFields> {
+        self.clusters.get(uid).map(|rows| Arc::clone(&rows.added)).unwrap_or_default()
+    }
+
     /// Replaces all rows by those of a backup.
     pub fn put_back(&mut self, copy: Self) {
         self.clusters = copy.clusters;
@@ -50,12 +58,27 @@ impl LockTable {
 
     /// Applies a write if its conditions hold.
     pub fn write(&mut self, uid: &str, change: &Change, tag: &str) -> WriteOutcome {
-        let wire = wire::changed(change, tag);
+        self.write_with(uid, change, None, tag)
+    }
+
+    /// The same with the addition of its effect.
+    pub fn write_with(
+        &mut self,
+        uid: &str,
+        change: &Change,
+        addition: Option<&Addition>,
+        tag: &str,
+    ) -> WriteOutcome {
+        let wire = wire::changed(change, tag).with(addition);
         let rows = self.clusters.entry(uid.to_owned()).or_default();
         let written = rows.table.write(&wire);
         if written == WriteOutcome::Applied {
             let read = wire::parse_records(rows.table.read());
             rows.read = Some(read.expect("the coordinator's rows can be parsed").into());
+            if addition.is_some() {
+                rows.added =
+                    wire::parse_added(rows.table.read()).expect("they can be parsed").into();
+            }
         }
         written
     }

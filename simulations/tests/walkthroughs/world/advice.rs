@@ -92,6 +92,7 @@ impl World {
         Some(match words[..] {
             ["requorum", verb @ ("approve" | "abort" | "resume"), ..] => verb.into(),
             ["requorum", "restore", "--because", _] => "restore".into(),
+            ["requorum", "restore", "--keep", name, ..] => format!("rollback from=node:{name}"),
             ["requorum", "replace", name] => format!("replace {name}"),
             ["systemctl", "start", "requorum"] if action.precondition.is_none() => {
                 machine().filter(|at| self.agents.iter().all(|agent| agent.machine != *at))?;

@@ -120,15 +120,6 @@ impl World {
                     self.end_etcd(machine);
                 }
             }
-            "restore-by-hand" => {
-                // as `etcdutl snapshot restore` does with the cluster's own token: the ids stay the same, and
-                // the log begins anew
-                let member = here.dir_mut().member.as_mut().expect("a member to restore");
-                (member.base, member.base_sum) = (member.keys().into(), member.sum());
-                member.base_revision = member.revision();
-                member.log.truncate(1);
-                (member.commit, member.term) = (1, 1);
-            }
             // the same files on another file system
             "copied-disk" => here.dir_mut().fs = format!("fs-copy-{}", here.name),
             "new-disk" => {

@@ -10,6 +10,7 @@ mod alarms;
 mod backups;
 mod gates;
 mod machines;
+mod manual;
 mod new_cluster;
 mod outlooks;
 mod perform;
@@ -20,10 +21,12 @@ mod watch;
 
 use machines::Faults;
 use protocol::{
+    cluster::ClusterId,
     cluster::SeatId,
     coordinator::{Coordinator, Policy, RequestedEffect},
     effect::{DataEffect, DraftEffect, Effect, Lane},
     event::{Event, Outcome},
+    extension::{Addition, Input, Reading},
     limits::Timers,
     observation::{Alarm, ProbeResult},
     reason::Reason,
@@ -43,7 +46,7 @@ use std::collections::{BTreeMap, BTreeSet};
 enum QueuedEvent {
     Wake,
     Perform { lane: Lane, asked: Moment, effect: Box<Effect>, reason: Option<Reason> },
-    Answer { lane: Lane, asked: Moment, outcome: Box<Outcome> },
+    Answer { lane: Lane, asked: Moment, outcome: Box<Outcome>, reading: Option<Reading> },
 }
 
 /// An agent process.
@@ -62,6 +65,8 @@ struct Agent {
     saw_quorum: bool,
     /// The lanes whose effects it no longer needs.
     cancelled: Vec<Lane>,
+    /// The addition to the last effect of each lane.
+    additions: BTreeMap<Lane, Option<Addition>>,
 }
 
 /// The simulated cluster.
@@ -104,6 +109,10 @@ pub(crate) struct World {
     logs_refused: bool,
     /// Half of the time that snapshots and restores take, in milliseconds.
     data_delay: u64,
+    /// Observations include the provenance of the data.
+    reads_provenance: bool,
+    /// The clusters that operators have started without the gate since the last commit.
+    started_manually: BTreeSet<ClusterId>,
     acked: Vec<u64>,
     lines: Vec<String>,
     watch: watch::Watch,
@@ -140,6 +149,8 @@ impl World {
             alarms: BTreeSet::new(),
             logs_refused: false,
             data_delay: 400,
+            reads_provenance: false,
+            started_manually: BTreeSet::new(),
             acked: Vec::new(),
             lines: Vec::new(),
             watch: watch::Watch::default(),
@@ -178,6 +189,7 @@ impl World {
             cut: false,
             saw_quorum: false,
             cancelled: Vec::new(),
+            additions: BTreeMap::new(),
         });
         self.push(0, process, QueuedEvent::Wake);
     }
@@ -212,14 +224,15 @@ impl World {
             QueuedEvent::Perform { lane, asked, effect, reason } => {
                 let after = self.delay(&effect);
                 let outcome = self.perform(index, *effect, reason.as_ref());
+                let reading = self.reading(index, &outcome);
                 let process = self.agents[index].process;
                 self.push(
                     after,
                     process,
-                    QueuedEvent::Answer { lane, asked, outcome: outcome.into() },
+                    QueuedEvent::Answer { lane, asked, outcome: outcome.into(), reading },
                 );
             }
-            QueuedEvent::Answer { lane, asked, outcome } => {
+            QueuedEvent::Answer { lane, asked, outcome, reading } => {
                 let agent = &mut self.agents[index];
                 if let Outcome::Records(records) = &*outcome {
                     agent.read = records.ctrl.clone();
@@ -228,15 +241,32 @@ impl World {
                     agent.saw_quorum =
                         matches!(&look.etcd, ProbeResult::Status(status) if status.linearizable);
                 }
-                self.handle(index, Event::Done { lane, asked, outcome: *outcome });
+                self.handle(
+                    index,
+                    Input::new(Event::Done { lane, asked, outcome: *outcome }, reading),
+                );
             }
         }
     }
 
-    fn handle(&mut self, index: usize, event: Event) {
+    fn reading(&self, agent: usize, outcome: &Outcome) -> Option<Reading> {
+        let Agent { core, machine, .. } = &self.agents[agent];
+        match outcome {
+            Outcome::Records(_) => Some(Reading::Fields(self.table.added(core.uid()?))),
+            Outcome::Observed(seen) if self.reads_provenance => {
+                self.machines[*machine].provenance(&seen.etcd)
+            }
+            _ => None,
+        }
+    }
+
+    fn handle(&mut self, index: usize, input: impl Into<Input>) {
         let now = self.machines[self.agents[index].machine].moment(self.now);
         let agent = &mut self.agents[index];
-        let turn = agent.core.handle(now, event);
+        let output = agent.core.step(now, input.into());
+        let lanes = output.turn.effects.iter().map(|it| it.effect.lane());
+        agent.additions.extend(lanes.map(|lane| (lane, output.addition(lane).cloned())));
+        let turn = output.turn;
         let process = agent.process;
         let wait = turn.wake_at.since(now).0.max(1);
         agent.wake_at = self.now + wait;

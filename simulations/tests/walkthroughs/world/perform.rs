@@ -3,6 +3,7 @@
 use super::World;
 use protocol::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
+    effect::Lane,
     effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
     event::{Failure, FailureKind, Outcome},
     manifest::{Doubt, Manifest, SnapshotTrigger},
@@ -63,6 +64,11 @@ impl World {
         if moves && self.machines[machine].disk_full {
             let text = "/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned();
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
+        }
+        if let Effect::Data(DataEffect::SalvageCopy { inc, cluster_id }) = effect
+            && self.agents[agent].additions[&Lane::Data].is_some()
+        {
+            return self.save_diverged(machine, inc, cluster_id);
         }
         self.execute(agent, effect, reason)
     }
@@ -203,7 +209,9 @@ impl World {
             }
         };
         let before = self.table.records(&uid);
-        let written = self.write_table(&uid, change);
+        let tag = self.table.tag();
+        let addition = self.agents[agent].additions[&Lane::LockTable].as_ref();
+        let written = self.table.write_with(&uid, change, addition, &tag);
         self.print_write(agent, change, written, &before, reason);
         Outcome::Written(written)
     }

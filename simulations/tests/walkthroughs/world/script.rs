@@ -56,6 +56,7 @@ impl World {
             ("threshold", "1/N") => self.policy.threshold = Threshold::OneNth,
             ("prepare", "off") => self.policy.prepares = false,
             ("failure-period", "unset") => self.policy.confirms_early = true,
+            ("provenance", "read") => self.reads_provenance = true,
             ("pace", "fast") => self.policy.slows = false,
             ("exports", "no") => self.policy.exports = false,
             ("proven", "no") => self.policy.proven = false,

@@ -38,7 +38,6 @@ const DISTURBANCES: &[&str] = &[
     "spoil",
     "wipe",
     "delete-log",
-    "restore-by-hand",
     "new-disk",
     "copied-disk",
     "image",
@@ -135,6 +134,7 @@ impl World {
             ("swap-volumes", [one, other]) => self.swap_volumes(one, other),
             ("new-machine", [name, instance]) => _ = self.add_machine(name, instance),
             ("move-volume", [from, to]) => self.move_volume(from, to),
+            ("manually", [what, names @ ..]) => self.work_manually(what, names),
             _ if self.disturb(verb, rest) => {}
             _ => self.command(verb, rest),
         }

@@ -205,6 +205,9 @@ impl World {
     fn check_clusters(&mut self) {
         let records = self.records();
         let Some(ctrl) = &records.ctrl else { return };
+        if ctrl.inc > self.watch.latest.0 {
+            self.started_manually.clear();
+        }
         if ctrl.inc >= self.watch.latest.0 {
             self.watch.latest = (ctrl.inc, ctrl.cluster_id);
         }
@@ -214,7 +217,8 @@ impl World {
         }
         for machine in &self.machines {
             let Some((_, state)) = machine.running() else { continue };
-            let old = Some(state.cluster) != cluster;
+            let old =
+                Some(state.cluster) != cluster && !self.started_manually.contains(&state.cluster);
             assert!(
                 !old || machine.leader().is_none(),
                 "S1: {} serves an older incarnation beside incarnation {}",

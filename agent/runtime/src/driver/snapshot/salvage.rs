@@ -5,6 +5,7 @@ use crate::driver::failures::{EffectResult, unavailable};
 use agent_ports::snapshots::SalvagedData;
 use protocol::{
     cluster::{ClusterId, SeatId},
+    divergence::DIVERGED,
     event::{Failure, FailureKind, Outcome},
     manifest::SnapshotTrigger,
     observation::LogState,
@@ -74,6 +75,33 @@ impl SnapshotStore {
         };
         let published = self.publish_without_comparison(uid, seat_id, &data, origin).await;
         Ok(Outcome::Saved(published.map_err(not_bad)?))
+    }
+
+    /// Stores the diverged data in place among the snapshots of incarnation `inc`, whose id is `cluster_id`.
+    pub(crate) async fn salvage_diverged(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        inc: u64,
+        cluster_id: ClusterId,
+    ) -> EffectResult {
+        self.remove_cached_file().await; // the copy of the member and its snapshot need the space
+        let file = self.scratch();
+        let _work = self.begin_work("makes a snapshot from a copy of its diverged data", 0);
+        let salvaged = self.ports.snapshots.salvage(&file.0).await?;
+        let (data, inspected) = self.store_file(uid, inc, &file.0).await?;
+        let origin = SnapshotOrigin {
+            inc,
+            revision: inspected.revision,
+            last: salvaged.last,
+            committed: true, // so that it is not doubtful, and no restore asks about it
+            cluster_id,
+            member: None,
+            etcd_version: DIVERGED.into(),
+            min_etcd: inspected.min_etcd,
+            reason: SnapshotTrigger::Adopted,
+        };
+        Ok(Outcome::Saved(self.publish_without_comparison(uid, seat_id, &data, origin).await?))
     }
 
     /// Makes a snapshot from the database of a member without a log. All that a database holds was committed.

@@ -1,0 +1,137 @@
+//! Reads the [`Provenance`] of a member: the first request in its log, and how members were removed. etcd may be
+//! writing meanwhile, so a record that can't be read only ends the search.
+
+use super::{
+    Flow, WalError, WalFile, WalRecordKind,
+    log::{self, HardState, WalEntry},
+    members::MemberChange,
+};
+use crate::etcd::bolt::Database;
+use protocol::{
+    cluster::{Digest, MemberId},
+    provenance::{Origin, Provenance},
+};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    slice,
+    time::SystemTime,
+};
+
+/// An entry that removes a member.
+#[derive(Clone, Copy, Debug)]
+struct Removal {
+    index: u64,
+    member: MemberId,
+    is_forced: bool,
+}
+
+/// Remembers the removals in each file of a log, so that a closed file is read only once.
+#[derive(Debug, Default)]
+pub(crate) struct ProvenanceReader {
+    files: BTreeMap<PathBuf, (SystemTime, Vec<Removal>)>,
+    /// The term, the origin and the database's removed members when the last file was searched.
+    searched: Option<(u64, Origin, Vec<MemberId>)>,
+}
+
+impl ProvenanceReader {
+    /// Reads the log in `dir`, and the database. `term`: that of the running member.
+    pub(crate) fn read(
+        &mut self,
+        dir: &Path,
+        database: &Path,
+        term: Option<u64>,
+    ) -> Result<Provenance, WalError> {
+        // The database comes first, because all that it holds is in the log by then.
+        let stored = Database::open(database)
+            .and_then(|it| Ok((it.members()?, it.removed_members()?, it.revision()?)));
+        let (members, mut removed, revision) = stored.unwrap_or_default();
+        let owner = log::head_in(dir)?;
+        let files = super::files(dir)?;
+        let mut found = Provenance::new(owner.cluster_id, owner.member_id, origin(&files[0]));
+        let state = term.map(|term| (term, found.origin, removed.clone()));
+        let is_unchanged = state.is_some() && state == self.searched;
+        self.files.retain(|path, _| files.iter().any(|file| file.path == *path));
+        for file in &files[..files.len() - usize::from(is_unchanged)] {
+            self.search(file)?;
+        }
+        self.searched = state;
+        let removals = || self.files.values().flat_map(|(_, removals)| removals);
+        removed.retain(|id| removals().all(|it| it.member != *id));
+        found.forced_out =
+            removals().filter(|it| it.is_forced).map(|it| (it.index, it.member)).collect();
+        found.removed_earlier = removed;
+        found.members = members;
+        found.revision = revision;
+        Ok(found)
+    }
+
+    fn search(&mut self, file: &WalFile) -> Result<(), WalError> {
+        let modified = file.path.metadata().and_then(|found| found.modified());
+        let modified =
+            modified.map_err(|why| WalError::Unread(format!("{}: {why}", file.path.display())))?;
+        if self.files.get(&file.path).is_some_and(|(read, _)| *read == modified) {
+            return Ok(());
+        }
+        let mut removals = Vec::new();
+        let read = super::read(slice::from_ref(file), |kind, data| {
+            if kind == WalRecordKind::Entry
+                && let Ok(entry) = WalEntry::parse(data)
+                && let Ok(Some(changes)) = entry.member_changes()
+                && let [MemberChange::Leave(id)] = changes[..]
+            {
+                removals.push(Removal {
+                    index: entry.at.index,
+                    member: MemberId(id),
+                    is_forced: entry.is_forced(),
+                });
+            }
+            Ok(Flow::Continue)
+        });
+        if let Err(unread @ WalError::Unread(_)) = read {
+            return Err(unread);
+        }
+        self.files.insert(file.path.clone(), (modified, removals));
+        Ok(())
+    }
+}
+
+/// Reads a log's first file until its first request is committed.
+fn origin(first: &WalFile) -> Origin {
+    if first.index > 0 {
+        return Origin::Unknown;
+    }
+    let mut last = 0;
+    let mut request: Option<(u64, Digest)> = None;
+    let unknown = || WalError::Damaged(String::new());
+    let read = super::read(slice::from_ref(first), |kind, data| {
+        match kind {
+            WalRecordKind::Entry => {
+                let entry = WalEntry::parse(data).map_err(|_| unknown())?;
+                if entry.at.index > last + 1 {
+                    return Err(unknown());
+                }
+                last = entry.at.index;
+                // An entry replaces those at its index and after it.
+                let own = entry.request().filter(|it| !it.is_empty());
+                request = request
+                    .filter(|(index, _)| *index < last)
+                    .or_else(|| Some((last, Digest::of(own?))));
+            }
+            WalRecordKind::Snapshot if log::snapshot_index(data).map_err(|_| unknown())? > last => {
+                return Err(unknown());
+            }
+            WalRecordKind::State => {
+                let commit = HardState::parse(data).map_err(|_| unknown())?.commit;
+                if request.is_some_and(|(index, _)| index <= commit) {
+                    return Ok(Flow::Stop);
+                }
+            }
+            WalRecordKind::Snapshot | WalRecordKind::Metadata => {}
+        }
+        Ok(Flow::Continue)
+    });
+    read.map_or(Origin::Unknown, |_| {
+        request.map_or(Origin::Pending, |(_, digest)| Origin::Known(digest))
+    })
+}

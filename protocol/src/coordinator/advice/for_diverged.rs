@@ -1,0 +1,73 @@
+//! The choices of an operator if data has diverged.
+
+use super::action::{OperatorAction, PreconditionKind};
+use crate::{
+    cluster::Seat, coordinator::cluster_view::ClusterView, reason::ReasonCode,
+    registry::added::Diverged,
+};
+use alloc::{format, string::String, vec::Vec};
+use core::cmp::Reverse;
+
+const BECAUSE: &str = "the data has diverged";
+
+impl ClusterView<'_> {
+    /// One command for each history. The history that has quorum comes first.
+    pub(super) fn choices(&self) -> Vec<OperatorAction> {
+        if self.open_choice().is_none() {
+            return Vec::new();
+        }
+        let mut all = Vec::from_iter(self.diverged_seats());
+        all.sort_by_key(|(_, it)| Reverse(it.data.has_quorum));
+        let is_alike = |one: &Diverged, other: &Diverged| {
+            let both_serve = one.data.has_quorum && other.data.has_quorum;
+            one.is_peer_of(other) && (both_serve || one.data.revision == other.data.revision)
+        };
+        let distinct = all
+            .iter()
+            .enumerate()
+            .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
+        let keep = distinct.map(|(_, (seat, it))| keep(seat, it));
+        let replace =
+            Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
+        if replace.is_empty() {
+            keep.chain([self.go_back()]).collect()
+        } else {
+            replace.into_iter().chain(keep).collect()
+        }
+    }
+
+    fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
+        self.decide_replace_diverged(seat.id, String::new()).ok()?;
+        let name = &seat.name;
+        let text = format!("keep the cluster that has quorum, and give {name} a new member");
+        let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
+        let condition = format!("the writes that only {name} has may be set aside");
+        Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
+    }
+
+    fn go_back(&self) -> OperatorAction {
+        let text = format!(
+            "or go back to the backup of the recorded cluster, which had reached revision {}",
+            self.latest_revision()
+        );
+        let argv = ["requorum", "restore", "--rollback", "--because", BECAUSE];
+        let condition = "the diverged data may be set aside, and clients still have the CA and keys of that cluster";
+        OperatorAction::new(ReasonCode::Foreign, text, &argv).only_if(
+            PreconditionKind::AcceptsLoss,
+            None,
+            condition,
+        )
+    }
+}
+
+fn keep(seat: &Seat, diverged: &Diverged) -> OperatorAction {
+    let name = &seat.name;
+    let text = format!("keep the data of {name} ({diverged}), and restore all members from it");
+    let argv = ["requorum", "restore", "--keep", name, "--because", BECAUSE];
+    let condition = "all other data may be set aside";
+    OperatorAction::new(ReasonCode::Foreign, text, &argv).only_if(
+        PreconditionKind::DataCorrect,
+        Some(name),
+        condition,
+    )
+}

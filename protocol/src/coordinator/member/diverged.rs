@@ -1,0 +1,234 @@
+//! What an agent does if the data on its machine has diverged (docs/protocol.md#diverged-data). It records that, and
+//! does not start, count or move the data. Once an operator has chosen, it stops etcd and saves the data.
+
+use crate::{
+    change,
+    cluster::{Member, blocking},
+    coordinator::cluster_view::{ClusterView, Step},
+    divergence::SeatHistory,
+    effect::{DataEffect, MachineEffect, TableEffect},
+    extension::Addition,
+    limits::FAILURES_OF_A_LEADER,
+    observation::LogState,
+    provenance::{Origin, Provenance},
+    reason::ReasonCode,
+    registry::{
+        Phase,
+        added::{Cause, Diverged, DivergedData, RecordedOrigin},
+    },
+    source,
+    vote::Health,
+};
+use alloc::{format, string::String};
+
+impl<'a> ClusterView<'a> {
+    fn history(&self) -> SeatHistory<'a> {
+        SeatHistory {
+            ctrl: self.ctrl,
+            records: self.records,
+            added: self.added(),
+            seat_id: self.seat_id,
+        }
+    }
+
+    fn provenance(&self) -> Option<&'a Provenance> {
+        self.core
+            .known
+            .provenance
+            .as_deref()
+            .filter(|it| self.data().log.owner() == Some(it.owner()))
+    }
+
+    /// The record of this machine's diverged data.
+    fn own_record(&self) -> Option<&'a Diverged> {
+        self.diverged_at(self.seat_id).filter(|it| it.instance == self.core.me.instance)
+    }
+
+    /// Describes this machine's data if it has diverged. While the data can't be read, its record stands.
+    pub(crate) fn find_diverged(&self) -> Option<Diverged> {
+        let Some(found) = self.provenance() else {
+            let is_deleted = || {
+                self.data().log == LogState::Missing && self.is_stopped() && !self.is_volume_away()
+            };
+            return self.own_record().filter(|_| !is_deleted()).cloned();
+        };
+        let me = &self.core.me.instance;
+        // A command on another machine, or a stray agent, has no data of this seat.
+        let diverged = self
+            .history()
+            .compare(me, self.data(), found)
+            .filter(|_| self.mine.is_held_by(me, self.ctrl.inc))?;
+        let is_followed = diverged.data.cause == Cause::Forced && self.is_last_survivor(found);
+        (!is_followed || self.is_chosen(&diverged)).then_some(diverged)
+    }
+
+    /// Whether all voters that this member forced out are lost, and nothing shows that they had later writes.
+    fn is_last_survivor(&self, found: &Provenance) -> bool {
+        let votes = &self.core.known.votes;
+        let revision_of = |seat_id| {
+            votes
+                .last(seat_id)
+                .filter(|vote| vote.inc == self.ctrl.inc)
+                .map_or(0, |vote| vote.revision)
+        };
+        // Each entry raises the revision by one at most, and no vote has the revision of diverged data.
+        let last = found.serves_at.or_else(|| self.data().last_index);
+        let since = last.map_or(u64::MAX, |last| last.saturating_sub(found.last_forced()));
+        let shared = revision_of(self.seat_id).max(found.revision.saturating_sub(since));
+        let is_lost = |voter: &Member| {
+            let vote = votes.fresh(voter.seat_id, self.now, self.timers());
+            let is_gone = vote.is_some_and(|vote| vote.health == Health::DataLost)
+                || self.records.is_attested(voter.seat_id, self.ctrl.inc);
+            is_gone
+                && votes.seat_read_at(voter.seat_id).is_some()
+                && revision_of(voter.seat_id) <= shared
+        };
+        let history = self.history();
+        self.ran_here()
+            && self.my_member().is_some_and(|member| member.id == found.member_id)
+            && history.left_behind(found).all(is_lost)
+            && history.went_on(found).is_none()
+    }
+
+    /// Records the origin of this machine's member, with which its data is compared from then on.
+    pub(crate) fn record_origin(&self) -> Option<Step> {
+        let ran = self.mine.ran.as_ref().filter(|_| self.ran_here() && self.reaches_quorum())?;
+        let found = self
+            .provenance()
+            .filter(|it| it.member_id == ran.member_id && it.origin != Origin::Pending)?;
+        let history = self.history();
+        let recorded = history.origin();
+        if recorded
+            .is_some_and(|it| it.forced >= found.last_forced() || history.split_at(found).is_some())
+        {
+            return None;
+        }
+        let origin = RecordedOrigin {
+            inc: ran.inc,
+            cluster_id: found.cluster_id,
+            member_id: found.member_id,
+            digest: recorded.map_or_else(|| found.origin.digest(), |it| it.digest),
+            forced: found.last_forced(),
+        };
+        let (change, field) = change::record_origin(self.seat_id, self.records, origin);
+        let text = "records how its member's log begins";
+        Step::act_with(
+            TableEffect::Write(change),
+            Addition::Field(field),
+            ReasonCode::AllWell,
+            text,
+        )
+    }
+
+    /// All steps for diverged data. No later step of the member runs while there is any.
+    pub(crate) fn diverged_part(&self) -> Option<Step> {
+        let Some(diverged) = self.diverged.as_deref() else {
+            self.own_record()?;
+            return self.write_diverged(None, "records that its data is no longer diverged".into());
+        };
+        let text = "the agent does not start or move this node's data, because it has diverged";
+        self.update_record(diverged)
+            .or_else(|| self.set_aside(diverged))
+            .or_else(|| self.stop_second_cluster(diverged))
+            .or_else(|| Step::wait(ReasonCode::Degraded, text))
+    }
+
+    fn write_diverged(&self, diverged: Option<Diverged>, text: String) -> Option<Step> {
+        let (change, addition) = self.history().record(diverged);
+        Step::act_with(TableEffect::Write(change), addition, ReasonCode::Degraded, text)
+    }
+
+    fn update_record(&self, diverged: &Diverged) -> Option<Step> {
+        // The revision of a member that serves clients is only shown, so it is renewed at intervals.
+        let written = self.core.known.diverged_written;
+        let is_recent = written.is_some_and(|at| self.now.since(at) < self.timers().lin);
+        let stands = self.diverged_at(self.seat_id).is_some_and(|recorded| {
+            let shown = if is_recent && !self.is_stopped() { recorded } else { diverged };
+            let data = DivergedData { revision: shown.data.revision, ..diverged.data.clone() };
+            recorded.instance != diverged.instance
+                || (recorded.id == diverged.id && recorded.data == data)
+        });
+        if stands {
+            return None;
+        }
+        self.write_diverged(
+            Some(diverged.clone()),
+            format!("records that its data has diverged: {diverged}"),
+        )
+    }
+
+    /// Clients can't tell a forced member from the cluster that it has left, because both have the same id.
+    fn stop_second_cluster(&self, diverged: &Diverged) -> Option<Step> {
+        let mut others = self.ctrl.voters_with_agents().map(|voter| voter.seat_id);
+        let is_second = diverged.data.cause == Cause::Forced
+            && !self.is_stopped()
+            && self.pause().is_none()
+            && others.any(|id| self.diverged_at(id).is_none() && self.votes_healthy(id));
+        let text = "stops etcd, which was forced out of a cluster that still has quorum";
+        is_second.then(|| Step::act(MachineEffect::Stop, ReasonCode::Degraded, text))?
+    }
+
+    /// This machine's part of the restore or the replacement that an operator has chosen.
+    fn set_aside(&self, diverged: &Diverged) -> Option<Step> {
+        if self.pause().is_some() || !self.added().is_confirmed(diverged) {
+            return None;
+        }
+        let saved = diverged.saved.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
+        if self.ctrl.phase == Phase::Fencing && self.is_chosen(diverged) {
+            let is_stored = saved.is_some_and(|(_, key)| key.is_some());
+            return self
+                .fencing_part()
+                .or_else(|| self.save_diverged(diverged).filter(|_| !is_stored));
+        }
+        self.ctrl.op.as_ref().filter(|op| op.seat_id == self.seat_id)?;
+        if saved.is_some() { self.replacement_part() } else { self.save_diverged(diverged) }
+    }
+
+    fn save_diverged(&self, diverged: &Diverged) -> Option<Step> {
+        if !self.is_stopped() {
+            return Step::act(
+                MachineEffect::Stop,
+                ReasonCode::Salvaging,
+                "stops etcd to save its diverged data",
+            );
+        }
+        let known = &self.core.known;
+        let with = |key| Diverged { saved: Some((self.ctrl.attempt, key)), ..diverged.clone() };
+        // The record is written whenever the data changes, which outdates an earlier copy.
+        let copied = known
+            .diverged_copy
+            .as_ref()
+            .filter(|(began, _)| Some(*began) >= known.diverged_written);
+        if let Some((_, key)) = copied {
+            let text = format!("has saved its diverged data as {key}");
+            return self.write_diverged(Some(with(Some(key.clone()))), text);
+        }
+        let is_in_vain = self.copies_are_refused() || self.copies().failed >= FAILURES_OF_A_LEADER;
+        if is_in_vain && *diverged != with(None) {
+            return self.write_diverged(
+                Some(with(None)),
+                "records that its diverged data can't be saved".into(),
+            );
+        }
+        let copy = DataEffect::SalvageCopy {
+            inc: source::lineage(self.ctrl),
+            cluster_id: self.ctrl.cluster_id?,
+        };
+        Step::act_with(
+            copy,
+            Addition::Diverged,
+            ReasonCode::Salvaging,
+            "saves a snapshot of its diverged data",
+        )
+    }
+
+    /// Keeps a recorded member stopped if it could find a quorum only with members that have its ids and another log.
+    /// raft would overwrite one of the two histories.
+    pub(crate) fn await_diverged_peers(&self) -> Option<Step> {
+        let peers = self.diverged_seats().filter(|(_, it)| it.data.cause == Cause::OtherLog);
+        let text =
+            "etcd stays stopped, because it could overwrite the diverged data of other members";
+        (peers.count() >= blocking(self.ctrl.members.len()))
+            .then(|| Step::wait(ReasonCode::Degraded, text))?
+    }
+}

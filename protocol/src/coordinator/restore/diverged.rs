@@ -1,0 +1,246 @@
+//! The choice between the cluster's history and diverged data (docs/protocol.md#diverged-data). Either one is a
+//! rollback, which saves both histories before its commit (S29).
+
+use crate::{
+    change,
+    cluster::{Seat, SeatId, quorum},
+    coordinator::cluster_view::{ClusterView, Step},
+    divergence::named_node,
+    effect::TableEffect,
+    reason::{Reason, ReasonCode},
+    registry::{Adoption, Change, RestoreRequest, added::Diverged, adoption},
+    source,
+    vote::Health,
+};
+use alloc::{format, string::String, vec::Vec};
+
+impl<'a> ClusterView<'a> {
+    /// The diverged data that is on record for a seat.
+    pub(crate) fn diverged_at(&self, seat_id: SeatId) -> Option<&'a Diverged> {
+        self.added().diverged(self.records, seat_id)
+    }
+
+    /// All seats with diverged data. This machine's counts before it is on record.
+    pub(crate) fn diverged_seats(&self) -> impl Iterator<Item = (&'a Seat, &Diverged)> {
+        self.ctrl.seats.iter().filter_map(|seat| {
+            let own = self.diverged.as_deref().filter(|_| seat.id == self.seat_id);
+            Some((seat, self.diverged_at(seat.id).or(own)?))
+        })
+    }
+
+    /// Whether the requested restore may end this diverged data.
+    pub(crate) fn is_chosen(&self, diverged: &Diverged) -> bool {
+        self.is_rollback() && self.added().is_confirmed(diverged)
+    }
+
+    /// The node whose data the request keeps, until that data is saved.
+    pub(crate) fn kept_node(&self) -> Option<&'a str> {
+        named_node(self.ctrl.named_source()?)
+    }
+
+    /// `name (state), name (state)` for all diverged data.
+    pub(crate) fn describe_diverged(&self) -> Option<String> {
+        let all = self.diverged_seats().map(|(seat, it)| format!("{} ({it})", seat.name));
+        all.reduce(|list, next| list + ", " + &next)
+    }
+
+    /// Why no restore may begin or be committed.
+    pub(crate) fn why_choice_is_needed(&self) -> Option<Reason> {
+        self.diverged_seats().find(|(_, it)| !self.is_chosen(it))?;
+        let text = format!(
+            "data has diverged from the cluster's history on {}, so nothing is restored until you choose what to \
+             keep; `requorum status` shows the commands",
+            self.describe_diverged()?
+        );
+        Some(Reason::new(ReasonCode::Foreign, text))
+    }
+
+    /// The same, unless all diverged members are being replaced at an operator's request.
+    pub(crate) fn open_choice(&self) -> Option<Reason> {
+        let is_replaced = |(seat, diverged): (&Seat, &Diverged)| {
+            self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat.id)
+                && self.added().is_confirmed(diverged)
+        };
+        self.why_choice_is_needed()
+            .filter(|_| !self.quorum_is_proven() || !self.diverged_seats().all(is_replaced))
+    }
+
+    /// Whether [`Self::decide_choice`] takes this request.
+    pub(crate) fn is_choice(&self, request: &RestoreRequest) -> bool {
+        self.diverged_seats().next().is_some()
+            || request.source.as_deref().and_then(named_node).is_some()
+    }
+
+    /// Records the operator's choice. It replaces an earlier request, which may not cover all diverged data.
+    pub(crate) fn decide_choice(
+        &self,
+        request: RestoreRequest,
+    ) -> Result<(Change, Reason), Reason> {
+        let Some(all) = self.describe_diverged() else {
+            let text = "no agent has found diverged data, so there is nothing to choose; if you changed a node's \
+                        data by hand, start its agent first";
+            return Err(Reason::new(ReasonCode::AllWell, text));
+        };
+        if !request.rollback {
+            let text = "a restore has already been requested; `requorum status` shows it";
+            return Err(self
+                .why_choice_is_needed()
+                .unwrap_or_else(|| Reason::new(ReasonCode::Requested, text)));
+        }
+        if let Some(Step::Wait(reason)) =
+            self.paused().or_else(|| self.conflicts_prevent_a_restore())
+        {
+            return Err(reason);
+        }
+        self.check_all_can_be_stopped()?;
+        let (source, kept) = self.chosen_source(&request)?;
+        let text = format!(
+            "the restore is requested, and keeps {kept}. Data has diverged on {all}. What is not kept is saved first, \
+             and `requorum restore --undo --because TEXT` brings it back"
+        );
+        let after = self.with_request(RestoreRequest { source, ..request });
+        Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
+    }
+
+    /// The source for the record, and its description.
+    fn chosen_source(&self, request: &RestoreRequest) -> Result<(Option<String>, String), Reason> {
+        let recorded = (None, "the newest state of the recorded cluster".into());
+        let Some(source) = request.source.as_deref() else { return Ok(recorded) };
+        let Some(name) = named_node(source) else {
+            self.check_named_source(request)?;
+            return Ok((Some(source.into()), format!("the snapshot {source}")));
+        };
+        let seat = self.ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?;
+        if self.diverged_at(seat.id).is_some() {
+            return Ok((Some(source.into()), format!("the data of {name}")));
+        }
+        let with_data =
+            [Health::Healthy, Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
+        let text = if self.vote(seat.id).is_some_and(|vote| with_data.contains(&vote.health)) {
+            format!(
+                "the data of {name} is not known to have diverged: to keep the recorded cluster, run `requorum \
+                 restore --rollback --because TEXT`"
+            )
+        } else {
+            format!("no agent reports data on {name}: start its agent, or name another node")
+        };
+        Err(Reason::new(ReasonCode::Unable, text))
+    }
+
+    /// Refuses while a diverged cluster could go on serving clients beside the restored one.
+    fn check_all_can_be_stopped(&self) -> Result<(), Reason> {
+        for (seat, diverged) in self.diverged_seats() {
+            let name = &seat.name;
+            if self.diverged_at(seat.id).is_none() {
+                let text = format!(
+                    "no agent has recorded the data of {name} yet: start its agent, and run this again"
+                );
+                return Err(Reason::new(ReasonCode::EvidenceMissing, text));
+            }
+            let is_known = |id| {
+                self.diverged_seats().any(|(_, it)| it.data.member_id == id)
+                    || self
+                        .ctrl
+                        .members
+                        .iter()
+                        .any(|it| it.id == id && self.votes_healthy(it.seat_id))
+            };
+            let members = &diverged.data.members;
+            let unknown = members.iter().filter(|id| !is_known(**id)).count();
+            if diverged.data.has_quorum && unknown >= quorum(members.len()) {
+                let text = format!(
+                    "{unknown} of the {} members in the etcd cluster of {name} have no agent, and would go on \
+                     serving clients: start their agents or stop their etcd, and run this again",
+                    members.len()
+                );
+                return Err(Reason::new(ReasonCode::EvidenceMissing, text));
+            }
+        }
+        Ok(())
+    }
+
+    /// The leader's steps between the fences and the choice of the snapshot.
+    pub(crate) fn await_diverged_data(&self) -> Option<Step> {
+        self.diverged_seats()
+            .find_map(|(seat, it)| self.await_saved(seat, it))
+            .or_else(|| self.name_kept_snapshot())
+    }
+
+    fn await_saved(&self, seat: &Seat, diverged: &Diverged) -> Option<Step> {
+        let name = &seat.name;
+        let Some((_, key)) = diverged.saved.as_ref().filter(|(of, _)| *of == self.ctrl.attempt)
+        else {
+            return Step::wait(
+                ReasonCode::Salvaging,
+                format!("waits until the diverged data of {name} is saved"),
+            );
+        };
+        let catalogue = match self.catalogue() {
+            Ok(catalogue) => catalogue,
+            Err(step) => return Some(step),
+        };
+        let is_stored = catalogue.iter().any(|it| Some(&it.key()) == key.as_ref());
+        if is_stored || self.is_approved_without(seat.id) || self.kept_node() == Some(name) {
+            return None;
+        }
+        Some(
+            self.ask_about_survivor(
+                seat.id,
+                &format!("the diverged data of {name} can't be saved"),
+            ),
+        )
+    }
+
+    /// Turns the request into one for an adopted snapshot.
+    fn name_kept_snapshot(&self) -> Option<Step> {
+        let name = self.kept_node()?;
+        let catalogue = match self.catalogue() {
+            Ok(catalogue) => catalogue,
+            Err(step) => return Some(step),
+        };
+        let kept = self.ctrl.seat_named(name).and_then(|seat| self.diverged_at(seat.id));
+        let all = self.diverged_seats().map(|(_, it)| it);
+        let Some(manifest) = kept.and_then(|it| it.latest_state(all, catalogue)) else {
+            let text = format!(
+                "the diverged data of {name} is gone or can't be saved: see `requorum explain` there, or run \
+                 `requorum abort`"
+            );
+            return Step::wait(ReasonCode::NoSnapshot, text);
+        };
+        let mut after = self.ctrl.clone();
+        let request = after.request.as_mut()?;
+        request.source = Some(manifest.key());
+        let adoption = Adoption {
+            sha256: manifest.sha256,
+            inc: self.ctrl.inc,
+            by: request.by.clone(),
+            because: format!("to keep the data of {name}"),
+            unix_time: None,
+        };
+        after.adopted = adoption::with_adoption(self.ctrl, adoption, source::lineage(self.ctrl));
+        after.parked = None;
+        let text = format!("keeps the data of {name}, which is saved as {}", manifest.key());
+        Step::act(
+            TableEffect::Write(change::operator_command(self.ctrl, after)),
+            ReasonCode::Salvaging,
+            text,
+        )
+    }
+
+    /// The manifest keys of diverged data.
+    pub(crate) fn diverged_manifests(&self) -> impl Iterator<Item = &String> {
+        self.diverged_seats().filter_map(|(_, it)| it.manifest())
+    }
+
+    /// What a commit sets aside, if data has diverged. The revisions of two histories can't be compared.
+    pub(crate) fn describe_choice(&self) -> Option<String> {
+        let names = Vec::from_iter(self.diverged_seats().map(|(seat, _)| seat.name.as_str()));
+        let keeps = self.diverged_manifests().any(|key| Some(key) == self.ctrl.named_source());
+        names.first()?;
+        Some(if keeps {
+            "the recorded cluster is set aside for diverged data".into()
+        } else {
+            format!("the diverged data of {} is set aside", names.join(", "))
+        })
+    }
+}

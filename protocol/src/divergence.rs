@@ -1,0 +1,312 @@
+//! Decides whether a node's data has left the cluster's history (`docs/protocol.md#diverged-data`). The coordinator,
+//! the gate and `setup` ask the same rule.
+
+pub use crate::registry::added::Diverged;
+use crate::{
+    boot::StartDecision,
+    change,
+    cluster::{Instance, Member, Seat, SeatId, quorum},
+    extension::Addition,
+    manifest::Manifest,
+    observation::{EtcdStatus, MemberData, MemberHost},
+    provenance::{Origin, Provenance},
+    registry::{
+        Change, ClusterRecord, Records,
+        added::{AddedFields, Cause, DivergedData, RecordedOrigin},
+    },
+    snapshot_checks,
+};
+use alloc::{format, string::String, vec::Vec};
+
+/// What the manifest of diverged data has in the place of etcd's version.
+pub const DIVERGED: &str = "diverged";
+
+/// How the source of a request begins if it names a node. Older agents take it for a missing manifest, and wait.
+const NODE: &str = "node:";
+
+/// The source of a request that keeps this node's data. The leader replaces it by a manifest's key once it is saved.
+pub fn node_source(name: &str) -> String {
+    format!("{NODE}{name}")
+}
+
+/// The name in a [`node_source`].
+pub(crate) fn named_node(source: &str) -> Option<&str> {
+    source.strip_prefix(NODE)
+}
+
+/// What the lock table says about the history of one seat.
+#[derive(Clone, Copy, Debug)]
+pub struct SeatHistory<'a> {
+    pub(crate) ctrl: &'a ClusterRecord,
+    pub(crate) records: &'a Records,
+    pub(crate) added: &'a AddedFields,
+    pub(crate) seat_id: SeatId,
+}
+
+impl<'a> SeatHistory<'a> {
+    /// `None` if the cluster has no seat with this name.
+    pub fn new(records: &'a Records, added: &'a AddedFields, name: &str) -> Option<Self> {
+        let ctrl = records.ctrl.as_ref()?;
+        Some(Self { ctrl, records, added, seat_id: ctrl.seat_named(name)?.id })
+    }
+
+    /// Describes the data on machine `me`, if it has diverged and no committed restore may set it aside.
+    pub fn compare(
+        &self,
+        me: &Instance,
+        data: &MemberData,
+        found: &Provenance,
+    ) -> Option<Diverged> {
+        let ran = self.records.seat(self.seat_id).ran.as_ref()?;
+        if self.ctrl.inc == 0 || data.swap.is_some() || data.log.owner() != Some(found.owner()) {
+            return None;
+        }
+        let stored = self.added.diverged.get(&self.seat_id);
+        let same = stored.filter(|it| it.instance == *me && it.inc >= ran.inc && it.is_of(found));
+        let current = same.filter(|it| it.inc == self.ctrl.inc);
+        // The signs fade as the log grows. Those of a forced member last until the record has followed it.
+        let earlier = same.map(|it| it.data.cause).filter(|cause| *cause != Cause::Forced);
+        let cause = earlier.or_else(|| self.cause(ran, ran.instance == *me, data, found))?;
+        let mut members = found.members.clone();
+        members.retain(|id| found.forced_out.iter().all(|(_, out)| out != id));
+        let data = DivergedData {
+            cause,
+            cluster_id: found.cluster_id,
+            member_id: found.member_id,
+            origin: found.origin.digest(),
+            members,
+            revision: found.revision,
+            last_index: data.last_index,
+            has_quorum: found.serves_at.is_some(),
+        };
+        let unchanged = same.filter(|it| it.data == data);
+        if unchanged.is_some_and(|it| it.inc < self.ctrl.inc && self.added.is_confirmed(it)) {
+            return None;
+        }
+        let version = stored.map_or(0, |it| it.version);
+        // A confirmation raises the version of the cluster record, so it never names a later id.
+        let new_id = || format!("{}-{}-{version}", self.seat_id, self.ctrl.version);
+        Some(Diverged {
+            id: current.map_or_else(new_id, |it| it.id.clone()),
+            version,
+            inc: self.ctrl.inc,
+            instance: me.clone(),
+            saved: current.and(unchanged).and_then(|it| it.saved.clone()),
+            data,
+        })
+    }
+
+    /// The origin on record for the member that ran on this seat last.
+    pub(crate) fn origin(&self) -> Option<&'a RecordedOrigin> {
+        let ran = self.records.seat(self.seat_id).ran.as_ref()?;
+        let origin = self.added.origins.get(&self.seat_id)?;
+        (origin.inc == ran.inc && origin.member_id == ran.member_id).then_some(origin)
+    }
+
+    fn cause(
+        &self,
+        ran: &MemberHost,
+        ran_here: bool,
+        data: &MemberData,
+        found: &Provenance,
+    ) -> Option<Cause> {
+        let ctrl = self.ctrl;
+        let expected = if ran.inc == ctrl.inc {
+            ctrl.cluster_id
+        } else {
+            let ended = ctrl.predecessor().filter(|it| it.inc == ran.inc).map(|it| it.cluster_id);
+            self.origin().map(|it| it.cluster_id).or(ended)
+        };
+        if expected.map_or(found.member_id == ran.member_id, |id| id == found.cluster_id) {
+            if self.has_other_log(ran, data, found) {
+                return Some(Cause::OtherLog);
+            }
+            return self.is_forced(ran, found).then_some(Cause::Forced);
+        }
+        // An agent has noted the data as that of another incarnation, which has another cluster id.
+        let is_noted = data.incarnation.as_ref().is_some_and(|noted| {
+            noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none())
+        });
+        // The package of etcd may have started an empty cluster on a new machine.
+        let is_used = found.revision > 1 || (ran_here && found.serves_at.is_some());
+        (is_used && !is_noted && Some(found.cluster_id) != ctrl.cluster_id)
+            .then_some(Cause::OtherCluster)
+    }
+
+    fn has_other_log(&self, ran: &MemberHost, data: &MemberData, found: &Provenance) -> bool {
+        let reached = self.records.seat(self.seat_id).reached;
+        let reached = reached.filter(|it| it.member_id == found.member_id).map_or(0, |it| it.index);
+        if found.serves_at.is_some_and(|applied| applied < reached) {
+            return true; // a quorum has committed less than this member once had
+        }
+        let recorded = || {
+            self.added.origins.values().filter(|it| it.inc == ran.inc).filter_map(|it| it.digest)
+        };
+        let has_writes = found.revision > 1;
+        match found.origin {
+            Origin::Pending => has_writes && (self.origin().is_some() || reached > 0),
+            Origin::Known(digest) if recorded().any(|known| known == digest) => false,
+            Origin::Known(_) if self.origin().is_some() => true,
+            // Without a quorum the first request may be one that was never committed.
+            Origin::Known(_) if found.serves_at.is_some() && recorded().next().is_some() => true,
+            // An older copy of the disk would have the agent's note.
+            Origin::Known(_) | Origin::Unknown => {
+                has_writes
+                    && data.incarnation.is_none()
+                    && data.last_index.is_some_and(|last| last < reached)
+            }
+        }
+    }
+
+    fn is_forced(&self, ran: &MemberHost, found: &Provenance) -> bool {
+        if ran.inc < self.ctrl.inc {
+            return self.origin().is_some_and(|origin| found.last_forced() > origin.forced);
+        }
+        // If the log no longer shows how voters were removed, it matters only if they can go on by themselves.
+        self.split_at(found).is_some()
+            || self.left_behind(found).count() >= quorum(self.ctrl.members.len())
+    }
+
+    /// The index of the first entry that forced a recorded voter out.
+    pub(crate) fn split_at(&self, found: &Provenance) -> Option<u64> {
+        let is_voter = |id| self.ctrl.members.iter().any(|voter| voter.id == id);
+        found.forced_out.iter().find(|(_, id)| is_voter(*id)).map(|(index, _)| *index)
+    }
+
+    /// The recorded voters that this data has removed without their consent, as far as its log shows.
+    pub(crate) fn left_behind(&self, found: &Provenance) -> impl Iterator<Item = &'a Member> {
+        self.ctrl.members.iter().filter(|voter| {
+            found.removed_earlier.contains(&voter.id)
+                || found.forced_out.iter().any(|(_, id)| *id == voter.id)
+        })
+    }
+
+    /// A voter that was forced out, and has recorded progress beyond the split.
+    pub(crate) fn went_on(&self, found: &Provenance) -> Option<&'a Seat> {
+        let split = self.split_at(found)?;
+        let voter = self.left_behind(found).find(|voter| {
+            let reached = self.records.seat(voter.seat_id).reached;
+            reached.is_some_and(|it| it.member_id == voter.id && it.index > split)
+        })?;
+        self.ctrl.seat(voter.seat_id)
+    }
+
+    /// The seats whose members the gate asks before it lets diverged data start.
+    pub fn other_seats(&self) -> impl Iterator<Item = &'a Seat> {
+        self.ctrl.seats.iter().filter(|seat| {
+            seat.id != self.seat_id && self.added.diverged(self.records, seat.id).is_none()
+        })
+    }
+
+    /// Turns `Start` into `Pending` if diverged data would run beside the recorded cluster. `answers`: those of
+    /// [`Self::other_seats`].
+    pub fn unless_beside_cluster(
+        &self,
+        decision: StartDecision,
+        diverged: &Diverged,
+        found: &Provenance,
+        answers: &[EtcdStatus],
+    ) -> StartDecision {
+        // A forced member ignores the others. Another log with the same ids would exchange entries with them.
+        let is_in_the_way = |voter: &Member| {
+            answers.iter().any(|it| {
+                (Some(it.cluster_id), it.member_id) == (self.ctrl.cluster_id, voter.id)
+                    && (it.linearizable || diverged.data.cause != Cause::Forced)
+            })
+        };
+        let running = self.ctrl.voters_with_agents().find(is_in_the_way);
+        let other =
+            running.and_then(|it| self.ctrl.seat(it.seat_id)).or_else(|| self.went_on(found));
+        let why = match (&decision, other) {
+            (StartDecision::Start(_), Some(other)) => {
+                format!("{} has gone on without it", other.name)
+            }
+            (StartDecision::Pending(why), _) => why.clone(),
+            (StartDecision::Start(_), None)
+            | (StartDecision::Fenced(_) | StartDecision::Unknown(_), _) => return decision,
+        };
+        StartDecision::Pending(format!(
+            "this node's data has diverged ({diverged}), and {why}; `requorum status` shows the choices"
+        ))
+    }
+
+    /// The write that records diverged data, or with `None` that it is no longer there.
+    pub fn record(&self, diverged: Option<Diverged>) -> (Change, Addition) {
+        let before = self.added.diverged.get(&self.seat_id);
+        let (change, field) =
+            change::record_diverged(self.ctrl, self.seat_id, self.records, before, diverged);
+        (change, Addition::Field(field))
+    }
+
+    /// What the last restore did with diverged data; `None` if there was none. `catalogue`: the manifests of the
+    /// incarnation that it chose from.
+    pub fn set_aside(&self, catalogue: &'a [Manifest]) -> Option<SetAside<'a>> {
+        let ended = self.ctrl.predecessor()?.inc..self.ctrl.inc;
+        let mut all = Vec::from_iter(self.added.diverged.iter());
+        all.retain(|(_, it)| ended.contains(&it.inc) && it.saved.is_some());
+        let (seat_id, own) =
+            all.iter().max_by_key(|(id, it)| (**id == self.seat_id, it.data.revision))?;
+        let source = snapshot_checks::source_manifest(self.ctrl.source.as_ref()?);
+        if all.iter().any(|(_, it)| it.manifest() == source.as_ref()) {
+            return Some(SetAside::Recorded);
+        }
+        let saved = own.latest_state(all.iter().map(|(_, it)| *it), catalogue);
+        let is_only_here = saved.is_none() && **seat_id == self.seat_id;
+        Some(if is_only_here { SetAside::OldMember } else { SetAside::Diverged(saved) })
+    }
+}
+
+/// The history that a restore has not kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SetAside<'a> {
+    /// The one that the records describe.
+    Recorded,
+    /// The diverged one, with its snapshot if the bucket has that.
+    Diverged(Option<&'a Manifest>),
+    /// The diverged one, which only this seat's old member still has.
+    OldMember,
+}
+
+impl Diverged {
+    /// Whether this record may describe the same history as `found`.
+    fn is_of(&self, found: &Provenance) -> bool {
+        let was_unstarted =
+            self.data.origin.is_none() && self.data.last_index.is_none() && !self.data.has_quorum;
+        let is_same_log = match found.origin {
+            Origin::Known(digest) => self.data.origin == Some(digest),
+            Origin::Pending => was_unstarted && self.data.revision == found.revision,
+            Origin::Unknown => !was_unstarted || self.data.revision == found.revision,
+        };
+        is_same_log && (self.data.cluster_id, self.data.member_id) == found.owner()
+    }
+
+    /// Whether both are members of one etcd cluster.
+    pub(crate) fn is_peer_of(&self, other: &Self) -> bool {
+        let origins = self.data.origin.zip(other.data.origin);
+        self.data.cluster_id == other.data.cluster_id
+            && origins.is_none_or(|(own, others)| own == others)
+            && self.data.members.contains(&other.data.member_id)
+            && other.data.members.contains(&self.data.member_id)
+    }
+
+    /// The snapshot with all writes of this data's cluster. Its peers may have acknowledged more after this member
+    /// was stopped. A peer whose additional entries can't explain its revision was restored from another file.
+    pub(crate) fn latest_state<'d, 'm>(
+        &self,
+        all: impl Iterator<Item = &'d Self>,
+        catalogue: &'m [Manifest],
+    ) -> Option<&'m Manifest> {
+        let saved = |of: &Self| catalogue.iter().find(|it| Some(&it.key()) == of.manifest());
+        let own = saved(self)?;
+        let continues = |other: &&Manifest| {
+            let entries = other.applied.saturating_sub(own.applied);
+            let fits = (own.revision..=own.revision + entries).contains(&other.revision);
+            // In a later term, entries at the end of this log may have been replaced.
+            let has_replaced = other.term > own.term && self.data.origin.is_some();
+            other.last_entry() > own.last_entry() && (fits || has_replaced)
+        };
+        let later = all.filter(|it| self.is_peer_of(it)).filter_map(saved).filter(continues);
+        later.max_by_key(|it| it.last_entry()).or(Some(own))
+    }
+}

@@ -1,0 +1,54 @@
+//! The one place where the coordinator's interface grows. [`Event`], `Effect` and the record types are released and
+//! exhaustive, so later facts travel beside them: a [`Reading`] with an event, an [`Addition`] with an effect.
+//! `Coordinator::step` takes and returns both.
+
+use crate::{
+    event::Event,
+    provenance::Provenance,
+    registry::added::{AddedFields, FieldChange},
+};
+use alloc::sync::Arc;
+
+/// What `Coordinator::step` takes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Input {
+    /// The event.
+    pub event: Event,
+    /// What the event's effect has read besides its outcome.
+    pub reading: Option<Reading>,
+}
+
+/// What an effect has read besides its outcome.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reading {
+    /// With `ReadRecords`, from the same rows.
+    Fields(Arc<AddedFields>),
+    /// With `Observe`, if the data directory holds a log. It must be read after etcd's status.
+    Provenance(Arc<Provenance>),
+}
+
+/// What the agent must do in addition when it performs an effect.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Addition {
+    /// With `Write`: change this attribute in the same conditional write.
+    Field(FieldChange),
+    /// With `SalvageCopy`: save the data in place as a snapshot that no restore chooses by itself, with the trigger
+    /// `Adopted`, the version `divergence::DIVERGED` and the effect's cluster id.
+    Diverged,
+}
+
+impl Input {
+    /// An event with its reading.
+    pub const fn new(event: Event, reading: Option<Reading>) -> Self {
+        Self { event, reading }
+    }
+}
+
+impl From<Event> for Input {
+    fn from(event: Event) -> Self {
+        Self::new(event, None)
+    }
+}

@@ -1,0 +1,91 @@
+//! What a member's files show about the history that they hold. etcd derives its ids from URLs and a token, so a
+//! cluster that was rebuilt, restored by hand or forced may have the ids of the one before it.
+
+use crate::{
+    cluster::{ClusterId, Digest, MemberId},
+    observation::EtcdStatus,
+};
+use alloc::vec::Vec;
+
+/// The first request in a cluster's log. Its id contains the time, so no other history begins with the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Origin {
+    /// The log has no request yet.
+    Pending,
+    /// The digest of the request.
+    Known(Digest),
+    /// The log's beginning was purged, was replaced by a leader's snapshot, or can't be read.
+    Unknown,
+}
+
+impl Origin {
+    pub(crate) const fn digest(self) -> Option<Digest> {
+        if let Self::Known(digest) = self { Some(digest) } else { None }
+    }
+}
+
+/// The provenance of the data in a data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Provenance {
+    /// The cluster id in the log.
+    pub cluster_id: ClusterId,
+    /// The member id in the log.
+    pub member_id: MemberId,
+    /// How the log begins.
+    pub origin: Origin,
+    /// The members that `--force-new-cluster` removed, each with the index of that entry, in the log's order.
+    pub forced_out: Vec<(u64, MemberId)>,
+    /// The members that the database lists as removed, although the log does not show how.
+    pub removed_earlier: Vec<MemberId>,
+    /// The members that the database lists.
+    pub members: Vec<MemberId>,
+    /// The revision of the key space; 0 if unknown.
+    pub revision: u64,
+    /// The applied index, if the member has just served a linearizable read.
+    pub(crate) serves_at: Option<u64>,
+}
+
+impl Provenance {
+    /// The provenance of a log of which only the beginning was read.
+    pub const fn new(cluster_id: ClusterId, member_id: MemberId, origin: Origin) -> Self {
+        Self {
+            cluster_id,
+            member_id,
+            origin,
+            forced_out: Vec::new(),
+            removed_earlier: Vec::new(),
+            members: Vec::new(),
+            revision: 0,
+            serves_at: None,
+        }
+    }
+
+    /// Adds what the running member reports. The answer of another member is ignored.
+    #[must_use]
+    pub fn with_status(mut self, status: Option<&EtcdStatus>) -> Self {
+        if let Some(status) = status.filter(|it| (it.cluster_id, it.member_id) == self.owner()) {
+            self.revision = status.revision;
+            self.serves_at = status.linearizable.then_some(status.applied);
+        }
+        self
+    }
+
+    pub(crate) const fn owner(&self) -> (ClusterId, MemberId) {
+        (self.cluster_id, self.member_id)
+    }
+
+    /// The index of the last forced removal; 0 if the log has none.
+    pub(crate) fn last_forced(&self) -> u64 {
+        self.forced_out.last().map_or(0, |(index, _)| *index)
+    }
+
+    /// Whether raft indexes and revisions that were read with `earlier` still describe this data.
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        let origins = self.origin.digest().zip(earlier.origin.digest());
+        self.cluster_id == earlier.cluster_id
+            && origins.is_none_or(|(now, before)| now == before)
+            && self.last_forced() == earlier.last_forced()
+    }
+}

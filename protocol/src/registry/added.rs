@@ -1,0 +1,129 @@
+//! The attributes of the lock table that were added after version 0.3.0, whose record types can't gain fields. They
+//! are read with the [`Records`], and written by the same conditional write as a `Change`. Older agents leave them in
+//! place, so each one names the incarnation or the record that it belongs to.
+
+use super::{question::Proposal, records::Records};
+use crate::cluster::{ClusterId, Digest, Instance, MemberId, SeatId};
+use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
+use core::fmt;
+
+/// The added attributes of all rows, from one read.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct AddedFields {
+    pub(crate) confirmed: Option<Confirmation>,
+    pub(crate) origins: BTreeMap<SeatId, RecordedOrigin>,
+    pub(crate) diverged: BTreeMap<SeatId, Diverged>,
+}
+
+/// A new value for one added attribute of the row that a `Change` writes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct FieldChange(pub(crate) Box<Field>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Field {
+    Confirmed(Option<Confirmation>),
+    Origin(RecordedOrigin),
+    Diverged(Option<Diverged>),
+}
+
+/// What the operator was shown with the last command that may give up data.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Confirmation {
+    pub(crate) inc: u64,
+    /// The revision and the loss that `restore --without` named.
+    pub(crate) proposal: Option<Proposal>,
+    /// The ids of the [`Diverged`] records whose data may be set aside.
+    pub(crate) diverged: Vec<String>,
+}
+
+/// The history that a seat's member had while it was part of the quorum.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RecordedOrigin {
+    pub(crate) inc: u64,
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) member_id: MemberId,
+    /// `None`: its log no longer showed the first request.
+    pub(crate) digest: Option<Digest>,
+    /// The index of the last forced removal in its log, or 0.
+    pub(crate) forced: u64,
+}
+
+/// How data left the cluster's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Cause {
+    /// It has another cluster id.
+    OtherCluster,
+    /// It has the cluster's id, and a log that does not continue the recorded one.
+    OtherLog,
+    /// `--force-new-cluster` removed recorded voters.
+    Forced,
+}
+
+/// The record of a node whose data has diverged (`docs/protocol.md#diverged-data`).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Diverged {
+    /// Stays the same while the data holds the same history. A confirmation names it.
+    pub(crate) id: String,
+    /// Rises with each write of this record.
+    pub(crate) version: u64,
+    pub(crate) inc: u64,
+    pub(crate) instance: Instance,
+    pub(crate) data: DivergedData,
+    /// The attempt in which the data was saved, and the manifest's key; no key if it can't be saved.
+    pub(crate) saved: Option<(u64, Option<String>)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct DivergedData {
+    pub(crate) cause: Cause,
+    pub(crate) cluster_id: ClusterId,
+    pub(crate) member_id: MemberId,
+    pub(crate) origin: Option<Digest>,
+    pub(crate) members: Vec<MemberId>,
+    pub(crate) revision: u64,
+    /// Known only while etcd is stopped.
+    pub(crate) last_index: Option<u64>,
+    pub(crate) has_quorum: bool,
+}
+
+impl Field {
+    pub(crate) fn change(self) -> FieldChange {
+        FieldChange(Box::new(self))
+    }
+}
+
+impl AddedFields {
+    /// The record of a seat's diverged data, unless a restore has dealt with it or its machine is gone.
+    pub fn diverged(&self, records: &Records, seat_id: SeatId) -> Option<&Diverged> {
+        let diverged = self.diverged.get(&seat_id)?;
+        let ctrl = records.ctrl.as_ref()?;
+        let record = records.seat(seat_id);
+        let is_current = diverged.inc == ctrl.inc && ctrl.seat(seat_id).is_some();
+        (is_current && record.is_held_by(&diverged.instance, ctrl.inc)).then_some(diverged)
+    }
+
+    /// Whether an operator's command has named this diverged data.
+    pub(crate) fn is_confirmed(&self, diverged: &Diverged) -> bool {
+        self.confirmed.as_ref().is_some_and(|it| it.diverged.contains(&diverged.id))
+    }
+}
+
+impl Diverged {
+    /// The key of the manifest under which the data was saved.
+    pub(crate) fn manifest(&self) -> Option<&String> {
+        self.saved.as_ref()?.1.as_ref()
+    }
+}
+
+impl fmt::Display for Diverged {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let DivergedData { cause, cluster_id, revision, has_quorum, .. } = &self.data;
+        match cause {
+            Cause::OtherCluster => write!(f, "another etcd cluster, {cluster_id}")?,
+            Cause::OtherLog => f.write_str("rebuilt or restored by hand")?,
+            Cause::Forced => f.write_str("split off with --force-new-cluster")?,
+        }
+        let state = if *has_quorum { "serving clients" } else { "not serving" };
+        write!(f, ", revision {revision}, {state}")
+    }
+}

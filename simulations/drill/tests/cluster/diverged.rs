@@ -1,0 +1,162 @@
+//! Rebuilds, restores and forces members with etcd's own tools, and then runs the commands that `status` offers.
+
+use crate::cluster::{self, etcd_dir, program, run};
+use etcd_client::GetOptions;
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::{Host, Wipe},
+    stores::{BUCKET, PREFIX},
+    writer::connect,
+};
+use std::process::Command;
+
+async fn put(cluster: &Cluster, at: usize, key: &str) {
+    let url = &cluster.hosts[at].client_url;
+    let write = async |_: &Cluster| connect(url).await.ok()?.put(key, "", None).await.ok();
+    cluster.until("a write is accepted", write).await.expect(key);
+}
+
+async fn keys(cluster: &Cluster) -> Vec<String> {
+    let read = async |cluster: &Cluster| {
+        let mut client = connect(&cluster.hosts[0].client_url).await.ok()?;
+        client.get("/", Some(GetOptions::new().with_prefix())).await.ok()
+    };
+    let found = cluster.until("the keys are read", read).await.expect("etcd serves");
+    found.kvs().iter().map(|it| it.key_str().expect("text").to_owned()).collect()
+}
+
+async fn must(host: &Host, words: &[&str]) {
+    let (code, text) = run(host, words).await;
+    assert_eq!(code, 0, "{words:?}: {text}");
+}
+
+/// Waits until `status` names `count` nodes with diverged data and offers a command with this word, and runs that.
+async fn choose(cluster: &Cluster, count: usize, word: &str) {
+    let host = &cluster.hosts[0];
+    let offered = async |_: &Cluster| {
+        let output = host.run(&["status", "-o", "json"]).await.ok()?;
+        let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+        let mut texts = status["reasons"].as_array()?.iter().filter_map(|it| it["text"].as_str());
+        texts.find(|it| {
+            it.starts_with("data has diverged") && it.matches(", revision").count() == count
+        })?;
+        status["members"].as_array()?.iter().all(|it| it["fresh"] == true).then_some(())?;
+        let actions = status["overview"]["actions"].as_array()?.iter();
+        let mut all =
+            actions.filter_map(|it| serde_json::from_value::<Vec<String>>(it["argv"].clone()).ok());
+        all.find(|argv| argv.iter().any(|it| it == word))
+    };
+    let argv = cluster.until("status offers the choice", offered).await.expect(word);
+    eprintln!("{}", run(host, &["status"]).await.1);
+    must(host, &Vec::from_iter(argv[1..].iter().map(String::as_str))).await;
+}
+
+async fn undo(cluster: &Cluster, inc: u64) {
+    must(&cluster.hosts[0], &["restore", "--undo", "--because", "a test"]).await;
+    cluster.healed(inc).await.expect("it is undone");
+}
+
+/// Founds a cluster of one member without its agent, as `kubeadm init` does. Its ids are the same each time.
+async fn build_anew(cluster: &mut Cluster, wipe: Wipe, key: &str) {
+    let host = &mut cluster.hosts[0];
+    host.power_off().expect("it ends");
+    host.wipe(wipe).expect("it is emptied");
+    host.start_etcd(&etcd_dir()).expect("etcd starts");
+    put(cluster, 0, key).await;
+}
+
+async fn force(cluster: &mut Cluster) {
+    let host = &mut cluster.hosts[0];
+    host.power_off().expect("it ends");
+    host.set("ETCD_FORCE_NEW_CLUSTER", "true");
+    host.start_etcd(&etcd_dir()).expect("etcd starts");
+    host.unset("ETCD_FORCE_NEW_CLUSTER");
+    put(cluster, 0, "/forced").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rebuilt_cluster_with_the_same_ids_waits_for_a_choice_that_can_be_undone() {
+    let options = DrillOptions { members: 1, ..DrillOptions::new(etcd_dir(), program()) };
+    let mut cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    cluster.hosts[0]
+        .set("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", &format!("s3://{BUCKET}/{PREFIX}/adopted"));
+    build_anew(&mut cluster, Wipe::DataAndState, "/old").await;
+    cluster.hosts[0].start_agent().expect("it starts");
+    cluster.healed(1).await.expect("it is adopted");
+    must(&cluster.hosts[0], &["save"]).await;
+
+    build_anew(&mut cluster, Wipe::Data, "/new").await;
+    cluster.hosts[0].start_agent().expect("it starts");
+    choose(&cluster, 1, "--rollback").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/old"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_were_restored_by_hand_can_be_kept_and_given_up_again() {
+    let mut cluster = cluster::cluster().await;
+    let file = cluster.dir().join("backup.db");
+    put(&cluster, 0, "/early").await;
+    let mut save = Command::new(etcd_dir().join("etcdctl"));
+    save.args([
+        "--endpoints",
+        &cluster.hosts[0].env()["ETCD_ADVERTISE_CLIENT_URLS"],
+        "snapshot",
+        "save",
+    ]);
+    assert!(save.arg(&file).output().expect("etcdctl runs").status.success());
+    put(&cluster, 0, "/late").await;
+    must(&cluster.hosts[0], &["save"]).await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for host in &cluster.hosts {
+        host.wipe(Wipe::Data).expect("it is emptied");
+        let mut restore = Command::new(etcd_dir().join("etcdutl"));
+        restore.args([
+            "snapshot",
+            "restore",
+            "--name",
+            &host.name,
+            "--initial-advertise-peer-urls",
+            &host.peer_url,
+        ]);
+        restore.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"], "--data-dir"]);
+        let output = restore.args([&host.data_dir(), &file]).output().expect("etcdutl runs");
+        assert!(output.status.success(), "{output:?}");
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    choose(&cluster, 3, "--keep").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/early"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/early", "/late"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
+    let mut cluster = cluster::cluster().await;
+    force(&mut cluster).await;
+    cluster.hosts[0].kill_etcd().expect("it ends");
+    put(&cluster, 1, "/majority").await;
+    let (code, text) = run(&cluster.hosts[0], &["reconfigure"]).await;
+    assert!(code == 1 && text.contains("has gone on without it"), "{text}");
+    cluster.hosts[0].start_agent().expect("it starts");
+    choose(&cluster, 1, "replace").await;
+    cluster.healed(1).await.expect("it is replaced");
+    assert_eq!(keys(&cluster).await, ["/majority"]);
+
+    cluster.hosts[1..].iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    force(&mut cluster).await;
+    cluster.hosts[0].start_agent().expect("it starts");
+    let succeeds = async |words: &[&str]| {
+        let done = async |it: &Cluster| (run(&it.hosts[0], words).await.0 == 0).then_some(());
+        cluster.until("the command succeeds", done).await.expect(words[0]);
+    };
+    for gone in &cluster.hosts[1..] {
+        succeeds(&["attest", &gone.name, "--because", "a test"]).await;
+    }
+    succeeds(&["status", "--exit-code"]).await;
+    assert_eq!(keys(&cluster).await, ["/forced", "/majority"]);
+}
