@@ -11,7 +11,7 @@ use agent::{
             client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
         },
         pod::{answers, files::GateFiles},
-        process::{exec_config::ExecConfig, pruner::PruneCommand},
+        process::pruner::PruneCommand,
         s3::{S3Store, target::OpenUploads},
         systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
         webhook::HttpWebhook,
@@ -45,7 +45,7 @@ use agent::{
 };
 use agent_ports::pruner::Pruner;
 use async_trait::async_trait;
-use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind, url::MemberUrl};
+use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind};
 use std::{
     convert::Infallible,
     fs::Permissions,
@@ -89,7 +89,14 @@ async fn start() -> ExitCode {
         }
     };
     // if the files can't be read, `run` reports it
-    let missing = config::missing_variables(&cli.flags, std::env::vars_os()).unwrap_or_default();
+    let mut missing =
+        config::missing_variables(&cli.flags, std::env::vars_os()).unwrap_or_default();
+    if let Verb::Setup(flags) = &cli.verb
+        && let Some(region) = flags.region().filter(|region| !region.trim().is_empty())
+        && std::env::var_os("AWS_REGION").is_none_or(|set| set != region)
+    {
+        missing.insert("AWS_REGION".into(), region.into());
+    }
     if !missing.is_empty() {
         // it goes on without them, because the gate of etcd's unit must answer in any case
         let why = restart_with(&missing);
@@ -135,13 +142,7 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
     };
     start_logging(cli.log, level);
     if let Verb::Setup(flags) = &cli.verb {
-        // it reads the settings as they will be, not as they are
-        if cli::setup::pod::applies(flags)? {
-            let etcd_of = |settings: &Settings| Arc::new(etcd_client(Some(settings), false)) as _;
-            return cli::setup::pod::run(flags, &cli.flags, cli.output, etcd_of).await;
-        }
-        let installer = SystemdInstaller { config_of: exec };
-        return cli::setup::run(flags, &cli.flags, cli.output, &installer).await;
+        return set_up(flags, &cli).await;
     }
     let mut values = config::merge_settings(&cli.flags, std::env::vars_os(), !gate)?;
     if let Some(unit) = config::unit_to_ask(&values) {
@@ -165,11 +166,8 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
     if let (Verb::Agent { .. }, Some(warning)) = (&cli.verb, config::empty_yaml(&values)) {
         tracing::warn!("{}", warning.sentence);
     }
-    let factory = RealPortFactory {
-        etcd: Arc::new(etcd_client(settings.as_ref().ok(), matches!(cli.verb, Verb::Agent { .. }))),
-        unfinished: OpenUploads::default(),
-        requests: RequestCounter::default(),
-    };
+    let factory =
+        RealPortFactory::new(settings.as_ref().ok(), matches!(cli.verb, Verb::Agent { .. }));
     if let (Verb::Agent { .. }, Ok(settings)) = (&cli.verb, &settings) {
         // held until the process ends, so that no second agent starts while this one aborts its uploads or
         // writes to its disks
@@ -193,6 +191,19 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
     let done = act(cli, added, &context, &factory).await;
     factory.unfinished.wait_until_done().await;
     done
+}
+
+/// `setup` reads the settings as they will be, not as they are.
+async fn set_up(flags: &cli::setup::SetupFlags, cli: &Cli) -> Result<(), Problem> {
+    let factory_of =
+        |settings: &Settings| Box::new(RealPortFactory::new(Some(settings), false)) as _;
+    if cli::setup::pod::applies(flags)? {
+        let etcd_of = |settings: &Settings| Arc::new(etcd_client(Some(settings), false)) as _;
+        return cli::setup::pod::run_with(flags, &cli.flags, cli.output, etcd_of, Some(factory_of))
+            .await;
+    }
+    let installer = SystemdInstaller { config_of: Settings::exec_config };
+    cli::setup::run_with(flags, &cli.flags, cli.output, &installer, Some(factory_of)).await
 }
 
 fn etcd_client(settings: Option<&Settings>, is_agent: bool) -> EtcdClient {
@@ -322,6 +333,14 @@ struct RealPortFactory {
 }
 
 impl RealPortFactory {
+    fn new(settings: Option<&Settings>, is_agent: bool) -> Self {
+        Self {
+            etcd: Arc::new(etcd_client(settings, is_agent)),
+            unfinished: OpenUploads::default(),
+            requests: RequestCounter::default(),
+        }
+    }
+
     fn store(&self, clients: &AwsClients, settings: &Settings) -> Arc<S3Store> {
         let store = S3Store::new(clients.s3.clone(), &settings.bucket);
         let store =
@@ -372,7 +391,7 @@ impl PortFactory for RealPortFactory {
             store,
             registry: Arc::new(locks.allowing_not_atomic(settings.allows_not_atomic)),
             etcd: self.etcd.clone(),
-            service: settings.owner.kind().service(exec(settings)),
+            service: settings.owner.kind().service(settings.exec_config()),
             machine: self.machine(settings),
             snapshots: self.snapshots(settings),
             cloud: (settings.cloud != CloudTrust::Off)
@@ -382,12 +401,12 @@ impl PortFactory for RealPortFactory {
 
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine> {
         let disk = Disk::new(&settings.name, &settings.data_dir, &settings.state_dir);
-        Arc::new(disk.with_log_dir(exec(settings).log_dir()))
+        Arc::new(disk.with_log_dir(settings.exec_config().log_dir()))
     }
 
     fn snapshots(&self, settings: &Settings) -> Arc<dyn Snapshots> {
         let tools = Etcdutl::new(settings.etcd_dir.clone(), settings.data_dir.clone());
-        Arc::new(tools.with_log_dir(exec(settings).log_dir()))
+        Arc::new(tools.with_log_dir(settings.exec_config().log_dir()))
     }
 
     fn old_members(&self, settings: &Settings) -> Arc<dyn OldMembers> {
@@ -399,11 +418,11 @@ impl PortFactory for RealPortFactory {
     }
 
     async fn unit(&self, settings: &Settings) -> Result<Vec<String>, NotOwned> {
-        settings.owner.kind().check(exec(settings)).await
+        settings.owner.kind().check(settings.exec_config()).await
     }
 
     async fn conflict(&self, settings: &Settings) -> Option<String> {
-        let service = settings.owner.kind().service(exec(settings));
+        let service = settings.owner.kind().service(settings.exec_config());
         service.state().await; // reads the flags of a running etcd, which may come from a script
         service.conflict().await
     }
@@ -417,7 +436,7 @@ impl PortFactory for RealPortFactory {
     }
 
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>> {
-        settings.owner.kind().permits(exec(settings))
+        settings.owner.kind().permits(settings.exec_config())
     }
 }
 
@@ -473,27 +492,4 @@ async fn prove_conditions(settings: &Settings, ports: &Ports) -> Result<bool, Pr
         }
         Err(error) => Err(cli::agent::unproven(&error)),
     }
-}
-
-fn exec(settings: &Settings) -> ExecConfig {
-    let seat = settings.own_seat();
-    ExecConfig {
-        etcd_dir: settings.etcd_dir.clone(),
-        data_dir: settings.data_dir.clone(),
-        state_dir: settings.state_dir.clone(),
-        socket: settings.socket(),
-        name: settings.name.clone(),
-        peer_url: seat.map(|seat| seat.peer_url.clone()).unwrap_or_default(),
-        listen_peer_urls: urls(&settings.listen_peer_urls),
-        client_urls: urls(&settings.listen_client_urls),
-        secure: seat.is_some_and(|seat| MemberUrl::new(&seat.client_url).is_secure()),
-        environment: settings.etcd_environment.clone(),
-        advertise_client_urls: urls(&settings.advertise_client_urls),
-        etcd_file: settings.etcd_file.clone(),
-        extra_args: settings.etcd_args.clone(),
-    }
-}
-
-fn urls(text: &str) -> Vec<String> {
-    text.split(',').map(|url| url.trim().to_owned()).collect()
 }

@@ -19,3 +19,12 @@ pub struct SetupDocument {
     /// Whether that was written.
     pub written: bool,
 }
+
+/// The fields for a node whose data has diverged.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct ChoiceFields {
+    /// What the choice does, and what speaks against it.
+    pub(crate) warnings: Vec<String>,
+    /// The agent's answer to it, or null.
+    pub(crate) requested: Option<String>,
+}

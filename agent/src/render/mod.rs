@@ -197,6 +197,11 @@ pub fn setup(document: &SetupDocument, output: OutputFormat) {
     show(document, setup::setup_text, output);
 }
 
+/// Prints the document of `setup` with its added fields.
+pub(crate) fn setup_json(document: &impl serde::Serialize) {
+    print(json_text(document));
+}
+
 /// Prints the settings, with their sources if `origin` is set.
 pub fn settings(rows: &[SettingDocument], origin: bool, output: OutputFormat) {
     match output {

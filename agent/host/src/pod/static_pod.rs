@@ -28,7 +28,7 @@ impl StaticPod {
     }
 
     /// A file or directory in kubeadm's directory, usually `/etc/kubernetes`.
-    fn of_kubeadm(&self, name: &str) -> PathBuf {
+    pub(super) fn of_kubeadm(&self, name: &str) -> PathBuf {
         self.manifest.ancestors().nth(2).unwrap_or_else(|| Path::new("/")).join(name)
     }
 

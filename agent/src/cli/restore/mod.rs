@@ -18,6 +18,7 @@ use super::{
     snapshot::{SnapshotCatalog, names::SnapshotName},
 };
 use crate::{
+    config::EtcdOwner,
     exit::{Code, Problem},
     local::{AgentRequest, operator_name},
     render,
@@ -110,6 +111,7 @@ async fn preview(
     } else {
         (dry_run::try_out(&catalog, flags.from.as_deref()).await?, false)
     };
+    render::warnings(authority_warning(context, flags).as_slice(), context.output);
     dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored).await
 }
 
@@ -142,7 +144,15 @@ async fn restore(
     };
     let mut reply = command(context, &request(source)).await?;
     reply.sentence.extend(summary.map(|summary| format!("; {summary}")));
+    reply
+        .sentence
+        .extend(authority_warning(context, flags).map(|text| format!("; warning: {text}")));
     show_reply(context, reply)
+}
+
+fn authority_warning(context: &Context<'_>, flags: &RestoreFlags) -> Option<String> {
+    let EtcdOwner::StaticPod(pod) = &context.settings().ok()?.owner else { return None };
+    pod.authority_warning(&context.state_dir).filter(|_| flags.rollback)
 }
 
 /// The agent's answer to a dry run names the risk and the loss, so it is the question too.

@@ -4,6 +4,8 @@
 //! A gate without its settings keeps etcd down. So nothing is written unless an agent would accept the result.
 //! Variables of the caller's shell don't count for that, because no unit has them.
 
+mod choice;
+mod flags;
 mod member;
 pub mod pod;
 mod removal;
@@ -12,48 +14,25 @@ use super::confirm::{ask, confirm};
 use crate::{
     config::{self, EtcdUnit, OWN_FILE, Settings, SourcedValues, flags::Flags},
     exit::{Code, Problem, SettingError},
-    local::setup::SetupDocument,
+    local::{
+        extended::Extended,
+        setup::{ChoiceFields, SetupDocument},
+    },
     ports::{
         installer::{AddedLines, Installer, Sandbox},
         service::NotOwned,
     },
     render::{self, OutputFormat},
 };
+use choice::Choice;
+pub use choice::FactoryOf;
+pub use flags::SetupFlags;
 use std::{collections::BTreeMap, path::Path};
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
 const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
 const PRUNE: &str = "REQUORUM_PRUNE";
 const ETCD_DIR: &str = "REQUORUM_ETCD_DIR";
-
-/// The flags of `setup`.
-#[derive(Clone, Debug, clap::Args)]
-pub struct SetupFlags {
-    /// etcd's unit, if there are several or none is found
-    #[arg(long, value_name = "NAME")]
-    unit: Option<String>,
-    /// The manifest of etcd's static pod, if it is not where kubeadm writes it
-    #[arg(long, value_name = "FILE", conflicts_with = "unit")]
-    manifest: Option<String>,
-    /// Remove the gate from etcd's static pod, with its patch and settings
-    #[arg(long, conflicts_with_all = ["unit", "region", "prune"])]
-    remove: bool,
-    /// With --remove: accept the risk while etcd is down or not healthy. A fence is never removed
-    #[arg(long, requires = "remove")]
-    force: bool,
-    /// Region of the bucket and the table, written as AWS_REGION
-    #[arg(long)]
-    region: Option<String>,
-    /// Whether the agents delete old snapshots, written as REQUORUM_PRUNE [default: ask on a new node, else off]
-    #[arg(long, value_name = "MODE", value_parser = ["automatic", "off"])]
-    prune: Option<String>,
-    /// Write without asking
-    #[arg(short, long)]
-    yes: bool,
-    /// Only show what would be written
-    #[arg(long, conflicts_with = "yes")]
-    dry_run: bool,
-}
 
 /// Runs `setup`. `given`: the settings on the command line, which are written too.
 ///
@@ -66,6 +45,20 @@ pub async fn run(
     output: OutputFormat,
     installer: &dyn Installer,
 ) -> Result<(), Problem> {
+    run_with(flags, given, output, installer, None).await
+}
+
+/// As [`run`]. With `factory_of` it first asks the stores whether this node's etcd was rebuilt.
+///
+/// # Errors
+/// As [`run`]. [`Code::Refused`] also if etcd was rebuilt, and no flag says what to keep.
+pub async fn run_with(
+    flags: &SetupFlags,
+    given: &Flags,
+    output: OutputFormat,
+    installer: &dyn Installer,
+    factory_of: Option<FactoryOf>,
+) -> Result<(), Problem> {
     if flags.remove {
         return Err(Problem::new(
             Code::Usage,
@@ -73,7 +66,9 @@ pub async fn run(
         )
         .next("for a unit, remove the package: docs/guides/uninstall.md"));
     }
-    plan(flags, given, installer).await?; // no question is asked of a host that can't be set up
+    // no question is asked of a host that can't be set up
+    let (_, settings, _) = plan(flags, given, installer).await?;
+    let choice = Choice::find(flags, &settings, factory_of, output).await?;
     let flags = &ask_about_pruning(flags, output).await?;
     let (unit, settings, mut document) = plan(flags, given, installer).await?;
     let sandbox = Sandbox::read(&settings.exec_config()).await;
@@ -89,7 +84,7 @@ pub async fn run(
             next_step(&sandbox)
         ))
     };
-    show_and_write(document, "write these lines?", flags, output, write).await
+    show_and_write(document, choice.as_ref(), "write these lines?", flags, output, write).await
 }
 
 /// A running agent keeps the sandbox that it was started in.
@@ -119,6 +114,7 @@ async fn ask_about_pruning(
 /// Shows the plan, and carries it out if the user agrees. `write` returns the last message.
 async fn show_and_write(
     mut document: SetupDocument,
+    choice: Option<&Choice>,
     question: &str,
     flags: &SetupFlags,
     output: OutputFormat,
@@ -128,22 +124,38 @@ async fn show_and_write(
     if is_text {
         render::setup(&document, output);
     }
-    let result = if document.files.is_empty() {
-        "nothing is missing\n  next: requorum doctor".into()
-    } else if flags.dry_run {
-        "nothing was written (--dry-run)".into()
-    } else {
+    let mut added = ChoiceFields::default();
+    if let Some(choice) = choice {
+        added.warnings.extend(choice.warning.clone());
+        added.warnings.push(choice.describe());
+    }
+    render::warnings(&added.warnings, output);
+    let has_work = !document.files.is_empty() || choice.is_some();
+    let mut result = "nothing is missing\n  next: requorum doctor".to_owned();
+    if has_work && flags.dry_run {
+        result = "nothing was written (--dry-run)".into();
+    } else if has_work {
         if !flags.yes {
-            confirm(question, "nothing was written", output).await?;
+            confirm(
+                if choice.is_some() { "continue?" } else { question },
+                "nothing was written",
+                output,
+            )
+            .await?;
         }
-        let result = write(&document).await?;
-        document.written = true;
-        result
-    };
+        if !document.files.is_empty() {
+            result = write(&document).await?;
+            document.written = true;
+        }
+        if let Some(choice) = choice {
+            let answer = added.requested.insert(choice.request(output).await?);
+            result = format!("this node is set up; {answer}\n  next: requorum status");
+        }
+    }
     if is_text {
         render::message(&result, output);
     } else {
-        render::setup(&document, output);
+        render::setup_json(&Extended::new(document, added));
     }
     Ok(())
 }

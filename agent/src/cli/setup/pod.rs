@@ -5,11 +5,12 @@
 
 use super::{
     SetupFlags,
+    choice::{Choice, FactoryOf},
     member::{PodMember, incomplete},
     missing_lines, removal, settings_of, wanted_by_flags,
 };
 use crate::{
-    config::{self, OWN_FILE, Settings, SourcedValues, StaticPod, flags::Flags},
+    config::{self, EtcdOwner, OWN_FILE, Settings, SourcedValues, StaticPod, flags::Flags},
     exit::{Code, Problem},
     local::setup::SetupDocument,
     ports::{
@@ -50,12 +51,45 @@ pub async fn run(
     output: OutputFormat,
     etcd_of: EtcdOf,
 ) -> Result<(), Problem> {
+    run_with(flags, given, output, etcd_of, None).await
+}
+
+/// As [`run`]. With `factory_of` it first asks the stores whether this node's etcd was rebuilt.
+///
+/// # Errors
+/// As [`run`] and [`super::run_with`].
+pub async fn run_with(
+    flags: &SetupFlags,
+    given: &Flags,
+    output: OutputFormat,
+    etcd_of: EtcdOf,
+    factory_of: Option<FactoryOf>,
+) -> Result<(), Problem> {
     let (installer, settings, _) = plan(flags, given)?;
     let member = PodMember { etcd: etcd_of(&settings), installer, settings, output };
     if flags.remove {
         return removal::run(&member, flags).await;
     }
-    let PodMember { installer, settings, .. } = &member;
+    let settings = &member.settings;
+    let choice = Choice::find(flags, settings, factory_of, output).await?;
+    add_gate(&member, choice.as_ref(), flags, given).await?;
+    if let EtcdOwner::StaticPod(pod) = &settings.owner
+        && !flags.dry_run
+        && !flags.rollback
+    {
+        pod.record_authority(&settings.state_dir).map_err(incomplete)?;
+    }
+    Ok(())
+}
+
+async fn add_gate(
+    member: &PodMember,
+    choice: Option<&Choice>,
+    flags: &SetupFlags,
+    given: &Flags,
+) -> Result<(), Problem> {
+    let PodMember { installer, settings, .. } = member;
+    let output = member.output;
     let dir = std::env::current_exe().map_err(incomplete)?.with_file_name("");
     let runs = installer.runs_etcd();
     let version = if runs { member.version().await } else { None };
@@ -81,13 +115,17 @@ pub async fn run(
     let restarts = runs && !installer.has_gate();
     // also if an earlier run has changed the manifest, and was interrupted
     let waits = restarts || (runs && installer.only_etcd(true).is_none());
-    if waits && document.files.is_empty() && !flags.dry_run {
+    if waits && choice.is_none() && document.files.is_empty() && !flags.dry_run {
         member.await_restart(true).await?;
     }
     let question =
         if restarts { "write these lines, and restart etcd?" } else { "write these lines?" };
     let write = async |_: &SetupDocument| {
-        if restarts && let Some(why) = member.risk_of_restart().await {
+        // a choice stops all members anyway
+        if restarts
+            && choice.is_none()
+            && let Some(why) = member.risk_of_restart().await
+        {
             return Err(Problem::new(
                 Code::Refused,
                 "etcd is not restarted now, and nothing was written",
@@ -99,7 +137,9 @@ pub async fn run(
         installer
             .install(own.as_ref(), &dir, config::named_instance(settings))
             .map_err(incomplete)?;
-        if waits {
+        if waits && choice.is_some() {
+            member.await_container(true).await?; // only the restore may start this etcd
+        } else if waits {
             member.await_restart(true).await?;
         }
         Ok(format!(
@@ -109,7 +149,7 @@ pub async fn run(
             super::next_step(&sandbox)
         ))
     };
-    super::show_and_write(document, question, flags, output, write).await
+    super::show_and_write(document, choice, question, flags, output, write).await
 }
 
 fn unfit(why: String) -> Problem {

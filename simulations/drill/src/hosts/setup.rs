@@ -246,7 +246,35 @@ impl HostCluster {
         self.check_unwritten(&setup("--yes"), 12, "etcd runs with --name").await?;
         self.hosts.nodes[0].must(&["systemctl", "stop", "dcs"]).await?;
         self.clean(&wrapped).await?;
-        self.data_elsewhere().await
+        self.data_elsewhere().await?;
+        self.rebuilt("--keep etcd1", "first", "first").await?;
+        self.rebuilt("--rollback", "second", "first").await
+    }
+
+    /// etcd is installed anew and gets the value `written`. The first time it has the ids of the protected cluster.
+    async fn rebuilt(&mut self, flag: &str, written: &str, kept: &str) -> Result<(), Trouble> {
+        self.print("etcd is rebuilt, without the gate");
+        let node = &self.hosts.nodes[0];
+        let etcdctl = format!("etcdctl --endpoints {}", node.client_url.url);
+        sh(node, &format!(
+            "systemctl stop requorum dcs; rm -r /etc/systemd/system/dcs.service.d; find /data/etcd -mindepth 1 -delete
+             systemctl daemon-reload; systemctl start dcs; {etcdctl} put build {written}"
+        )).await?;
+        self.check_unwritten("requorum setup --yes", 12, "add `--keep etcd1`").await?;
+        self.check_unwritten("requorum setup --keep other --yes", 2, "no member named other")
+            .await?;
+        let chosen = format!("requorum setup {flag} --yes");
+        self.check_answer(
+            &format!("systemctl start --no-block requorum; {chosen}"),
+            0,
+            "the restore is requested",
+        )
+        .await?;
+        self.inc = self.inc.max(1) + 1;
+        self.hosts.healed(self.inc).await?;
+        self.check_answer(&format!("{etcdctl} get build"), 0, kept).await?;
+        self.check_unwritten(&chosen, 0, "no restore is requested").await?;
+        self.status_shows("protected  yes").await
     }
 
     async fn data_elsewhere(&mut self) -> Result<(), Trouble> {

@@ -220,7 +220,7 @@ impl HostCluster {
     }
 
     /// Creates a Deployment of two pods and a ConfigMap, and saves a snapshot.
-    async fn deploy(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn deploy(&mut self) -> Result<(), Trouble> {
         let on = &self.names()[0];
         let overrides = r#"{"spec":{"template":{"spec":{"hostNetwork":true,"terminationGracePeriodSeconds":1,"tolerations":[{"operator":"Exists"}]}}}}"#;
         let line = format!(

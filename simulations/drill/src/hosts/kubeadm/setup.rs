@@ -63,6 +63,25 @@ impl HostCluster {
         .map(drop)
     }
 
+    /// The protected control plane is reset and built again, which gives etcd the same ids.
+    pub(super) async fn rebuild(&mut self) -> Result<(), Trouble> {
+        // etcd's own authority stays, so that the drill's client is still admitted
+        let line = "cp /etc/kubernetes/pki/etcd/ca.* /root; kubeadm reset --force
+                    install -D -m 600 -t /etc/kubernetes/pki/etcd /root/ca.*; kubeadm init --config /root/kubeadm.yaml";
+        self.sh(ON, line).await?;
+        self.eventually(ON, "kubectl create configmap rebuilt").await?;
+        for text in ["add `--keep etcd1`", "ca.crt) has changed since"] {
+            self.refuses(ON, "requorum setup --yes", text).await;
+        }
+        self.sh(ON, &format!("! grep requorum {MANIFEST}")).await?;
+        self.sh(ON, "requorum setup --keep etcd1 --yes").await?;
+        self.inc += 1;
+        self.protected().await?;
+        self.holds("the new cluster's object is kept", ON, "kubectl get configmap rebuilt -o name")
+            .await?;
+        self.deploy().await
+    }
+
     /// Upgrades with the guide's configuration, beside a patch of the user.
     pub(super) async fn upgrade_with_config(&mut self, upgrade: &str) -> Result<(), Trouble> {
         let machine = &self.hosts.named(ON)?.machine;
