@@ -271,12 +271,10 @@ pub enum SetAside<'a> {
 impl Diverged {
     /// Whether this record may describe the same history as `found`.
     fn is_of(&self, found: &Provenance) -> bool {
-        let was_unstarted =
-            self.data.origin.is_none() && self.data.last_index.is_none() && !self.data.has_quorum;
         let is_same_log = match found.origin {
             Origin::Known(digest) => self.data.origin == Some(digest),
-            Origin::Pending => was_unstarted && self.data.revision == found.revision,
-            Origin::Unknown => !was_unstarted || self.data.revision == found.revision,
+            Origin::Pending => self.data.origin.is_none() && self.data.revision == found.revision,
+            Origin::Unknown => true,
         };
         is_same_log && (self.data.cluster_id, self.data.member_id) == found.owner()
     }

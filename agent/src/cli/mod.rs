@@ -81,6 +81,7 @@ pub struct Cli {
 
 /// The flags that [`Verb`] has no fields for. [`run_with`] passes them to their verbs.
 const ADDED_FLAGS: &[added_flags::Addition] = &[
+    ("restore", <restore::KeepFlag as clap::Args>::augment_args),
     ("restore", <wait::WaitFlags as clap::Args>::augment_args),
     ("join", <wait::WaitFlags as clap::Args>::augment_args),
     ("remove", <wait::WaitFlags as clap::Args>::augment_args),
@@ -440,7 +441,9 @@ pub async fn run_with(
         Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
         Verb::Snapshot(what) => context.with_progress(snapshot::run(context, what)).await,
         Verb::Keys(what) => context.with_progress(keys::run(context, what)).await,
-        Verb::Restore(flags) => context.with_progress(restore::run(context, flags)).await,
+        Verb::Restore(flags) => {
+            context.with_progress(restore::run(context, flags, added.get()?)).await
+        }
         Verb::Replace { .. }
         | Verb::Join { .. }
         | Verb::Remove { .. }

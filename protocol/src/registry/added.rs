@@ -123,7 +123,8 @@ impl fmt::Display for Diverged {
             Cause::OtherLog => f.write_str("rebuilt or restored by hand")?,
             Cause::Forced => f.write_str("split off with --force-new-cluster")?,
         }
-        let state = if *has_quorum { "serving clients" } else { "not serving" };
-        write!(f, ", revision {revision}, {state}")
+        // The log of a member that was killed may have writes that its database lacks.
+        let state = if *has_quorum { ", serving clients" } else { " or later, not serving" };
+        write!(f, ", revision {revision}{state}")
     }
 }

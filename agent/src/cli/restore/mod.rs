@@ -4,6 +4,7 @@
 mod dry_run;
 mod earlier;
 mod file;
+mod keep;
 mod new_cluster;
 mod origin;
 mod precheck;
@@ -26,6 +27,7 @@ use crate::{
 use clap::Args;
 use earlier::EarlierState;
 use file::LocalFile;
+pub(super) use keep::KeepFlag;
 use protocol::{manifest::Manifest, source};
 
 /// What to restore.
@@ -71,7 +73,18 @@ pub struct RestoreFlags {
     pub because: Option<String>,
 }
 
-pub(super) async fn run(context: &Context<'_>, flags: RestoreFlags) -> Result<(), Problem> {
+pub(super) async fn run(
+    context: &Context<'_>,
+    flags: RestoreFlags,
+    added: KeepFlag,
+) -> Result<(), Problem> {
+    match added.keep {
+        Some(name) if flags.dry_run => return keep::preview(context, &name).await,
+        Some(name) => {
+            return keep::request(context, &name, flags.because.unwrap_or_default()).await;
+        }
+        None => {}
+    }
     if flags.new_cluster {
         let done = "run it again: it continues, or reports that the cluster exists";
         return unless_interrupted(new_cluster::run(context, &flags), done).await;
@@ -176,13 +189,17 @@ async fn restore_without(
     if flags.dry_run {
         return send(context, &request(source, true)).await;
     }
-    if !flags.yes || file.is_some() {
-        let tried = command(context, &request(source.clone(), true)).await?;
-        if !flags.yes {
-            render::notice(&tried.sentence, context.output);
-            confirm("can these machines never boot again?", "nothing was changed", context.output)
-                .await?;
+    // The loss may grow while the operator reads the question, so it is asked again until it stays the same.
+    let mut confirmed = None;
+    while !flags.yes || file.is_some() {
+        let shown = command(context, &request(source.clone(), true)).await?.sentence;
+        if flags.yes || confirmed.as_ref() == Some(&shown) {
+            break;
         }
+        render::notice(&shown, context.output);
+        confirm("can these machines never boot again?", "nothing was changed", context.output)
+            .await?;
+        confirmed = Some(shown);
     }
     if let Some(file) = file {
         source = Some(file.adopt(context, because).await?);

@@ -75,8 +75,10 @@ impl ClusterView<'_> {
         let why = if !self.quorum_is_proven() {
             "etcd's quorum is not confirmed; for machines that are permanently gone, see `requorum restore --without`"
                 .into()
-        } else if !self.is_at_rest() || self.ctrl.request.is_some() {
+        } else if !self.is_at_rest() {
             "a restore is in progress; wait until it has ended".into()
+        } else if self.ctrl.request.is_some() {
+            "a requested restore is waiting; `requorum abort` withdraws it".into()
         } else if let Some(op) = self.ctrl.op.as_ref().filter(|op| !gives_way(op)) {
             self.why_busy(op)
         } else {

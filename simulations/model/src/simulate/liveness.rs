@@ -306,7 +306,10 @@ impl Sim {
             unhealthy.contains(&seat.id).then_some(Command::Replace { seat_id: seat.id, because })
         });
         if let Some(command) = command {
-            self.send_command(command);
+            // the refusal names `abort` if a request for a restore is waiting
+            let is_held_up = ctrl.request.as_ref().is_some_and(|it| it.attempt.is_none())
+                && matches!(command, Command::Remove { .. });
+            self.send_command(if is_held_up { Command::Abort } else { command });
         }
     }
 

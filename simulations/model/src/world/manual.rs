@@ -78,7 +78,7 @@ impl Machine {
     /// The reading that belongs to an observation with this answer of etcd.
     pub fn provenance(&self, answer: &ProbeResult) -> Option<Reading> {
         let state = self.dir().member.as_ref()?;
-        let origin = if state.is_new() || state.log.is_empty() {
+        let origin = if (state.is_new() && self.leader().is_none()) || state.log.is_empty() {
             Origin::Pending
         } else {
             let mut digest = [0; 32];

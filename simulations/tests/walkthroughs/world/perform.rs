@@ -269,6 +269,9 @@ impl World {
         };
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
         assert_eq!(state.cluster, plan.cluster_id(), "etcd derives the id in the plan");
+        if self.reads_provenance {
+            self.raft.founded(state.peers()); // their first entry is the origin of the new log
+        }
         self.machines[machine].dir_mut().restored.insert(digest.short(), state);
         let Outcome::Prepared { content, .. } = self.machines[machine].compared(digest) else {
             unreachable!("it was just restored")

@@ -1,0 +1,49 @@
+//! `restore --keep`: restores all members from one node's diverged data.
+
+use crate::{
+    cli::{
+        Context,
+        cluster_client::{ClusterClient, WatchTime},
+        operator_commands::send,
+    },
+    exit::{Code, Problem},
+    local::{AgentRequest, operator_name, preview::PreviewAnswer},
+    render,
+};
+use protocol::divergence::node_source;
+
+#[derive(Debug, Default, clap::Args)]
+pub(in crate::cli) struct KeepFlag {
+    /// After manual work: restore all members from this node's diverged data, and set all other data aside
+    #[arg(long, value_name = "NAME")]
+    #[arg(conflicts_with_all = ["from", "rollback", "revision", "at", "undo", "without", "new_cluster", "snapshot"])]
+    pub(super) keep: Option<String>,
+}
+
+pub(super) async fn request(
+    context: &Context<'_>,
+    name: &str,
+    because: String,
+) -> Result<(), Problem> {
+    let source = Some(node_source(name));
+    send(context, &AgentRequest::Restore { rollback: true, source, by: operator_name(), because })
+        .await
+}
+
+/// The data becomes a snapshot only after its etcd has stopped, so there is no file to test.
+pub(super) async fn preview(context: &Context<'_>, name: &str) -> Result<(), Problem> {
+    let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
+    let request =
+        AgentRequest::Preview { rollback: true, source: Some(node_source(name)), min_etcd: None };
+    let preview: PreviewAnswer = client.ask(&request).await?;
+    if let Some(first) = preview.obstacles.first() {
+        return Err(Problem::new(Code::Refused, &first.text)
+            .because(&first.code)
+            .next("requorum status"));
+    }
+    let text = format!(
+        "dry run, nothing was changed. Otherwise all members would be stopped, saved, and restored from the data of {name}"
+    );
+    render::message(&text, context.output);
+    Ok(())
+}
