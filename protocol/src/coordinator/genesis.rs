@@ -14,7 +14,7 @@ use crate::{
     },
     effect::{DataEffect, EtcdEffect, NewCluster, TableEffect},
     limits::SLOTS_MAX,
-    observation::{LogState, MemberHost, ProbeResult},
+    observation::{AttemptId, LogState, MemberHost, ProbeResult},
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase, RestoreSource, UnattendedMember},
@@ -240,7 +240,18 @@ impl ClusterView<'_> {
         if is_imported && self.data().log != LogState::Missing && !is_ours {
             return Step::wait(ReasonCode::Foreign, text);
         }
-        self.refuse_earlier_state(1).filter(|_| is_imported || self.ctrl.phase == Phase::Genesis)
+        let begins =
+            (is_imported && !self.is_fenced_by_this_cluster()) || self.ctrl.phase == Phase::Genesis;
+        self.refuse_earlier_state(1).filter(|_| begins)
+    }
+
+    /// A machine can be fenced before it has run a member. Its marker may outlast the stored cluster id, or precede it.
+    fn is_fenced_by_this_cluster(&self) -> bool {
+        let state = &self.observation.persistent_state;
+        let is_known =
+            |marker: AttemptId| marker.inc == self.ctrl.inc && marker.attempt <= self.ctrl.attempt;
+        state.uid.as_ref() == Some(&self.ctrl.uid)
+            || (state.retired == 0 && self.marker().is_some_and(is_known))
     }
 
     /// Fence markers of an earlier cluster would forbid this machine to run its member as soon as the cluster
