@@ -153,3 +153,97 @@ fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
         saved: at.get("saved_in").optional(Node::number)?.map(|attempt| (attempt, manifest)),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        change,
+        cluster::{ClusterId, Digest, MemberId, SeatId},
+        registry::ClusterRecord,
+        wire::changed,
+    };
+
+    const CLUSTER: ClusterId = ClusterId(0xc1c1_c1c1_c1c1_c1c1);
+    const MEMBER: MemberId = MemberId(0xa1a1_a1a1_a1a1_a1a1);
+    const DIGEST: Digest = Digest([0xab; 32]);
+
+    /// The field is written as the golden file has it, and read from there.
+    fn check(name: &str, field: Field) {
+        let golden: Value =
+            serde_json::from_str(include_str!("../../tests/golden/added_v1.json")).expect("JSON");
+        let stored = golden[name].as_object().expect(name);
+        let mut write = changed(&change::genesis(ClusterRecord::new("u".into(), Vec::new())), "op");
+        write.set.clear();
+        assert_eq!(
+            write.with(Some(&Addition::Field(field.clone().change()))).set,
+            *stored,
+            "{name}"
+        );
+        let mut expected = AddedFields::default();
+        match field {
+            Field::Confirmed(it) => expected.confirmed = it,
+            Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
+            Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
+        }
+        let row = if expected.confirmed.is_some() { "ctrl" } else { "slot#1" };
+        assert_eq!(parse_added([(row, stored)]), Ok(expected), "{name}");
+    }
+
+    #[test]
+    fn confirmations_keep_their_stored_format() {
+        let mut it = Confirmation { inc: 3, proposal: None, diverged: Vec::new() };
+        check("confirmed_minimal", Field::Confirmed(Some(it.clone())));
+        it.proposal = Some(Proposal { revision: 54, loss: 5 });
+        it.diverged.push("d-1".into());
+        check("confirmed_full", Field::Confirmed(Some(it)));
+    }
+
+    #[test]
+    fn origins_keep_their_stored_format() {
+        let it = RecordedOrigin {
+            inc: 3,
+            cluster_id: CLUSTER,
+            member_id: MEMBER,
+            digest: None,
+            forced: 9,
+        };
+        check("origin_minimal", Field::Origin(it.clone()));
+        check("origin_full", Field::Origin(RecordedOrigin { digest: Some(DIGEST), ..it }));
+    }
+
+    #[test]
+    fn records_of_diverged_data_keep_their_stored_format() {
+        let data = DivergedData {
+            cause: Cause::OtherCluster,
+            cluster_id: CLUSTER,
+            member_id: MEMBER,
+            origin: None,
+            members: [MEMBER, MemberId(0xb2b2_b2b2_b2b2_b2b2)].into(),
+            revision: 40,
+            last_index: None,
+            has_quorum: false,
+        };
+        let mut it = Diverged {
+            id: "d-1".into(),
+            version: 2,
+            inc: 3,
+            instance: Instance("i-1".into()),
+            data,
+            saved: None,
+        };
+        check("diverged_minimal", Field::Diverged(Some(it.clone())));
+        it.data.cause = Cause::OtherLog;
+        it.saved = Some((4, None));
+        check("diverged_unsaved", Field::Diverged(Some(it.clone())));
+        it.data = DivergedData {
+            cause: Cause::Forced,
+            origin: Some(DIGEST),
+            last_index: Some(50),
+            has_quorum: true,
+            ..it.data
+        };
+        it.saved = Some((4, Some("inc/3/snap/m.json".into())));
+        check("diverged_full", Field::Diverged(Some(it)));
+    }
+}
