@@ -8,6 +8,8 @@
 //! and no fence marker forbids it. Then no restore counted on this machine being stopped. In every doubt the
 //! answer is `Pending`.
 
+pub mod empty_member;
+
 use crate::{
     change,
     cluster::{Instance, Seat, SeatId},
@@ -171,7 +173,8 @@ pub fn unless_outdated(
 
 /// Turns `Pending` into `Start` for a member that an operator added with `etcdctl`, while its node has no seat. No
 /// fence stands for such a member, and the quorum may depend on it. `joins`: etcd's settings say
-/// `initial-cluster-state=existing`, so an empty data dir founds no cluster.
+/// `initial-cluster-state=existing`, so an empty data dir founds no cluster. Such a start must also pass
+/// [`empty_member`].
 pub fn unless_added_by_hand(
     decision: StartDecision,
     (node, joins): (&Seat, bool),

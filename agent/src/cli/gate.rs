@@ -10,12 +10,16 @@ use super::{Context, restarting};
 use crate::{
     cli::without_agent::{open_cluster, read_records},
     config::Settings,
+    driver::check_empty_start,
     exit::{Code, Problem},
     ports::{permits::StartPermits, service::ServiceError},
     render,
 };
 use protocol::{
-    boot::{self, StartDecision, StoredCluster, gate, permitted, unless_outdated},
+    boot::{
+        self, StartDecision, StoredCluster, empty_member::EmptyStart, gate, permitted,
+        unless_outdated,
+    },
     observation::{MemberData, PersistentState},
     registry::Records,
     restart::RestartMeans,
@@ -105,7 +109,7 @@ async fn decide_once(
             return decision;
         }
         let (table, _) = read_table(context, settings, state).await;
-        return unless_added_by_hand(decision, settings, data, state, &table);
+        return unless_added_by_hand(decision, context, settings, data, state, &table).await;
     }
     decide(context, settings, data, state).await
 }
@@ -119,11 +123,12 @@ async fn decide(
     let (table, records) = read_table(context, settings, state).await;
     let decision = gate(&settings.instance, data, state, &table);
     let decision = unless_outdated(decision, data, state, &records);
-    unless_added_by_hand(decision, settings, data, state, &table)
+    unless_added_by_hand(decision, context, settings, data, state, &table).await
 }
 
-fn unless_added_by_hand(
+async fn unless_added_by_hand(
     decision: StartDecision,
+    context: &Context<'_>,
     settings: &Settings,
     data: &MemberData,
     state: &PersistentState,
@@ -134,7 +139,9 @@ fn unless_added_by_hand(
         name == "ETCD_INITIAL_CLUSTER_STATE" && value == "existing"
     };
     let joins = settings.etcd_environment.iter().any(joins);
-    boot::unless_added_by_hand(decision, (node, joins), data, state, table)
+    let decision = boot::unless_added_by_hand(decision, (node, joins), data, state, table);
+    let Some(start) = EmptyStart::of(&decision, node, data, table) else { return decision };
+    check_empty_start(&*context.etcd, start, &settings.seats).await.unwrap_or(decision)
 }
 
 /// The `usual` decision, unless this node's data has diverged. Both are made at once, so that a lock table that does

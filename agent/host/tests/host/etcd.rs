@@ -334,6 +334,15 @@ async fn a_corrupt_alarm_stays_until_all_members_hold_the_same_data() {
     client.put("a", "b", None).await.expect_err("no client can write");
     assert!(status(&endpoints[0]).await.linearizable, "a linearizable read still succeeds");
 
+    let mut clone = Cluster::start(1, &[]);
+    clone.restore(&[one]);
+    serves(&adapter(), &clone.members[0].endpoint()).await;
+    let reused = [clone.members[0].client.clone()];
+    let failure = disarm(&adapter(), &endpoints[0], &[alarm], &reused)
+        .await
+        .expect_err("only the data is equal");
+    assert!(failure.text.contains("no member of this cluster"), "{}", failure.text);
+
     cluster.members[2].kill();
     let failure =
         disarm(&adapter(), &endpoints[0], &[alarm], &others).await.expect_err("one is stopped");

@@ -1,6 +1,9 @@
 //! Disarms alarms of etcd. Before it disarms a CORRUPT alarm it checks that the members hold the same data.
 
-use crate::driver::failures::{bad, unavailable};
+use crate::driver::{
+    failures::{bad, unavailable},
+    peers,
+};
 use agent_ports::etcd::{Etcd, MemberEndpoint};
 use protocol::{event::Failure, observation::Alarm};
 
@@ -17,6 +20,12 @@ pub async fn disarm(
     alarms: &[Alarm],
     same_as: &[String],
 ) -> Result<(), Failure> {
+    let members = peers::of_same_cluster(etcd, endpoint, same_as).await;
+    if let Some(url) = same_as.iter().find(|url| !members.contains(url)) {
+        return Err(unavailable(format!(
+            "no member of this cluster answers at {url}, so the alarm stays raised"
+        )));
+    }
     if !same_as.is_empty() {
         let mine = etcd.hash_kv(endpoint, 0).await.map_err(unavailable)?;
         for url in same_as {

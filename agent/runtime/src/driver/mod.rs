@@ -16,6 +16,7 @@ mod objects;
 mod node;
 mod diverged;
 mod own_endpoint;
+mod peers;
 mod listing;
 pub mod alarms;
 pub mod snapshot;
@@ -43,6 +44,7 @@ use crate::driver::failures::disk_failed;
 pub use crate::driver::{
     executor::{Executor, NodeConfig, Ports},
     failures::store_failed,
+    peers::check_empty_start,
     snapshot::{
         SnapshotStore,
         foreign_file::{CopiedFile, ForeignFile},

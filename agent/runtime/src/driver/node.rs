@@ -5,9 +5,8 @@ use crate::driver::{
     alarms::disarm,
     executor::{Executor, PendingCheck},
     failures::{EffectResult, unavailable},
+    peers,
 };
-use agent_ports::etcd::MemberEndpoint;
-use futures_util::future::join_all;
 use protocol::{
     boot::{StartDecision, permitted},
     cluster::ClusterId,
@@ -154,15 +153,7 @@ impl Executor {
                 Ok(Outcome::Members(etcd.members(&endpoint).await.map_err(unavailable)?))
             }
             EtcdEffect::Ping(urls) => {
-                let ask =
-                    async |url: &String| etcd.probe(&MemberEndpoint::Client(url.clone())).await;
-                let answers = join_all(urls.iter().map(ask)).await;
-                Ok(Outcome::Answering(
-                    answers
-                        .iter()
-                        .filter(|answer| matches!(answer, ProbeResult::Status(_)))
-                        .count(),
-                ))
+                Ok(Outcome::Answering(peers::of_same_cluster(&**etcd, &endpoint, urls).await.len()))
             }
             EtcdEffect::RemoveMember(id) => {
                 etcd.remove(&endpoint, *id).await.map(|()| Outcome::Ok).map_err(unavailable)

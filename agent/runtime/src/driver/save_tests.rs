@@ -414,3 +414,13 @@ async fn a_snapshot_is_kept_even_if_its_export_fails() {
     saved(&snapshots, &by_clock).await;
     assert_eq!(fakes.listed("snapshot.db").len(), 1);
 }
+
+#[tokio::test]
+async fn only_peers_of_the_same_cluster_make_a_snapshot_doubtful() {
+    for (host, is_doubtful) in [("differs", true), ("foreign-differs", false)] {
+        let peers = Some(vec![format!("http://{host}:1"), format!("http://{host}:2")]);
+        let fakes = FakePorts::new(40);
+        let manifest = saved(&fakes.snapshots(), &SaveRequest { peers, ..chained() }).await;
+        assert_eq!(manifest.doubt.is_some(), is_doubtful, "{host}");
+    }
+}

@@ -2,7 +2,7 @@
 
 use super::World;
 use protocol::{
-    boot::{self, StartDecision, StoredCluster},
+    boot::{self, StartDecision, StoredCluster, empty_member::EmptyStart},
     observation::PersistentState,
 };
 use simulations::world::{
@@ -54,7 +54,16 @@ impl World {
         let decision = boot::gate(&here.instance, &data, &state, &table);
         let decision = boot::unless_outdated(decision, &data, &state, &records.unwrap_or_default());
         let decision = boot::unless_added_by_hand(decision, (node, true), &data, &state, &table);
-        Some(decision).filter(|decision| !matches!(decision, StartDecision::Unknown(_)))
+        let refusal = EmptyStart::of(&decision, node, &data, &table).and_then(|mut start| {
+            for (_, member) in self.machines.iter().filter_map(|peer| peer.running()) {
+                for listed in member.peers().iter().map(|peer| self.raft.listed(peer)) {
+                    start.add(member.cluster, &listed.peer_url, listed.started);
+                }
+            }
+            start.refusal()
+        });
+        Some(refusal.unwrap_or(decision))
+            .filter(|decision| !matches!(decision, StartDecision::Unknown(_)))
     }
 
     /// Deletes the state directory (`state`), the fence marker on the data volume (`marker`), or the volume's record

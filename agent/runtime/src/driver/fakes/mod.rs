@@ -195,10 +195,10 @@ fn unexpected_call() -> EtcdError {
 
 #[async_trait]
 impl Etcd for FakePorts {
-    async fn probe(&self, _: &MemberEndpoint) -> ProbeResult {
+    async fn probe(&self, endpoint: &MemberEndpoint) -> ProbeResult {
         let revision = self.state().revision;
         ProbeResult::Status(EtcdStatus {
-            cluster_id: ClusterId(7),
+            cluster_id: ClusterId(7 + u64::from(has_word(endpoint, "foreign"))),
             ..protocol::example::status(MemberId(1), revision)
         })
     }
@@ -222,10 +222,10 @@ impl Etcd for FakePorts {
 
     async fn hash_kv(
         &self,
-        _: &MemberEndpoint,
+        endpoint: &MemberEndpoint,
         revision: u64,
     ) -> Result<(u64, u64, u32), EtcdError> {
-        Ok((revision, 0, 1))
+        Ok((revision, 0, 1 + u32::from(has_word(endpoint, "differs"))))
     }
 
     async fn live_keys(&self, _: &MemberEndpoint, _: u64) -> Result<u64, EtcdError> {
@@ -264,4 +264,9 @@ impl Etcd for FakePorts {
     async fn defragment(&self, _: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(unexpected_call())
     }
+}
+
+/// A peer's URL says how it answers.
+fn has_word(endpoint: &MemberEndpoint, word: &str) -> bool {
+    matches!(endpoint, MemberEndpoint::Client(url) if url.contains(word))
 }

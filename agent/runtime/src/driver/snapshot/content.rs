@@ -5,6 +5,7 @@
 //! different.
 
 use super::SnapshotStore;
+use crate::driver::peers::of_same_cluster;
 use agent_ports::etcd::{MemberEndpoint, StreamFacts};
 use protocol::{
     effect::SaveRequest,
@@ -76,7 +77,7 @@ impl SnapshotStore {
             (live_keys, self.content_of(endpoint, revision).await)
         };
         let peers = save.peers.as_deref().unwrap_or_default();
-        let others = timeout(PEERS_TIMEOUT, self.contents_of(peers, revision));
+        let others = timeout(PEERS_TIMEOUT, self.contents_of(endpoint, peers, revision));
         let ((live_keys, mine), peers) = tokio::join!(mine, others);
         let unleased_keys = keys.and_then(|keys| keys.live.checked_sub(keys.leased));
         let peers = peers.unwrap_or_default();
@@ -98,10 +99,15 @@ impl SnapshotStore {
         self.manifest_at(&key).await.ok()??.unleased_keys
     }
 
-    /// The content of those peers that answer. All are asked at the same time.
-    async fn contents_of(&self, peers: &[String], revision: u64) -> Vec<MemberContent> {
+    /// The content of those peers that answer for this cluster. All are asked at the same time.
+    async fn contents_of(
+        &self,
+        own: &MemberEndpoint,
+        peers: &[String],
+        revision: u64,
+    ) -> Vec<MemberContent> {
         let mut asked = JoinSet::new();
-        for url in peers.iter().cloned() {
+        for url in of_same_cluster(&*self.ports.etcd, own, peers).await {
             let snapshots = self.clone();
             asked.spawn(async move {
                 snapshots.content_of(&MemberEndpoint::Client(url), revision).await

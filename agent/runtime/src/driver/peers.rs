@@ -1,0 +1,49 @@
+//! Asks the etcds at other members' addresses. Any of them may belong to another cluster by now.
+
+use agent_ports::etcd::{Etcd, MemberEndpoint};
+use futures_util::future::join_all;
+use protocol::{
+    boot::{StartDecision, empty_member::EmptyStart},
+    cluster::{ClusterId, Seat},
+    observation::ProbeResult,
+};
+
+async fn cluster_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<ClusterId> {
+    let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
+    Some(status.cluster_id)
+}
+
+/// The client URLs at which the cluster of the member at `own` answers.
+pub(super) async fn of_same_cluster(
+    etcd: &dyn Etcd,
+    own: &MemberEndpoint,
+    urls: &[String],
+) -> Vec<String> {
+    if urls.is_empty() {
+        return Vec::new();
+    }
+    let endpoints = Vec::from_iter(urls.iter().cloned().map(MemberEndpoint::Client));
+    let asked = join_all(endpoints.iter().map(|endpoint| cluster_at(etcd, endpoint)));
+    let (own, others) = tokio::join!(cluster_at(etcd, own), asked);
+    let same = urls.iter().zip(others).filter(|(_, other)| own.is_some() && *other == own);
+    same.map(|(url, _)| url.clone()).collect()
+}
+
+/// The gate's refusal, if the peers' member lists forbid this start.
+pub async fn check_empty_start<'a>(
+    etcd: &dyn Etcd,
+    mut start: EmptyStart<'a>,
+    configured: &'a [Seat],
+) -> Option<StartDecision> {
+    let ask = |url: &str| {
+        let endpoint = MemberEndpoint::Client(url.into());
+        async move { Some((cluster_at(etcd, &endpoint).await?, etcd.addresses(&endpoint).await.ok()?)) }
+    };
+    let asked = Vec::from_iter(start.targets(configured).into_iter().map(ask));
+    for (cluster_id, members) in join_all(asked).await.into_iter().flatten() {
+        for [_, peer_url, client_url] in members {
+            start.add(cluster_id, &peer_url, !client_url.is_empty());
+        }
+    }
+    start.refusal()
+}
