@@ -31,6 +31,7 @@ use agent::{
     ports::{
         clock::Clock,
         cloud::Cloud,
+        etcd::Etcd,
         machine::Machine,
         object_store::StoreError,
         old_members::OldMembers,
@@ -397,6 +398,10 @@ impl PortFactory for RealPortFactory {
             cloud: (settings.cloud != CloudTrust::Off)
                 .then(|| Arc::new(Ec2::new(&clients.sdk, None)) as Arc<dyn Cloud>),
         })
+    }
+
+    fn etcd(&self, settings: &Settings) -> Option<Arc<dyn Etcd>> {
+        Some(Arc::new(etcd_client(Some(settings), false)))
     }
 
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine> {

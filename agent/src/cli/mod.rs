@@ -328,6 +328,10 @@ pub trait PortFactory: Send + Sync {
     async fn ports(&self, settings: &Settings) -> Result<Ports, Problem>;
     /// The data directory and the stored state of this machine. No store is asked.
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine>;
+    /// A client for the etcd of these settings. No store is asked.
+    fn etcd(&self, _settings: &Settings) -> Option<Arc<dyn Etcd>> {
+        None
+    }
     /// etcd's tools for snapshot files. No store is asked.
     fn snapshots(&self, settings: &Settings) -> Arc<dyn Snapshots>;
     /// The old members of this node.

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     disk::durable,
     env_file::OWN_FILE,
-    etcd::flags::flags,
+    etcd::{flags::flags, installed::InstalledEtcd},
     process::{
         etcd_settings::variable,
         exec_config::ExecConfig,
@@ -94,7 +94,9 @@ pub async fn plan(unit: &EtcdUnit) -> Result<UnitPlan, NotOwned> {
 /// Fails if no restore could use the unit, even with the planned drop-ins.
 pub async fn check(unit: &EtcdUnit, config: &ExecConfig) -> Result<(), NotOwned> {
     let (_, command) = planned(unit).await?;
-    command.conflict(&unit.name, config, &[]).map_or(Ok(()), unfit)
+    command.conflict(&unit.name, config, &[]).map_or(Ok(()), unfit)?;
+    let etcd = InstalledEtcd::new(&config.etcd_dir);
+    command.refusal_of(&etcd, &unit.name).await.map_or(Ok(()), unfit)
 }
 
 /// Writes the files in their order, and lets systemd read them.

@@ -356,12 +356,8 @@ impl Service for Systemd {
         let inner = &self.inner;
         let command = inner.bus.command(inner.permits.member_file()).await;
         let refused = match &command {
-            // a script that is called `etcd` would start a container to print its version
-            Ok(command) if command.container().is_none() && inner.etcd.is(command.program().0) => {
-                let place = command.place_of_command("ExecStart", &inner.unit);
-                inner.etcd.conflict(command.program().1, &place).await
-            }
-            Ok(_) | Err(_) => None,
+            Ok(command) => command.refusal_of(&inner.etcd, &inner.unit).await,
+            Err(_) => None,
         };
         let mut seen = inner.seen();
         match command {

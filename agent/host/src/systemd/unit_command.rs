@@ -9,6 +9,7 @@ use crate::{
     etcd::{
         flags::{self, DISCOVERY, Flag, flags},
         flags_as_file,
+        installed::InstalledEtcd,
     },
     process::{etcd_settings::variable, exec_config::ExecConfig},
 };
@@ -109,6 +110,16 @@ fn ignores_gate(gate: &Path, unit: &UnitDefinition) -> Option<String> {
 }
 
 impl UnitCommand {
+    /// Why the installed etcd could start no restored member, if the unit runs that program.
+    pub(super) async fn refusal_of(&self, etcd: &InstalledEtcd, unit: &str) -> Option<String> {
+        let (program, arguments) = self.program();
+        // a script that is called `etcd` would start a container to print its version
+        if self.container().is_some() || !etcd.is(program) {
+            return None;
+        }
+        etcd.conflict(arguments, &self.place_of_command("ExecStart", unit)).await
+    }
+
     /// `gate`: the file that the gate writes for each start, which is no setting.
     pub(crate) fn new(unit: &UnitDefinition, gate: &Path) -> Self {
         let UnitDefinition { commands, environment, files, unset, lines } = unit;

@@ -1,4 +1,4 @@
-//! Asks the members of a static pod's cluster before `setup` changes the manifest, and waits for the restart afterwards.
+//! Asks etcd's members before `setup` changes anything, and waits for the restart of a static pod afterwards.
 
 use crate::{
     config::Settings,
@@ -9,9 +9,19 @@ use crate::{
     },
     render::{self, OutputFormat},
 };
-use protocol::{observation::ProbeResult, pod::APPLIED_WITHIN};
+use protocol::{
+    observation::{EtcdStatus, ProbeResult, probes},
+    pod::APPLIED_WITHIN,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
+
+/// The version of this node's etcd, if it answers.
+pub(super) async fn running_version(etcd: &dyn Etcd, settings: &Settings) -> Option<String> {
+    let own = MemberEndpoint::Client(settings.own_seat()?.client_url.clone());
+    let ProbeResult::Status(status) = etcd.probe(&own).await else { return None };
+    Some(status.version)
+}
 
 /// This node's member.
 pub(super) struct PodMember {
@@ -28,17 +38,13 @@ impl PodMember {
         )
     }
 
-    pub(super) async fn version(&self) -> Option<String> {
-        let ProbeResult::Status(status) = self.etcd.probe(&self.own()).await else { return None };
-        Some(status.version)
-    }
-
     pub(super) async fn serves(&self) -> bool {
-        self.serves_at(&self.own()).await
+        self.status_at(&self.own()).await.is_some_and(|status| status.linearizable)
     }
 
-    async fn serves_at(&self, endpoint: &MemberEndpoint) -> bool {
-        matches!(self.etcd.probe(endpoint).await, ProbeResult::Status(status) if status.linearizable)
+    async fn status_at(&self, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
+        let ProbeResult::Status(status) = self.etcd.probe(endpoint).await else { return None };
+        Some(status)
     }
 
     /// Why a restart of this member could cost the quorum.
@@ -47,8 +53,12 @@ impl PodMember {
             Ok(members) => members,
             Err(why) => return Some(format!("this member does not answer: {why}")),
         };
+        let cluster_id = self.status_at(&self.own()).await.map(|own| own.cluster_id);
         for [name, _, url] in members.into_iter().filter(|[name, ..]| *name != self.settings.name) {
-            if !self.serves_at(&MemberEndpoint::Client(url)).await {
+            let status = self.status_at(&MemberEndpoint::Client(url)).await;
+            if !status
+                .is_some_and(|it| it.linearizable && probes::belongs(cluster_id, it.cluster_id))
+            {
                 return Some(format!("the member {name} is not healthy"));
             }
         }

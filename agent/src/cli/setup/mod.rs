@@ -21,6 +21,7 @@ use crate::{
     ports::{
         installer::{AddedLines, Installer, Sandbox},
         service::NotOwned,
+        snapshots::supports_quarantine,
     },
     render::{self, OutputFormat},
 };
@@ -67,7 +68,16 @@ pub async fn run_with(
         .next("for a unit, remove the package: docs/guides/uninstall.md"));
     }
     // no question is asked of a host that can't be set up
-    let (_, settings, _) = plan(flags, given, installer).await?;
+    let (unit, settings, _) = plan(flags, given, installer).await?;
+    // only etcd itself can tell which version a script or a container runs
+    if let Some(etcd) = factory_of.and_then(|make| make(&settings).etcd(&settings))
+        && let Some(version) = member::running_version(&*etcd, &settings).await
+        && !supports_quarantine(&version)
+    {
+        let why =
+            format!("etcd is {version}, and a restore needs 3.5.13 or newer: upgrade etcd first");
+        return Err(refusal(&unit.name, NotOwned::Unfit(why)));
+    }
     let choice = Choice::find(flags, &settings, factory_of, output).await?;
     let flags = &ask_about_pruning(flags, output).await?;
     let (unit, settings, mut document) = plan(flags, given, installer).await?;
@@ -180,6 +190,13 @@ fn stored_unit(stored: &SourcedValues) -> Option<&String> {
     set.map(|set| &set.value)
 }
 
+fn refusal(unit: &str, why: NotOwned) -> Problem {
+    let code = if matches!(why, NotOwned::Unfit(_)) { Code::Refused } else { Code::Failed };
+    Problem::new(code, format!("{unit} can't be set up, and nothing was written"))
+        .because(why)
+        .next("fix the cause and run this command again")
+}
+
 async fn plan(
     flags: &SetupFlags,
     given: &Flags,
@@ -194,20 +211,17 @@ async fn plan(
     let variables = wanted.iter().map(|(name, value)| (name.into(), value.into()));
     let mut values = config::merge_settings(&Flags::default(), variables, true)?;
     let unit = config::unit_of(&values)?;
-    let refused = |why: NotOwned| {
-        let code = if matches!(why, NotOwned::Unfit(_)) { Code::Refused } else { Code::Failed };
-        Problem::new(code, format!("{name} can't be set up, and nothing was written"))
-            .because(why)
-            .next("fix the cause and run this command again")
-    };
+    let refused = |why| refusal(&name, why);
     let plan = installer.plan(&unit).await.map_err(refused)?;
-    if let Some(dir) = plan.etcd_dir.as_ref().filter(|_| !values.contains_key(ETCD_DIR)) {
+    let etcd_dir = plan.etcd_dir.filter(|_| !values.contains_key(ETCD_DIR));
+    if let Some(dir) = &etcd_dir {
         lines.push(line(ETCD_DIR, &dir.display().to_string())?);
     }
     if config::unit_to_ask(&values).is_some() {
         config::add_unit_settings(&mut values, &name, plan.settings.clone())?;
     }
-    let settings = settings_of(values, &name, &plan.places)?;
+    let mut settings = settings_of(values, &name, &plan.places)?;
+    settings.etcd_dir = etcd_dir.unwrap_or(settings.etcd_dir);
     installer.check(&unit, &settings).await.map_err(refused)?;
     // the settings come first, because the gate needs them
     let own = (!lines.is_empty()).then(|| AddedLines { path: OWN_FILE.into(), lines });

@@ -6,7 +6,7 @@
 use super::{
     SetupFlags,
     choice::{Choice, FactoryOf},
-    member::{PodMember, incomplete},
+    member::{PodMember, incomplete, running_version},
     missing_lines, removal, settings_of, wanted_by_flags,
 };
 use crate::{
@@ -92,7 +92,7 @@ async fn add_gate(
     let output = member.output;
     let dir = std::env::current_exe().map_err(incomplete)?.with_file_name("");
     let runs = installer.runs_etcd();
-    let version = if runs { member.version().await } else { None };
+    let version = if runs { running_version(&*member.etcd, settings).await } else { None };
     installer.check(&dir, &settings.etcd_dir, version.as_deref()).map_err(unfit)?;
     let flags = &super::ask_about_pruning(flags, output).await?;
     let (.., lines) = plan(flags, given)?;
