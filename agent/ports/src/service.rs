@@ -42,6 +42,10 @@ pub trait Service: Send + Sync {
     fn missing_gate(&self) -> Option<String> {
         None
     }
+    /// What on this node may no longer fit the data of an older backup.
+    fn rollback_warning(&self) -> Option<String> {
+        None
+    }
     /// The host names and addresses in etcd's peer certificate, if it has one that can be read.
     fn peer_names(&self) -> Option<Vec<String>> {
         None

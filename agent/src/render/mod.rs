@@ -244,6 +244,17 @@ pub fn dry_run(dry_run: &DryRunDocument, output: OutputFormat) {
     show(dry_run, recoveries::dry_run_text, output);
 }
 
+/// Like [`dry_run`], with what speaks against the restore without preventing it.
+pub(crate) fn dry_run_with_warnings(
+    dry_run: &DryRunDocument,
+    texts: &[String],
+    output: OutputFormat,
+) {
+    warnings(texts, output);
+    let document = Extended::new(dry_run, serde_json::json!({ "warnings": texts }));
+    show(&document, |it| recoveries::dry_run_text(it.released), output);
+}
+
 /// Prints the status for Prometheus.
 pub fn metrics(status: &StatusDocument, output: OutputFormat) {
     show(status, metrics_text, output);

@@ -279,6 +279,9 @@ impl ClusterView<'_> {
             | Phase::Open
             | Phase::Healing => self.next_at_rest(),
         };
+        if next.0 == NextStep::Nothing && self.is_finishing_restore() {
+            return (NextStep::FinishRestore, None);
+        }
         // these steps are the same once the pause has ended
         let stays = matches!(
             next.0,
@@ -288,6 +291,12 @@ impl ClusterView<'_> {
                 | NextStep::AwaitOperator
         );
         if self.pause().is_some() && !stays { (NextStep::AwaitResume, None) } else { next }
+    }
+
+    /// Whether clients are let in, and the first snapshot or a late member is still missing.
+    fn is_finishing_restore(&self) -> bool {
+        let is_late = |id| self.member_state(id) == MemberState::Restoring;
+        !self.ctrl.began_empty() && (self.ctrl.phase == Phase::Open || self.voters().any(is_late))
     }
 
     /// In how long the leader gives up on a restore that makes no progress, and starts over.

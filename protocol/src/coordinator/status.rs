@@ -144,6 +144,12 @@ impl Coordinator {
             },
         })
     }
+
+    /// The names of the members whose data has diverged.
+    pub fn diverged_members(&self, now: Moment) -> Vec<String> {
+        let Ok(view) = self.last_view(now) else { return Vec::new() };
+        view.diverged_seats().map(|(seat, _)| seat.name.clone()).collect()
+    }
 }
 
 impl ClusterView<'_> {

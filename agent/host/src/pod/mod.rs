@@ -193,6 +193,10 @@ impl Service for Pod {
         self.0.missing_gate()
     }
 
+    fn rollback_warning(&self) -> Option<String> {
+        self.0.pod.authority_warning(&self.0.files.state_dir)
+    }
+
     fn peer_names(&self) -> Option<Vec<String>> {
         crate::etcd::expiry::peer_names(&self.0.config.environment)
     }

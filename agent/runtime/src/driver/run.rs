@@ -324,7 +324,8 @@ impl Agent {
                 let own = (self.seat_in(status).filter(|_| !self.observes), &own);
                 let (reports, pruned) =
                     (&shared.read, shared.unpruned_since.map(|_| shared.pruned));
-                Some(OverviewSources { status, outlook, reports, own, pruned }.overview())
+                let diverged = &self.core.diverged_members(self.now());
+                Some(OverviewSources { status, outlook, diverged, reports, own, pruned }.overview())
             }
             (Ok(_), None) => None,
             (Err(why), _) => Some(OverviewDocument::unknown(why, &own)),
@@ -333,7 +334,12 @@ impl Agent {
         let reports =
             agent_reports(members, &shared.read, (&self.identity.name, &own), self.observes);
         let now = self.now();
-        let mut overview = overview.map(|it| it.with_advice(&self.core.advice(now, &reports)));
+        let mut advice = self.core.advice(now, &reports);
+        if let Some(action) = advice.actions.iter_mut().find(|it| it.goes_back_to_backup()) {
+            let warning = self.executor.ports.service.rollback_warning();
+            action.text.extend(warning.map(|text| format!(". Warning: {text}")));
+        }
+        let mut overview = overview.map(|it| it.with_advice(&advice));
         if self.core.is_starting(now, now.since(self.started)) {
             overview.iter_mut().for_each(OverviewDocument::mark_starting);
         }

@@ -117,6 +117,8 @@ pub struct MemberOverview {
 pub(crate) struct OverviewSources<'a> {
     pub(crate) status: &'a ClusterStatus,
     pub(crate) outlook: &'a Outlook,
+    /// The members whose data has diverged.
+    pub(crate) diverged: &'a [String],
     /// The last report of each seat, however old.
     pub(crate) reports: &'a BTreeMap<SeatId, NodeReport>,
     /// This node's member, and the present report of this process. An observer has no member.
@@ -237,7 +239,7 @@ impl<'a> OverviewSources<'a> {
             let summary = "etcd accepts no writes because of an alarm, although it has a quorum";
             (ClusterState::Degraded, summary.into())
         } else {
-            (self.outlook.state, sentences::summary(self.status, self.outlook))
+            (self.outlook.state, sentences::summary(self.status, self.outlook, self.diverged))
         };
         if has_alarm && self.outlook.next == NextStep::Nothing {
             forecast.next.action =
@@ -346,12 +348,18 @@ impl<'a> OverviewSources<'a> {
                 .map(|last| last.written)
                 .or_else(|| Some(now.saturating_sub(member.age? / 1000))),
         };
+        let detail =
+            if member.fresh && state != MemberState::Fenced && self.diverged.contains(&member.name)
+            {
+                "its data has diverged from the recorded cluster"
+            } else {
+                sentences::detail(member, state, current.is_some_and(|report| report.is_mute))
+            };
         MemberOverview {
             name: member.name.clone(),
             state: state.name().into(),
             since: since.filter(|_| state != MemberState::Unknown || member.fresh),
-            detail: sentences::detail(member, state, current.is_some_and(|report| report.is_mute))
-                .into(),
+            detail: detail.into(),
             progress: current.and_then(|report| report.progress.clone()),
             disk: current.or(last).map(|report| report.disk.clone()),
             requests: current.and_then(|report| report.requests.clone()),

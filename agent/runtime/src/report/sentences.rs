@@ -28,14 +28,22 @@ pub(super) fn listed(names: &[String]) -> String {
 }
 
 /// What the state of the cluster means for its clients.
-pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
+pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[String]) -> String {
     let named = |state| names(status, outlook, &[state]);
     let (all, healthy) = (status.members.len(), named(MemberState::Healthy).len());
     let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
     let mut gone = named(MemberState::Dead);
     gone.retain(|name| status.members.iter().any(|it| it.name == *name && !it.member && !it.fresh));
+    let divergence =
+        format!("the data of {} has diverged from the recorded cluster", listed(diverged));
     match outlook.state {
         ClusterState::Founding => "the agents are setting the cluster up".into(),
+        ClusterState::Healthy | ClusterState::Degraded if !diverged.is_empty() => {
+            format!("etcd serves clients, but {divergence}")
+        }
+        ClusterState::QuorumLost if !diverged.is_empty() => {
+            format!("no reporting member has quorum, and {divergence}")
+        }
         ClusterState::Healthy if status.drift.is_some() => {
             "etcd serves clients, but its voters differ from the members below".into()
         }
@@ -70,8 +78,10 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook) -> String {
         ClusterState::Unknown if matches!(outlook.next, NextStep::Unknown(_)) => {
             "this node can't read what the agents report; etcd may be fine, and `requorum check` asks it directly".into()
         }
-        ClusterState::Unknown if outlook.next == NextStep::AwaitOperator => { "etcd serves clients, but its data has diverged from the recorded cluster".into() }
-ClusterState::Unknown => {
+        ClusterState::Unknown if !diverged.is_empty() => {
+            format!("etcd serves clients, but {divergence}")
+        }
+        ClusterState::Unknown => {
             "no agent reports whether etcd has a quorum; `requorum check` asks etcd directly".into()
         }
     }
@@ -160,6 +170,10 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
             timed("await-late", "continue the restore", &condition)
         }
         NextStep::Commit => plain("commit", "choose and test the snapshot, then restore it"),
+        NextStep::FinishRestore if status.opened => plain(
+            "finish-restore",
+            "finish the restore, until all members serve clients and a new snapshot is saved",
+        ),
         NextStep::FinishRestore => {
             let revision = status.source.as_ref().map_or(0, |source| source.revision);
             let action = format!("restore revision {revision}, compare, and accept clients");

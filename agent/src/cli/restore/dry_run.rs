@@ -133,6 +133,7 @@ pub(super) async fn show(
     source: TriedSource,
     rollback: bool,
     is_unstored: bool,
+    warnings: &[String],
 ) -> Result<(), Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
@@ -176,7 +177,7 @@ pub(super) async fn show(
         estimate: measured.map(|check| estimate(check, source.size, timers)),
         obstacles,
     };
-    render::dry_run(&document, context.output);
+    render::dry_run_with_warnings(&document, warnings, context.output);
     match document.obstacles.first() {
         None => Ok(()),
         Some(first) => {

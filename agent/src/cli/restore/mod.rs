@@ -124,8 +124,9 @@ async fn preview(
     } else {
         (dry_run::try_out(&catalog, flags.from.as_deref()).await?, false)
     };
-    render::warnings(authority_warning(context, flags).as_slice(), context.output);
-    dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored).await
+    let warnings = Vec::from_iter(authority_warning(context, flags));
+    dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored, &warnings)
+        .await
 }
 
 async fn restore(

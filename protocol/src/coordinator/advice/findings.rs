@@ -7,6 +7,7 @@ use crate::{
     member_data::DataState,
     reason::{Reason, ReasonCode},
     registry::Phase,
+    snapshot_checks,
     time::Moment,
 };
 use alloc::{format, vec::Vec};
@@ -17,7 +18,12 @@ impl Coordinator {
         let Some(view) = self.last_view(now).ok().filter(|_| !self.observes) else {
             return Vec::new();
         };
-        let findings = [view.failed_save(), view.needed_replacement(), view.failed_change()];
+        let findings = [
+            view.failed_save(),
+            view.needed_replacement(),
+            view.failed_change(),
+            view.untrusted_request(),
+        ];
         findings.into_iter().flatten().collect()
     }
 }
@@ -35,6 +41,22 @@ impl ClusterView<'_> {
         let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
         let text = format!("the last snapshot could not be saved: {}", failure.text);
         (counts && !self.holds_nothing_new()).then(|| Reason::new(ReasonCode::SaveFailed, text))
+    }
+
+    /// Whether the request names the latest snapshot, which every agent reports as doubtful.
+    pub(super) fn requests_latest_doubt(&self) -> bool {
+        self.report_doubtful_snapshot().is_some()
+            && self.latest_doubt().is_some_and(|(key, _)| Some(&key) == self.ctrl.named_source())
+    }
+
+    /// Only an agent that has listed the snapshots knows whether another one is doubtful.
+    fn untrusted_request(&self) -> Option<Reason> {
+        let key = self.ctrl.named_source().filter(|_| !self.requests_latest_doubt())?;
+        let catalogue = self.core.known.snapshots.catalogue.as_ref()?;
+        let manifest = catalogue.manifests.iter().find(|it| it.key() == *key)?;
+        let text = format!("the requested snapshot {key} is not restored unless you adopt it");
+        (!snapshot_checks::is_trusted(manifest, &self.ctrl.adopted))
+            .then(|| Reason::new(ReasonCode::NoSnapshot, text))
     }
 
     fn failed_change(&self) -> Option<Reason> {

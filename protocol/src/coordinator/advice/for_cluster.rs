@@ -108,7 +108,7 @@ impl ClusterView<'_> {
                 .or_else(|| {
                     reports.any(ReasonCode::MinMembers).filter(|_| self.replaces_a_restore())
                 })
-                .or_else(|| doubt.filter(|it| named.is_some_and(|key| it.text.contains(key))))
+                .or_else(|| doubt.filter(|_| self.requests_latest_doubt()))
                 .filter(|_| {
                     self.ctrl.opened || request.attempt.is_none() || self.ctrl.parked.is_some()
                 })?
@@ -241,9 +241,9 @@ impl ClusterView<'_> {
 
     /// etcd's members that have no seat or no agent.
     fn for_unknown_members(&self) -> impl Iterator<Item = OperatorAction> {
-        let unattended = self.ctrl.unattended.iter().filter(|_| self.is_at_rest());
-        let unattended =
-            unattended.map(|it| (ReasonCode::UnattendedMember, it.id.to_string(), &*it.peer_url));
+        let unattended = self
+            .listed_unattended()
+            .map(|it| (ReasonCode::UnattendedMember, it.id.to_string(), &*it.peer_url));
         let added = self.unrecorded_voters();
         let added = added.map(|(id, url)| (ReasonCode::MembershipDrift, id.into(), url));
         unattended.chain(added).filter_map(|(code, id, url)| {

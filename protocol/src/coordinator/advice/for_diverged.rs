@@ -9,6 +9,14 @@ use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
 
 const BECAUSE: &str = "the data has diverged";
+const GO_BACK: [&str; 5] = ["requorum", "restore", "--rollback", "--because", BECAUSE];
+
+impl OperatorAction {
+    /// Whether it sets diverged data aside for the backup of the recorded cluster.
+    pub fn goes_back_to_backup(&self) -> bool {
+        self.argv == GO_BACK
+    }
+}
 
 impl ClusterView<'_> {
     /// One command for each history. The history that has quorum comes first.
@@ -50,9 +58,8 @@ impl ClusterView<'_> {
             "or go back to the backup of the recorded cluster, which had reached revision {}",
             self.latest_revision()
         );
-        let argv = ["requorum", "restore", "--rollback", "--because", BECAUSE];
         let condition = "the diverged data may be set aside, and clients still have the CA and keys of that cluster";
-        OperatorAction::new(ReasonCode::Foreign, text, &argv).only_if(
+        OperatorAction::new(ReasonCode::Foreign, text, &GO_BACK).only_if(
             PreconditionKind::AcceptsLoss,
             None,
             condition,

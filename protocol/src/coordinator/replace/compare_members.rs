@@ -79,7 +79,12 @@ impl ClusterView<'_> {
         let (members, unattended) = match self.ctrl.op {
             None => self.membership(listed),
             // the stage of the replacement tells who votes
-            Some(_) => (self.ctrl.members.clone(), self.ctrl.unattended.clone()),
+            Some(_) => {
+                let mut unattended = self.ctrl.unattended.clone();
+                unattended
+                    .retain(|it| !it.learner || listed.iter().any(|member| member.id == it.id));
+                (self.ctrl.members.clone(), unattended)
+            }
         };
         let drift = self.drift_of(&members, listed);
         let same = drift.is_none() && self.ctrl.op.is_none();
@@ -174,12 +179,17 @@ impl ClusterView<'_> {
         self.ctrl.seats.iter().map(|seat| seat.id).find(runs)
     }
 
+    /// etcd's members without an agent. A voter that is removed during a replacement stays on record until that ends.
+    pub(crate) fn listed_unattended(&self) -> impl Iterator<Item = &UnattendedMember> {
+        let is_removed =
+            |id| self.ctrl.members.iter().any(|it| it.id == id && self.is_unlisted(it.seat_id));
+        self.ctrl.unattended.iter().filter(move |it| self.is_at_rest() && !is_removed(it.id))
+    }
+
     /// Reports etcd's members without an agent, and the command that removes them.
     pub(crate) fn report_unattended_members(&self) -> Option<Step> {
-        if self.ctrl.unattended.is_empty() || !self.is_at_rest() {
-            return None;
-        }
-        let lines = self.ctrl.unattended.iter().map(|member| {
+        self.listed_unattended().next()?;
+        let lines = self.listed_unattended().map(|member| {
             let UnattendedMember { id, peer_url, learner, started } = member;
             let what = if *learner { "learner" } else { "voter" };
             let why = if *started { "has no agent" } else { "was never started" };
