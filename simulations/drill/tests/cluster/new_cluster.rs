@@ -14,6 +14,7 @@ use sim_drill::{
 use std::{path::Path, process::Command};
 
 const KEY: &str = "/registry/namespaces/shop";
+const WAIT: [&str; 3] = ["--wait", "--timeout", "90s"];
 const URI: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
 
 async fn put_and_save(host: &Host, value: &str) {
@@ -62,7 +63,11 @@ async fn serve(cluster: &Cluster, hosts: &mut [Host]) -> (String, i64) {
     let serves = async |_: &Cluster| verdict::all_serve(&urls, urls.len()).await.then_some(());
     let served = cluster.until("the new cluster serves", serves).await;
     served.unwrap_or_else(|_| panic!("the new cluster does not serve: {}", hosts[0].log_tail()));
-    let found = connect(&urls[0]).await.expect("etcd").get(KEY, None).await.expect("read");
+    read(&hosts[0]).await
+}
+
+async fn read(host: &Host) -> (String, i64) {
+    let found = connect(&host.client_url).await.expect("etcd").get(KEY, None).await.expect("read");
     let value = found.kvs()[0].value_str().expect("text").to_owned();
     (value, found.header().expect("a header").revision())
 }
@@ -114,9 +119,23 @@ async fn a_workstation_gets_a_file_and_new_clusters_begin_with_it() {
     let key = format!("{PREFIX}/files/etcd.db.gz");
     store.put_if_absent(&key, std::fs::read(packed).expect("read")).await.expect("stored");
     let mut hosts = new_hosts(&cluster, "b", 1);
-    let (code, said) = begin(&hosts[0], &format!("s3://{BUCKET}/{key}"), &[]).await;
-    assert_eq!(code, 0, "{said}");
+    // The command begins to wait before there is a cluster or an agent.
+    let source = format!("s3://{BUCKET}/{key}");
+    let words = [&["restore", "--new-cluster", "--from", &source], &WAIT[..]].concat();
+    let mut waiting = hosts[0].spawn(&words).expect("it runs");
+    let is_begun = async |_: &Cluster| {
+        store
+            .list(&format!("{PREFIX}/b/"))
+            .await
+            .ok()?
+            .into_iter()
+            .find(|it| it.ends_with("cluster.json"))
+    };
+    cluster.until("the cluster is begun", is_begun).await.expect("in time");
+    assert_eq!(waiting.try_wait().expect("its state"), None);
     assert_eq!(serve(&cluster, &mut hosts).await.0, value);
+    let output = waiting.wait_with_output().await.expect("it ends");
+    assert!(output.status.success(), "{output:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,9 +158,12 @@ async fn a_prefix_is_only_read_and_snapshots_without_data_are_skipped() {
     let before = store.list(PREFIX).await.expect("listed");
 
     let mut hosts = new_hosts(&cluster, "clone", 1);
-    let (code, said) = begin(&hosts[0], &format!("s3://{BUCKET}/{PREFIX}"), &[]).await;
+    hosts[0].start_agent().expect("it starts");
+    let listens = async |_: &Cluster| hosts[0].socket().exists().then_some(());
+    cluster.until("the agent listens", listens).await.expect("in time");
+    let (code, said) = begin(&hosts[0], &format!("s3://{BUCKET}/{PREFIX}"), &WAIT).await;
     assert!(code == 0 && said.contains("are incomplete"), "{said}");
-    assert_eq!(serve(&cluster, &mut hosts).await.0, "arrived");
+    assert_eq!(read(&hosts[0]).await.0, "arrived");
     let mut after = store.list(PREFIX).await.expect("listed");
     after.retain(|key| !key.contains("/clone/"));
     assert_eq!(after, before);

@@ -1,6 +1,7 @@
 //! Tests `restore --from FILE`, and that a refused restore stores nothing, whatever its source.
 
 use crate::cluster::{self, etcd_dir, exits, get, put};
+use serde_json::Value;
 use sim_drill::host::Host;
 use std::process::Command;
 
@@ -37,12 +38,17 @@ async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
         (format!("{file} --rollback --revision 2"), 2, "is a file"),
         (file.clone(), 12, "etcd has a quorum"),
         (format!("{file} --rollback --dry-run"), 0, "all current data"),
+        (format!("{file} --rollback --dry-run -o json"), 0, r#""warnings": []"#),
     ] {
         let said = exits(host, &format!("restore --because test --from {flags}"), code).await;
         assert!(said.contains(text), "{flags}: {said}");
     }
     assert_eq!(adoptions(host).await, 0);
-    exits(host, &format!("restore --rollback --from {file} --because test"), 0).await;
+    exits(host, &format!("restore --rollback --from {file} --because test --wait --timeout 2m"), 0)
+        .await;
+    let status: Value =
+        serde_json::from_str(&exits(host, "status -o json", 0).await).expect("JSON");
+    assert!(status["inc"] == 2 && status["opened"] == true, "{status}");
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(get(host).await, "in the file");
 
