@@ -95,7 +95,7 @@ test-system: test-build
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
 # that make does not share.
 
-JOB = env -u MAKEFLAGS
+JOB = env -u MAKEFLAGS -u MFLAGS
 IDLE = $(JOB) nice -n 19
 
 test-build: tools
