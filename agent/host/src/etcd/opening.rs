@@ -12,7 +12,7 @@ use super::{
     salvage::StoppedMember,
     tools::{blocking, reported_version},
 };
-use crate::etcd::scratch_member::{ScratchDir, ScratchError, ScratchMember, clear};
+use crate::etcd::scratch_member::{REMOVED, ScratchDir, ScratchError, ScratchMember, clear};
 use agent_ports::snapshots::SnapshotError;
 use std::path::Path;
 
@@ -21,8 +21,8 @@ pub(super) const PREFIX: &str = "opened-";
 const DATA_NAME: &str = "a copy of this member";
 
 /// Messages by which etcd refuses data that is intact because the member has no vote, so it can't become a
-/// cluster of its own.
-const NOT_A_VOTER: [&str; 2] = ["removed all voters", "removed all nodes"];
+/// cluster of its own, or because a peer says so.
+const NOT_A_VOTER: [&str; 3] = [REMOVED, "removed all voters", "removed all nodes"];
 /// Messages by which etcd refuses data of another version ([SRC] etcd 3.5 membership/downgrade.go; 3.6 and 3.7
 /// etcdserver/version/downgrade.go, storage/util.go, storage/schema/schema.go). The last one is
 /// `version "3.8" is not supported`, as JSON.

@@ -26,6 +26,11 @@ use tokio::process::Command;
 pub(crate) const NAME: &str = "scratch";
 /// Its peer URL: any free port.
 pub(crate) const PEER_URL: &str = "http://127.0.0.1:0";
+/// A proxy that can't exist. While a copy replays its log it dials the original's peers under the original's id. Go
+/// uses the proxy for all of them but those on loopback.
+const NO_ROUTE: &str = "http://127.0.0.1:0";
+/// etcd exits with this warning if a peer has removed it, as a forced member has. Other errors follow from that.
+pub(crate) const REMOVED: &str = "the member has been permanently removed";
 /// Its client socket, relative to its directory: an absolute path could be too long for a socket.
 const ENDPOINT: &str = "unix://s.sock:0";
 /// How long it may take to answer: it indexes all keys first (about 4 µs each).
@@ -150,6 +155,7 @@ impl ScratchMember {
             .args(["--initial-advertise-peer-urls", PEER_URL])
             .args(["--initial-cluster", &format!("{NAME}={PEER_URL}")])
             .env_clear()
+            .envs([("HTTP_PROXY", NO_ROUTE), ("HTTPS_PROXY", NO_ROUTE)])
             .current_dir(&dir)
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(Stdio::from(log));
@@ -257,7 +263,8 @@ fn exit_error(ended: ExitStatus, why: String) -> ScratchError {
 fn refusal(dir: &Path, data_name: &str) -> String {
     let log = fs::read(log_of(dir)).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
-    let grave = ["\"level\":\"fatal\"", "\"level\":\"panic\"", "panic:", "\"level\":\"error\""];
+    let grave =
+        [REMOVED, "\"level\":\"fatal\"", "\"level\":\"panic\"", "panic:", "\"level\":\"error\""];
     let line = grave.iter().find_map(|mark| log.lines().rev().find(|line| line.contains(mark)));
     let line: String = line.unwrap_or("it printed no error").chars().take(500).collect();
     format!("etcd refuses {data_name}: {line}")
@@ -274,6 +281,15 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_removal_is_named_instead_of_the_errors_that_follow_from_it() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let log = r#"{"level":"warn","msg":"server error","error":"the member has been permanently removed from the cluster"}
+{"level":"fatal","msg":"listener failed","error":"server is stopping"}"#;
+        fs::write(log_of(dir.path()), log).expect("written");
+        assert!(refusal(dir.path(), "a copy").contains(REMOVED));
+    }
 
     #[test]
     fn a_kill_or_a_lack_of_memory_does_not_count_against_the_data() {
