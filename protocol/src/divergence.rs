@@ -128,9 +128,22 @@ impl<'a> SeatHistory<'a> {
             noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none())
         });
         // The package of etcd may have started an empty cluster on a new machine.
-        let is_used = found.revision > 1 || (ran_here && found.serves_at.is_some());
+        let is_used = found.revision > 1 || ran_here;
         (is_used && !is_noted && Some(found.cluster_id) != ctrl.cluster_id)
             .then_some(Cause::OtherCluster)
+    }
+
+    /// Whether data has writes of another history than its ids suggest. It needs no record of the node's own member.
+    pub(crate) fn has_own_writes(&self, found: &Provenance) -> bool {
+        let recorded = self.added.origins.values().filter(|it| it.cluster_id == found.cluster_id);
+        let recorded = Vec::from_iter(recorded.filter_map(|it| it.digest));
+        let is_other_log = match found.origin {
+            Origin::Pending => !recorded.is_empty(),
+            Origin::Known(digest) => !recorded.is_empty() && !recorded.contains(&digest),
+            Origin::Unknown => false,
+        };
+        let is_alone = found.last_forced() > 0 && found.members == [found.member_id];
+        found.revision > 1 && (is_other_log || is_alone || self.split_at(found).is_some())
     }
 
     fn has_other_log(&self, ran: &MemberHost, data: &MemberData, found: &Provenance) -> bool {
@@ -144,7 +157,16 @@ impl<'a> SeatHistory<'a> {
         };
         let has_writes = found.revision > 1;
         match found.origin {
-            Origin::Pending => has_writes && (self.origin().is_some() || reached > 0),
+            // A restored log begins with one entry for each member.
+            Origin::Pending if has_writes => {
+                self.origin().is_some() || reached > found.members.len() as u64
+            }
+            // Under its old id an empty member could help to elect one that lacks acknowledged writes.
+            Origin::Pending => {
+                self.origin().is_some()
+                    && (found.member_id == ran.member_id || data.is_on(&ran.fs))
+                    && self.ctrl.op.as_ref().is_none_or(|op| op.added != Some(found.member_id))
+            }
             Origin::Known(digest) if recorded().any(|known| known == digest) => false,
             Origin::Known(_) if self.origin().is_some() => true,
             // Without a quorum the first request may be one that was never committed.
@@ -238,10 +260,28 @@ impl<'a> SeatHistory<'a> {
         (change, Addition::Field(field))
     }
 
-    /// What the last restore did with diverged data; `None` if there was none. `catalogue`: the manifests of the
-    /// incarnation that it chose from.
+    /// The incarnation in which data was last set aside, by a restore or by `replace` for a diverged node.
+    pub fn set_aside_in(&self) -> Option<u64> {
+        let ctrl = self.ctrl;
+        let was_named = self
+            .added
+            .confirmed
+            .as_ref()
+            .is_some_and(|it| it.inc == ctrl.inc && !it.diverged.is_empty());
+        let is_done = ctrl.opened
+            && ctrl.seats.iter().all(|it| self.added.diverged(self.records, it.id).is_none());
+        if was_named && is_done { Some(ctrl.inc) } else { Some(ctrl.predecessor()?.inc) }
+    }
+
+    /// The history that was set aside then; `None` if no data had diverged. `catalogue`: the manifests of that time.
     pub fn set_aside(&self, catalogue: &'a [Manifest]) -> Option<SetAside<'a>> {
-        let ended = self.ctrl.predecessor()?.inc..self.ctrl.inc;
+        let ended = self.set_aside_in()?..self.ctrl.inc;
+        if ended.is_empty() {
+            let replaced = catalogue
+                .iter()
+                .filter(|it| it.inc == self.ctrl.inc && it.etcd_version == DIVERGED);
+            return Some(SetAside::Diverged(replaced.max_by_key(|it| it.taken)));
+        }
         let mut all = Vec::from_iter(self.added.diverged.iter());
         all.retain(|(_, it)| ended.contains(&it.inc) && it.saved.is_some());
         let (seat_id, own) =

@@ -152,11 +152,16 @@ impl<'a> ClusterView<'a> {
             LogState::Unreadable(why) => return Some(format!("the data dir can't be read: {why}")),
             LogState::Missing => return None,
         };
-        let was_ours = self.observation.persistent_state.ran.is_some();
+        let was_ours =
+            self.observation.persistent_state.ran.as_ref().is_some_and(|ran| ran.member_id == id);
         if Some(cluster) != self.ctrl.cluster_id && !was_ours {
             return Some(format!(
                 "the data dir holds a member of another etcd cluster, {cluster}: stop that etcd, and move its data away"
             ));
+        }
+        if self.has_own_writes() {
+            return Some("the data dir holds a member that was forced, rebuilt or restored by hand: stop that etcd, and move its \
+                 data away".into());
         }
         let seated = self.ctrl.members.iter().find(|member| member.id == id);
         let is_needed = seated.is_some_and(|it| old.is_none_or(|old| old.id != it.seat_id))

@@ -312,7 +312,7 @@ impl ClusterView<'_> {
 
     /// A requested restore begins only once every agent in its scope votes, this agent can write its own vote
     /// to the bucket, and the snapshot was tested. So no etcd is stopped for a restore that can't succeed.
-    fn request_waits(&self) -> Option<Step> {
+    pub(crate) fn request_waits(&self) -> Option<Step> {
         let request = self.ctrl.request.as_ref()?;
         if let Some(why) = self.why_choice_is_needed() {
             return Some(Step::Wait(why));

@@ -38,12 +38,13 @@ enum AsideState {
 async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideState, Problem> {
     let ctrl = &catalog.ctrl;
     let refused = |text: &str| Problem::new(Code::Refused, text).next("requorum history");
-    let source = ctrl.source.as_ref().filter(|source| source.object.is_some());
-    let source = source
-        .ok_or_else(|| refused("this cluster was never restored, so there is nothing to undo"))?;
-    let oldest = source.object.as_ref().and_then(|pin| Manifest::inc_of(&pin.key)).unwrap_or(1);
+    let source = ctrl.source.as_ref().and_then(|source| source.object.as_ref());
+    let oldest = source.and_then(|pin| Manifest::inc_of(&pin.key)).unwrap_or(1);
     if let Some(state) = other_history(context, catalog, oldest).await? {
         return Ok(state);
+    }
+    if source.is_none() {
+        return Err(refused("this cluster was never restored, so there is nothing to undo"));
     }
     // The commits of released agents do not record which incarnation served last.
     let incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
@@ -77,7 +78,7 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
     .next("run this command on a node that has old members; `requorum status` shows them"))
 }
 
-/// The history that the last restore did not keep, if data had diverged. Its revisions can't be compared with those of
+/// The history that was set aside last, if data had diverged. Its revisions can't be compared with those of
 /// the source, which is of incarnation `inc`.
 async fn other_history(
     context: &Context<'_>,
@@ -90,9 +91,7 @@ async fn other_history(
     let Some(history) = SeatHistory::new(&records, &added, &executor.config.name) else {
         return Ok(None);
     };
-    let Some(ended) =
-        catalog.ctrl.predecessor().filter(|_| history.set_aside(&[]).is_some()).map(|it| it.inc)
-    else {
+    let Some(ended) = history.set_aside_in().filter(|_| history.set_aside(&[]).is_some()) else {
         return Ok(None);
     };
     let (mut catalogue, _) = catalog.manifests(ended, usize::MAX).await?;
@@ -110,11 +109,10 @@ async fn other_history(
         Some(_) | None => None,
     };
     let missing = || {
-        Problem::new(
-            Code::NoSnapshot,
-            "the history that the last restore set aside is not in the bucket",
-        )
-        .next("run this command on a node that had its data, or see `requorum snapshot ls --all`")
+        Problem::new(Code::NoSnapshot, "the history that was set aside last is not in the bucket")
+            .next(
+                "run this command on a node that had its data, or see `requorum snapshot ls --all`",
+            )
     };
     state.ok_or_else(missing).map(Some)
 }

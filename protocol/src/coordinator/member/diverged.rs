@@ -39,6 +39,11 @@ impl<'a> ClusterView<'a> {
             .filter(|it| self.data().log.owner() == Some(it.owner()))
     }
 
+    /// Whether a node without a seat holds writes that the cluster lacks.
+    pub(crate) fn has_own_writes(&self) -> bool {
+        self.provenance().is_some_and(|it| self.history().has_own_writes(it))
+    }
+
     /// The record of this machine's diverged data.
     fn own_record(&self) -> Option<&'a Diverged> {
         self.diverged_at(self.seat_id).filter(|it| it.instance == self.core.me.instance)
@@ -47,19 +52,27 @@ impl<'a> ClusterView<'a> {
     /// Describes this machine's data if it has diverged. While the data can't be read, its record stands.
     pub(crate) fn find_diverged(&self) -> Option<Diverged> {
         let Some(found) = self.provenance() else {
-            let is_deleted = || {
-                self.data().log == LogState::Missing && self.is_stopped() && !self.is_volume_away()
-            };
-            return self.own_record().filter(|_| !is_deleted()).cloned();
+            let mut recorded = self.own_record()?.clone();
+            recorded.data.has_quorum &= !self.is_stopped();
+            // A database without its log would be salvaged as that of the recorded member.
+            let is_empty = self.data().log == LogState::Missing && self.data().database.is_none();
+            let is_deleted = is_empty && self.is_stopped() && !self.is_volume_away();
+            return (!is_deleted).then_some(recorded);
         };
+        let diverged = self.compare_data()?;
+        // Its record keeps a leader from committing a restore until the recorded voters have followed.
+        let is_followed = diverged.data.cause == Cause::Forced
+            && self.own_record().is_some()
+            && self.is_last_survivor(found);
+        (!is_followed || self.is_chosen(&diverged)).then_some(diverged)
+    }
+
+    fn compare_data(&self) -> Option<Diverged> {
         let me = &self.core.me.instance;
         // A command on another machine, or a stray agent, has no data of this seat.
-        let diverged = self
-            .history()
-            .compare(me, self.data(), found)
-            .filter(|_| self.mine.is_held_by(me, self.ctrl.inc))?;
-        let is_followed = diverged.data.cause == Cause::Forced && self.is_last_survivor(found);
-        (!is_followed || self.is_chosen(&diverged)).then_some(diverged)
+        self.history()
+            .compare(me, self.data(), self.provenance()?)
+            .filter(|_| self.mine.is_held_by(me, self.ctrl.inc))
     }
 
     /// Whether all voters that this member forced out are lost, and nothing shows that they had later writes.
@@ -124,6 +137,9 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn diverged_part(&self) -> Option<Step> {
         let Some(diverged) = self.diverged.as_deref() else {
             self.own_record()?;
+            if let Some(last_survivor) = self.compare_data() {
+                return self.update_record(&last_survivor);
+            }
             return self.write_diverged(None, "records that its data is no longer diverged".into());
         };
         let text = "the agent does not start or move this node's data, because it has diverged";

@@ -6,6 +6,7 @@ use crate::{
     change,
     cluster::{Digest, Seat, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
+    coordinator::restore::diverged::kept_data_is_gone,
     effect::{DataEffect, Effect, TableEffect},
     fence::{self, FenceStatus},
     limits::{ABORTS_PER_WINDOW, REVISION_END},
@@ -244,8 +245,12 @@ impl ClusterView<'_> {
     /// Why a requested restore can't begin yet: its snapshot is missing, was not tested, is too new, or would
     /// lock the agents out.
     pub(crate) fn requested_source_waits(&self, since: Moment) -> Option<Step> {
-        if self.kept_node().is_some() {
-            return None; // that data is saved only after its etcd has stopped
+        if let Some(name) = self.kept_node() {
+            // that data is saved only after its etcd has stopped
+            return self
+                .kept_data(name)
+                .is_none()
+                .then(|| Step::wait(ReasonCode::NoSnapshot, kept_data_is_gone(name)))?;
         }
         let catalogue = match self.catalogue_of(source::lineage(self.ctrl), since) {
             Ok(catalogue) => catalogue,
@@ -342,7 +347,7 @@ impl ClusterView<'_> {
         self.core.known.votes.highest_revision().max(saved).max(diverged).max(began)
     }
 
-    fn park(
+    pub(super) fn park(
         &self,
         parked: WaitingFor,
         code: ReasonCode,

@@ -8,7 +8,9 @@ use crate::{
     divergence::named_node,
     effect::TableEffect,
     reason::{Reason, ReasonCode},
-    registry::{Adoption, Change, RestoreRequest, added::Diverged, adoption},
+    registry::{
+        Adoption, ApprovalReason, Change, RestoreRequest, WaitingFor, added::Diverged, adoption,
+    },
     source,
     vote::Health,
 };
@@ -36,6 +38,10 @@ impl<'a> ClusterView<'a> {
     /// The node whose data the request keeps, until that data is saved.
     pub(crate) fn kept_node(&self) -> Option<&'a str> {
         named_node(self.ctrl.named_source()?)
+    }
+
+    pub(crate) fn kept_data(&self, name: &str) -> Option<&'a Diverged> {
+        self.diverged_at(self.ctrl.seat_named(name)?.id)
     }
 
     /// `name (state), name (state)` for all diverged data.
@@ -198,14 +204,11 @@ impl<'a> ClusterView<'a> {
             Ok(catalogue) => catalogue,
             Err(step) => return Some(step),
         };
-        let kept = self.ctrl.seat_named(name).and_then(|seat| self.diverged_at(seat.id));
+        let kept = self.kept_data(name);
         let all = self.diverged_seats().map(|(_, it)| it);
         let Some(manifest) = kept.and_then(|it| it.latest_state(all, catalogue)) else {
-            let text = format!(
-                "the diverged data of {name} is gone or can't be saved: see `requorum explain` there, or run \
-                 `requorum abort`"
-            );
-            return Step::wait(ReasonCode::NoSnapshot, text);
+            let parked = WaitingFor::Approval(ApprovalReason::NoSource);
+            return Some(self.park(parked, ReasonCode::NoSnapshot, kept_data_is_gone(name)));
         };
         let mut after = self.ctrl.clone();
         let request = after.request.as_mut()?;
@@ -243,4 +246,10 @@ impl<'a> ClusterView<'a> {
             format!("the diverged data of {} is set aside", names.join(", "))
         })
     }
+}
+
+pub(super) fn kept_data_is_gone(name: &str) -> String {
+    format!(
+        "the diverged data of {name} is gone or can't be saved: see `requorum explain` there, or run `requorum abort`"
+    )
 }

@@ -401,7 +401,12 @@ impl ClusterView<'_> {
 
     /// Whether the attempt can't be committed with the fences that it has.
     pub(crate) fn needs_more_fences(&self, standing: &FenceStatus) -> bool {
-        !standing.blocks || standing.may_hide_a_change || self.scope_is_open(standing)
+        // A log that diverged data has replaced is lost, so it is not waited for.
+        let may_appear = !standing.missing.is_empty()
+            || standing.unread.iter().any(|id| self.diverged_at(*id).is_none());
+        !standing.blocks
+            || (standing.may_hide_a_change && may_appear)
+            || self.scope_is_open(standing)
     }
 
     fn scope_is_open(&self, standing: &FenceStatus) -> bool {

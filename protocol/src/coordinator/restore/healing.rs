@@ -34,9 +34,9 @@ impl ClusterView<'_> {
             return Step::act(self.save(SnapshotTrigger::Opened, None), ReasonCode::Saving, why);
         }
         match self.catalogue() {
-            Ok(_) => {
+            Ok(_) => self.request_waits().or_else(|| {
                 Step::wait(ReasonCode::Opening, "waits until a quorum of members serves clients")
-            }
+            }),
             Err(step) => Some(step),
         }
     }
@@ -58,7 +58,7 @@ impl ClusterView<'_> {
         if self.ctrl.op.is_none() && missing.is_none() {
             return self.go(Phase::Idle, ReasonCode::AllWell, "every seat has a healthy voter");
         }
-        self.replace_members().or_else(|| {
+        self.replace_members().or_else(|| self.request_waits()).or_else(|| {
             let name = missing.map(|seat| seat.name.clone()).unwrap_or_default();
             Step::wait(ReasonCode::Healing, alloc::format!("waits until {name} serves clients"))
         })

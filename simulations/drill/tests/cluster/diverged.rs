@@ -30,12 +30,20 @@ async fn must(host: &Host, words: &[&str]) {
     assert_eq!(code, 0, "{words:?}: {text}");
 }
 
+async fn succeeds(cluster: &Cluster, words: &[&str]) {
+    let done = async |it: &Cluster| (run(&it.hosts[0], words).await.0 == 0).then_some(());
+    cluster.until("the command succeeds", done).await.expect(words[0]);
+}
+
+async fn status(host: &Host) -> Option<serde_json::Value> {
+    serde_json::from_slice(&host.run(&["status", "-o", "json"]).await.ok()?.stdout).ok()
+}
+
 /// Waits until `status` names `count` nodes with diverged data and offers a command with this word, and runs that.
 async fn choose(cluster: &Cluster, count: usize, word: &str) {
     let host = &cluster.hosts[0];
     let offered = async |_: &Cluster| {
-        let output = host.run(&["status", "-o", "json"]).await.ok()?;
-        let status: serde_json::Value = serde_json::from_slice(&output.stdout).ok()?;
+        let status = status(host).await?;
         let mut texts = status["reasons"].as_array()?.iter().filter_map(|it| it["text"].as_str());
         texts.find(|it| {
             it.starts_with("data has diverged") && it.matches(", revision").count() == count
@@ -48,11 +56,11 @@ async fn choose(cluster: &Cluster, count: usize, word: &str) {
     };
     let argv = cluster.until("status offers the choice", offered).await.expect(word);
     eprintln!("{}", run(host, &["status"]).await.1);
-    must(host, &Vec::from_iter(argv[1..].iter().map(String::as_str))).await;
+    must(host, &Vec::from_iter(argv[1..].iter().map(String::as_str).chain(["--wait"]))).await;
 }
 
 async fn undo(cluster: &Cluster, inc: u64) {
-    must(&cluster.hosts[0], &["restore", "--undo", "--because", "a test"]).await;
+    must(&cluster.hosts[0], &["restore", "--undo", "--wait", "--because", "a test"]).await;
     cluster.healed(inc).await.expect("it is undone");
 }
 
@@ -146,17 +154,25 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     choose(&cluster, 1, "replace").await;
     cluster.healed(1).await.expect("it is replaced");
     assert_eq!(keys(&cluster).await, ["/majority"]);
+    undo(&cluster, 2).await;
+    assert_eq!(keys(&cluster).await, ["/forced"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/majority"]);
 
+    // A survivor is followed without a question only if it has reported all writes.
+    let has_voted = async |it: &Cluster| {
+        let status = status(&it.hosts[0]).await?;
+        let members = status["members"].as_array()?;
+        members.iter().all(|it| it["revision"] == members[0]["revision"]).then_some(())
+    };
+    succeeds(&cluster, &["status", "--exit-code"]).await;
+    cluster.until("all report the same revision", has_voted).await.expect("they do");
     cluster.hosts[1..].iter_mut().for_each(|host| host.power_off().expect("it ends"));
     force(&mut cluster).await;
     cluster.hosts[0].start_agent().expect("it starts");
-    let succeeds = async |words: &[&str]| {
-        let done = async |it: &Cluster| (run(&it.hosts[0], words).await.0 == 0).then_some(());
-        cluster.until("the command succeeds", done).await.expect(words[0]);
-    };
     for gone in &cluster.hosts[1..] {
-        succeeds(&["attest", &gone.name, "--because", "a test"]).await;
+        succeeds(&cluster, &["attest", &gone.name, "--because", "a test"]).await;
     }
-    succeeds(&["status", "--exit-code"]).await;
+    succeeds(&cluster, &["status", "--exit-code"]).await;
     assert_eq!(keys(&cluster).await, ["/forced", "/majority"]);
 }
