@@ -38,6 +38,9 @@ struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
+    /// Skip the seeds in which nobody changes data by hand. Those below 1000000000 have no such work.
+    #[arg(long)]
+    manual_work: bool,
     /// Number of members. 0 means three, four or five, by the seed.
     #[arg(long, default_value_t = 0)]
     members: usize,
@@ -142,7 +145,11 @@ fn run_many(arguments: &Arguments) -> ExitCode {
         if seed >= arguments.from + arguments.seeds {
             return;
         }
-        let result = run::run(options(arguments, seed), false);
+        let options = options(arguments, seed);
+        if arguments.manual_work && !options.has_manual_work() {
+            continue;
+        }
+        let result = run::run(options, false);
         if let Some(broken) = &result.broken {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {seed}: {broken}\n  details: {}", replay_command(arguments, seed));
@@ -158,7 +165,9 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     let (mut simulated, mut events) = (0, 0);
     let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
     let mut traces = DefaultHasher::new();
-    for result in results.into_inner().expect("no thread panics").into_values() {
+    let results = results.into_inner().expect("no thread panics");
+    let seeds = results.len();
+    for result in results.into_values() {
         simulated += result.simulated;
         events += result.events;
         traces.write_u64(result.trace);
@@ -172,8 +181,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
     println!("trace of all {:016x}", traces.finish());
     let failed = failed.into_inner();
     println!(
-        "{} seeds, {failed} failed; {:.1} h simulated in {took:.1} s: {:.0} x real time, {:.0} events/s",
-        arguments.seeds,
+        "{seeds} seeds, {failed} failed; {:.1} h simulated in {took:.1} s: {:.0} x real time, {:.0} events/s",
         simulated as f64 / 3_600_000.0,
         simulated as f64 / 1000.0 / took,
         events as f64 / took

@@ -2,11 +2,12 @@
 //! effects that they ask for, and hands them the results.
 
 use super::{Call, ScheduledEvent, Sim, perform::changes_a_store};
-use crate::simulate::{late_answers::Deferred, windows::ReadVotes};
+use crate::simulate::{late_answers::Answer, windows::ReadVotes};
 use protocol::{
     coordinator::{CommandReply, Coordinator, RequestedEffect, Turn},
     effect::{Effect, Lane},
     event::{Command, Event, Outcome, Ticket},
+    extension::Input,
     observation::{AttemptId, LogState, ProbeResult, TableState},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Records},
@@ -37,6 +38,7 @@ pub(super) struct Agent {
     /// The lanes whose effects it no longer needs.
     pub(super) cancelled: Vec<Lane>,
     pub(super) observed_quorum: bool,
+    pub(super) observed_branch: bool,
     /// Settings override what the agent decides for a start of etcd.
     pub(super) observed_conflict: bool,
     /// The highest fence marker on any volume that was mounted here, until the agent removed one.
@@ -83,6 +85,7 @@ impl Sim {
             votes: ReadVotes::default(),
             cancelled: Vec::new(),
             observed_quorum: false,
+            observed_branch: false,
             observed_conflict: false,
             observed_marker: None,
             observed_empty: None,
@@ -129,9 +132,9 @@ impl Sim {
         }
     }
 
-    pub(super) fn answer(&mut self, process: u64, lane: Lane, asked: Moment, answer: Deferred) {
+    pub(super) fn answer(&mut self, process: u64, lane: Lane, asked: Moment, answer: Answer) {
         let Some(index) = self.agent(process) else { return };
-        let mut outcome = self.resolve(answer);
+        let mut outcome = self.resolve(answer.result, answer.reading.as_ref());
         if let Outcome::Records(records) = &mut outcome {
             self.note_table_state(index, records);
         }
@@ -154,12 +157,14 @@ impl Sim {
                 }
                 ProbeResult::NoAnswer => false,
             };
+            agent.observed_branch = answer.is_of_branch;
+            agent.observed_quorum &= !answer.is_of_branch;
             agent.observed_conflict = look.conflict.is_some();
             agent.observed_marker = agent.observed_marker.max(look.persistent_state.fence_marker);
             let empty = look.data.log == LogState::Missing;
             agent.observed_empty = look.data.fs.clone().filter(|_| empty);
         }
-        self.handle_event(index, Event::Done { lane, asked, outcome });
+        self.handle_event(index, Input::new(Event::Done { lane, asked, outcome }, answer.reading));
     }
 
     /// The agent stores the state of the lock table on its machine before the coordinator reads it. A machine
@@ -176,12 +181,14 @@ impl Sim {
         }
     }
 
-    pub(super) fn handle_event(&mut self, index: usize, event: Event) {
+    pub(super) fn handle_event(&mut self, index: usize, input: impl Into<Input>) {
         let machine = self.agents[index].machine;
         let now = self.machines[machine].moment(self.now);
         let agent = &mut self.agents[index];
-        let Turn { effects, cancelled, wake_at, reasons: notes, replies: told } =
-            agent.coordinator.handle(now, event);
+        let output = agent.coordinator.step(now, input.into());
+        let lanes = output.turn.effects.iter().map(|it| it.effect.lane());
+        let additions = Vec::from_iter(lanes.map(|lane| output.addition(lane).cloned()));
+        let Turn { effects, cancelled, wake_at, reasons: notes, replies: told } = output.turn;
         agent.cancelled = cancelled;
         let process = agent.process;
         let wait = self.machines[machine].global_duration(wake_at.since(now).0.max(1));
@@ -199,14 +206,14 @@ impl Sim {
         for (_, reply) in told {
             self.log_reply(&reply);
         }
-        for RequestedEffect { effect, reason } in effects {
+        for (RequestedEffect { effect, reason }, addition) in effects.into_iter().zip(additions) {
             self.check_request(index, &effect);
             self.check_pace(index, now, &effect, reason.map(|reason| reason.code));
             self.check_window(index, now, &effect);
             let lane = effect.lane();
             let after = self.one_way_delay(machine, &effect);
             let uid = Rc::clone(&uid);
-            let call = Call { process, machine, uid, lane, asked: now, effect };
+            let call = Call { process, machine, uid, lane, asked: now, effect, addition };
             self.schedule(after, ScheduledEvent::Perform(Box::new(call)));
         }
     }

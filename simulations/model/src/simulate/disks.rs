@@ -37,7 +37,9 @@ impl Sim {
                 }
             }
             // a third of them lose the log only
-            Fault::Wiped if duration % 3 == 1 => self.machines[machine].lose_log(),
+            Fault::Wiped if duration % 3 == 1 && !self.hides_a_branch(machine) => {
+                self.machines[machine].lose_log()
+            }
             Fault::Wiped => self.machines[machine].wipe(),
             Fault::RootLost => {
                 self.power_cut(machine, duration);

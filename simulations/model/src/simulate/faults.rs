@@ -1,7 +1,7 @@
 //! Injects the planned faults of [`options`](super::options) and ends them after a while. A fault that finds
 //! no machine to affect does nothing.
 
-use super::{Fault, Planned, ScheduledEvent, Sim};
+use super::{Fault, Planned, ScheduledEvent, Sim, manual_work::ManualWork};
 use crate::world::{
     machine::{Clock, Machine, Volume},
     stores::LockTable,
@@ -47,6 +47,7 @@ pub(super) enum FollowUp {
     /// An operator restores the cluster without the machines that are gone.
     RestoreWithout,
     JoinAgain(usize, bool),
+    ManualWork(ManualWork),
 }
 
 /// A copy of a machine's disks.
@@ -386,7 +387,8 @@ impl Sim {
             FollowUp::SwapBack(one, other, duration) => {
                 self.swap_volumes(one, other, duration);
             }
-            FollowUp::StartAfterGate(machine) => self.machines[machine].start_after_gate(),
+            FollowUp::StartAfterGate(machine) => self.start_after_gate(machine),
+            FollowUp::ManualWork(work) => self.work_manually(work),
             FollowUp::PutBack(machine, image) => self.put_back(machine, *image),
             FollowUp::DeleteTable(copy) => self.delete_table(copy),
             FollowUp::PutTableBack(copy) => self.put_table_back(*copy),
@@ -403,6 +405,12 @@ impl Sim {
             }
         }
         self.schedule_raft();
+    }
+
+    fn start_after_gate(&mut self, machine: usize) {
+        // diverged data is started without the gate, by `manual_work`
+        self.machines[machine].start_allowed &= self.branch_at(machine).is_none();
+        self.machines[machine].start_after_gate();
     }
 
     pub(super) fn reconnect(&mut self, machine: usize) {

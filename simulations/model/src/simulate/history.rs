@@ -119,6 +119,9 @@ impl Sim {
         let Some(state) = self.machines[leader].dir().member.as_ref() else { return };
         let at = |index| Some((state.log.term(index), state.log.entry(index)?.clone()));
         let (Some(entry), revision) = (at(index), state.revision()) else { return };
+        if let Some(branch) = self.branches.of(state) {
+            return self.branches.commit(branch, &entry.1);
+        }
         let history = self.history.by_cluster.entry(cluster).or_default();
         while history.committed.len() + 1 < index {
             history.committed.extend(at(history.committed.len() + 1));
@@ -142,6 +145,9 @@ impl Sim {
     /// The member on `machine` has appended to its log.
     pub(super) fn appended(&mut self, machine: usize) {
         let Some((_, state)) = self.machines[machine].running() else { return };
+        if self.branches.of(state).is_some() {
+            return;
+        }
         let history = self.history.by_cluster.entry(state.cluster).or_default();
         history.durable.insert(state.id, state.log.len());
     }

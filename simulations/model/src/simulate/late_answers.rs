@@ -3,10 +3,18 @@
 
 use super::Sim;
 use crate::world::unavailable;
-use protocol::{cluster::ClusterId, event::Outcome, registry::Records};
+use protocol::{cluster::ClusterId, event::Outcome, extension::Reading, registry::Records};
 use std::sync::Arc;
 
 /// An answer on its way.
+pub(super) struct Answer {
+    pub(super) result: Deferred,
+    pub(super) reading: Option<Reading>,
+    /// Whether the machine held diverged data when the call was carried out.
+    pub(super) is_of_branch: bool,
+}
+
+/// The result of a call.
 pub(super) enum Deferred {
     /// The result is known.
     Ready(Outcome),
@@ -17,7 +25,7 @@ pub(super) enum Deferred {
 }
 
 impl Sim {
-    pub(super) fn resolve(&mut self, answer: Deferred) -> Outcome {
+    pub(super) fn resolve(&mut self, answer: Deferred, reading: Option<&Reading>) -> Outcome {
         match answer {
             Deferred::Ready(outcome) => outcome,
             Deferred::Proposed { cluster, index, term, then } => {
@@ -25,6 +33,11 @@ impl Sim {
                 if done { then } else { unavailable("etcd did not answer in time") }
             }
             Deferred::Torn { uid, mut records } => {
+                // A row's added attributes are never from another moment than the rest of it.
+                if matches!(reading, Some(Reading::Fields(added)) if *added != self.table.added(&uid))
+                {
+                    return Outcome::Records(records);
+                }
                 let now = self.table.records(&uid);
                 let torn = Arc::make_mut(&mut records);
                 if self.rng.bool() {

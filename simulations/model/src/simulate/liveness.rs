@@ -1,4 +1,4 @@
-//! Checks that the cluster recovers once the faults have ended (L1 to L10). Some machines are lost for good,
+//! Checks that the cluster recovers once the faults have ended (L1 to L11). Some machines are lost for good,
 //! and an operator does what the agents ask for.
 
 use super::{ScheduledEvent, Sim, faults::FollowUp, options::Adopted};
@@ -158,7 +158,7 @@ impl Sim {
             // if that seat is gone for good, a quorum has its data, and this machine's learner waits for the volume
             let waits = ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_of(machine));
             let is_spare = || {
-                let serves = (0..self.machines.len()).any(|at| self.is_linearizable(at));
+                let serves = (0..self.machines.len()).any(|at| self.serves(at));
                 serves && self.gone_for_good().contains(&voter.seat_id)
             };
             if at_home || (waits && self.now > self.history.last_fault_at && is_spare()) {
@@ -228,12 +228,13 @@ impl Sim {
         if let Some(command) = self.operators_answer() {
             self.send_command(command);
         }
+        self.choose_data();
         let unattested: Vec<_> = self
             .gone_for_good()
             .into_iter()
             .filter(|seat_id| !self.records().is_attested(*seat_id, ctrl.inc))
             .collect();
-        let lost = !(0..self.machines.len()).any(|at| self.is_linearizable(at));
+        let lost = !(0..self.machines.len()).any(|at| self.serves(at));
         // what the agents did not solve in this time is done by hand
         let waited =
             self.now >= self.operator_acted_at + MANUAL_AFTER * self.options.pace.stretch();
@@ -241,8 +242,10 @@ impl Sim {
         let unhealthy = self.unhealthy_seats();
         // a lost machine is attested only if no quorum lives, or if its member is being replaced or should be
         let replaced = |seat_id: &SeatId| ctrl.op.as_ref().is_some_and(|op| op.seat_id == *seat_id);
-        let needed =
-            |seat_id: &SeatId| lost || replaced(seat_id) || (waited && unhealthy.contains(seat_id));
+        let is_choice = self.has_diverged_data();
+        let needed = |seat_id: &SeatId| {
+            lost || is_choice || replaced(seat_id) || (waited && unhealthy.contains(seat_id))
+        };
         if let Some(seat_id) = unattested.iter().find(|seat_id| needed(seat_id)) {
             let (by, because) = ("op".to_owned(), "it is gone".to_owned());
             self.send_command(Command::Attest { seat_id: *seat_id, by, because });
@@ -360,7 +363,7 @@ impl Sim {
 
     /// The seats whose machine exists and whose member reaches no quorum, although another member does.
     fn unhealthy_seats(&self) -> Vec<SeatId> {
-        let serves = |at: &usize| self.is_linearizable(*at);
+        let serves = |at: &usize| self.serves(*at);
         if !(0..self.machines.len()).any(|at| serves(&at)) {
             return Vec::new();
         }
@@ -393,6 +396,9 @@ impl Sim {
         if self.nothing_is_left(ctrl) {
             return None;
         }
+        if self.has_diverged_data() {
+            return Some(format!("L11: diverged data stays in place: {}", self.reasons()));
+        }
         let whole = self.options.lost_for_good == 0;
         let idle = matches!(ctrl.phase, Phase::Idle) || (!whole && ctrl.phase == Phase::Healing);
         if !idle || !ctrl.opened {
@@ -401,7 +407,7 @@ impl Sim {
         }
         let wanted = self.options.members - self.options.lost_for_good;
         let healthy: BTreeSet<&str> = (0..self.machines.len())
-            .filter(|at| self.is_linearizable(*at))
+            .filter(|at| self.serves(*at))
             .filter(|at| {
                 self.machines[*at].running().is_some_and(|(etcd, state)| {
                     Some(state.cluster) == ctrl.cluster_id && !etcd.quarantined

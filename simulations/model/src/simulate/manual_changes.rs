@@ -73,7 +73,7 @@ impl Sim {
 
     /// etcd's members, and a machine to change them through.
     fn listed_members(&self) -> Option<(usize, Vec<Peer>)> {
-        let via = (0..self.machines.len()).find(|at| self.is_linearizable(*at))?;
+        let via = (0..self.machines.len()).find(|at| self.serves(*at))?;
         let (_, state) = self.machines[via].running()?;
         Some((via, state.peers().to_vec()))
     }

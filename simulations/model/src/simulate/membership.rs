@@ -81,6 +81,9 @@ impl Sim {
         if !matches!(effect, MachineEffect::MoveAside { .. } | MachineEffect::Swap { .. }) {
             return;
         }
+        if self.branch_at(machine).is_some() {
+            return self.check_set_aside(machine);
+        }
         let records = self.records();
         let member = self.machines[machine].dir().member.as_ref();
         let (Some(ctrl), Some(state)) = (&records.ctrl, member) else { return };

@@ -23,6 +23,8 @@ mod disks;
 mod backups;
 mod alarms;
 mod manual_changes;
+mod manual_work;
+mod diverged;
 mod operators;
 mod turnover;
 mod history;
@@ -43,7 +45,8 @@ pub mod shrink;
 
 pub use crate::simulate::history::EventCounts;
 use crate::{
-    simulate::{history::History, late_answers::Deferred},
+    new_cluster,
+    simulate::{history::History, late_answers::Answer},
     world::{
         etcd::{Entry, MemberState},
         machine::{Clock, EtcdProcess, Machine, Role},
@@ -58,6 +61,7 @@ use protocol::{
     cluster::{ClusterId, MemberId, Seat, SeatId},
     coordinator::Policy,
     effect::{Effect, Lane},
+    extension::Addition,
     limits::SLOTS_MAX,
     observation::{Alarm, TableState},
     registry::{Change, Records},
@@ -77,7 +81,7 @@ enum ScheduledEvent {
     /// An effect starts where it is executed.
     Perform(Box<Call>),
     /// The result of an effect reaches the agent.
-    Answer { process: u64, lane: Lane, asked: Moment, outcome: Box<Deferred> },
+    Answer { process: u64, lane: Lane, asked: Moment, outcome: Box<Answer> },
     /// A write is applied once more, or long after its sender gave up.
     LateWrite(Box<LateWrite>),
     /// Leaders send and members campaign, if there is a reason to.
@@ -98,6 +102,7 @@ enum ScheduledEvent {
 struct LateWrite {
     uid: String,
     change: Change,
+    addition: Option<Addition>,
     tag: String,
 }
 
@@ -109,6 +114,7 @@ struct Call {
     lane: Lane,
     asked: Moment,
     effect: Effect,
+    addition: Option<Addition>,
 }
 
 /// The simulated cluster.
@@ -147,6 +153,7 @@ pub struct Sim {
     /// How far the scenario is.
     progress: scenarios::ScenarioProgress,
     history: History,
+    branches: diverged::Branches,
     hash: DefaultHasher,
     events: u64,
     event_log: Option<Vec<String>>,
@@ -201,26 +208,53 @@ impl Sim {
             operator_acted_at: 0,
             progress: scenarios::ScenarioProgress::default(),
             history: History::default(),
+            branches: diverged::Branches::default(),
             hash: DefaultHasher::new(),
             events: 0,
             event_log: keep_log.then(Vec::new),
             broken: None,
             options,
         };
-        if let Some(adopted) = sim.options.adopted {
-            sim.begin_without_agents(adopted);
-        }
-        for machine in 0..sim.machines.len() {
-            sim.start_agent(machine);
-        }
-        sim.schedule(1_000, ScheduledEvent::ClientWrite);
-        if let Some(first) = sim.options.faults.first() {
-            sim.schedule(first.at, ScheduledEvent::StartFault(0));
-        }
-        if sim.options.scenario.is_some() {
-            sim.schedule(scenarios::FIRST_CHECK, ScheduledEvent::CheckScenario);
-        }
+        sim.begin();
         sim
+    }
+
+    /// Starts the agents, the clients and the faults.
+    fn begin(&mut self) {
+        if let Some(adopted) = self.options.adopted {
+            self.begin_without_agents(adopted);
+        } else if self.options.begins_with_snapshot() {
+            self.begin_with_snapshot();
+        }
+        for machine in 0..self.machines.len() {
+            self.start_agent(machine);
+        }
+        self.schedule(1_000, ScheduledEvent::ClientWrite);
+        if let Some(first) = self.options.faults.first() {
+            self.schedule(first.at, ScheduledEvent::StartFault(0));
+        }
+        if self.options.scenario.is_some() {
+            self.schedule(scenarios::FIRST_CHECK, ScheduledEvent::CheckScenario);
+        }
+        self.plan_manual_work();
+    }
+
+    /// The cluster is founded by `restore --new-cluster`.
+    fn begin_with_snapshot(&mut self) {
+        let mut source = MemberState::founded("http://x:2380", "x=http://x:2380", "source");
+        self.history.writes += 1;
+        source.log.push(source.term, Entry::Put(self.history.writes));
+        source.commit = source.log.len();
+        let manifest = new_cluster::found(
+            &mut self.bucket,
+            &mut self.table,
+            "new",
+            &self.policy.seats,
+            &source,
+        );
+        self.saved(&manifest);
+        let cluster = self.records().ctrl.as_ref().and_then(|ctrl| ctrl.cluster_id);
+        self.history.clusters.insert(1, BTreeSet::from_iter(cluster));
     }
 
     /// etcd runs on every machine before any agent does.
@@ -272,7 +306,7 @@ impl Sim {
                 self.answer(process, lane, asked, *outcome);
             }
             ScheduledEvent::LateWrite(late) => {
-                self.write(&late.uid, &late.change, &late.tag);
+                self.write(&late.uid, &late.change, late.addition.as_ref(), &late.tag);
             }
             ScheduledEvent::RaftRound => self.raft_round(),
             ScheduledEvent::Message { to, message } => self.deliver(to, *message),

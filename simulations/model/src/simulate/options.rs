@@ -5,6 +5,7 @@
 //! remove one and keep the others.
 
 use crate::simulate::{
+    manual_work,
     planned::{Fault, Planned},
     scenarios::{FaultScenario, Kind},
 };
@@ -18,6 +19,9 @@ use std::fmt;
 
 /// When the first fault may start, in milliseconds.
 const FIRST_FAULT: u64 = 20_000;
+
+/// The first [extended](Options::is_extended) seed.
+const EXTENDED_FROM: u64 = 1_000_000_000;
 
 /// How many calls in a thousand go wrong, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,6 +140,25 @@ impl Options {
         has_turnover(self.seed)
     }
 
+    /// Whether the agents get the readings of `protocol::extension`. Lower seeds run without them, as `Coordinator::handle`
+    /// does, so that they remain the runs for which `mutants.txt` and `seeds.txt` name them.
+    pub(super) const fn is_extended(&self) -> bool {
+        self.seed >= EXTENDED_FROM
+    }
+
+    /// Whether operators force, restore and rebuild members by hand, as in about one extended seed of four.
+    pub fn has_manual_work(&self) -> bool {
+        self.is_extended()
+            && !has_scenario(self.seed)
+            && !self.has_turnover()
+            && fastrand::Rng::with_seed(self.seed ^ 0x4A2D).bool()
+    }
+
+    /// Whether the cluster is founded by `restore --new-cluster`.
+    pub(super) const fn begins_with_snapshot(&self) -> bool {
+        self.is_extended() && self.adopted.is_none() && self.seed.is_multiple_of(11)
+    }
+
     /// Draws the options of a seed. `minutes` is how long faults happen with the quick timers.
     pub fn drawn(seed: u64, members: usize, pace: Pace, minutes: u64) -> Self {
         let safety = minutes * 60_000;
@@ -174,7 +197,7 @@ impl Options {
         let lies = seed.is_multiple_of(2);
         let mut of_lies = |most| if lies { rng.u64(0..=most) } else { 0 };
         let rates = Rates { cloud: of_lies(500), doubted: of_lies(300), ..rates };
-        let drawn = Self {
+        let mut drawn = Self {
             seed,
             members,
             pace,
@@ -193,6 +216,9 @@ impl Options {
             scenario: None,
             lock: LockKind::DynamoDb,
         };
+        if drawn.has_manual_work() {
+            drawn.faults.retain(|it| manual_work::goes_with(it.fault));
+        }
         // a scenario checks its next step every few milliseconds, which suits the quick timers only
         let has_scenario = pace == Pace::Quick && has_scenario(seed);
         if has_scenario { with_scenario(drawn) } else { drawn }
@@ -378,6 +404,12 @@ impl fmt::Display for Options {
         )?;
         if self.lock == LockKind::S3 {
             writeln!(f, "  the lock table is in the bucket")?;
+        }
+        if self.has_manual_work() {
+            writeln!(f, "  operators change members' data by hand")?;
+        }
+        if self.begins_with_snapshot() {
+            writeln!(f, "  the cluster begins with a snapshot")?;
         }
         if let Some(adopted) = self.adopted {
             writeln!(f, "  etcd runs before the agents: {adopted:?}")?;

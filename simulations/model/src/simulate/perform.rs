@@ -3,7 +3,7 @@
 
 use super::{Call, LateWrite, ScheduledEvent, Sim, alarms::QUOTA};
 use crate::{
-    simulate::late_answers::Deferred,
+    simulate::late_answers::{Answer, Deferred},
     world::{
         bad,
         etcd::MemberState,
@@ -15,6 +15,7 @@ use protocol::{
     boot::{self, StartDecision},
     effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
     event::Outcome,
+    extension::{Addition, Reading},
     lock::LockKind,
     observation::{EtcdStatus, ProbeResult},
     registry::{Change, RecordChange, WriteOutcome},
@@ -26,14 +27,25 @@ const NO_LOGIN: &str = "permission denied";
 
 impl Sim {
     pub(super) fn execute_call(&mut self, call: Call) {
-        let Call { process, machine, uid, lane, asked, effect } = call;
+        let Call { process, machine, uid, lane, asked, effect, addition } = call;
         if !self.machines[machine].on && self.agent(process).is_none() && !changes_a_store(&effect)
         {
             return;
         }
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
-        let answer = self.carry_out(process, machine, &uid, effect);
+        let result = self.carry_out(process, machine, &uid, effect, addition);
+        let reading = match &result {
+            _ if !self.options.is_extended() => None,
+            Deferred::Ready(Outcome::Observed(seen)) => {
+                self.machines[machine].provenance(&seen.etcd)
+            }
+            Deferred::Ready(Outcome::Records(_)) | Deferred::Torn { .. } => {
+                Some(Reading::Fields(self.table.added(&uid)))
+            }
+            _ => None,
+        };
+        let answer = Answer { result, reading, is_of_branch: self.branch_at(machine).is_some() };
         self.check_cluster();
         self.schedule(
             after,
@@ -68,7 +80,14 @@ impl Sim {
             || (store == LockKind::S3 && (self.bucket_down || here.cut_from_bucket))
     }
 
-    fn carry_out(&mut self, process: u64, machine: usize, uid: &str, effect: Effect) -> Deferred {
+    fn carry_out(
+        &mut self,
+        process: u64,
+        machine: usize,
+        uid: &str,
+        effect: Effect,
+        addition: Option<Addition>,
+    ) -> Deferred {
         if self.agent(process).is_some_and(|at| self.agents[at].cancelled.contains(&effect.lane()))
         {
             self.history.count("cancelled");
@@ -94,7 +113,9 @@ impl Sim {
                 }
                 Outcome::Records(records)
             }
-            Effect::Table(TableEffect::Write(change)) => self.call_write(uid, &change),
+            Effect::Table(TableEffect::Write(change)) => {
+                self.call_write(uid, &change, addition.as_ref())
+            }
             Effect::Table(TableEffect::Discover) => {
                 let uid = self.bucket.uid().map(ToOwned::to_owned);
                 self.unless_lost(Outcome::Discovered(uid))
@@ -108,6 +129,11 @@ impl Sim {
             Effect::Machine(MachineEffect::Start(start)) => self.start_etcd(machine, &start),
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
             Effect::Machine(effect) => self.change_machine(machine, &effect),
+            Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
+                if addition == Some(Addition::Diverged) =>
+            {
+                self.save_diverged(machine, uid, inc, cluster_id)
+            }
             Effect::Data(effect) => self.work_on_data(machine, uid, effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Etcd(EtcdEffect::Ping(urls)) => self.ping(machine, &urls),
@@ -119,7 +145,7 @@ impl Sim {
 
     // ------------------------------------------------------------ the lock table
 
-    fn call_write(&mut self, uid: &str, change: &Change) -> Outcome {
+    fn call_write(&mut self, uid: &str, change: &Change, addition: Option<&Addition>) -> Outcome {
         let uid = match &*change.record {
             RecordChange::Ctrl { before: None, after } => after.uid.clone(),
             RecordChange::Ctrl { .. } | RecordChange::Seat { .. } | RecordChange::Save { .. } => {
@@ -129,7 +155,12 @@ impl Sim {
         let tag = self.table.tag();
         let again = |sim: &mut Self| {
             let after = sim.rng.u64(1..30_000);
-            let late = LateWrite { uid: uid.clone(), change: change.clone(), tag: tag.clone() };
+            let late = LateWrite {
+                uid: uid.clone(),
+                change: change.clone(),
+                addition: addition.cloned(),
+                tag: tag.clone(),
+            };
             sim.schedule(after, ScheduledEvent::LateWrite(late.into()));
         };
         if self.chance(self.options.rates.late) {
@@ -139,7 +170,7 @@ impl Sim {
         if self.chance(self.options.rates.twice) {
             again(self);
         }
-        let written = self.write(&uid, change, &tag);
+        let written = self.write(&uid, change, addition, &tag);
         if self.chance(self.options.rates.lost) {
             return Outcome::Written(WriteOutcome::Unknown);
         }
@@ -147,13 +178,23 @@ impl Sim {
     }
 
     /// Applies a write if its conditions hold, and checks what it has changed.
-    pub(super) fn write(&mut self, uid: &str, change: &Change, tag: &str) -> WriteOutcome {
+    pub(super) fn write(
+        &mut self,
+        uid: &str,
+        change: &Change,
+        addition: Option<&Addition>,
+        tag: &str,
+    ) -> WriteOutcome {
         if self.table_deleted {
             return WriteOutcome::Unknown;
         }
         let before = self.table.records(uid);
-        let written = self.table.write(uid, change, tag);
+        let added = self.table.added(uid);
+        let written = self.table.write_with(uid, change, addition, tag);
         let after = self.table.records(uid);
+        if written == WriteOutcome::Applied {
+            self.check_branches(change, addition.is_some(), &before, &added);
+        }
         if before != after {
             self.changed(change, &before, &after);
             self.check_new_fence(change, &before, &after);
@@ -190,6 +231,7 @@ impl Sim {
 
     /// Reads the log in the machine's data directory.
     fn read_log(&mut self, machine: usize) -> Outcome {
+        self.check_followed(machine, "shows the log of");
         let read = self.machines[machine].dir().member.as_ref();
         let Some((id, summary)) = read.map(|state| (state.id, state.summary())) else {
             return unavailable("the log is gone");
@@ -258,8 +300,10 @@ impl Sim {
             self.history.count("a volume changed under a start");
             return unavailable("the data dir holds another member than the one to be started");
         }
-        self.check_start(machine, start.quarantined);
-        self.check_fenced_start(machine);
+        if self.branch_at(machine).is_none() {
+            self.check_start(machine, start.quarantined);
+            self.check_fenced_start(machine);
+        }
         let role = Role::Follower(None);
         self.machines[machine].stopped_by_operator = false;
         if start.quarantined && self.machines[machine].overridden {
@@ -279,7 +323,9 @@ impl Sim {
             running.is_some_and(|(etcd, _)| matches!(etcd.role, Role::Leader(_)))
         });
         let states = leaders.filter_map(|at| self.machines[at].running()).map(|(_, state)| state);
-        states.filter_map(|state| state.joining(url)).next()
+        states
+            .filter(|state| self.branches.of(state).is_none())
+            .find_map(|state| state.joining(url))
     }
 
     /// Adds the call to the event log, unless it is routine.

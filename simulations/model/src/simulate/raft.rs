@@ -50,7 +50,12 @@ impl Sim {
         }
     }
 
+    /// Members with different histories exchange no entries here. Real ones with equal ids may crash each other.
     fn connected(&self, one: usize, other: usize) -> bool {
+        self.is_reachable(one, other) && self.branch_at(one) == self.branch_at(other)
+    }
+
+    fn is_reachable(&self, one: usize, other: usize) -> bool {
         let cut = |at: usize| self.machines[at].cut_from_peers;
         one == other || (!cut(one) && !cut(other))
     }
@@ -104,6 +109,11 @@ impl Sim {
         let learner = mine.is_none_or(|mine| !state.has_voter(mine.id));
         let settled = state.commit > 0 && state.log.term(state.commit) == state.term;
         settled && !learner && self.has_quorum(leader)
+    }
+
+    /// The same for a member that has not diverged.
+    pub(super) fn serves(&self, machine: usize) -> bool {
+        self.is_linearizable(machine) && self.branch_at(machine).is_none()
     }
 
     /// One round: leaders without a quorum step down, other leaders send what is missing, and members without
@@ -344,7 +354,7 @@ impl Sim {
         let Some((_, state)) = self.machines[machine].running() else { return false };
         let knows =
             |other: &MemberState| other.cluster == state.cluster && other.has_removed(state.id);
-        let mut others = (0..self.machines.len()).filter(|at| self.connected(machine, *at));
+        let mut others = (0..self.machines.len()).filter(|at| self.is_reachable(machine, *at));
         others.any(|at| self.machines[at].running().is_some_and(|(_, other)| knows(other)))
     }
 

@@ -11,7 +11,7 @@ use crate::{
     },
 };
 use protocol::{
-    cluster::{Digest, MemberId},
+    cluster::{ClusterId, Digest, MemberId},
     effect::{DataEffect, DraftEffect, EtcdEffect, ListedMember},
     event::{Failure, FailureKind, Outcome},
     manifest::{Doubt, Manifest, SnapshotTrigger},
@@ -207,6 +207,29 @@ impl Sim {
         saved
     }
 
+    pub(super) fn save_diverged(
+        &mut self,
+        machine: usize,
+        uid: &str,
+        inc: u64,
+        cluster_id: ClusterId,
+    ) -> Outcome {
+        let here = &self.machines[machine];
+        let Some(state) = here
+            .dir()
+            .member
+            .as_ref()
+            .or_else(|| here.dir().database.as_ref())
+            .filter(|_| here.etcd.is_none())
+        else {
+            return unavailable("there is no stopped member to save");
+        };
+        let (manifest, content) = state.saved_as_diverged(uid, inc, cluster_id);
+        self.saved(&manifest);
+        self.bucket.put_snapshot(self.now, &manifest, content);
+        self.unless_lost(Outcome::Saved(manifest))
+    }
+
     fn publish(
         &mut self,
         machine: usize,
@@ -215,6 +238,9 @@ impl Sim {
         (reason, inc): (SnapshotTrigger, u64),
         doubt: Option<Doubt>,
     ) -> Outcome {
+        if self.branches.of(state).is_some() {
+            self.check_followed(machine, "backs up");
+        }
         let alarms = self.alarms_of(state.cluster);
         let taken_by = self.seat_of(machine);
         let mut manifest = Manifest { taken_by, reason, ..state.manifest(uid, inc, doubt) };
@@ -232,6 +258,9 @@ impl Sim {
         machine: usize,
         effect: &EtcdEffect,
     ) -> Deferred {
+        if self.agent(process).is_some_and(|at| self.agents[at].observed_branch) {
+            self.check_followed(machine, "asks the etcd with");
+        }
         let asks = self.is_linearizable(machine) && self.machines[machine].login_refused.is_none();
         let leader = self.live_leader(machine).filter(|_| asks);
         let state = leader.and_then(|at| Some((at, self.machines[at].running()?.1)));

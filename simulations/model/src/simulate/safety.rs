@@ -12,6 +12,7 @@ use crate::{
 };
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId, quorum},
+    divergence::DIVERGED,
     manifest::Manifest,
     observation::{AttemptId, ContentCheck, LogSummary},
     registry::{
@@ -186,7 +187,7 @@ impl Sim {
         let all = self.machines.iter().enumerate();
         all.filter(|(_, machine)| !machine.terminated)
             .filter_map(|(at, machine)| Some((at, machine.dir().member.as_ref()?)))
-            .filter(|(_, state)| of_it(state))
+            .filter(|(_, state)| of_it(state) && self.branches.of(state).is_none())
             .collect()
     }
 
@@ -404,7 +405,9 @@ impl Sim {
             });
             let held = machine.dir().member.as_ref().or_else(|| machine.dir().database.as_ref());
             // another volume may be mounted by now
-            let voter = held.filter(|state| state.id == *id && state.is_voter());
+            let voter = held.filter(|state| {
+                state.id == *id && state.is_voter() && self.branches.of(state).is_none()
+            });
             let lost = voter
                 .and_then(|state| (1..=state.log.len()).find(|at| is_lost(state, *at)))
                 .map(|at| (machine.instance.clone(), at));
@@ -460,7 +463,9 @@ impl Sim {
                 *at + 60_000 < self.history.opened_at || salvaged(&manifest.key())
             })
             .map(|(_, manifest)| manifest)
-            .filter(|manifest| of_it(manifest) && sound(manifest))
+            .filter(|manifest| {
+                of_it(manifest) && sound(manifest) && manifest.etcd_version != DIVERGED
+            })
             .filter(|manifest| may_be_restored(manifest, &old.adopted))
             .filter(|manifest| !self.history.spoilt.contains(&manifest.sha256))
             .map(Manifest::last_entry)
@@ -481,7 +486,8 @@ impl Sim {
         let mut it = all.map(|(_, m)| m).filter(|m| m.sha256 == object.sha256 && m.inc == inc);
         let trusted = it.clone().any(|manifest| may_be_restored(manifest, &old.adopted));
         let mine = it.next().is_some();
-        if mine && !trusted {
+        // `restore --new-cluster` stores its snapshot under incarnation 0
+        if mine && !trusted && inc > 0 {
             self.fail("S12: a doubtful snapshot is restored without an operator".to_owned());
         }
         let again = old.source.as_ref().is_some_and(|old| old.object.as_ref() == Some(object));
@@ -490,7 +496,9 @@ impl Sim {
         }
         let history = old.cluster_id.and_then(|id| self.history.by_cluster.get(&id));
         let keys = self.bucket.contents.get(&object.sha256).map(|content| &content.keys);
-        if let (Some(history), Some(keys), true) = (history, keys, mine) {
+        if let (Some(history), Some(keys), true) =
+            (history, keys, mine && !self.is_diverged_snapshot(&object.sha256))
+        {
             // a salvaged log may end with entries that were never committed, so only the part below counts
             let known = self.history.known.get(&object.sha256).copied().unwrap_or(source.revision);
             let missing = history

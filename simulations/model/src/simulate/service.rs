@@ -92,6 +92,7 @@ impl Sim {
         let before = self.history.markers_put_back.get(&machine.instance).copied();
         let kept = machine.memory().fence_marker.max(before) >= Some(fence_marker);
         let runs = machine.etcd.is_some()
+            && machine.dir().member.as_ref().is_none_or(|state| self.branches.of(state).is_none())
             && machine.dir().incarnation.as_ref().is_some_and(|data| data.inc <= fence.inc);
         let lost = machine.root.ran.is_none() && machine.dir().member.is_none();
         if runs || !(kept || lost) {
@@ -220,7 +221,10 @@ impl Sim {
         let bound = opens
             || fenced
             || machine.memory().fence_marker.max(agent.observed_marker) >= Some(attempt);
-        ctrl.is_guarded() && agent.observed_quorum && !bound
+        // The quorum of a forced member is not that of the recorded voters.
+        let mut forced_out = machine.dir().member.iter().flat_map(MemberState::forced_out);
+        let is_split = forced_out.any(|(_, id)| ctrl.members.iter().any(|voter| voter.id == id));
+        ctrl.is_guarded() && agent.observed_quorum && !bound && !is_split
     }
 
     /// S11: no agent starts an incarnation that was over when it last read the lock table. S14: none starts
@@ -228,6 +232,9 @@ impl Sim {
     fn check_start_request(&mut self, agent: usize, start: &StartEtcd) {
         let agent = &self.agents[agent];
         let machine = &self.machines[agent.machine];
+        if agent.observed_branch && agent.read.is_some() {
+            return self.check_followed(agent.machine, "starts");
+        }
         if start.quarantined && agent.observed_conflict {
             let name = &machine.instance;
             return self.fail(format!(
@@ -324,7 +331,11 @@ impl Sim {
 
     /// S14: clients reach an incarnation only after it was opened.
     pub(super) fn check_client(&mut self, via: usize) {
-        let Some((_, state)) = self.machines[via].running() else { return };
+        let Some((_, state)) =
+            self.machines[via].running().filter(|_| self.branch_at(via).is_none())
+        else {
+            return;
+        };
         let records = self.records();
         let ctrl = records.ctrl.as_ref();
         let opened = ctrl.is_some_and(|ctrl| self.history.opened.contains(&ctrl.inc));
@@ -385,7 +396,11 @@ impl Sim {
             .iter()
             .filter(|machine| !machine.terminated)
             .filter_map(|machine| {
-                let state = machine.dir().member.as_ref()?;
+                let state = machine
+                    .dir()
+                    .member
+                    .as_ref()
+                    .filter(|state| self.branches.of(state).is_none())?;
                 let inc = self.history.incarnation(state.cluster).filter(|inc| *inc < present)?;
                 let runs = machine.etcd.is_some() || machine.starts_without_stores() == Some(inc);
                 runs.then_some((inc, state))

@@ -1,0 +1,231 @@
+//! Checks what happens to diverged data (S29). A branch is a history that an operator has begun by hand. The simulator
+//! knows each one from its beginning, and does not use the agents' rule for recognizing it.
+
+use super::Sim;
+use crate::world::etcd::{Entry, MemberState};
+use protocol::{
+    cluster::{ClusterId, Digest, MemberId},
+    divergence::DIVERGED,
+    registry::{Change, ClusterRecord, RecordChange, Records, added::AddedFields},
+};
+use std::collections::BTreeSet;
+
+struct Branch {
+    cluster: ClusterId,
+    base_sum: u64,
+    /// The entry by which it was forced, and its index.
+    forced: Option<(usize, Entry)>,
+    /// The writes that it has acknowledged.
+    acked: BTreeSet<u64>,
+    /// The machines whose data an operator has agreed to set aside.
+    confirmed: BTreeSet<usize>,
+    /// The record has followed its last survivor, so it is the cluster's history now.
+    is_followed: bool,
+}
+
+/// All branches of a run.
+#[derive(Default)]
+pub(super) struct Branches {
+    all: Vec<Branch>,
+    /// The members whose origin is on record.
+    origins: BTreeSet<MemberId>,
+}
+
+impl Branches {
+    /// Notes data that was just made by hand.
+    pub(super) fn add(&mut self, state: &MemberState) {
+        let last = state.log.len();
+        // A confirmation also covers what its data becomes when it is forced.
+        let confirmed = self.of(state).map(|parent| self.all[parent].confirmed.clone());
+        self.all.push(Branch {
+            cluster: state.cluster,
+            base_sum: state.base_sum,
+            forced: state.log.entry(last).filter(|_| !state.is_new()).map(|it| (last, it.clone())),
+            acked: BTreeSet::new(),
+            confirmed: confirmed.unwrap_or_default(),
+            is_followed: false,
+        });
+    }
+
+    /// The branch that a member belongs to.
+    pub(super) fn of(&self, state: &MemberState) -> Option<usize> {
+        let found = self.all.iter().rposition(|it| {
+            (it.cluster, it.base_sum) == (state.cluster, state.base_sum)
+                && it.forced.as_ref().is_none_or(|(at, entry)| state.log.entry(*at) == Some(entry))
+        });
+        found.filter(|at| !self.all[*at].is_followed)
+    }
+
+    pub(super) fn commit(&mut self, branch: usize, entry: &Entry) {
+        if let Entry::Put(number) = entry {
+            self.all[branch].acked.insert(*number);
+        }
+    }
+
+    pub(super) fn has_origin(&self, member: MemberId) -> bool {
+        self.origins.contains(&member)
+    }
+}
+
+impl Sim {
+    /// The branch of the data on a machine.
+    pub(super) fn branch_at(&self, machine: usize) -> Option<usize> {
+        let here = &self.machines[machine];
+        self.branches.of(here.dir().member.as_ref().filter(|_| !here.terminated)?)
+    }
+
+    pub(super) fn has_diverged_data(&self) -> bool {
+        (0..self.machines.len()).any(|at| self.branch_at(at).is_some())
+    }
+
+    /// Whether only the machine's log shows that its data has diverged.
+    pub(super) fn hides_a_branch(&self, machine: usize) -> bool {
+        self.branch_at(machine).is_some() && {
+            let added = self.table.added(self.bucket.uid().unwrap_or_default());
+            added.diverged(&self.records(), self.seat_of(machine)).is_none()
+        }
+    }
+
+    pub(super) fn is_diverged_snapshot(&self, sha256: &Digest) -> bool {
+        self.history
+            .manifests
+            .iter()
+            .any(|(_, it)| it.sha256 == *sha256 && it.etcd_version == DIVERGED)
+    }
+
+    /// The writes in a machine's log that its branch has acknowledged.
+    fn acked_at(&self, machine: usize) -> Vec<u64> {
+        let held = self.machines[machine].dir().member.as_ref().zip(self.branch_at(machine));
+        let Some((state, branch)) = held else { return Vec::new() };
+        state
+            .log
+            .writes(state.log.len())
+            .filter(|it| self.branches.all[branch].acked.contains(it))
+            .collect()
+    }
+
+    /// Checks a write that was applied to `before` and `added`.
+    pub(super) fn check_branches(
+        &mut self,
+        change: &Change,
+        has_addition: bool,
+        before: &Records,
+        added: &AddedFields,
+    ) {
+        match &*change.record {
+            RecordChange::Seat { after, .. } if change.name == "origin" => {
+                self.branches.origins.extend(after.ran.as_ref().map(|ran| ran.member_id));
+            }
+            RecordChange::Seat { .. } if has_addition && self.branches.all.is_empty() => {
+                self.fail(
+                    "S29: data counts as diverged although nobody has changed any by hand"
+                        .to_owned(),
+                );
+            }
+            RecordChange::Ctrl { before: Some(old), after: new }
+                if !self.branches.all.is_empty() =>
+            {
+                let recorded = (0..self.machines.len())
+                    .filter(|at| added.diverged(before, self.seat_of(*at)).is_some());
+                let recorded =
+                    Vec::from_iter(recorded.filter_map(|at| Some((at, self.branch_at(at)?))));
+                if has_addition {
+                    self.confirm(&recorded, new);
+                } else if new.inc > old.inc {
+                    self.check_choice(&recorded, new);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn confirm(&mut self, recorded: &[(usize, usize)], ctrl: &ClusterRecord) {
+        for (machine, branch) in recorded {
+            let is_replaced =
+                ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_of(*machine));
+            if is_replaced || ctrl.request.as_ref().is_some_and(|it| it.rollback) {
+                self.branches.all[*branch].confirmed.insert(*machine);
+            }
+        }
+    }
+
+    /// A commit that keeps a branch has every acknowledged write that one of its confirmed members holds.
+    fn check_choice(&mut self, recorded: &[(usize, usize)], new: &ClusterRecord) {
+        let object = new.source.as_ref().and_then(|it| it.object.as_ref());
+        let Some(content) = object.and_then(|it| self.bucket.contents.get(&it.sha256)) else {
+            return;
+        };
+        let keys = content.keys.clone();
+        for (machine, branch) in recorded {
+            let branch = &self.branches.all[*branch];
+            if !keys.last().is_some_and(|it| branch.acked.contains(it)) {
+                self.history.count("diverged data not kept");
+            } else if self.acked_at(*machine).iter().all(|it| keys.contains(it)) {
+                self.history.count("diverged data kept");
+            } else {
+                self.fail(
+                    "S29: the kept data lacks a write that its cluster has acknowledged".to_owned(),
+                );
+            }
+        }
+    }
+
+    /// Diverged data with any key is moved aside only after an operator's command, and with a snapshot in the bucket.
+    pub(super) fn check_set_aside(&mut self, machine: usize) {
+        let here = &self.machines[machine];
+        let Some((state, branch)) = here.dir().member.as_ref().zip(self.branch_at(machine)) else {
+            return;
+        };
+        let last = self.acked_at(machine).pop();
+        let is_saved = |key| self.bucket.contents.values().any(|it| it.keys.contains(&key));
+        if state.revision() > 1 && !self.branches.all[branch].confirmed.contains(&machine) {
+            self.fail(format!(
+                "S29: {} moves diverged data aside without an operator",
+                here.instance
+            ));
+        } else if !last.is_none_or(is_saved) {
+            self.fail(format!(
+                "S29: {} moves diverged writes aside that no snapshot has",
+                here.instance
+            ));
+        }
+        self.history.count("diverged data set aside");
+    }
+
+    /// An agent treats its machine's data as that of the recorded cluster. If it is a branch, it must be a forced last
+    /// survivor: no other member and no snapshot has an acknowledged write that it lacks.
+    pub(super) fn check_followed(&mut self, machine: usize, how: &str) {
+        let here = &self.machines[machine];
+        let Some((state, branch)) = here.dir().member.clone().zip(self.branch_at(machine)) else {
+            return;
+        };
+        let name = here.instance.clone();
+        let history = self.history.by_cluster.get(&state.cluster);
+        let Some(history) = history.filter(|_| self.branches.all[branch].forced.is_some()) else {
+            return self.fail(format!("S29: {name} {how} diverged data"));
+        };
+        let keys = state.keys();
+        let lost = history.acked.iter().map(|(_, key)| *key).find(|key| !keys.contains(key));
+        let exists = |key: u64| {
+            let members = self.members_of(self.present());
+            let mut intact = members.iter().filter(|(at, _)| !self.machines[*at].dir().spoiled);
+            intact.any(|(_, other)| other.log.writes(other.log.len()).any(|it| it == key))
+                || self
+                    .bucket
+                    .contents
+                    .iter()
+                    .any(|(of, it)| it.keys.contains(&key) && !self.is_diverged_snapshot(of))
+        };
+        if lost.is_some_and(exists) {
+            return self
+                .fail(format!("S29: {name} {how} forced data, although later writes exist"));
+        }
+        self.history.count("last survivor followed");
+        self.branches.all[branch].is_followed = true;
+        let history = self.history.by_cluster.entry(state.cluster).or_default();
+        history.committed = state.log.after(0);
+        history.committed.truncate(state.commit);
+        history.acked = (state.base_revision + 1..).zip(state.log.writes(state.commit)).collect();
+        history.durable.insert(state.id, state.log.len());
+    }
+}
