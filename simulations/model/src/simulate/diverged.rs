@@ -2,7 +2,10 @@
 //! knows each one from its beginning, and does not use the agents' rule for recognizing it.
 
 use super::Sim;
-use crate::world::etcd::{Entry, MemberState};
+use crate::world::{
+    etcd::{Entry, MemberState},
+    machine::Machine,
+};
 use protocol::{
     cluster::{ClusterId, Digest, MemberId},
     divergence::DIVERGED,
@@ -227,5 +230,10 @@ impl Sim {
         history.committed.truncate(state.commit);
         history.acked = (state.base_revision + 1..).zip(state.log.writes(state.commit)).collect();
         history.durable.insert(state.id, state.log.len());
+        // Damaged voters that were left behind get no fence, and S1 would take them for able to start.
+        let is_left = |it: &MemberState| it.cluster == state.cluster && state.has_removed(it.id);
+        for dir in self.machines.iter_mut().map(Machine::dir_mut).filter(|dir| dir.spoiled) {
+            dir.member.take_if(|it| is_left(it));
+        }
     }
 }
