@@ -246,9 +246,34 @@ impl HostCluster {
         self.check_unwritten(&setup("--yes"), 12, "etcd runs with --name").await?;
         self.hosts.nodes[0].must(&["systemctl", "stop", "dcs"]).await?;
         self.clean(&wrapped).await?;
+        self.too_old().await?;
         self.data_elsewhere().await?;
         self.rebuilt("--keep etcd1", "first", "first").await?;
         self.rebuilt("--rollback", "second", "first").await
+    }
+
+    /// The unit runs a copy of etcd whose version string is that of an older release.
+    async fn too_old(&mut self) -> Result<(), Trouble> {
+        if !sh(&self.hosts.nodes[0], "/usr/local/bin/etcd --version")
+            .await?
+            .contains("Version: 3.5.")
+        {
+            self.print("NOT RUN: only etcd 3.5 can stand in for one that is too old");
+            return Ok(());
+        }
+        self.print("etcd is too old");
+        let layout = layouts::KUBESPRAY.replace("/usr/local/bin/etcd", "/opt/old/etcd");
+        let node = &self.hosts.nodes[0];
+        node.lay_out(&layout, 1).await?;
+        let copy = r"mkdir /opt/old; cd /opt/old; ln -s /usr/local/bin/etcdutl .
+            LC_ALL=C sed 's/3\.5\.[1-9][0-9]/3.5.12/g' /usr/local/bin/etcd >etcd; chmod +x etcd";
+        sh(node, copy).await?;
+        self.check_unwritten(&setup("--yes"), 12, "/opt/old/etcd is 3.5.12").await?;
+        // Without etcdutl beside it, `setup` does not run the program.
+        sh(&self.hosts.nodes[0], "rm /opt/old/etcdutl; systemctl start etcd").await?;
+        self.check_unwritten(&setup("--yes"), 12, "3.5.12, and a restore needs").await?;
+        sh(&self.hosts.nodes[0], "systemctl stop etcd; rm -r /opt/old").await?;
+        self.clean(&layout).await
     }
 
     /// etcd is installed anew and gets the value `written`. The first time it has the ids of the protected cluster.

@@ -117,7 +117,7 @@ impl HostCluster {
     pub(super) async fn kubeadm_upgrade(&mut self) -> Result<(), Trouble> {
         let on = "etcd1";
         self.build("3.5").await?;
-        self.rebuild().await?;
+        self.choose_after_rebuilds().await?;
         self.sh(on, "ctr -n k8s.io images import /opt/kubeadm/images/etcd-3.6*.tar").await?;
         self.write_config(on, "3.6").await?;
         self.sh(on, "kubeadm init phase upload-config kubeadm --config /root/kubeadm.yaml").await?;

@@ -63,23 +63,43 @@ impl HostCluster {
         .map(drop)
     }
 
-    /// The protected control plane is reset and built again, which gives etcd the same ids.
-    pub(super) async fn rebuild(&mut self) -> Result<(), Trouble> {
+    /// Each choice after a rebuild, and the way back. The first rebuild gives etcd the ids of the protected cluster.
+    pub(super) async fn choose_after_rebuilds(&mut self) -> Result<(), Trouble> {
+        self.rebuild("first").await?;
+        self.restores("setup --rollback --yes", "kept").await?;
+        self.restores("restore --undo --because drill --wait", "first").await?;
+        self.rebuild("second").await?;
+        self.restores("setup --keep etcd1 --yes", "second").await?;
+        self.deploy().await
+    }
+
+    /// Runs a command after which the cluster has this ConfigMap, and none from another build.
+    async fn restores(&mut self, command: &str, object: &str) -> Result<(), Trouble> {
+        self.sh(ON, &format!("requorum {command}")).await?;
+        self.inc += 1;
+        self.protected().await?;
+        let listed = "kubectl get configmap kept first second --ignore-not-found -o name";
+        let line = format!(r#"test "$({listed})" = configmap/{object}"#);
+        self.holds(&format!("the cluster has only the ConfigMap `{object}`"), ON, &line).await
+    }
+
+    /// The protected control plane is reset and built again, and gets this ConfigMap.
+    async fn rebuild(&mut self, object: &str) -> Result<(), Trouble> {
         // etcd's own authority stays, so that the drill's client is still admitted
         let line = "cp /etc/kubernetes/pki/etcd/ca.* /root; kubeadm reset --force
                     install -D -m 600 -t /etc/kubernetes/pki/etcd /root/ca.*; kubeadm init --config /root/kubeadm.yaml";
         self.sh(ON, line).await?;
-        self.eventually(ON, "kubectl create configmap rebuilt").await?;
+        self.eventually(ON, &format!("kubectl create configmap {object}")).await?;
         for text in ["add `--keep etcd1`", "ca.crt) has changed since"] {
             self.refuses(ON, "requorum setup --yes", text).await;
         }
-        self.sh(ON, &format!("! grep requorum {MANIFEST}")).await?;
-        self.sh(ON, "requorum setup --keep etcd1 --yes").await?;
-        self.inc += 1;
-        self.protected().await?;
-        self.holds("the new cluster's object is kept", ON, "kubectl get configmap rebuilt -o name")
-            .await?;
-        self.deploy().await
+        for command in ["status", "restore --rollback --dry-run -o json"] {
+            let line = format!(
+                "(requorum {command} || true) | tr -s ' \\n' ' ' | grep -o 'ca.crt) has changed since'"
+            );
+            self.holds(&format!("`{command}` warns of the new CA"), ON, &line).await?;
+        }
+        self.sh(ON, &format!("! grep requorum {MANIFEST}")).await.map(drop)
     }
 
     /// Upgrades with the guide's configuration, beside a patch of the user.
