@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use sim_drill::{
     cluster::Cluster,
     host::{Host, Wipe},
+    writer::connect,
 };
 use std::net::TcpListener;
 
@@ -22,6 +23,17 @@ async fn until_prints(cluster: &Cluster, line: &str, text: &str) -> String {
 async fn until_serves(cluster: &Cluster, index: usize) {
     let serves = async |it: &Cluster| it.serves(index).await.then_some(());
     cluster.until("etcd serves", serves).await.expect("in time");
+}
+
+/// Empties a host, and runs an etcd of one member at its address.
+async fn found_another_cluster(cluster: &mut Cluster, index: usize) {
+    let reused = &mut cluster.hosts[index];
+    reused.power_off().and_then(|()| reused.wipe(Wipe::Data)).expect("emptied");
+    let members = reused.env()["ETCD_INITIAL_CLUSTER"].clone();
+    reused.set("ETCD_INITIAL_CLUSTER", &format!("{}={}", reused.name, reused.peer_url));
+    reused.start_etcd(&etcd_dir()).expect("it starts");
+    reused.set("ETCD_INITIAL_CLUSTER", &members);
+    until_serves(cluster, index).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,6 +86,23 @@ async fn members_that_answer_are_not_attested_and_two_clusters_are_reported() {
         assert_eq!(check["clusters"][1]["members"], json!(["etcd2", "etcd3"]));
     }
     exits(second, "compact", 17).await;
+    an_empty_member_joins_only_the_restored_cluster(cluster).await;
+}
+
+/// The cluster was restored on the first host, and the second one still runs its old member.
+async fn an_empty_member_joins_only_the_restored_cluster(mut cluster: Cluster) {
+    until_prints(&cluster, "remove etcd3 --wait", "is removed").await;
+    let [first, second, third] = &mut cluster.hosts[..] else { panic!("three hosts") };
+    first.kill_agent();
+    third.power_off().and_then(|()| third.wipe(Wipe::DataAndState)).expect("emptied");
+    third.set("ETCD_INITIAL_CLUSTER_STATE", "existing");
+    assert!(exits(third, "reconfigure", 1).await.contains("another etcd cluster"));
+    second.power_off().expect("it stops");
+    assert!(exits(third, "reconfigure", 1).await.contains("awaits a new member"));
+    // From here on the quorum depends on the new voter.
+    let mut etcd = connect(&first.client_url).await.expect("etcd");
+    etcd.member_add([third.peer_url.clone()], None).await.expect("added");
+    exits(third, "reconfigure", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,13 +123,7 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
     }
     exits(&cluster.hosts[2], "replace", 17).await;
 
-    let reused = &mut cluster.hosts[2];
-    reused.power_off().and_then(|()| reused.wipe(Wipe::Data)).expect("emptied");
-    let members = reused.env()["ETCD_INITIAL_CLUSTER"].clone();
-    reused.set("ETCD_INITIAL_CLUSTER", &format!("etcd3={}", reused.peer_url));
-    reused.start_etcd(&etcd_dir()).expect("it starts");
-    reused.set("ETCD_INITIAL_CLUSTER", &members);
-    until_serves(&cluster, 2).await;
+    found_another_cluster(&mut cluster, 2).await;
     until_serves(&cluster, 0).await;
     let [first, _, reused] = &cluster.hosts[..] else { panic!("three hosts") };
     for value in ["theirs", "theirs, later"] {
