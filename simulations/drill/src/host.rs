@@ -124,11 +124,21 @@ impl Host {
     /// # Errors
     /// If it can't be started.
     pub fn start_etcd(&mut self, etcd_dir: &Path) -> Result<(), Trouble> {
+        self.start_etcd_with(etcd_dir, &[])
+    }
+
+    /// As [`Self::start_etcd`], with settings that the agent does not get.
+    pub(super) fn start_etcd_with(
+        &mut self,
+        etcd_dir: &Path,
+        settings: &[(&str, String)],
+    ) -> Result<(), Trouble> {
         self.bootstrap = false;
         let path = self.dir.join("etcd.log");
         let log = fs::File::create(&path).map_err(|e| Trouble::of(path.display(), e))?;
         let mut command = Command::new(etcd_dir.join("etcd"));
         command.env_clear().envs(self.env.iter().filter(|(key, _)| key.starts_with("ETCD_")));
+        command.envs(settings.iter().cloned());
         let spawned =
             command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn();
         spawned.map(drop).map_err(|e| Trouble::of("etcd", e))

@@ -139,6 +139,14 @@ impl Writer {
         lock(&self.history).clone()
     }
 
+    /// Takes acknowledged writes out of the history, for a caller that checks them itself. They remain as unknown.
+    pub(super) fn take(&self, is_taken: impl Fn(&Ack) -> bool) -> Vec<Ack> {
+        let mut history = lock(&self.history);
+        let taken = Vec::from_iter(history.acks.extract_if(.., |ack| is_taken(ack)));
+        history.unknown.extend(taken.iter().map(|ack| ack.number));
+        taken
+    }
+
     /// When the first write that was sent after `since` was acknowledged.
     pub fn first_after(&self, since: Instant) -> Option<Instant> {
         let history = lock(&self.history);

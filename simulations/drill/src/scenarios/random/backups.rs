@@ -8,6 +8,7 @@ use crate::{
 };
 use agent_ports::object_store::ObjectStore as _;
 use protocol::{
+    divergence::DIVERGED,
     manifest::{Manifest, SnapshotTrigger},
     plan::Plan,
     wire::parse_plan,
@@ -87,7 +88,9 @@ impl Backups {
         let bad: Vec<_> = self.manifests.values().filter(is_damaged).map(|it| it.sha256).collect();
         self.manifests
             .values()
-            .filter(|it| it.doubt.is_none() && !bad.contains(&it.sha256))
+            .filter(|it| {
+                it.doubt.is_none() && it.etcd_version != DIVERGED && !bad.contains(&it.sha256)
+            })
             .collect()
     }
 
@@ -96,6 +99,12 @@ impl Backups {
             .into_iter()
             .filter(|it| it.inc == inc)
             .max_by_key(|it| it.revision)
+    }
+
+    /// The key of the diverged data that reaches furthest.
+    pub(super) fn diverged(&self) -> Option<String> {
+        let all = self.manifests.values().filter(|it| it.etcd_version == DIVERGED);
+        all.max_by_key(|it| it.revision).map(Manifest::key)
     }
 
     /// What the usable snapshots that count hold.

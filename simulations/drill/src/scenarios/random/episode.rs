@@ -1,6 +1,7 @@
 //! Runs the episodes of a round: faults, a recovery within the deadline, and the checks.
 
 use super::{
+    histories::{Choice, History, Split},
     loss::{Extent, Ledger},
     operator::Operator,
     script::{Episode, Injection, Script},
@@ -28,6 +29,8 @@ pub(super) struct Player<'a> {
     operator: Operator,
     /// The data at the end of the last episode, and how many writes had been acknowledged by then.
     checked: (LoadContent, usize),
+    /// The writes of a diverged history. Their revisions do not continue those of the others.
+    diverged: Vec<Ack>,
     /// The leader stays at the script's point until the second fault has struck.
     is_armed: bool,
 }
@@ -35,13 +38,18 @@ pub(super) struct Player<'a> {
 impl<'a> Player<'a> {
     pub(super) async fn play(round: &'a mut Round, script: &'a Script) -> Result<(), Trouble> {
         let (operator, checked) = Default::default();
-        let mut player = Self { round, script, operator, checked, is_armed: false };
+        let mut player =
+            Self { round, script, operator, checked, diverged: Vec::new(), is_armed: false };
         player.recover().await?;
         for episode in &script.episodes {
             player.begin().await?;
             player.strike(episode).await?;
             let (content, serving) = player.recover().await?;
-            player.judge(content, serving)?;
+            player.round.note_choice(None);
+            match player.round.split.take() {
+                Some(split) => player.judge_split(split, content, serving).await?,
+                None => player.judge(content, serving)?,
+            }
         }
         Ok(())
     }
@@ -50,7 +58,7 @@ impl<'a> Player<'a> {
         if !self.is_armed {
             self.release();
         }
-        self.round.end_outages()?;
+        self.round.end_outages().await?;
         tokio::time::sleep(TICK).await;
         if !(self.is_armed && self.is_held()) {
             self.round.observe().await?;
@@ -116,7 +124,7 @@ impl<'a> Player<'a> {
             self.until("the votes report the writes", end, |it| it.all_report(knows)).await?;
         }
         self.until("all agents answer", end, |it| it.all_report(|_| true)).await?;
-        self.round.inc = self.round.statuses.values().map(Status::inc).max().unwrap_or_default();
+        self.round.inc = self.round.latest_inc();
         self.round.start = start;
         self.round.killed.clear();
         self.round.ledger =
@@ -181,6 +189,10 @@ impl<'a> Player<'a> {
     fn is_at_point(&self) -> bool {
         let mut overviews = self.round.statuses.values().map(|it| &it.0["overview"]);
         match self.script.point {
+            "confirming" | "aborted" | "replacing" if self.round.split.is_some() => {
+                let mut actions = overviews.filter_map(|it| it["actions"].as_array()).flatten();
+                self.is_held() || actions.any(|it| it["code"] == "FOREIGN")
+            }
             "confirming" => overviews.any(|it| it["state"] == "quorum-lost"),
             "replacing" => overviews.any(|it| it["next"]["step"] == "continue-replacement"),
             _ => self.is_held(),
@@ -220,10 +232,14 @@ impl<'a> Player<'a> {
             .await?;
             self.load(4, end).await?;
             let (round, mut checks) = (&mut *self.round, Checks::default());
+            round.writer.rest().await?;
+            let last = round.writer.so_far().acks.last().map(|it| it.cluster);
+            if let Some(split) = &round.split {
+                self.diverged.extend(round.writer.take(|it| split.is_diverged(it)));
+            }
             let compared =
                 verdict::compare(&mut checks, &mut round.writer, &round.cluster.members()).await;
             let serving = round.applied(0).await.map(|it| it.cluster);
-            let last = round.writer.so_far().acks.last().map(|it| it.cluster);
             if let (Ok((content, _)), Some(serving)) = (compared, serving)
                 && last == Some(serving)
                 && round.cluster.all_serve().await
@@ -240,16 +256,105 @@ impl<'a> Player<'a> {
         }
     }
 
-    fn judge(&mut self, content: LoadContent, serving: u64) -> Result<(), Trouble> {
-        let round = &mut *self.round;
-        let acks = round.writer.so_far().acks;
+    /// The writes that this episode has kept, and those that it has lost. `diverged`: those of its second history.
+    fn sort_writes(&self, content: &LoadContent, diverged: &[Ack]) -> (Vec<Ack>, Vec<Ack>) {
+        let acks = self.round.writer.so_far().acks;
         let (old, new) = acks.split_at(self.checked.1);
         // What earlier episodes kept is part of the incarnation in which this one began.
-        let old = old.iter().filter(|ack| self.checked.0.keys.contains_key(&key(ack.number)));
-        let writes =
-            old.map(|ack| Ack { cluster: round.start.cluster, ..*ack }).chain(new.iter().copied());
-        let (kept, lost): (Vec<_>, Vec<_>) =
-            writes.partition(|ack| content.keys.contains_key(&key(ack.number)));
+        let old = old
+            .iter()
+            .chain(&self.diverged)
+            .filter(|ack| self.checked.0.keys.contains_key(&key(ack.number)));
+        old.map(|ack| Ack { cluster: self.round.start.cluster, ..*ack })
+            .chain(new.iter().chain(diverged).copied())
+            .partition(|ack| content.keys.contains_key(&key(ack.number)))
+    }
+
+    fn sort_histories(&self, content: &LoadContent) -> Result<(Vec<Ack>, Vec<Ack>), Trouble> {
+        for ack in &self.diverged {
+            let found = content.keys.get(&key(ack.number));
+            if found.is_some_and(|it| *it != (ack.revision, ack.number.to_string())) {
+                return Err(Trouble(format!("a diverged write was altered to {found:?}: {ack:?}")));
+            }
+        }
+        Ok(self.sort_writes(content, &self.diverged))
+    }
+
+    /// Checks the chosen history, and then brings the other one back and checks that.
+    async fn judge_split(
+        &mut self,
+        mut split: Split,
+        mut content: LoadContent,
+        serving: u64,
+    ) -> Result<(), Trouble> {
+        let (kept, lost) = self.sort_histories(&content)?;
+        let history = split.judge(&kept, &lost, serving).map_err(Trouble)?;
+        let what = format!(
+            "history {history:?} is whole after {:?}",
+            Vec::from_iter(split.choices.iter().map(|it| it.0))
+        );
+        self.round.print(&format!("{what}: {} writes kept, {} set aside", kept.len(), lost.len()));
+        self.round.count(what, 1);
+        let shared = kept.iter().filter(|it| it.number <= split.shared).map(|it| it.revision);
+        let saved = split.only_saved.map_or(u64::MAX, |it| it.revision);
+        self.round.shared_revision = shared.max().unwrap_or(0).min(saved);
+
+        if self.go_back(&split).await? {
+            split.choices.push((Choice::Undo, self.round.latest_inc()));
+            let (undone, serving) = self.recover().await?;
+            let (kept, lost) = self.sort_histories(&undone)?;
+            let other =
+                if history == History::Recorded { History::Diverged } else { History::Recorded };
+            split
+                .check(other, &kept, &lost, serving)
+                .map_err(|why| Trouble::of("after going back", why))?;
+            let what = format!("history {other:?} was brought back");
+            self.round.print(&what);
+            self.round.count(what, 1);
+            content = undone;
+        }
+        self.end_episode(content);
+        self.round.count("writes acknowledged", self.diverged.len() as u64);
+        self.round.aim_load(&self.round.all_but(&[])).await
+    }
+
+    /// Requests the history that was given up, as the guide says; `false` if it names no way.
+    async fn go_back(&mut self, split: &Split) -> Result<bool, Trouble> {
+        let round = &mut *self.round;
+        round.backups.refresh().await?;
+        let lines = match split.choices.last() {
+            // An undo takes back only the last restore.
+            Some((Choice::Keep | Choice::Rollback, inc)) if round.latest_inc() <= inc + 1 => {
+                vec!["restore --undo".into()]
+            }
+            Some((Choice::Replace, _)) => {
+                let key = round
+                    .backups
+                    .diverged()
+                    .ok_or_else(|| Trouble("the diverged data was not saved".into()))?;
+                vec![format!("snapshot adopt {key}"), format!("restore --rollback --from {key}")]
+            }
+            _ => return Ok(false),
+        };
+        for line in lines {
+            let words = Vec::from_iter(line.split(' ').chain(["--because", "drill"]));
+            if round.command(split.on[0], &words).await? != Some(0) {
+                return Err(Trouble(format!("`{line}` did not bring the other history back")));
+            }
+        }
+        Ok(true)
+    }
+
+    fn end_episode(&mut self, content: LoadContent) {
+        let acknowledged = self.round.writer.acknowledged();
+        self.round.count("writes acknowledged", (acknowledged - self.checked.1) as u64);
+        self.round.count("recoveries", 1);
+        self.checked = (content, acknowledged);
+    }
+
+    fn judge(&mut self, content: LoadContent, serving: u64) -> Result<(), Trouble> {
+        let (kept, lost) = self.sort_writes(&content, &[]);
+        let round = &mut *self.round;
         round.ledger.snapshots = round.backups.extents();
         if round.killed.len() == round.machines().len()
             && round.ledger.disks.iter().all(|disk| disk.is_late)
@@ -262,11 +367,9 @@ impl<'a> Player<'a> {
             lost.len()
         ));
         round.ledger.judge(&kept, &lost, serving).map_err(Trouble)?;
-        round.count("writes acknowledged", new.len() as u64);
         round.count("writes lost as approved or documented", lost.len() as u64);
-        round.count("recoveries", 1);
         round.count("recoveries by a restore", (serving != round.start.cluster).into());
-        self.checked = (content, acks.len());
+        self.end_episode(content);
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Injects faults, ends temporary ones, and records in the ledger what they destroy.
 
 use super::{
+    histories::Choice,
     script::{Injection, Timed},
     state::{Outage, Round},
 };
@@ -33,6 +34,9 @@ impl Round {
             Injection::PowerOff(on) => return self.power_off(on, end),
             Injection::Wipe(on, what) => return self.wipe(on, *what, end),
             Injection::Destroy(on) => return self.destroy(on, end),
+            Injection::Diverge(work) => return self.diverge(work, *seconds).await,
+            Injection::ReuseAddress(at) => return self.reuse_address(*at, end).await,
+            Injection::AttestLive(on) => return self.attest_live(on, end).await,
             Injection::DamageSnapshot(damage) => return self.damage_snapshot(*damage).await,
             Injection::DamageObject(key) => return self.damage_object(key).await,
             Injection::Command(at, line) => return self.interfere(*at, line).await,
@@ -57,11 +61,14 @@ impl Round {
     }
 
     /// Ends the outages whose time is over. Killed agents are started, as a service manager would do.
-    pub(super) fn end_outages(&mut self) -> Result<(), Trouble> {
+    pub(super) async fn end_outages(&mut self) -> Result<(), Trouble> {
         let now = Instant::now();
         let over: Vec<_> = self.outages.extract_if(.., |_, end| *end <= now).collect();
         for (outage, _) in over {
             self.print(&format!("end of outage {outage:?}"));
+            if let Outage::Agent(at) = outage {
+                self.free_address(at).await?;
+            }
             let hosts = &mut self.cluster.hosts;
             match outage {
                 Outage::Agent(at) if hosts[at].has_agent() => hosts[at].continue_agent()?,
@@ -99,7 +106,7 @@ impl Round {
         on.iter().try_for_each(|at| self.cluster.hosts[*at].pause_agent())
     }
 
-    fn kill_agents(&mut self, on: &[usize], end: Instant) {
+    pub(super) fn kill_agents(&mut self, on: &[usize], end: Instant) {
         self.outages.extend(on.iter().map(|at| (Outage::Agent(*at), end)));
         on.iter().for_each(|at| self.cluster.hosts[*at].kill_agent());
         if self.backups.plan().is_none_or(|plan| plan.inc <= self.inc) {
@@ -121,12 +128,12 @@ impl Round {
         Ok(())
     }
 
-    fn power_off(&mut self, on: &[usize], end: Instant) -> Result<(), Trouble> {
+    pub(super) fn power_off(&mut self, on: &[usize], end: Instant) -> Result<(), Trouble> {
         self.kill_agents(on, end);
         self.kill_tools(on)
     }
 
-    fn wipe(&mut self, on: &[usize], what: Wipe, end: Instant) -> Result<(), Trouble> {
+    pub(super) fn wipe(&mut self, on: &[usize], what: Wipe, end: Instant) -> Result<(), Trouble> {
         if what == Wipe::DataAndState {
             self.kill_agents(on, end); // no process outlives its root disk
         }
@@ -145,7 +152,7 @@ impl Round {
         Ok(())
     }
 
-    fn destroy(&mut self, on: &[usize], end: Instant) -> Result<(), Trouble> {
+    pub(super) fn destroy(&mut self, on: &[usize], end: Instant) -> Result<(), Trouble> {
         self.wipe(on, Wipe::DataAndState, end)?;
         self.destroyed.extend(on);
         on.iter().try_for_each(|at| self.cluster.hosts[*at].fresh_machine())
@@ -169,7 +176,7 @@ impl Round {
     }
 
     /// Runs a command that nobody suggested. It may be refused.
-    async fn interfere(&mut self, preferred: usize, line: &str) -> Result<(), Trouble> {
+    pub(super) async fn interfere(&mut self, preferred: usize, line: &str) -> Result<(), Trouble> {
         let at = self.reachable(preferred);
         let words: Vec<&str> = line.split(' ').collect();
         let code = self.command(at, &words).await?;
@@ -206,15 +213,38 @@ impl Round {
             ["replace" | "remove", rest @ ..] => {
                 let named =
                     self.cluster.hosts.iter().position(|it| rest.contains(&it.name.as_str()));
-                self.ledger.disks.retain(|disk| disk.machine != named.unwrap_or(machine));
+                let named = named.unwrap_or(machine);
+                self.ledger.disks.retain(|disk| disk.machine != named);
+                if self
+                    .split
+                    .as_ref()
+                    .is_some_and(|it| it.on.contains(&named) && it.choices.is_empty())
+                {
+                    self.note_choice(Some(if words[0] == "remove" {
+                        Choice::Remove
+                    } else {
+                        Choice::Replace
+                    }));
+                }
+            }
+            ["restore", "--keep", ..] if self.split.is_none() => {
+                let text = "`restore --keep` was accepted, but no data has diverged";
+                return if code == Some(0) { Err(Trouble(text.into())) } else { Ok(()) };
             }
             ["restore", rest @ ..] => {
                 self.ledger.limit = None; // a request is its own approval
                 if let Some(key) = rest.iter().skip_while(|word| **word != "--from").nth(1) {
                     self.ledger.roll_back(self.backups.bucket.manifest(key).await?.revision);
                 } else if rest.contains(&"--undo") {
-                    self.ledger.roll_back(self.backups.restored_revision());
+                    self.ledger
+                        .roll_back(self.backups.restored_revision().min(self.shared_revision));
                 }
+                self.note_choice(match rest {
+                    ["--keep", ..] => Some(Choice::Keep),
+                    ["--rollback", ..] => Some(Choice::Rollback),
+                    ["--undo", ..] => Some(Choice::Undo),
+                    _ => None,
+                });
             }
             _ => {}
         }

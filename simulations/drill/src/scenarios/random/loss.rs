@@ -88,7 +88,7 @@ impl Ledger {
     }
 }
 
-fn at_most(
+pub(super) fn at_most(
     allowed: u64,
     lost: &[Ack],
     why: &str,

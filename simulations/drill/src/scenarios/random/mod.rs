@@ -3,11 +3,13 @@
 //! In: a seed and the number of a round. Each round has a cluster of its own. Out: totals, and for a failed round a
 //! directory with its logs, its last status and the command that runs it again.
 
-mod script;
 mod loss;
+mod histories;
+mod script;
 mod backups;
 mod state;
 mod faults;
+mod manual;
 mod operator;
 mod episode;
 
@@ -122,13 +124,16 @@ async fn keep_evidence(round: &Round, dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     fs::write(
         dir.join("drill.log"),
-        format!("{}\n\n{:#?}\n", round.journal.join("\n"), round.ledger),
+        format!("{}\n\n{:#?}\n{:#?}\n", round.journal.join("\n"), round.ledger, round.split),
     )?;
     for (at, host) in round.cluster.hosts.iter().enumerate() {
         let file = |name: &str| dir.join(format!("{}-{name}", host.name));
         fs::write(file("agent.log"), host.log())?;
         if let Ok(log) = fs::read(host.state_dir().join("etcd.log")) {
             fs::write(file("etcd.log"), log)?;
+        }
+        if let Ok(log) = fs::read(round.cluster.dir().join(&host.name).join("etcd.log")) {
+            fs::write(file("etcd-by-hand.log"), log)?;
         }
         if let Some(status) = round.statuses.get(&at) {
             fs::write(file("status.json"), format!("{:#}\n", status.0))?;

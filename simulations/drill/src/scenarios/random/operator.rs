@@ -1,7 +1,10 @@
 //! The operator of the random drill. It runs only what `requorum status -o json` suggests, exactly as suggested, and
 //! only if the drill knows the precondition to be true.
 
-use super::state::{Outage, Round};
+use super::{
+    histories::History,
+    state::{Outage, Round},
+};
 use crate::trouble::Trouble;
 use serde::Deserialize;
 use serde_json::Value;
@@ -14,6 +17,17 @@ struct Action {
     node: Option<String>,
     argv: Vec<String>,
     precondition: Option<Precondition>,
+}
+
+impl Action {
+    /// The history that it keeps, if it is one of the choices for diverged data.
+    fn keeps(&self) -> Option<History> {
+        match (self.code.as_str(), self.precondition.as_ref()?.kind.as_str()) {
+            ("FOREIGN", "data-correct") => Some(History::Diverged),
+            ("FOREIGN", "accepts-loss") => Some(History::Recorded),
+            _ => None,
+        }
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -49,7 +63,11 @@ impl Operator {
         let Some(here) = asking.map(|(at, _)| *at).cycle().nth(self.looks / 3) else {
             return Ok(());
         };
-        let actions = suggestions(round, here).await?;
+        let mut actions = suggestions(round, here).await?;
+        // The guide says to start all agents before a choice. Their votes may show that none is needed.
+        let mut members = round.statuses[&here].0["members"].as_array().into_iter().flatten();
+        let all_vote = round.outages.is_empty() && members.all(|it| it["fresh"] == true);
+        actions.retain(|it| all_vote || it.keeps().is_none());
         self.looked = Some(Instant::now());
         self.seen = actions.iter().map(|action| action.argv.clone()).collect();
         for action in actions.iter().filter(|action| seen.contains(&action.argv)) {
@@ -115,6 +133,11 @@ fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Troubl
     if !is_ours || round.is_out(Outage::Agent(at)) {
         return Ok(false);
     }
+    if let Some(history) = action.keeps() {
+        let needless =
+            || Trouble(format!("`status` offers a choice, but no data has diverged: {action:?}"));
+        return Ok(round.split.as_ref().ok_or_else(needless)?.wanted == history);
+    }
     let Some(precondition) = &action.precondition else { return Ok(true) };
     let without = action.argv.iter().skip_while(|word| *word != "--without").nth(1);
     let names = without.or(precondition.member.as_ref()).map(|names| names.split(','));
@@ -145,7 +168,7 @@ async fn run(round: &mut Round, action: &Action, at: usize) -> Result<bool, Trou
     let code = round.command(at, &words).await?;
     round
         .count(format!("advice `{}`{}", words[0], if code == Some(0) { "" } else { " failed" }), 1);
-    if asks {
+    if asks || action.keeps() == Some(History::Diverged) {
         round.note_command(at, &words, code).await?;
     }
     // Only a loss that the advice named counts as accepted.

@@ -1,6 +1,7 @@
 //! Draws the settings and faults of one round. They depend only on seed, round and cluster size, so a round can be
 //! run again by itself.
 
+use super::histories::History;
 use crate::{
     host::Wipe,
     scenarios::damage::{Damage, EVERY},
@@ -54,6 +55,49 @@ pub(super) enum Injection {
     RollBack(usize),
     /// `requorum remove`. The operator lets the node join again.
     Remove(usize),
+    Diverge(ManualWork),
+    /// The machine is destroyed, and an unrelated etcd has its address for a time.
+    ReuseAddress(usize),
+    /// These agents are killed, and another node loses its disk and claims that their machines are gone.
+    AttestLive(Machines),
+}
+
+/// How somebody makes a second history with etcd's own tools.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ManualWork {
+    pub(super) method: Method,
+    pub(super) on: Machines,
+    pub(super) same_token: bool,
+    pub(super) left: Left,
+    pub(super) others: Others,
+    pub(super) wanted: History,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Method {
+    /// `--force-new-cluster`.
+    Force,
+    /// `etcdutl snapshot restore`.
+    Restore,
+    /// A start with empty data directories.
+    Rebuild,
+}
+
+/// The state in which the agents find the diverged members. Those that were started have accepted writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Left {
+    Unstarted,
+    Stopped,
+    Running,
+}
+
+/// The state of the other machines during the manual work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Others {
+    Running,
+    Off,
+    Wiped,
+    Destroyed,
 }
 
 /// A fault, and the seconds until it ends if it is temporary.
@@ -95,12 +139,13 @@ impl Script {
             settings.push(("REQUORUM_SNAPSHOT_FORMAT", "full"));
         }
         let mut dice = Dice { rng, members, point };
-        Self {
-            point,
-            settings,
-            max_loss,
-            episodes: (0..EPISODES).map(|_| dice.episode()).collect(),
+        let mut episodes = Vec::from_iter((0..EPISODES).map(|_| dice.episode()));
+        if round % 4 != 1 {
+            let at = dice.rng.usize(..EPISODES);
+            episodes[at] = dice.diverging(seed.wrapping_add(round), at == 0);
+            dice.add_mistakes(&mut episodes[(at + 1) % EPISODES]);
         }
+        Self { point, settings, max_loss, episodes }
     }
 }
 
@@ -114,6 +159,76 @@ impl Dice {
     fn episode(&mut self) -> Episode {
         let before = (0..self.rng.u8(..3)).map(|_| self.minor()).collect();
         Episode { before, first: self.first(), second: self.second() }
+    }
+
+    /// An episode with two histories. Its second fault destroys no data, so that both must stay whole.
+    fn diverging(&mut self, turn: u64, is_first: bool) -> Episode {
+        let work = self.manual_work(turn);
+        let one = work.on[0];
+        let some = self.some();
+        let second = match self.rng.u8(..12) {
+            0 => Injection::KillAgent(some),
+            1 => Injection::PowerOff(some),
+            2 => Injection::LoseAnswers(self.rng.u32(1..20)),
+            3 => Injection::Remove(one),
+            // After an earlier restore, an undo would bring back a third history.
+            4 | 5 if is_first => Injection::Command(one, "restore --undo --because drill".into()),
+            _ => self.mistimed(one),
+        };
+        Episode {
+            before: Vec::new(),
+            first: (Injection::Diverge(work), self.one_of(&[0, 1, 3, 10])),
+            second: vec![(second, self.seconds())],
+        }
+    }
+
+    /// Consecutive rounds take the kinds in turn.
+    fn manual_work(&mut self, turn: u64) -> ManualWork {
+        use Others::{Destroyed, Off, Running, Wiped};
+        let either = self.one_of(&[Method::Restore, Method::Restore, Method::Rebuild]);
+        let (method, count, others) = match turn % 7 {
+            0 => (Method::Force, 1, &[Running, Running, Off][..]),
+            1 => (Method::Restore, self.members, &[Off][..]),
+            2 => (Method::Force, 1, &[Wiped, Destroyed][..]),
+            3 => (either, self.members / 2 + 1, &[Off, Off, Wiped][..]),
+            4 => (Method::Rebuild, self.members, &[Off][..]),
+            5 => (either, 1, &[Running, Off][..]),
+            _ => (either, 1, &[Wiped, Destroyed][..]),
+        };
+        let states = [Left::Unstarted, Left::Stopped, Left::Running];
+        ManualWork {
+            method,
+            on: self.machines(count),
+            same_token: self.rng.bool(),
+            left: self.one_of(&states[usize::from(method != Method::Restore)..]),
+            others: self.one_of(others),
+            wanted: self.one_of(&[History::Recorded, History::Diverged]),
+        }
+    }
+
+    /// Adds manual work that makes no second history.
+    fn add_mistakes(&mut self, episode: &mut Episode) {
+        let one = self.rng.usize(..self.members);
+        let fault = match self.rng.u8(..3) {
+            0 => (Injection::ReuseAddress(one), self.one_of(&[8, 15, 25])),
+            1 => (Injection::AttestLive(self.machines(self.members / 2 + 1)), 0),
+            _ => return episode.second.push((self.mistimed(one), 0)),
+        };
+        episode.before.insert(0, fault);
+    }
+
+    fn mistimed(&mut self, at: usize) -> Injection {
+        let keep = format!("restore --keep {} --because drill", crate::cluster::name(at));
+        let lines = [
+            &keep,
+            "restore --because drill",
+            "join",
+            "replace",
+            "abort",
+            "pause --because drill",
+            "save",
+        ];
+        Injection::Command(at, self.one_of(&lines).into())
     }
 
     /// A fault whose recovery normally passes the round's point.

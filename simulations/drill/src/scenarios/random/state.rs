@@ -2,10 +2,12 @@
 
 use super::{
     backups::Backups,
+    histories::{Choice, Split},
     loss::{DiskCopy, Extent, Ledger},
 };
 use crate::{
     cluster::Cluster,
+    host::Host,
     status::{self, Status},
     timeline::{Tell, TimelineEntry},
     trouble::Trouble,
@@ -31,9 +33,15 @@ pub(super) enum Outage {
 
 pub(super) struct Round {
     pub(super) writer: Writer,
+    /// An etcd of another cluster at this machine's address. It is dropped before the cluster's directory.
+    pub(super) unrelated: Option<(usize, Host)>,
     pub(super) cluster: Cluster,
     pub(super) backups: Backups,
     pub(super) ledger: Ledger,
+    /// The two histories, if the manual work of this episode has made a second one.
+    pub(super) split: Option<Split>,
+    /// The last revision that the histories of an earlier episode share. An undo may go back to the other one.
+    pub(super) shared_revision: u64,
     /// The incarnation at the start of the episode.
     pub(super) inc: u64,
     /// Its data at that time.
@@ -42,7 +50,7 @@ pub(super) struct Round {
     pub(super) outages: BTreeMap<Outage, Instant>,
     /// Destroyed machines whose successors have no member yet.
     pub(super) destroyed: BTreeSet<usize>,
-    /// The machines for which `remove` was run in this round.
+    /// The machines that may have lost their seats in this round.
     pub(super) removed: BTreeSet<usize>,
     /// The agents that were killed in this episode before a plan recorded the loss.
     pub(super) killed: BTreeSet<usize>,
@@ -64,6 +72,9 @@ impl Round {
             cluster,
             backups,
             ledger,
+            unrelated: None,
+            split: None,
+            shared_revision: u64::MAX,
             inc: 0,
             start,
             outages,
@@ -169,6 +180,23 @@ impl Round {
             tokio::time::timeout(Duration::from_secs(1), client.status()).await.ok()?.ok()?;
         let header = status.header().filter(|_| !status.is_learner())?;
         Some(Extent { cluster: header.cluster_id(), revision: header.revision().try_into().ok()? })
+    }
+
+    /// The highest incarnation that an agent reports.
+    pub(super) fn latest_inc(&self) -> u64 {
+        self.statuses.values().map(Status::inc).max().unwrap_or_default()
+    }
+
+    /// Records a choice between two histories. Until the first one, restores continue the recorded history.
+    pub(super) fn note_choice(&mut self, choice: Option<Choice>) {
+        let inc = self.latest_inc();
+        let Some(split) = &mut self.split else { return };
+        if split.choices.is_empty() {
+            let recorded =
+                self.writer.so_far().acks.into_iter().filter(|it| !split.is_diverged(it));
+            split.recorded_clusters = recorded.map(|it| it.cluster).collect();
+        }
+        split.choices.extend(choice.map(|it| (it, inc)));
     }
 
     /// Records the copies of the data that exist now.
