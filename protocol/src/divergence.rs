@@ -125,7 +125,13 @@ impl<'a> SeatHistory<'a> {
         }
         // An agent has noted the data as that of another incarnation, which has another cluster id.
         let is_noted = data.incarnation.as_ref().is_some_and(|noted| {
-            noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none())
+            // The note outlives the member. One that was put in place here and never started has no request in its log.
+            let is_unopened =
+                ctrl.predecessor().is_some_and(|it| (it.inc + 1..ctrl.inc).contains(&noted.inc));
+            let is_unstarted =
+                ran_here && is_unopened && noted.inc > ran.inc && data.is_on(&ran.fs);
+            let is_outdated = is_unstarted && found.origin.digest().is_some();
+            noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none()) && !is_outdated
         });
         // The package of etcd may have started an empty cluster on a new machine.
         let is_used = found.revision > 1 || ran_here;
@@ -156,7 +162,13 @@ impl<'a> SeatHistory<'a> {
             self.added.origins.values().filter(|it| it.inc == ran.inc).filter_map(|it| it.digest)
         };
         let has_writes = found.revision > 1;
+        let is_of_other_seat = self
+            .ctrl
+            .members
+            .iter()
+            .any(|it| it.id == found.member_id && it.seat_id != self.seat_id);
         match found.origin {
+            Origin::Pending if is_of_other_seat => false,
             // A restored log begins with one entry for each member.
             Origin::Pending if has_writes => {
                 self.origin().is_some() || reached > found.members.len() as u64

@@ -181,7 +181,13 @@ impl Sim {
         };
         let last = self.acked_at(machine).pop();
         let is_saved = |key| self.bucket.contents.values().any(|it| it.keys.contains(&key));
-        if state.revision() > 1 && !self.branches.all[branch].confirmed.contains(&machine) {
+        // Before its first election it can't be told from the member that an agent had restored in its place.
+        let noted = here.dir().incarnation.as_ref().map(|it| it.inc);
+        let is_hidden = state.is_new() && noted > here.root.ran.as_ref().map(|ran| ran.inc);
+        if state.revision() > 1
+            && !is_hidden
+            && !self.branches.all[branch].confirmed.contains(&machine)
+        {
             self.fail(format!(
                 "S29: {} moves diverged data aside without an operator",
                 here.instance

@@ -257,8 +257,15 @@ impl Sim {
             self.remove_outdated_machine(ctrl, &records);
             needs_request.then(|| self.ask_for_a_restore());
         }
+        if waited {
+            self.replace_missing(ctrl, &records, &unhealthy);
+        }
+    }
+
+    /// Replaces or removes a member that the agents have not brought back.
+    fn replace_missing(&mut self, ctrl: &ClusterRecord, records: &Records, unhealthy: &[SeatId]) {
         let missing = unhealthy.first().copied().or_else(|| self.holds_up_a_removal(ctrl));
-        let Some(seat_id) = missing.filter(|_| waited) else { return };
+        let Some(seat_id) = missing else { return };
         self.operator_acted_at = self.now;
         let because = "it does not come back".to_owned();
         // a healthy member is not removed while another one is missing, so the missing one is removed by hand
@@ -279,7 +286,7 @@ impl Sim {
             .any(|it| it.seat_id == seat_id && self.removed_by_hand.contains(&it.id));
         let by_hand = self.options.scenario.is_none()
             || was_removed_by_hand
-            || self.lacks_its_volume(seat_id, &records);
+            || self.lacks_its_volume(seat_id, records);
         let gone = if by_hand { self.gone_for_good() } else { Vec::new() };
         let is_lost =
             |op: &&Operation| unhealthy.contains(&op.seat_id) || gone.contains(&op.seat_id);

@@ -4,6 +4,7 @@ use super::Sim;
 use protocol::{
     cluster::{SeatId, blocking},
     effect::{Effect, TableEffect},
+    limits::REVISION_MAX,
     registry::Phase,
     time::{Moment, Span},
     vote::{Health, Vote},
@@ -54,7 +55,9 @@ impl Sim {
         let lost = lost.filter(|vote| vote.health == Health::DataLost).count();
         let all: Vec<&Vote> = voters().filter_map(|id| vote(id, Span(0))).collect();
         let holds_all = |vote: &&Vote| {
-            vote.health != Health::DataLost && all.iter().all(|it| it.revision <= vote.revision)
+            // only a forged vote has a revision above the limit
+            let mut possible = all.iter().filter(|it| it.revision <= REVISION_MAX);
+            vote.health != Health::DataLost && possible.all(|it| it.revision <= vote.revision)
         };
         let allowing = all.iter().filter(|vote| vote.allows_early).count();
         if lost >= needed && allowing == ctrl.members.len() && all.iter().any(holds_all) {
