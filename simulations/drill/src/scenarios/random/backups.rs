@@ -101,12 +101,6 @@ impl Backups {
             .max_by_key(|it| it.revision)
     }
 
-    /// The key of the diverged data that reaches furthest.
-    pub(super) fn diverged(&self) -> Option<String> {
-        let all = self.manifests.values().filter(|it| it.etcd_version == DIVERGED);
-        all.max_by_key(|it| it.revision).map(Manifest::key)
-    }
-
     /// What the usable snapshots that count hold.
     pub(super) fn extents(&self) -> Vec<Extent> {
         let counted =

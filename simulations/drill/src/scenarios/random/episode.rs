@@ -322,25 +322,19 @@ impl<'a> Player<'a> {
     async fn go_back(&mut self, split: &Split) -> Result<bool, Trouble> {
         let round = &mut *self.round;
         round.backups.refresh().await?;
-        let lines = match split.choices.last() {
-            // An undo takes back only the last restore.
-            Some((Choice::Keep | Choice::Rollback, inc)) if round.latest_inc() <= inc + 1 => {
-                vec!["restore --undo".into()]
-            }
-            Some((Choice::Replace, _)) => {
-                let key = round
-                    .backups
-                    .diverged()
-                    .ok_or_else(|| Trouble("the diverged data was not saved".into()))?;
-                vec![format!("snapshot adopt {key}"), format!("restore --rollback --from {key}")]
-            }
-            _ => return Ok(false),
+        // An undo brings back only what was set aside last.
+        let is_last = match split.choices.last() {
+            Some((Choice::Keep | Choice::Rollback, inc)) => round.latest_inc() <= inc + 1,
+            Some((Choice::Replace, inc)) => round.latest_inc() == *inc,
+            _ => false,
         };
-        for line in lines {
-            let words = Vec::from_iter(line.split(' ').chain(["--because", "drill"]));
-            if round.command(split.on[0], &words).await? != Some(0) {
-                return Err(Trouble(format!("`{line}` did not bring the other history back")));
-            }
+        if !is_last {
+            return Ok(false);
+        }
+        if round.command(split.on[0], &["restore", "--undo", "--because", "drill"]).await?
+            != Some(0)
+        {
+            return Err(Trouble("`restore --undo` did not bring the other history back".into()));
         }
         Ok(true)
     }

@@ -106,6 +106,19 @@ async fn an_empty_member_joins_only_the_restored_cluster(mut cluster: Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_names_diverged_data_with_and_without_a_quorum() {
+    let mut cluster = cluster::cluster().await;
+    found_another_cluster(&mut cluster, 2).await;
+    put(&cluster.hosts[2], "theirs").await;
+    cluster.hosts[2].kill_etcd().expect("it ends");
+    cluster.hosts[2].start_agent().expect("it starts");
+    until_prints(&cluster, "status", "serves clients, but the data of etcd3 has diverged").await;
+    until_prints(&cluster, "status", "its data has diverged from the recorded cluster").await;
+    cluster.hosts[1].power_off().expect("it stops");
+    until_prints(&cluster, "status", "has quorum, and the data of etcd3 has diverged").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
     let mut cluster = cluster::cluster().await;
     for value in ["ours", "ours, later"] {
