@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system test-system-short test-scripts test-hosts-short test-seeds check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -91,7 +91,12 @@ test-system: test-build
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 	.ci/drill-hosts kubeadm-gate
 
-# The jobs of these two targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
+# Runs the part of test-system that two cores finish in 15 minutes. Needs root and Python.
+test-system-short: test-build
+	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk test-api
+	$(MAKE) --jobs=2 --output-sync=line test-hosts-short test-seeds PROFILE=debug
+
+# The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
 # that make does not share.
 
@@ -116,11 +121,17 @@ test-hosts:
 	.ci/drill-hosts
 	target/debug/drill slow-pace
 
-test-tools:
+test-hosts-short:
+	for name in quorum-lost setup restored-by-hand gate-alone; do .ci/drill-hosts $$name || exit 1; done
+	target/debug/drill random --seed 172110 --round 1
+
+test-tools: test-scripts
 	$(IDLE) .ci/tools-moto
-	$(IDLE) .ci/tools-deploy
 	$(IDLE) .ci/tools-etcd 3.5.16 3.6 3.7
 	$(IDLE) .ci/tools-versitygw
+
+test-scripts:
+	$(IDLE) .ci/tools-deploy
 	$(IDLE) .ci/tools-prometheus
 	target/tools/prometheus/usr/bin/promtool test rules deploy/monitoring/alerts.test.yaml
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -B deploy/check
@@ -142,14 +153,19 @@ test-processes:
 	test ! -e target/tools/etcd-3.7 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.7/bin \
 		$(JOB) cargo test --workspace --locked --test cluster leased_keys::
 
-test-models:
+PROFILE = proof
+
+test-seeds:
+	$(IDLE) target/$(PROFILE)/simulate --seeds 100
+	$(IDLE) target/$(PROFILE)/simulate --seeds 40 --production --members 3
+	$(IDLE) target/$(PROFILE)/simulate --seeds 50 --from $(NEW_SEEDS)
+	$(IDLE) target/$(PROFILE)/simulate --seeds 10 --from $(NEW_SEEDS) --production
+	$(IDLE) target/$(PROFILE)/simulate --seeds 50 --lock s3
+	$(IDLE) target/$(PROFILE)/simulate --seeds 200 --from 1000000000 --manual-work
+
+test-models: test-seeds
 	$(IDLE) cargo check --workspace --locked $(RELEASED)
 	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
-	$(IDLE) target/proof/simulate --seeds 100
-	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
-	$(IDLE) target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
-	$(IDLE) target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
-	$(IDLE) target/proof/simulate --seeds 50 --lock s3
 	$(IDLE) target/proof/explore --members 3
 	$(IDLE) target/proof/explore --mutants
 
@@ -169,6 +185,7 @@ prove: tools proof
 	ASYNC_SEEDS=400 cargo test --workspace --locked --test async_agent
 	target/proof/simulate --seeds 1000 --production --members 3
 	target/proof/simulate --seeds 2000
+	target/proof/simulate --seeds 2000 --from 1000200000
 	target/proof/simulate --seeds 2000 --lock s3
 
 # Builds the explorer and the simulator, optimized and with assertions.
