@@ -155,7 +155,8 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         }
         NextStep::BeginRestore { quorum, asks } => {
             let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };
-            let condition = format!("unless {quorum} members answer{asks}");
+            let answer = if *quorum == 1 { "member answers" } else { "members answer" };
+            let condition = format!("unless {quorum} {answer}{asks}");
             timed("begin-restore", "start restoring the cluster from its newest data", &condition)
         }
         NextStep::BeginRequested => {

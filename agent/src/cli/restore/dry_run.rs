@@ -8,6 +8,7 @@ use crate::{
         Context,
         cluster_client::{ClusterClient, WatchTime},
         snapshot::SnapshotCatalog,
+        without_agent::failed,
     },
     driver::snapshot::space,
     exit::{Code, Problem},
@@ -20,6 +21,7 @@ use crate::{
     report::{node::ReasonDocument, units::duration},
 };
 use protocol::{
+    divergence::Diverged,
     limits::{Timers, time_to_start},
     manifest::{Manifest, SnapshotTrigger},
     reason::{Reason, ReasonCode},
@@ -28,6 +30,8 @@ use protocol::{
     time::Span,
     version::EtcdVersion,
 };
+
+use std::collections::BTreeMap;
 
 /// The snapshot is downloaded and checked by the leader, then downloaded and restored by all nodes at once. Each of
 /// the three takes about as long as the check.
@@ -158,6 +162,13 @@ pub(super) async fn show(
         refusal.map(|why| ReasonDocument::from(&Reason::new(ReasonCode::EtcdRefuses, why))),
     );
     obstacles.extend(too_full(&status, source.size));
+    let diverged = diverged_data(catalog).await?;
+    let set_aside = diverged.iter().map(|(name, data)| {
+format!("the diverged data of {name} ({data}) is saved and set aside, with all writes that only it has")
+});
+    let warnings = Vec::from_iter(set_aside.chain(warnings.iter().cloned()));
+    let holds_data =
+        |name: &String| diverged.contains_key(name) || survivors.iter().any(|it| it.name == *name);
     let measured = source.tried.ok();
     let timers = &context.settings()?.timers;
     let document = DryRunDocument {
@@ -166,18 +177,18 @@ pub(super) async fn show(
         revision: source.revision,
         size: source.size,
         age,
-        revisions_lost: if salvages { Some(0) } else { behind },
-        loses: loses(behind, age, salvages.then_some(&survivors[..])),
+        revisions_lost: if salvages { Some(0) } else { behind }.filter(|_| diverged.is_empty()),
+        loses: loses(source.revision, behind, age, salvages.then_some(&survivors[..])),
         nodes: preview
             .nodes
             .into_iter()
-            .map(|(name, left_out)| steps(&status, name, left_out))
+            .map(|(name, left_out)| steps(holds_data(&name), name, left_out))
             .collect(),
         measured_ms: measured.map(|span| span.0),
         estimate: measured.map(|check| estimate(check, source.size, timers)),
         obstacles,
     };
-    render::dry_run_with_warnings(&document, warnings, context.output);
+    render::dry_run_with_warnings(&document, &warnings, context.output);
     match document.obstacles.first() {
         None => Ok(()),
         Some(first) => {
@@ -187,18 +198,33 @@ pub(super) async fn show(
     }
 }
 
+/// The diverged data that is on record, by node.
+async fn diverged_data(catalog: &SnapshotCatalog) -> Result<BTreeMap<String, Diverged>, Problem> {
+    let read = catalog.executor.read_table(&catalog.uid).await;
+    let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
+    let seats = catalog.ctrl.seats.iter();
+    Ok(seats
+        .filter_map(|seat| Some((seat.name.clone(), added.diverged(&records, seat.id)?.clone())))
+        .collect())
+}
+
 fn has_data(member: &MemberDocument) -> bool {
     let vote = member.vote.as_deref().filter(|_| member.fresh);
     matches!(vote, Some("healthy" | "no-quorum" | "stopped" | "stopped-by-operator"))
 }
 
-fn loses(behind: Option<u64>, age: Option<u64>, survivors: Option<&[&MemberDocument]>) -> String {
+fn loses(
+    revision: u64,
+    behind: Option<u64>,
+    age: Option<u64>,
+    survivors: Option<&[&MemberDocument]>,
+) -> String {
     let since = age.map(|age| format!(" from the last {}", duration(age))).unwrap_or_default();
     match (survivors, behind) {
         (Some(survivors), _) => format!(
-            "no write that is on {}: the restore reaches revision {}, because data newer than the snapshot is saved first",
+            "no write that is on {}: the restore reaches revision {} or later, because data newer than the snapshot is saved first",
             survivors.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(" or "),
-            survivors.iter().map(|it| it.revision).max().unwrap_or(0)
+            survivors.iter().map(|it| it.revision).fold(revision, u64::max)
         ),
         (None, Some(0)) => format!("any writes{since}; none are known"),
         (None, Some(behind)) => format!("the writes{since}: at least {behind} revisions"),
@@ -206,8 +232,7 @@ fn loses(behind: Option<u64>, age: Option<u64>, survivors: Option<&[&MemberDocum
     }
 }
 
-fn steps(status: &StatusDocument, name: String, left_out: Option<String>) -> NodeSteps {
-    let keeps = status.members.iter().any(|member| member.name == name && has_data(member));
+fn steps(keeps: bool, name: String, left_out: Option<String>) -> NodeSteps {
     let all = [
         (keeps, "save its state"),
         (keeps, "stop etcd"),

@@ -55,8 +55,11 @@ async fn choose(cluster: &Cluster, count: usize, word: &str) {
         all.find(|argv| argv.iter().any(|it| it == word))
     };
     let argv = cluster.until("status offers the choice", offered).await.expect(word);
-    eprintln!("{}", run(host, &["status"]).await.1);
-    must(host, &Vec::from_iter(argv[1..].iter().map(String::as_str).chain(["--wait"]))).await;
+    let (_, plan) = run(host, &["restore", "--rollback", "--dry-run"]).await;
+    assert_eq!(plan.matches("is saved and set aside").count(), count, "{plan}");
+    let words = Vec::from_iter(argv[1..].iter().map(String::as_str).chain(["--wait"]));
+    let (code, text) = run(host, &words).await;
+    assert!(code == 0 && !text.contains("until you choose"), "{words:?}: {text}");
 }
 
 async fn undo(cluster: &Cluster, inc: u64) {
