@@ -118,7 +118,7 @@ impl<'a> SeatHistory<'a> {
             self.origin().map(|it| it.cluster_id).or(ended)
         };
         if expected.map_or(found.member_id == ran.member_id, |id| id == found.cluster_id) {
-            if self.has_other_log(ran, data, found) {
+            if self.has_other_log(ran, ran_here, data, found) {
                 return Some(Cause::OtherLog);
             }
             return self.is_forced(ran, found).then_some(Cause::Forced);
@@ -140,7 +140,7 @@ impl<'a> SeatHistory<'a> {
     }
 
     /// Whether data has writes of another history than its ids suggest. It needs no record of the node's own member.
-    pub(crate) fn has_own_writes(&self, found: &Provenance) -> bool {
+    pub(crate) fn has_own_writes(&self, me: &Instance, found: &Provenance) -> bool {
         let recorded = self.added.origins.values().filter(|it| it.cluster_id == found.cluster_id);
         let recorded = Vec::from_iter(recorded.filter_map(|it| it.digest));
         let is_other_log = match found.origin {
@@ -149,10 +149,29 @@ impl<'a> SeatHistory<'a> {
             Origin::Unknown => false,
         };
         let is_alone = found.last_forced() > 0 && found.members == [found.member_id];
-        found.revision > 1 && (is_other_log || is_alone || self.split_at(found).is_some())
+        // A member's id depends only on its URL and the token.
+        let is_other_cluster = self
+            .added
+            .origins
+            .values()
+            .any(|it| it.member_id == found.member_id && it.cluster_id != found.cluster_id);
+        let was_recorded =
+            self.added.diverged.values().any(|it| it.instance == *me && it.is_of(found));
+        found.revision > 1
+            && (was_recorded
+                || is_other_cluster
+                || is_other_log
+                || is_alone
+                || self.split_at(found).is_some())
     }
 
-    fn has_other_log(&self, ran: &MemberHost, data: &MemberData, found: &Provenance) -> bool {
+    fn has_other_log(
+        &self,
+        ran: &MemberHost,
+        ran_here: bool,
+        data: &MemberData,
+        found: &Provenance,
+    ) -> bool {
         let reached = self.records.seat(self.seat_id).reached;
         let reached = reached.filter(|it| it.member_id == found.member_id).map_or(0, |it| it.index);
         if found.serves_at.is_some_and(|applied| applied < reached) {
@@ -168,7 +187,10 @@ impl<'a> SeatHistory<'a> {
             .iter()
             .any(|it| it.id == found.member_id && it.seat_id != self.seat_id);
         match found.origin {
-            Origin::Pending if is_of_other_seat => false,
+            // A swapped volume or a cloned machine may hold a member that an agent has restored.
+            Origin::Pending if is_of_other_seat || (!ran_here && data.incarnation.is_some()) => {
+                false
+            }
             // A restored log begins with one entry for each member.
             Origin::Pending if has_writes => {
                 self.origin().is_some() || reached > found.members.len() as u64

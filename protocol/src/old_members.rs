@@ -43,7 +43,10 @@ pub fn last_state(catalogue: &[Manifest]) -> Option<&Manifest> {
 pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest]) -> bool {
     let is_source = |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.key == it.data);
     let found = catalogue.iter().find(is_source);
-    found.is_none_or(|it| it.reason != SnapshotTrigger::Adopted) && revision <= source.revision
+    let is_rewound = last_state(catalogue).is_some_and(|it| it.doubt == Some(Doubt::Rewound));
+    found.is_none_or(|it| it.reason != SnapshotTrigger::Adopted)
+        && !is_rewound
+        && revision <= source.revision
 }
 
 /// Whether going back to this revision of incarnation `inc` gains nothing. A stuck restore may need the same state from

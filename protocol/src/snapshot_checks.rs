@@ -111,6 +111,21 @@ pub fn is_newer_and_doubtful(other: &Manifest, chosen: &Manifest) -> bool {
     }
 }
 
+/// The last snapshot of a cluster that was rewound after `chosen` was saved. Each has writes that the other lacks. A member
+/// that only lags has no later term.
+pub(crate) fn rewound_after<'a>(
+    chosen: &Manifest,
+    catalogue: &'a [Manifest],
+    adopted: &[Adoption],
+) -> Option<&'a Manifest> {
+    let later = catalogue.iter().filter(|it| {
+        it.doubt == Some(Doubt::Rewound)
+            && it.revision < chosen.revision
+            && is_newer_and_doubtful(it, chosen)
+    });
+    later.filter(|it| it.term > chosen.term || is_trusted(it, adopted)).max_by_key(|it| it.taken)
+}
+
 /// Whether two members hold different data. Only hashes of the same revisions can be compared.
 fn contradicts(one: &MemberContent, other: &MemberContent) -> bool {
     let same = (one.revision, one.compact) == (other.revision, other.compact);
@@ -203,6 +218,26 @@ mod tests {
             corrupt: false,
             mine: None,
             peers: &[],
+        }
+    }
+
+    #[test]
+    fn a_rewound_cluster_is_told_from_a_member_that_lags() {
+        let chosen = Manifest { term: 2, taken: Some(100), ..at(14, None) };
+        for (term, taken, is_adopted, counts) in [
+            (3, 101, false, true),
+            (2, 101, true, true),
+            (2, 101, false, false),
+            (3, 99, true, false),
+        ] {
+            let other =
+                Manifest { term, taken: Some(taken), doubt: Some(Doubt::Rewound), ..at(12, None) };
+            let adopted = Vec::from_iter(is_adopted.then(|| adoption_of(&other)));
+            assert_eq!(
+                rewound_after(&chosen, &[other], &adopted).is_some(),
+                counts,
+                "{term} {taken}"
+            );
         }
     }
 

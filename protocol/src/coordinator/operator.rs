@@ -160,7 +160,7 @@ impl ClusterView<'_> {
             }
             Command::Abort if self.ctrl.phase == Phase::Fencing => {
                 let after = change_target(change::abort(self.ctrl));
-                recorded(ClusterRecord { request: None, ..after }, "the restore attempt is aborted")
+                recorded(ClusterRecord { request: None, ..after }, self.abort_reply())
             }
             Command::Abort if self.ctrl.request.is_some() => {
                 recorded(ClusterRecord { request: None, ..ctrl() }, "the request is withdrawn")
@@ -238,7 +238,12 @@ impl ClusterView<'_> {
         let is_under_way = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id);
         match self.decide_replace(seat_id, because) {
             Ok((change, reason)) => Ok((change, Reason::new(reason.code, text))),
-            Err(_) if is_under_way && self.quorum_is_proven() => Ok(self.unchanged(text)),
+            Err(refusal) if !self.quorum_is_proven() => {
+                let text = "no member of the recorded cluster reports a quorum, so none can be replaced: `requorum \
+                            status` shows the choices for diverged data";
+                refuse(refusal.code, text)
+            }
+            Err(_) if is_under_way => Ok(self.unchanged(text)),
             Err(refusal) => Err(refusal),
         }
     }
@@ -247,6 +252,13 @@ impl ClusterView<'_> {
     pub(crate) fn unchanged(&self, text: String) -> (Change, Reason) {
         let change = change::operator_command(self.ctrl, self.ctrl.clone());
         (change, Reason::new(ReasonCode::Requested, text))
+    }
+
+    fn abort_reply(&self) -> &'static str {
+        if self.diverged_seats().next().is_none() {
+            return "the restore attempt is aborted";
+        }
+        "the restore attempt is aborted, but no agent starts diverged data: `requorum status` shows the choices"
     }
 
     fn refuse_abort(&self) -> Option<Reason> {
@@ -264,6 +276,10 @@ impl ClusterView<'_> {
             return Some(Reason::new(ReasonCode::SeatTaken, text));
         }
         let text = match self.answer() {
+            None if self.diverged.is_some() => {
+                "this node's data has diverged, so it is no backup of the recorded cluster: each choice that \
+                 `requorum status` offers saves it first"
+            }
             None => {
                 "this node's etcd does not answer: save the snapshot on another node; `requorum \
                  check` shows the state of each"

@@ -2,8 +2,10 @@
 
 use super::action::{OperatorAction, PreconditionKind};
 use crate::{
-    cluster::Seat, coordinator::cluster_view::ClusterView, reason::ReasonCode,
-    registry::added::Diverged,
+    cluster::Seat,
+    coordinator::cluster_view::ClusterView,
+    reason::ReasonCode,
+    registry::{Phase, added::Diverged},
 };
 use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
@@ -44,6 +46,16 @@ impl ClusterView<'_> {
         }
     }
 
+    /// Whether an operator's choice is being carried out. The reports of other agents ask for one a little longer.
+    pub(super) fn carries_out_choice(&self) -> bool {
+        let confirmed = self.added().confirmed.as_ref().filter(|it| !it.diverged.is_empty());
+        let is_busy =
+            self.ctrl.phase != Phase::Idle || self.ctrl.request.is_some() || self.ctrl.op.is_some();
+        is_busy
+            && self.open_choice().is_none()
+            && confirmed.is_some_and(|it| it.inc + 1 >= self.ctrl.inc)
+    }
+
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
         self.decide_replace_diverged(seat.id, String::new()).ok()?;
         let name = &seat.name;
@@ -55,8 +67,8 @@ impl ClusterView<'_> {
 
     fn go_back(&self) -> OperatorAction {
         let text = format!(
-            "or go back to the backup of the recorded cluster, which had reached revision {}",
-            self.latest_revision()
+            "or go back to the backup of the recorded cluster, which had reached revision {} or later",
+            self.latest_revision().max(self.saved_revision().unwrap_or(0))
         );
         let condition = "the diverged data may be set aside, and clients still have the CA and keys of that cluster";
         OperatorAction::new(ReasonCode::Foreign, text, &GO_BACK).only_if(

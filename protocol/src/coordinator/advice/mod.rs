@@ -48,6 +48,9 @@ impl Coordinator {
         actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
+        if view.carries_out_choice() {
+            actions.retain(|action| action.code != ReasonCode::Foreign);
+        }
         actions.extend(view.stall_actions(reports));
         actions.sort_by_key(OperatorAction::only_diagnoses);
         Advice { protection: view.protection(reports), actions }

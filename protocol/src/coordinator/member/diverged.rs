@@ -3,7 +3,7 @@
 
 use crate::{
     change,
-    cluster::{Member, blocking},
+    cluster::blocking,
     coordinator::cluster_view::{ClusterView, Step},
     divergence::SeatHistory,
     effect::{DataEffect, MachineEffect, TableEffect},
@@ -17,12 +17,11 @@ use crate::{
         added::{Cause, Diverged, DivergedData, RecordedOrigin},
     },
     source,
-    vote::Health,
 };
 use alloc::{format, string::String};
 
 impl<'a> ClusterView<'a> {
-    fn history(&self) -> SeatHistory<'a> {
+    pub(super) fn history(&self) -> SeatHistory<'a> {
         SeatHistory {
             ctrl: self.ctrl,
             records: self.records,
@@ -31,7 +30,7 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    fn provenance(&self) -> Option<&'a Provenance> {
+    pub(super) fn provenance(&self) -> Option<&'a Provenance> {
         self.core
             .known
             .provenance
@@ -41,11 +40,12 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a node without a seat holds writes that the cluster lacks.
     pub(crate) fn has_own_writes(&self) -> bool {
-        self.provenance().is_some_and(|it| self.history().has_own_writes(it))
+        self.provenance()
+            .is_some_and(|it| self.history().has_own_writes(&self.core.me.instance, it))
     }
 
     /// The record of this machine's diverged data.
-    fn own_record(&self) -> Option<&'a Diverged> {
+    pub(super) fn own_record(&self) -> Option<&'a Diverged> {
         self.diverged_at(self.seat_id).filter(|it| it.instance == self.core.me.instance)
     }
 
@@ -73,34 +73,6 @@ impl<'a> ClusterView<'a> {
         self.history()
             .compare(me, self.data(), self.provenance()?)
             .filter(|_| self.mine.is_held_by(me, self.ctrl.inc))
-    }
-
-    /// Whether all voters that this member forced out are lost, and nothing shows that they had later writes.
-    fn is_last_survivor(&self, found: &Provenance) -> bool {
-        let votes = &self.core.known.votes;
-        let revision_of = |seat_id| {
-            votes
-                .last(seat_id)
-                .filter(|vote| vote.inc == self.ctrl.inc)
-                .map_or(0, |vote| vote.revision)
-        };
-        // Each entry raises the revision by one at most, and no vote has the revision of diverged data.
-        let last = found.serves_at.or_else(|| self.data().last_index);
-        let since = last.map_or(u64::MAX, |last| last.saturating_sub(found.last_forced()));
-        let shared = revision_of(self.seat_id).max(found.revision.saturating_sub(since));
-        let is_lost = |voter: &Member| {
-            let vote = votes.fresh(voter.seat_id, self.now, self.timers());
-            let is_gone = vote.is_some_and(|vote| vote.health == Health::DataLost)
-                || self.records.is_attested(voter.seat_id, self.ctrl.inc);
-            is_gone
-                && votes.seat_read_at(voter.seat_id).is_some()
-                && revision_of(voter.seat_id) <= shared
-        };
-        let history = self.history();
-        self.ran_here()
-            && self.my_member().is_some_and(|member| member.id == found.member_id)
-            && history.left_behind(found).all(is_lost)
-            && history.went_on(found).is_none()
     }
 
     /// Records the origin of this machine's member, with which its data is compared from then on.

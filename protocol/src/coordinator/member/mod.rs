@@ -2,6 +2,7 @@
 
 pub(crate) mod own_data;
 mod diverged;
+mod last_survivor;
 pub(crate) mod without_stores;
 pub(crate) mod progress;
 pub(crate) mod voting;

@@ -121,7 +121,21 @@ impl ClusterView<'_> {
                 );
                 return self.propose(proposal, ApprovalReason::Doubt, &why, self.way_back());
             }
-            Some(chosen) => RestoredState::of(chosen),
+            Some(chosen) => {
+                let rewound = snapshot_checks::rewound_after(chosen, catalogue, &self.ctrl.adopted);
+                if let Some(later) = rewound {
+                    let why = format!(
+                        "etcd was rewound, and a later snapshot at revision {} has other writes",
+                        later.revision
+                    );
+                    let otherwise = format!(
+                        "adopt that one, and run `requorum restore --from {} --because TEXT`",
+                        later.key()
+                    );
+                    return self.propose(proposal, ApprovalReason::Doubt, &why, &otherwise);
+                }
+                RestoredState::of(chosen)
+            }
             // The incarnation's own source was approved before, but not passing over all that was saved since.
             None => {
                 RestoredState { inc: self.ctrl.inc, revision: chosen.revision, is_salvage: false }

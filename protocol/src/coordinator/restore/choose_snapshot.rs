@@ -142,7 +142,12 @@ impl ClusterView<'_> {
     /// How many revisions that clients may have seen are lost at least. Clients never saw those of an
     /// incarnation that was not opened. The bump of the last restore is no loss: no write has those revisions.
     pub(crate) fn loss(&self, chosen: &RestoreSource) -> u64 {
-        let highest = self.core.known.votes.highest_revision();
+        // Members that were stopped by hand may never have voted the revisions that a named snapshot goes back from.
+        let listed =
+            self.ctrl.named_source().and_then(|_| self.catalogue().ok()).unwrap_or_default();
+        let saved =
+            listed.iter().filter(|it| snapshot_checks::holds_the_past(it)).map(|it| it.revision);
+        let highest = saved.fold(self.core.known.votes.highest_revision(), u64::max);
         match &self.ctrl.source {
             Some(source) if !self.ctrl.opened => {
                 let before = self.ctrl.predecessor().map_or(0, |it| it.loss);

@@ -7,7 +7,7 @@ use crate::world::{
     machine::Machine,
 };
 use protocol::{
-    cluster::{ClusterId, Digest, MemberId},
+    cluster::{ClusterId, Digest, MemberId, SeatId},
     divergence::DIVERGED,
     registry::{Change, ClusterRecord, RecordChange, Records, added::AddedFields},
 };
@@ -78,15 +78,18 @@ impl Sim {
     }
 
     pub(super) fn has_diverged_data(&self) -> bool {
-        (0..self.machines.len()).any(|at| self.branch_at(at).is_some())
+        (0..self.machines.len())
+            .any(|at| self.branch_at(at).is_some() || self.is_recorded_as_diverged(at))
     }
 
     /// Whether only the machine's log shows that its data has diverged.
     pub(super) fn hides_a_branch(&self, machine: usize) -> bool {
-        self.branch_at(machine).is_some() && {
-            let added = self.table.added(self.bucket.uid().unwrap_or_default());
-            added.diverged(&self.records(), self.seat_of(machine)).is_none()
-        }
+        self.branch_at(machine).is_some() && !self.is_recorded_as_diverged(machine)
+    }
+
+    fn is_recorded_as_diverged(&self, machine: usize) -> bool {
+        let added = self.table.added(self.bucket.uid().unwrap_or_default());
+        added.diverged(&self.records(), self.seat_of(machine)).is_some()
     }
 
     pub(super) fn is_diverged_snapshot(&self, sha256: &Digest) -> bool {
@@ -119,7 +122,12 @@ impl Sim {
             RecordChange::Seat { after, .. } if change.name == "origin" => {
                 self.branches.origins.extend(after.ran.as_ref().map(|ran| ran.member_id));
             }
-            RecordChange::Seat { .. } if has_addition && self.branches.all.is_empty() => {
+            RecordChange::Seat { seat_id, .. }
+                if has_addition
+                    && self.branches.all.is_empty()
+                    && added.diverged(before, *seat_id).is_none()
+                    && !self.holds_abandoned_member(*seat_id) =>
+            {
                 self.fail(
                     "S29: data counts as diverged although nobody has changed any by hand"
                         .to_owned(),
@@ -140,6 +148,18 @@ impl Sim {
             }
             _ => {}
         }
+    }
+
+    /// A volume may come back with a member that another machine ran in a restore that never opened. No record has its ids,
+    /// so the agent has to ask.
+    fn holds_abandoned_member(&self, seat_id: SeatId) -> bool {
+        let dirs = (0..self.machines.len())
+            .filter(|at| self.seat_of(*at) == seat_id)
+            .map(|at| self.machines[at].dir());
+        let mut incs = dirs.filter_map(|dir| {
+            self.history.incarnation(dir.member.as_ref().filter(|it| !it.is_new())?.cluster)
+        });
+        incs.any(|inc| inc < self.present() && !self.history.opened.contains(&inc))
     }
 
     fn confirm(&mut self, recorded: &[(usize, usize)], ctrl: &ClusterRecord) {

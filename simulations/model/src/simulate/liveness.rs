@@ -9,6 +9,7 @@ use crate::world::{
 use protocol::{
     cluster::{SeatId, quorum},
     coordinator::CloudTrust,
+    divergence::DIVERGED,
     event::Command,
     fence::FenceStatus,
     observation::{LogSummary, MemberHost},
@@ -464,8 +465,9 @@ impl Sim {
     /// Whether neither data nor a snapshot of the incarnation is left, and the attempt reports that. Then
     /// nothing can be restored.
     fn nothing_is_left(&self, ctrl: &ClusterRecord) -> bool {
-        let mut snapshots = self.history.manifests.iter().map(|(_, manifest)| manifest.cluster_id);
-        let saved = snapshots.any(|cluster| Some(cluster) == ctrl.cluster_id);
+        let mut snapshots = self.history.manifests.iter().map(|(_, manifest)| manifest);
+        let saved = snapshots
+            .any(|it| Some(it.cluster_id) == ctrl.cluster_id && it.etcd_version != DIVERGED);
         let born_empty = ctrl.source.as_ref().is_none_or(|source| source.object.is_none());
         let asks = ctrl.parked == Some(WaitingFor::Approval(ApprovalReason::NoSource));
         let records = self.records();

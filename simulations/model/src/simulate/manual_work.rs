@@ -203,7 +203,7 @@ impl Sim {
 
     /// Runs one of the choices that `status` offers on some node.
     pub(super) fn choose_data(&mut self) {
-        if !self.options.has_manual_work() {
+        if !self.options.has_manual_work() && !self.has_diverged_data() {
             return;
         }
         let Some(agent) = self.rng.choice(&self.agents) else { return };

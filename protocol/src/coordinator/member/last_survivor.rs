@@ -1,0 +1,78 @@
+//! Decides whether the record may follow a forced member without an operator (docs/protocol.md#diverged-data).
+
+use crate::{
+    cluster::{Member, SeatId},
+    coordinator::cluster_view::{ClusterView, Step},
+    manifest::{Manifest, SnapshotTrigger},
+    provenance::Provenance,
+    registry::added::Cause,
+    time::{Moment, Span},
+    vote::Health,
+};
+
+impl ClusterView<'_> {
+    /// Whether all voters that this member forced out are lost, and no record, vote or snapshot shows later writes.
+    pub(super) fn is_last_survivor(&self, found: &Provenance) -> bool {
+        let since = self.listing_needed_since(found, self.timers().lin);
+        self.has_outlived_the_others(found)
+            && self
+                .catalogue_of(self.ctrl.inc, since)
+                .is_ok_and(|all| all.iter().all(|it| self.holds_snapshot(found, it)))
+    }
+
+    /// Lists the snapshots for that decision, and again before the list is too old.
+    pub(crate) fn list_for_last_survivor(&self) -> Option<Step> {
+        self.own_record().filter(|it| it.data.cause == Cause::Forced && !self.is_chosen(it))?;
+        let found = self.provenance().filter(|it| self.has_outlived_the_others(it))?;
+        self.catalogue_of(self.ctrl.inc, self.listing_needed_since(found, self.timers().lin.half()))
+            .err()
+    }
+
+    /// A voter may have saved a snapshot until it failed. One that is attested has been silent for longer than `age`.
+    fn listing_needed_since(&self, found: &Provenance, age: Span) -> Moment {
+        let history = self.history();
+        let failures = history.left_behind(found).filter_map(|it| self.failing_since(it.seat_id));
+        failures.fold(Moment(self.now.0.saturating_sub(age.0)), Moment::max)
+    }
+
+    fn has_outlived_the_others(&self, found: &Provenance) -> bool {
+        let votes = &self.core.known.votes;
+        let is_lost = |voter: &Member| {
+            let vote = votes.fresh(voter.seat_id, self.now, self.timers());
+            let is_gone = vote.is_some_and(|vote| vote.health == Health::DataLost)
+                || self.records.is_attested(voter.seat_id, self.ctrl.inc);
+            is_gone
+                && votes.seat_read_at(voter.seat_id).is_some()
+                && self.voted_revision(voter.seat_id) <= self.shared_revision(found)
+        };
+        let history = self.history();
+        self.ran_here()
+            && self.my_member().is_some_and(|member| member.id == found.member_id)
+            && history.left_behind(found).all(is_lost)
+            && history.went_on(found).is_none()
+    }
+
+    fn holds_snapshot(&self, found: &Provenance, manifest: &Manifest) -> bool {
+        let is_before_split =
+            self.history().split_at(found).is_some_and(|at| manifest.applied < at);
+        let is_own = manifest.member == Some(found.member_id);
+        let held =
+            if is_own || is_before_split { found.revision } else { self.shared_revision(found) };
+        manifest.reason == SnapshotTrigger::Adopted || manifest.revision <= held
+    }
+
+    /// A revision that this data had reached when it was forced.
+    fn shared_revision(&self, found: &Provenance) -> u64 {
+        // Each entry raises the revision by one at most.
+        let last = found.serves_at.or_else(|| self.data().last_index);
+        let since = last.map_or(u64::MAX, |last| last.saturating_sub(found.last_forced()));
+        // No vote has the revision of diverged data, but an older copy of the member may have been forced.
+        let voted = self.voted_revision(self.seat_id).min(found.revision);
+        voted.max(found.revision.saturating_sub(since))
+    }
+
+    fn voted_revision(&self, seat_id: SeatId) -> u64 {
+        let vote = self.core.known.votes.last(seat_id).filter(|vote| vote.inc == self.ctrl.inc);
+        vote.map_or(0, |vote| vote.revision)
+    }
+}
