@@ -4,10 +4,10 @@
 
 use crate::{
     event::Event,
-    provenance::Provenance,
+    provenance::{PeerCheck, Provenance},
     registry::added::{AddedFields, FieldChange},
 };
-use alloc::sync::Arc;
+use alloc::{boxed::Box, sync::Arc};
 
 /// What `Coordinator::step` takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +38,8 @@ pub enum Addition {
     /// With `SalvageCopy`: save the data in place as a snapshot that no restore chooses by itself, with the trigger
     /// `Adopted`, the version `divergence::DIVERGED` and the effect's cluster id.
     Diverged,
+    /// With `Start`: ask these peers first, and fail if the check refuses an answer.
+    PeerCheck(Box<PeerCheck>),
 }
 
 impl Input {

@@ -2,10 +2,10 @@
 //! cluster that was rebuilt, restored by hand or forced may have the ids of the one before it.
 
 use crate::{
-    cluster::{ClusterId, Digest, MemberId},
+    cluster::{ClusterId, Digest, MemberId, Seat},
     observation::EtcdStatus,
 };
-use alloc::vec::Vec;
+use alloc::{format, string::String, vec::Vec};
 
 /// The first request in a cluster's log. Its id contains the time, so no other history begins with the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -87,5 +87,29 @@ impl Provenance {
         self.cluster_id == earlier.cluster_id
             && origins.is_none_or(|(now, before)| now == before)
             && self.last_forced() == earlier.last_forced()
+    }
+}
+
+/// Keeps a member from starting beside peers that have its cluster's id and another history. raft would mix the two.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct PeerCheck {
+    /// The seats to ask.
+    pub peers: Vec<Seat>,
+    pub(crate) cluster_id: ClusterId,
+    /// The revision of the member's database.
+    pub(crate) revision: u64,
+}
+
+impl PeerCheck {
+    /// Why the member must not start. A quorum of its own history has all that it has applied.
+    pub fn refusal(&self, peer: &Seat, answer: &EtcdStatus) -> Option<String> {
+        let serves = answer.cluster_id == self.cluster_id && answer.linearizable;
+        (serves && answer.revision < self.revision).then(|| {
+            format!(
+                "{0} has quorum at revision {1}, below this member's {2}, so its data may have been changed by hand: \
+                 start the agent on {0}, and run `requorum status`",
+                peer.name, answer.revision, self.revision
+            )
+        })
     }
 }

@@ -6,7 +6,12 @@ use protocol::{
     boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
     observation::ProbeResult,
+    provenance::PeerCheck,
 };
+use std::time::Duration;
+
+/// How long a start waits for peers. One that has quorum answers at once.
+const START_PATIENCE: Duration = Duration::from_secs(1);
 
 async fn cluster_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<ClusterId> {
     let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
@@ -27,6 +32,17 @@ pub(super) async fn of_same_cluster(
     let (own, others) = tokio::join!(cluster_at(etcd, own), asked);
     let same = urls.iter().zip(others).filter(|(_, other)| own.is_some() && *other == own);
     same.map(|(url, _)| url.clone()).collect()
+}
+
+/// Why the agent must not start its member, if a peer's answer shows that.
+pub(super) async fn check_start(etcd: &dyn Etcd, check: &PeerCheck) -> Option<String> {
+    let asked = Vec::from_iter(check.peers.iter().map(|peer| async move {
+        let endpoint = MemberEndpoint::Client(peer.client_url.clone());
+        let answer = tokio::time::timeout(START_PATIENCE, etcd.probe(&endpoint)).await;
+        let Ok(ProbeResult::Status(status)) = answer else { return None };
+        check.refusal(peer, &status)
+    }));
+    join_all(asked).await.into_iter().flatten().next()
 }
 
 /// The gate's refusal, if the peers' member lists forbid this start.

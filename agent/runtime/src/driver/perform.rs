@@ -109,7 +109,14 @@ async fn dispatch(
         },
         Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_deref()).await,
         Effect::Observe { check_at } => return executor.observe(*check_at).await,
-        Effect::Machine(effect) => executor.change_machine(effect).await,
+        Effect::Machine(effect) => {
+            if let Some(Addition::PeerCheck(check)) = addition
+                && let Some(refusal) = super::peers::check_start(&*executor.ports.etcd, check).await
+            {
+                return Err(unavailable(refusal));
+            }
+            executor.change_machine(effect).await
+        }
         Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
             if addition == Some(&Addition::Diverged) =>
         {

@@ -10,7 +10,7 @@ use crate::{
     extension::Addition,
     limits::FAILURES_OF_A_LEADER,
     observation::LogState,
-    provenance::{Origin, Provenance},
+    provenance::{Origin, PeerCheck, Provenance},
     reason::ReasonCode,
     registry::{
         Phase,
@@ -210,13 +210,25 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// Keeps a recorded member stopped if it could find a quorum only with members that have its ids and another log.
+    /// The check before a start, until this agent has seen its member in a quorum. Peers may have been changed while no
+    /// agent was running.
+    pub(super) fn peer_check(&self) -> Option<Addition> {
+        self.history().origin().filter(|_| self.core.known.etcd.reached.is_none())?;
+        let found = self.provenance()?;
+        let peers = self.history().other_seats().cloned().collect();
+        Some(Addition::PeerCheck(
+            PeerCheck { peers, cluster_id: found.cluster_id, revision: found.revision }.into(),
+        ))
+    }
+
+    /// Keeps a recorded member stopped if members with its ids and another log have a quorum, or are needed for one.
     /// raft would overwrite one of the two histories.
     pub(crate) fn await_diverged_peers(&self) -> Option<Step> {
-        let peers = self.diverged_seats().filter(|(_, it)| it.data.cause == Cause::OtherLog);
+        let peers = || self.diverged_seats().filter(|(_, it)| it.data.cause == Cause::OtherLog);
         let text =
             "etcd stays stopped, because it could overwrite the diverged data of other members";
-        (peers.count() >= blocking(self.ctrl.members.len()))
-            .then(|| Step::wait(ReasonCode::Degraded, text))?
+        (peers().any(|(_, it)| it.data.has_quorum)
+            || peers().count() >= blocking(self.ctrl.members.len()))
+        .then(|| Step::wait(ReasonCode::Degraded, text))?
     }
 }

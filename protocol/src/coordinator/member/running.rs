@@ -162,11 +162,12 @@ impl ClusterView<'_> {
             member_id: seen.unwrap_or(ran.member_id),
             cluster_id: self.ctrl.cluster_id,
         };
-        Step::act(
-            MachineEffect::Start(StartEtcd { quarantined, member, join }),
-            ReasonCode::Restarting,
-            "starts etcd with its data",
-        )
+        let start = MachineEffect::Start(StartEtcd { quarantined, member, join });
+        let text = "starts etcd with its data";
+        match self.peer_check() {
+            Some(check) => Step::act_with(start, check, ReasonCode::Restarting, text),
+            None => Step::act(start, ReasonCode::Restarting, text),
+        }
     }
 
     /// Whether etcd serves clients before the restored members were compared. Another attempt would lose what

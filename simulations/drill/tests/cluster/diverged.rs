@@ -179,3 +179,35 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     succeeds(&cluster, &["status", "--exit-code"]).await;
     assert_eq!(keys(&cluster).await, ["/forced", "/majority"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
+    let mut cluster = cluster::cluster().await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for host in &mut cluster.hosts {
+        host.set("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", &format!("s3://{BUCKET}/{PREFIX}/adopted"));
+        host.wipe(Wipe::DataAndState)
+            .and_then(|()| host.start_etcd(&etcd_dir()))
+            .expect("etcd starts");
+    }
+    for at in 0..30 {
+        put(&cluster, at % 3, "/old").await;
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    succeeds(&cluster, &["status", "--exit-code"]).await;
+    must(&cluster.hosts[0], &["save"]).await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for host in &mut cluster.hosts[1..] {
+        host.wipe(Wipe::Data).and_then(|()| host.start_etcd(&etcd_dir())).expect("etcd starts");
+    }
+    put(&cluster, 1, "/new").await;
+
+    cluster.hosts[0].start_agent().expect("it starts");
+    let refuses =
+        async |it: &Cluster| it.hosts[0].log().contains("below this member's").then_some(());
+    cluster.until("the agent refuses the start", refuses).await.expect("it does");
+    cluster.hosts[1..].iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    choose(&cluster, 2, "--keep").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/new"]);
+}
