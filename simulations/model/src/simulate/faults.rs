@@ -1,7 +1,7 @@
 //! Injects the planned faults of [`options`](super::options) and ends them after a while. A fault that finds
 //! no machine to affect does nothing.
 
-use super::{Fault, Planned, ScheduledEvent, Sim, manual_work::ManualWork};
+use super::{Fault, Planned, ScheduledEvent, Sim, planned::ManualWork};
 use crate::world::{
     machine::{Clock, Machine, Volume},
     stores::LockTable,

@@ -5,8 +5,7 @@
 //! remove one and keep the others.
 
 use crate::simulate::{
-    manual_work,
-    planned::{Fault, Planned},
+    planned::{Fault, Planned, goes_with_manual_work},
     scenarios::{FaultScenario, Kind},
 };
 use protocol::{
@@ -217,7 +216,7 @@ impl Options {
             lock: LockKind::DynamoDb,
         };
         if drawn.has_manual_work() {
-            drawn.faults.retain(|it| manual_work::goes_with(it.fault));
+            drawn.faults.retain(|it| goes_with_manual_work(it.fault));
         }
         // a scenario checks its next step every few milliseconds, which suits the quick timers only
         let has_scenario = pace == Pace::Quick && has_scenario(seed);

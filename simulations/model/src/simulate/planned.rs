@@ -181,3 +181,39 @@ pub struct Planned {
     /// How long it lasts, in milliseconds. Some faults multiply it.
     pub duration: u64,
 }
+
+/// What an operator does by hand.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ManualWork {
+    /// `--force-new-cluster` on one member.
+    Force,
+    /// The same, after all other members have lost their data.
+    ForceLastSurvivor,
+    /// `etcdutl snapshot restore` on some or all members.
+    Restore,
+    /// Some or all members begin again with empty directories.
+    Rebuild,
+    /// An unrelated etcd takes a member's address and directory.
+    ReuseAddress,
+    /// Runs a command that `status` offers.
+    Choose,
+    /// Runs `restore --keep` for any node, whatever `status` says.
+    KeepAny,
+}
+
+/// Whether a seed with manual work may have this fault. Those that move or copy disks and records are left out, because
+/// the checks follow diverged data by its machine.
+pub(super) const fn goes_with_manual_work(fault: Fault) -> bool {
+    !matches!(
+        fault,
+        Fault::VolumeMoved
+            | Fault::VolumesSwapped
+            | Fault::VolumeReplaced
+            | Fault::Unmounted
+            | Fault::Cloned
+            | Fault::SecondCluster
+            | Fault::PutBack
+            | Fault::TablePutBack
+            | Fault::Renamed
+    )
+}
