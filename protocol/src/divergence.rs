@@ -21,6 +21,9 @@ use alloc::{format, string::String, vec::Vec};
 /// What the manifest of diverged data has in the place of etcd's version.
 pub const DIVERGED: &str = "diverged";
 
+/// How the messages begin that ask for a choice.
+pub(crate) const HAS_DIVERGED: &str = "data has diverged from the cluster's history";
+
 /// How the source of a request begins if it names a node. Older agents take it for a missing manifest, and wait.
 const NODE: &str = "node:";
 
@@ -123,6 +126,10 @@ impl<'a> SeatHistory<'a> {
             }
             return self.is_forced(ran, found).then_some(Cause::Forced);
         }
+        let awaits_first_start = data.incarnation.as_ref().is_some_and(|it| it.inc > ran.inc);
+        if ran_here && awaits_first_start && found.last_forced() > 0 {
+            return Some(Cause::Forced);
+        }
         // An agent has noted the data as that of another incarnation, which has another cluster id.
         let is_noted = data.incarnation.as_ref().is_some_and(|noted| {
             // The note outlives the member. One that was put in place here and never started has no request in its log.
@@ -181,16 +188,13 @@ impl<'a> SeatHistory<'a> {
             self.added.origins.values().filter(|it| it.inc == ran.inc).filter_map(|it| it.digest)
         };
         let has_writes = found.revision > 1;
-        let is_of_other_seat = self
-            .ctrl
-            .members
-            .iter()
-            .any(|it| it.id == found.member_id && it.seat_id != self.seat_id);
+        // With the token of a plan, a restore by hand gives this seat the member id that the plan gave it.
+        let is_placed = data.incarnation.as_ref().is_some_and(|noted| {
+            !ran_here || (noted.plan.is_some() && found.member_id != ran.member_id)
+        });
         match found.origin {
             // A swapped volume or a cloned machine may hold a member that an agent has restored.
-            Origin::Pending if is_of_other_seat || (!ran_here && data.incarnation.is_some()) => {
-                false
-            }
+            Origin::Pending if is_placed => false,
             // A restored log begins with one entry for each member.
             Origin::Pending if has_writes => {
                 self.origin().is_some() || reached > found.members.len() as u64

@@ -345,6 +345,14 @@ impl World {
             Some(("started", name)) => {
                 record(name).restore.as_ref().is_some_and(|it| it.started.is_some())
             }
+            Some(("placed", name)) => {
+                let noted = &self.machines[self.machine(name)].dir().incarnation;
+                noted.as_ref().is_some_and(|it| it.inc == ctrl.inc)
+            }
+            Some(("diverged", name)) => {
+                let seat_id = ctrl.seat_named(name).expect("a seat").id;
+                self.table.added(&self.uid()).diverged(&records, seat_id).is_some()
+            }
             Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,
             Some(("attested", name)) => record(name).attest.is_some(),
             Some(("serving", count)) => self.serves() >= number(count) as usize,

@@ -235,6 +235,15 @@ impl World {
         if after.inc == old.inc || old.inc == 0 {
             return;
         }
+        // No record has the id of a member that was forced before its first start. The fence names its machine.
+        let forced_behind = |record: &SeatRecord| {
+            let fence = record.fence.as_ref()?;
+            let machine = self
+                .machines
+                .iter()
+                .find(|it| it.instance == fence.instance && it.etcd.is_none())?;
+            machine.dir().member.as_ref().filter(|it| !it.forced_out().is_empty()).map(|it| it.id)
+        };
         let fenced: BTreeSet<MemberId> = old
             .seats
             .iter()
@@ -242,8 +251,10 @@ impl World {
             .filter(|record| {
                 record.fence.as_ref().is_some_and(|f| f.inc == old.inc && f.attempt == old.attempt)
             })
-            .filter_map(|record| record.ran.as_ref())
-            .map(|ran| ran.member_id)
+            .flat_map(|record| {
+                [record.ran.as_ref().map(|ran| ran.member_id), forced_behind(record)]
+            })
+            .flatten()
             .collect();
         for machine in &self.machines {
             let Some(state) = &machine.dir().member else { continue };
