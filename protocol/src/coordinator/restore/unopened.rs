@@ -83,7 +83,13 @@ impl<'a> ClusterView<'a> {
     /// A seat whose data an earlier commit went without, and whose agent may be running now.
     pub(crate) fn returned_seat(&self) -> Option<SeatId> {
         let predecessor = self.ctrl.predecessor().filter(|_| !self.ctrl.opened)?;
-        let is_back = |id: &SeatId| self.vote(*id).is_some() || self.is_vote_unread(*id);
+        let votes = &self.core.known.votes;
+        let is_back = |id: &SeatId| {
+            // A few late votes must not withdraw the question.
+            let was_back = votes.last(*id).is_some_and(|vote| vote.inc > predecessor.inc)
+                && votes.unchanged_for(*id) < self.timers().fence;
+            was_back || self.vote(*id).is_some() || self.is_vote_unread(*id)
+        };
         predecessor.unsaved.iter().copied().find(is_back)
     }
 
