@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::{ClusterId, Digest, MemberId, Seat},
-    observation::EtcdStatus,
+    observation::{EntryId, EtcdStatus},
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -37,6 +37,8 @@ pub struct Provenance {
     pub origin: Origin,
     /// The members that `--force-new-cluster` removed, each with the index of that entry, in the log's order.
     pub forced_out: Vec<(u64, MemberId)>,
+    /// The highest index among the entries that those have overwritten; 0 if there are none.
+    pub overwritten: u64,
     /// The members that the database lists as removed, although the log does not show how.
     pub removed_earlier: Vec<MemberId>,
     /// The members that the database lists.
@@ -55,6 +57,7 @@ impl Provenance {
             member_id,
             origin,
             forced_out: Vec::new(),
+            overwritten: 0,
             removed_earlier: Vec::new(),
             members: Vec::new(),
             revision: 0,
@@ -98,17 +101,30 @@ pub struct PeerCheck {
     pub(crate) cluster_id: ClusterId,
     /// The revision of the member's database.
     pub(crate) revision: u64,
+    /// The last entry that was applied to it.
+    pub(crate) applied: EntryId,
 }
 
 impl PeerCheck {
-    /// Why the member must not start. A quorum of its own history has all that it has applied.
+    /// Whether this answer speaks for the cluster that the member would join.
+    pub fn is_decided_by(&self, answer: &EtcdStatus) -> bool {
+        answer.cluster_id == self.cluster_id && answer.linearizable
+    }
+
+    /// Why the member must not start. A quorum of its own history has all that it has applied, whereas a restore begins
+    /// again with the first term and index.
     pub fn refusal(&self, peer: &Seat, answer: &EtcdStatus) -> Option<String> {
-        let serves = answer.cluster_id == self.cluster_id && answer.linearizable;
-        (serves && answer.revision < self.revision).then(|| {
+        let counters = [
+            ("revision", answer.revision, self.revision),
+            ("raft index", answer.applied, self.applied.index),
+            ("raft term", answer.term, self.applied.term),
+        ];
+        let (what, theirs, own) = counters.into_iter().find(|(_, theirs, own)| theirs < own)?;
+        let name = &peer.name;
+        self.is_decided_by(answer).then(|| {
             format!(
-                "{0} has quorum at revision {1}, below this member's {2}, so its data may have been changed by hand: \
-                 start the agent on {0}, and run `requorum status`",
-                peer.name, answer.revision, self.revision
+                "{name} has quorum at {what} {theirs}, below this member's {own}, so its data may have been changed by \
+                 hand: start the agent on {name}, and run `requorum status`"
             )
         })
     }

@@ -34,6 +34,9 @@ impl ClusterView<'_> {
             let why = "saves a snapshot, because an operator asked for one";
             return Step::act(self.save(SnapshotTrigger::Hand, None), ReasonCode::Saving, why);
         }
+        if self.diverged_at(self.seat_id).is_some() {
+            return None; // until the record has followed a last survivor, its snapshot would look like later writes
+        }
         if self.quorum_is_proven() {
             return self.regular_save();
         }

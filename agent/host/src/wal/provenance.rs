@@ -24,6 +24,8 @@ struct Removal {
     index: u64,
     member: MemberId,
     is_forced: bool,
+    /// The index of the entry that was written before it.
+    after: u64,
 }
 
 /// Remembers the removals in each file of a log, so that a closed file is read only once.
@@ -60,6 +62,8 @@ impl ProvenanceReader {
         removed.retain(|id| removals().all(|it| it.member != *id));
         found.forced_out =
             removals().filter(|it| it.is_forced).map(|it| (it.index, it.member)).collect();
+        let overwriting = removals().filter(|it| it.is_forced && it.after >= it.index);
+        found.overwritten = overwriting.map(|it| it.after).max().unwrap_or(0);
         found.removed_earlier = removed;
         found.members = members;
         found.revision = revision;
@@ -74,9 +78,11 @@ impl ProvenanceReader {
             return Ok(());
         }
         let mut removals = Vec::new();
+        let mut last = 0;
         let read = super::read(slice::from_ref(file), |kind, data| {
             if kind == WalRecordKind::Entry
                 && let Ok(entry) = WalEntry::parse(data)
+                && let after = std::mem::replace(&mut last, entry.at.index)
                 && let Ok(Some(changes)) = entry.member_changes()
                 && let [MemberChange::Leave(id)] = changes[..]
             {
@@ -84,6 +90,7 @@ impl ProvenanceReader {
                     index: entry.at.index,
                     member: MemberId(id),
                     is_forced: entry.is_forced(),
+                    after,
                 });
             }
             Ok(Flow::Continue)

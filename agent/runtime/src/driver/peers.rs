@@ -1,21 +1,21 @@
 //! Asks the etcds at other members' addresses. Any of them may belong to another cluster by now.
 
 use agent_ports::etcd::{Etcd, MemberEndpoint};
-use futures_util::future::join_all;
+use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use protocol::{
     boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
-    observation::ProbeResult,
+    observation::{EtcdStatus, ProbeResult},
     provenance::PeerCheck,
 };
-use std::time::Duration;
 
-/// How long a start waits for peers. One that has quorum answers at once.
-const START_PATIENCE: Duration = Duration::from_secs(1);
+async fn status_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
+    let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
+    Some(status)
+}
 
 async fn cluster_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<ClusterId> {
-    let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
-    Some(status.cluster_id)
+    Some(status_at(etcd, endpoint).await?.cluster_id)
 }
 
 /// The client URLs at which the cluster of the member at `own` answers.
@@ -36,13 +36,21 @@ pub(super) async fn of_same_cluster(
 
 /// Why the agent must not start its member, if a peer's answer shows that.
 pub(super) async fn check_start(etcd: &dyn Etcd, check: &PeerCheck) -> Option<String> {
-    let asked = Vec::from_iter(check.peers.iter().map(|peer| async move {
+    let ask = |peer: &Seat| {
         let endpoint = MemberEndpoint::Client(peer.client_url.clone());
-        let answer = tokio::time::timeout(START_PATIENCE, etcd.probe(&endpoint)).await;
-        let Ok(ProbeResult::Status(status)) = answer else { return None };
-        check.refusal(peer, &status)
-    }));
-    join_all(asked).await.into_iter().flatten().next()
+        async move { status_at(etcd, &endpoint).await.filter(|it| check.is_decided_by(it)) }
+    };
+    let mut asked = FuturesUnordered::new();
+    for peer in &check.peers {
+        asked.push(async move { (peer, ask(peer).await) });
+    }
+    while let Some((peer, answer)) = asked.next().await {
+        let Some(first) = answer else { continue };
+        check.refusal(peer, &first)?;
+        // A probe reads the status before the read that makes a follower catch up.
+        return check.refusal(peer, &ask(peer).await.unwrap_or(first));
+    }
+    None
 }
 
 /// The gate's refusal, if the peers' member lists forbid this start.

@@ -19,8 +19,12 @@ use tokio::time::{sleep, timeout};
 /// The version of this node's etcd, if it answers.
 pub(super) async fn running_version(etcd: &dyn Etcd, settings: &Settings) -> Option<String> {
     let own = MemberEndpoint::Client(settings.own_seat()?.client_url.clone());
-    let ProbeResult::Status(status) = etcd.probe(&own).await else { return None };
-    Some(status.version)
+    Some(status_at(etcd, &own).await?.version)
+}
+
+async fn status_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
+    let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
+    Some(status)
 }
 
 /// This node's member.
@@ -39,12 +43,7 @@ impl PodMember {
     }
 
     pub(super) async fn serves(&self) -> bool {
-        self.status_at(&self.own()).await.is_some_and(|status| status.linearizable)
-    }
-
-    async fn status_at(&self, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
-        let ProbeResult::Status(status) = self.etcd.probe(endpoint).await else { return None };
-        Some(status)
+        status_at(&*self.etcd, &self.own()).await.is_some_and(|status| status.linearizable)
     }
 
     /// Why a restart of this member could cost the quorum.
@@ -53,9 +52,9 @@ impl PodMember {
             Ok(members) => members,
             Err(why) => return Some(format!("this member does not answer: {why}")),
         };
-        let cluster_id = self.status_at(&self.own()).await.map(|own| own.cluster_id);
+        let cluster_id = status_at(&*self.etcd, &self.own()).await.map(|own| own.cluster_id);
         for [name, _, url] in members.into_iter().filter(|[name, ..]| *name != self.settings.name) {
-            let status = self.status_at(&MemberEndpoint::Client(url)).await;
+            let status = status_at(&*self.etcd, &MemberEndpoint::Client(url)).await;
             if !status
                 .is_some_and(|it| it.linearizable && probes::belongs(cluster_id, it.cluster_id))
             {

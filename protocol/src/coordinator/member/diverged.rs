@@ -3,8 +3,11 @@
 
 use crate::{
     change,
-    cluster::blocking,
-    coordinator::cluster_view::{ClusterView, Step},
+    cluster::{Seat, blocking},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        state::Coordinator,
+    },
     divergence::SeatHistory,
     effect::{DataEffect, MachineEffect, TableEffect},
     extension::Addition,
@@ -17,6 +20,7 @@ use crate::{
         added::{Cause, Diverged, DivergedData, RecordedOrigin},
     },
     source,
+    time::Moment,
 };
 use alloc::{format, string::String};
 
@@ -210,15 +214,10 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// The check before a start, until this agent has seen its member in a quorum. Peers may have been changed while no
-    /// agent was running.
+    /// The check before a start, if the member has ever had quorum.
     pub(super) fn peer_check(&self) -> Option<Addition> {
-        self.history().origin().filter(|_| self.core.known.etcd.reached.is_none())?;
-        let found = self.provenance()?;
-        let peers = self.history().other_seats().cloned().collect();
-        Some(Addition::PeerCheck(
-            PeerCheck { peers, cluster_id: found.cluster_id, revision: found.revision }.into(),
-        ))
+        self.history().origin()?;
+        self.core.peer_check(self.now, self.history().other_seats())
     }
 
     /// Keeps a recorded member stopped if members with its ids and another log have a quorum, or are needed for one.
@@ -230,5 +229,28 @@ impl<'a> ClusterView<'a> {
         (peers().any(|(_, it)| it.data.has_quorum)
             || peers().count() >= blocking(self.ctrl.members.len()))
         .then(|| Step::wait(ReasonCode::Degraded, text))?
+    }
+}
+
+impl Coordinator {
+    /// The check before a start, unless the member has just had quorum. Peers may have been changed without their agents.
+    pub(super) fn peer_check<'a>(
+        &self,
+        now: Moment,
+        peers: impl Iterator<Item = &'a Seat>,
+    ) -> Option<Addition> {
+        if self.known.etcd.reached.is_some_and(|(_, at)| now.since(at) < self.policy.timers.lin) {
+            return None;
+        }
+        let data = &self.known.machine.observation.as_ref()?.1.data;
+        let found =
+            self.known.provenance.as_deref().filter(|it| data.log.owner() == Some(it.owner()))?;
+        let check = PeerCheck {
+            peers: peers.cloned().collect(),
+            cluster_id: found.cluster_id,
+            revision: found.revision,
+            applied: data.database.as_ref().map(|it| it.last).unwrap_or_default(),
+        };
+        Some(Addition::PeerCheck(check.into()))
     }
 }

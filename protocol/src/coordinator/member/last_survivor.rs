@@ -53,22 +53,28 @@ impl ClusterView<'_> {
     }
 
     fn holds_snapshot(&self, found: &Provenance, manifest: &Manifest) -> bool {
-        let is_before_split =
-            self.history().split_at(found).is_some_and(|at| manifest.applied < at);
-        let is_own = manifest.member == Some(found.member_id);
-        let held =
-            if is_own || is_before_split { found.revision } else { self.shared_revision(found) };
+        let split = self.history().split_at(found);
+        let held = match split {
+            Some(at) if manifest.applied < at => found.revision,
+            // This log never had the snapshot's last entry. It may be an older copy, which its vote does not describe.
+            Some(_) if manifest.applied > found.overwritten => self.least_revision(found),
+            Some(_) | None if manifest.member == Some(found.member_id) => found.revision,
+            Some(_) | None => self.shared_revision(found),
+        };
         manifest.reason == SnapshotTrigger::Adopted || manifest.revision <= held
     }
 
-    /// A revision that this data had reached when it was forced.
-    fn shared_revision(&self, found: &Provenance) -> u64 {
-        // Each entry raises the revision by one at most.
+    /// A revision that this data had reached when it was forced. Each entry raises the revision by one at most.
+    fn least_revision(&self, found: &Provenance) -> u64 {
         let last = found.serves_at.or_else(|| self.data().last_index);
-        let since = last.map_or(u64::MAX, |last| last.saturating_sub(found.last_forced()));
-        // No vote has the revision of diverged data, but an older copy of the member may have been forced.
-        let voted = self.voted_revision(self.seat_id).min(found.revision);
-        voted.max(found.revision.saturating_sub(since))
+        last.map_or(0, |last| {
+            found.revision.saturating_sub(last.saturating_sub(found.last_forced()))
+        })
+    }
+
+    /// The same, or the revision in its last vote. No vote has the revision of diverged data.
+    fn shared_revision(&self, found: &Provenance) -> u64 {
+        self.voted_revision(self.seat_id).min(found.revision).max(self.least_revision(found))
     }
 
     fn voted_revision(&self, seat_id: SeatId) -> u64 {

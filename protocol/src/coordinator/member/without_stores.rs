@@ -100,7 +100,11 @@ impl Coordinator {
         let member_id = observation.persistent_state.ran.as_ref()?.member_id;
         let member = ExpectedMember { member_id, cluster_id };
         let start = StartEtcd { quarantined: may.quarantined, member, join: None };
-        Step::act(MachineEffect::Start(start), ReasonCode::WithoutStores, text)
+        let start = MachineEffect::Start(start);
+        match self.peer_check(now, self.policy.seats.iter().filter(|it| it.name != self.me.name)) {
+            Some(check) => Step::act_with(start, check, ReasonCode::WithoutStores, text),
+            None => Step::act(start, ReasonCode::WithoutStores, text),
+        }
     }
 
     /// Whether the data in place is an older copy, according to the last read of the table.

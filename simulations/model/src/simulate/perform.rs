@@ -126,7 +126,11 @@ impl Sim {
             }
             Effect::ExchangeVotes(vote) => self.exchange(process, vote.as_deref()),
             Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
-            Effect::Machine(MachineEffect::Start(start)) => self.start_etcd(machine, &start),
+            Effect::Machine(MachineEffect::Start(start)) => match self.ask_peers(machine, addition)
+            {
+                Some(refusal) => unavailable(&refusal),
+                None => self.start_etcd(machine, &start),
+            },
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
             Effect::Machine(effect) => self.change_machine(machine, &effect),
             Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
@@ -227,6 +231,18 @@ impl Sim {
             (None, _) => ProbeResult::NoAnswer,
         };
         self.machines[machine].observe(answer)
+    }
+
+    /// The refusal of a start, if the agent has to ask the peers first. A linearizable read has the leader's state.
+    fn ask_peers(&self, machine: usize, addition: Option<Addition>) -> Option<String> {
+        let Addition::PeerCheck(check) = addition? else { return None };
+        let mut serving = (0..self.machines.len())
+            .filter(|at| self.is_reachable(machine, *at) && self.is_linearizable(*at));
+        serving.find_map(|at| {
+            let peer = check.peers.iter().find(|it| it.peer_url == self.machines[at].peer_url)?;
+            let (_, leader) = self.machines[self.live_leader(at)?].running()?;
+            check.refusal(peer, &leader.status(Some(leader.id), true, None))
+        })
     }
 
     /// Reads the log in the machine's data directory.

@@ -55,7 +55,7 @@ impl Sim {
         self.is_reachable(one, other) && self.branch_at(one) == self.branch_at(other)
     }
 
-    fn is_reachable(&self, one: usize, other: usize) -> bool {
+    pub(super) fn is_reachable(&self, one: usize, other: usize) -> bool {
         let cut = |at: usize| self.machines[at].cut_from_peers;
         one == other || (!cut(one) && !cut(other))
     }
