@@ -217,6 +217,7 @@ impl Sim {
         }
         copy.underlay.fs = format!("root-{}", copy.instance);
         (copy.etcd, copy.on, copy.frozen) = (None, true, false);
+        copy.start_allowed = false;
         self.machines.push(copy);
         let at = self.machines.len() - 1;
         self.start_agent(at);

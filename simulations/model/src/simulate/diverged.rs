@@ -8,14 +8,19 @@ use crate::world::{
 };
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId},
-    divergence::DIVERGED,
+    divergence::{DIVERGED, node_source},
     registry::{Change, ClusterRecord, RecordChange, Records, added::AddedFields},
 };
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 struct Branch {
     cluster: ClusterId,
     base_sum: u64,
+    /// The keys that it began with.
+    base: Arc<Vec<u64>>,
     /// The entry by which it was forced, and its index.
     forced: Option<(usize, Entry)>,
     /// The writes that it has acknowledged.
@@ -32,6 +37,12 @@ pub(super) struct Branches {
     all: Vec<Branch>,
     /// The members whose origin is on record.
     origins: BTreeSet<MemberId>,
+    /// The seats whose diverged data was on record at the last choice.
+    confirmed_seats: BTreeSet<SeatId>,
+    /// The source that the last choice has named.
+    kept: Option<String>,
+    /// The branch that each node has saved last, by its [`node_source`].
+    saved: BTreeMap<String, Option<usize>>,
 }
 
 impl Branches {
@@ -43,6 +54,7 @@ impl Branches {
         self.all.push(Branch {
             cluster: state.cluster,
             base_sum: state.base_sum,
+            base: Arc::clone(&state.base),
             forced: state.log.entry(last).filter(|_| !state.is_new()).map(|it| (last, it.clone())),
             acked: BTreeSet::new(),
             confirmed: confirmed.unwrap_or_default(),
@@ -63,6 +75,20 @@ impl Branches {
         if let Entry::Put(number) = entry {
             self.all[branch].acked.insert(*number);
         }
+    }
+
+    pub(super) fn save(&mut self, name: &str, state: &MemberState) {
+        self.saved.insert(node_source(name), self.of(state));
+    }
+
+    /// Whether an operator has agreed to set this data aside. Until it runs, a second restore of a file equals the first.
+    fn is_confirmed(&self, machine: usize, branch: usize, state: &MemberState) -> bool {
+        let is_equal =
+            |it: &Branch| state.is_new() && it.cluster == state.cluster && it.base == state.base;
+        self.all
+            .iter()
+            .enumerate()
+            .any(|(at, it)| (at == branch || is_equal(it)) && it.confirmed.contains(&machine))
     }
 
     pub(super) fn has_origin(&self, member: MemberId) -> bool {
@@ -141,6 +167,10 @@ impl Sim {
                 let recorded =
                     Vec::from_iter(recorded.filter_map(|at| Some((at, self.branch_at(at)?))));
                 if has_addition {
+                    let seats = old.seats.iter().map(|it| it.id);
+                    self.branches.confirmed_seats =
+                        seats.filter(|id| added.diverged(before, *id).is_some()).collect();
+                    self.branches.kept = new.request.as_ref().and_then(|it| it.source.clone());
                     self.confirm(&recorded, new);
                 } else if new.inc > old.inc {
                     self.check_choice(&recorded, new);
@@ -179,9 +209,14 @@ impl Sim {
             return;
         };
         let keys = content.keys.clone();
+        let kept =
+            self.branches.kept.take().and_then(|source| *self.branches.saved.get(&source)?);
         for (machine, branch) in recorded {
-            let branch = &self.branches.all[*branch];
-            if !keys.last().is_some_and(|it| branch.acked.contains(it)) {
+            if !self.branches.confirmed_seats.contains(&self.seat_of(*machine)) {
+                self.fail(
+                    "S29: a restore is committed although diverged data awaits a choice".to_owned(),
+                );
+            } else if kept != Some(*branch) {
                 self.history.count("diverged data not kept");
             } else if self.acked_at(*machine).iter().all(|it| keys.contains(it)) {
                 self.history.count("diverged data kept");
@@ -204,9 +239,7 @@ impl Sim {
         // Before its first election it can't be told from the member that an agent had restored in its place.
         let noted = here.dir().incarnation.as_ref().map(|it| it.inc);
         let is_hidden = state.is_new() && noted > here.root.ran.as_ref().map(|ran| ran.inc);
-        if state.revision() > 1
-            && !is_hidden
-            && !self.branches.all[branch].confirmed.contains(&machine)
+        if state.revision() > 1 && !is_hidden && !self.branches.is_confirmed(machine, branch, state)
         {
             self.fail(format!(
                 "S29: {} moves diverged data aside without an operator",

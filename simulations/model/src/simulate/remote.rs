@@ -225,6 +225,7 @@ impl Sim {
             return unavailable("there is no stopped member to save");
         };
         let (manifest, content) = state.saved_as_diverged(uid, inc, cluster_id);
+        self.branches.save(&here.name, state);
         self.saved(&manifest);
         self.bucket.put_snapshot(self.now, &manifest, content);
         self.unless_lost(Outcome::Saved(manifest))
