@@ -145,6 +145,21 @@ impl Coordinator {
         })
     }
 
+    /// Whether the last restore has kept one of several histories. Then its plan's loss says nothing about the others.
+    pub fn has_set_history_aside(&self, now: Moment) -> bool {
+        self.last_view(now).is_ok_and(|view| {
+            let ended = view.ctrl.predecessor().map_or(0..0, |it| it.inc..view.ctrl.inc);
+            view.added().diverged.values().any(|it| ended.contains(&it.inc) && it.saved.is_some())
+        })
+    }
+
+    /// Why an operator must choose which data to keep, if so, after an id that is the same on all agents.
+    pub fn open_choice(&self, now: Moment) -> Option<(String, Reason)> {
+        let view = self.last_view(now).ok()?;
+        let first = view.ctrl.seats.iter().find_map(|seat| view.diverged_at(seat.id))?;
+        Some((first.id.clone(), view.open_choice()?))
+    }
+
     /// The names of the members whose data has diverged.
     pub fn diverged_members(&self, now: Moment) -> Vec<String> {
         let Ok(view) = self.last_view(now) else { return Vec::new() };

@@ -40,6 +40,16 @@ pub(crate) struct ReportState {
     pub(crate) unpruned_since: Option<u64>,
     /// Since when there are writes that no snapshot holds.
     pub(crate) unsaved_since: Option<u64>,
+    pub(crate) divergence: Divergence,
+}
+
+/// What the last view has found about diverged data.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Divergence {
+    /// The id of the choice that an operator must make, and its description.
+    pub(crate) open_choice: Option<(String, Reason)>,
+    /// The last restore has kept one of several histories.
+    pub(crate) is_set_aside: bool,
 }
 
 impl ReportState {

@@ -318,7 +318,9 @@ impl Agent {
     fn view(&mut self) -> AgentView {
         let (status, outlook) = (self.core.status(self.now()), self.core.outlook(self.now()).ok());
         let own = self.report(status.as_ref().ok().zip(outlook.as_ref()));
-        let shared = self.executor.reports.lock();
+        let mut shared = self.executor.reports.lock();
+        shared.divergence.open_choice = self.core.open_choice(self.now());
+        shared.divergence.is_set_aside = self.core.has_set_history_aside(self.now());
         let overview = match (&status, &outlook) {
             (Ok(status), Some(outlook)) => {
                 let own = (self.seat_in(status).filter(|_| !self.observes), &own);

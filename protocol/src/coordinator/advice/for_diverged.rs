@@ -2,10 +2,8 @@
 
 use super::action::{OperatorAction, PreconditionKind};
 use crate::{
-    cluster::Seat,
-    coordinator::cluster_view::ClusterView,
-    reason::ReasonCode,
-    registry::{Phase, added::Diverged},
+    cluster::Seat, coordinator::cluster_view::ClusterView, reason::ReasonCode,
+    registry::added::Diverged,
 };
 use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
@@ -44,16 +42,6 @@ impl ClusterView<'_> {
         } else {
             replace.into_iter().chain(keep).collect()
         }
-    }
-
-    /// Whether an operator's choice is being carried out. The reports of other agents ask for one a little longer.
-    pub(super) fn carries_out_choice(&self) -> bool {
-        let confirmed = self.added().confirmed.as_ref().filter(|it| !it.diverged.is_empty());
-        let is_busy =
-            self.ctrl.phase != Phase::Idle || self.ctrl.request.is_some() || self.ctrl.op.is_some();
-        is_busy
-            && self.open_choice().is_none()
-            && confirmed.is_some_and(|it| it.inc + 1 >= self.ctrl.inc)
     }
 
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {

@@ -18,6 +18,7 @@ mod stalls;
 
 use crate::{
     coordinator::state::Coordinator,
+    divergence::HAS_DIVERGED,
     reason::{Reason, ReasonCode},
     time::{Moment, Span},
 };
@@ -48,8 +49,9 @@ impl Coordinator {
         actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
-        if view.carries_out_choice() {
-            actions.retain(|action| action.code != ReasonCode::Foreign);
+        if view.open_choice().is_none() {
+            // The reports of other agents ask for a choice a little longer than the records.
+            actions.retain(|action| !action.text.starts_with(HAS_DIVERGED));
         }
         actions.extend(view.stall_actions(reports));
         actions.sort_by_key(OperatorAction::only_diagnoses);

@@ -30,7 +30,7 @@ impl ClusterView<'_> {
         let text = format!(
             "{operation} has made no progress for over {} s; {}",
             limit.0 / 1000,
-            errors.as_deref().unwrap_or("no agent reports an error")
+            errors.as_deref().unwrap_or("no etcd has reported an error")
         );
         let explain = OperatorAction::new(ReasonCode::Retrying, text, &["requorum", "explain"]);
         let awaits_learner = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Removed);
@@ -52,7 +52,8 @@ impl ClusterView<'_> {
         let ctrl = self.ctrl;
         let (_, since) = self.core.known.since.milestone?;
         // These states have their own advice.
-        if ctrl.phase == Phase::Genesis || ctrl.parked.is_some() || self.pause().is_some() {
+        let asks = ctrl.parked.is_some() || (ctrl.op.is_none() && self.open_choice().is_some());
+        if ctrl.phase == Phase::Genesis || asks || self.pause().is_some() {
             return None;
         }
         if let Some(op) = ctrl.op.as_ref().filter(|_| self.is_at_rest()) {

@@ -5,7 +5,7 @@ use crate::{
     change,
     cluster::{Seat, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    divergence::named_node,
+    divergence::{HAS_DIVERGED, named_node},
     effect::TableEffect,
     reason::{Reason, ReasonCode},
     registry::{
@@ -54,8 +54,8 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn why_choice_is_needed(&self) -> Option<Reason> {
         self.diverged_seats().find(|(_, it)| !self.is_chosen(it))?;
         let text = format!(
-            "data has diverged from the cluster's history on {}, so nothing is restored until you choose what to \
-             keep; `requorum status` shows the commands",
+            "{HAS_DIVERGED} on {}, so nothing is restored until you choose what to keep; `requorum status` \
+             shows the commands",
             self.describe_diverged()?
         );
         Some(Reason::new(ReasonCode::Foreign, text))

@@ -62,6 +62,12 @@ async fn choose(cluster: &Cluster, count: usize, word: &str) {
     assert!(code == 0 && !text.contains("until you choose"), "{words:?}: {text}");
 }
 
+async fn until_history_has(cluster: &Cluster, text: &str) {
+    let has =
+        async |it: &Cluster| run(&it.hosts[0], &["history"]).await.1.contains(text).then_some(());
+    cluster.until("the history has the event", has).await.expect(text);
+}
+
 async fn undo(cluster: &Cluster, inc: u64) {
     must(&cluster.hosts[0], &["restore", "--undo", "--wait", "--because", "a test"]).await;
     cluster.healed(inc).await.expect("it is undone");
@@ -99,8 +105,10 @@ async fn a_rebuilt_cluster_with_the_same_ids_waits_for_a_choice_that_can_be_undo
 
     build_anew(&mut cluster, Wipe::Data, "/new").await;
     cluster.hosts[0].start_agent().expect("it starts");
+    until_history_has(&cluster, "data has diverged").await;
     choose(&cluster, 1, "--rollback").await;
     cluster.healed(2).await.expect("it is restored");
+    until_history_has(&cluster, "the writes of another history are set aside").await;
     assert_eq!(keys(&cluster).await, ["/old"]);
     undo(&cluster, 3).await;
     assert_eq!(keys(&cluster).await, ["/new"]);
@@ -151,8 +159,13 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     force(&mut cluster).await;
     cluster.hosts[0].kill_etcd().expect("it ends");
     put(&cluster, 1, "/majority").await;
-    let (code, text) = run(&cluster.hosts[0], &["reconfigure"]).await;
-    assert!(code == 1 && text.contains("has gone on without it"), "{text}");
+    // Until the majority has recovered from the forced member's refusals, the gate may give another reason.
+    let names_the_majority = async |it: &Cluster| {
+        let (code, text) = run(&it.hosts[0], &["reconfigure"]).await;
+        assert_eq!(code, 1, "{text}");
+        text.contains("has gone on without it").then_some(())
+    };
+    cluster.until("the gate names the majority", names_the_majority).await.expect("it does");
     cluster.hosts[0].start_agent().expect("it starts");
     choose(&cluster, 1, "replace").await;
     cluster.healed(1).await.expect("it is replaced");
@@ -190,8 +203,11 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
             .and_then(|()| host.start_etcd(&etcd_dir()))
             .expect("etcd starts");
     }
-    for at in 0..30 {
-        put(&cluster, at % 3, "/old").await;
+    put(&cluster, 0, "/old").await;
+    // Leases add entries and no revision, so that only the raft index tells the two histories apart.
+    let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd serves");
+    for _ in 0..60 {
+        client.lease_grant(600, None).await.expect("it is granted");
     }
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     succeeds(&cluster, &["status", "--exit-code"]).await;
@@ -200,11 +216,13 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
     for host in &mut cluster.hosts[1..] {
         host.wipe(Wipe::Data).and_then(|()| host.start_etcd(&etcd_dir())).expect("etcd starts");
     }
-    put(&cluster, 1, "/new").await;
+    for _ in 0..5 {
+        put(&cluster, 1, "/new").await;
+    }
 
     cluster.hosts[0].start_agent().expect("it starts");
     let refuses =
-        async |it: &Cluster| it.hosts[0].log().contains("below this member's").then_some(());
+        async |it: &Cluster| it.hosts[0].log().contains("has quorum at raft index").then_some(());
     cluster.until("the agent refuses the start", refuses).await.expect("it does");
     cluster.hosts[1..].iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 2, "--keep").await;

@@ -7,6 +7,7 @@ use crate::{
     driver::{
         events::event,
         messages::{AgentMessage, ask_loop},
+        reporting::Divergence,
     },
     report::{
         history::{EventKind, HistoryEvent, incidents::unsaved_id},
@@ -36,11 +37,18 @@ pub(super) async fn watch(task: BackgroundTask) {
         else {
             continue;
         };
-        if outlook.state == ClusterState::Unknown {
+        let divergence = task.executor.reports.lock().divergence.clone();
+        if outlook.state == ClusterState::Unknown && divergence.open_choice.is_none() {
             continue; // it may be this node alone that sees nothing, or its clock may not be corrected yet
         }
-        let events =
-            watcher.look(&status, outlook.state, &overview, task.executor.ports.clock.now());
+
+        let events = watcher.look(
+            &status,
+            outlook.state,
+            &overview,
+            &divergence,
+            task.executor.ports.clock.now(),
+        );
         {
             let mut shared = task.executor.reports.lock();
             events.into_iter().for_each(|event| shared.record(event));
@@ -84,11 +92,13 @@ impl ChangeWatcher {
         status: &ClusterStatus,
         state: ClusterState,
         overview: &OverviewDocument,
+        divergence: &Divergence,
         now: Moment,
     ) -> Vec<HistoryEvent> {
         let present = [
             self.state(status, overview),
-            self.restored(status, overview),
+            self.restored(status, overview, divergence),
+            self.diverged(status, overview, divergence),
             self.parked(status, overview),
             self.unsaved(status, state, overview),
         ];
@@ -131,6 +141,7 @@ impl ChangeWatcher {
         &mut self,
         status: &ClusterStatus,
         overview: &OverviewDocument,
+        divergence: &Divergence,
     ) -> Option<Condition> {
         // a restore that had ended before this agent started is in the history, or older than it
         let is_done = status.opened && !matches!(status.phase, Phase::Open | Phase::Healing);
@@ -142,7 +153,11 @@ impl ChangeWatcher {
             .as_ref()
             .filter(|plan| status.opened && plan.inc > known && plan.attempt > 0)?;
         let (revision, lost) = (plan.source.revision, plan.loss);
-        let loss = loss_text(lost);
+        let loss = if divergence.is_set_aside {
+            "the writes of another history are set aside".into()
+        } else {
+            loss_text(lost)
+        };
         let text = format!(
             "the cluster was restored from revision {revision} and accepts clients; {loss} ({})",
             plan.because
@@ -150,6 +165,19 @@ impl ChangeWatcher {
         let event = event(status, EventKind::Restored, &self.name, text, overview.now);
         let event = HistoryEvent { revision: Some(revision), revisions_lost: Some(lost), ..event };
         Some(once(format!("restored-{}", plan.inc), event, Span(0)))
+    }
+
+    /// The choice must last, because a last survivor is followed without an operator.
+    fn diverged(
+        &self,
+        status: &ClusterStatus,
+        overview: &OverviewDocument,
+        divergence: &Divergence,
+    ) -> Option<Condition> {
+        let (id, why) = divergence.open_choice.as_ref()?;
+        let text = why.text.to_string();
+        let event = event(status, EventKind::ApprovalNeeded, &self.name, text, overview.now);
+        Some(once(format!("diverged-{id}"), event, self.timers.lin))
     }
 
     /// The others wait for the leader's report, which says what it needs.

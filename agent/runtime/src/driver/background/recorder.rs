@@ -30,7 +30,8 @@ pub(super) async fn run(task: BackgroundTask) {
                 String::new(),
                 task.unix(),
             ),
-            is_parked: status.parked.is_some(),
+            is_parked: status.parked.is_some()
+                || executor.reports.lock().divergence.open_choice.is_some(),
             snapshot: view.overview.and_then(|overview| overview.snapshot),
         });
         let is_resolved =

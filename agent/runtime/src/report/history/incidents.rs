@@ -72,7 +72,7 @@ pub(crate) fn needs_topic(event: &HistoryEvent) -> bool {
 pub(crate) struct ObservedCluster {
     /// An event with the time, the agent's name and the version of the cluster record.
     pub(crate) event: HistoryEvent,
-    /// Whether an attempt waits for an operator.
+    /// Whether an attempt or diverged data waits for an operator.
     pub(crate) is_parked: bool,
     /// The newest snapshot.
     pub(crate) snapshot: Option<SnapshotDocument>,
