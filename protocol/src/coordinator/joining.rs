@@ -164,9 +164,14 @@ impl<'a> ClusterView<'a> {
                  data away".into());
         }
         let seated = self.ctrl.members.iter().find(|member| member.id == id);
-        let is_needed = seated.is_some_and(|it| old.is_none_or(|old| old.id != it.seat_id))
-            || self.ctrl.unattended.iter().any(|member| member.id == id);
-        is_needed.then(|| {
+        let other = seated.filter(|it| old.is_none_or(|old| old.id != it.seat_id));
+        if let Some(Seat { name, .. }) = other.and_then(|it| self.ctrl.seat(it.seat_id)) {
+            return Some(format!(
+                "the data dir holds the member of {name}: give it back to that node, or run \
+                 `requorum join --replaces {name}` if that machine is gone"
+            ));
+        }
+        self.ctrl.unattended.iter().any(|member| member.id == id).then(|| {
             format!("the data dir holds member {id}, which etcd still lists; `requorum status` on another node shows it")
         })
     }

@@ -85,7 +85,14 @@ impl Sim {
             let owner = records.seat(seat.id).owner.as_ref();
             seat.peer_url == me.peer_url || owner.is_some_and(|it| it.instance == me.instance)
         };
-        let old = seats.iter().find(is_named).or_else(|| seats.iter().find(is_before));
+        // or the seat whose member is on this machine's volume
+        let is_held = |seat: &&Seat| {
+            let held = me.dir().member.as_ref().map(|it| it.id);
+            let mut voters = records.ctrl.iter().flat_map(|ctrl| &ctrl.members);
+            is_empty(seat) && voters.any(|it| Some(it.id) == held && it.seat_id == seat.id)
+        };
+        let old = seats.iter().find(is_named).or_else(|| seats.iter().find(is_held));
+        let old = old.or_else(|| seats.iter().find(is_before));
         let old = old.or_else(|| seats.iter().find(is_empty));
         let replaces = old.map(|seat| seat.name.clone());
         self.send_command_at(Some(machine), Command::Join { replaces, because: because() });
