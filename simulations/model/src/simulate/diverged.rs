@@ -91,6 +91,11 @@ impl Branches {
             .any(|(at, it)| (at == branch || is_equal(it)) && it.confirmed.contains(&machine))
     }
 
+    /// Whether an operator's last choice covers this seat's data.
+    pub(super) fn is_chosen(&self, seat_id: SeatId) -> bool {
+        self.confirmed_seats.contains(&seat_id)
+    }
+
     pub(super) fn has_origin(&self, member: MemberId) -> bool {
         self.origins.contains(&member)
     }
@@ -116,6 +121,19 @@ impl Sim {
     fn is_recorded_as_diverged(&self, machine: usize) -> bool {
         let added = self.table.added(self.bucket.uid().unwrap_or_default());
         added.diverged(&self.records(), self.seat_of(machine)).is_some()
+    }
+
+    /// Whether the restore that ends `old` sets this machine's data aside at an operator's choice, with a snapshot of it.
+    /// That is offered for a last survivor too, until the record has followed it.
+    pub(super) fn is_set_aside(&self, machine: usize, old: &ClusterRecord) -> bool {
+        let here = &self.machines[machine];
+        let is_saved = |state: &MemberState| {
+            let (manifest, _) = state.saved_as_diverged(&old.uid, old.inc, state.cluster);
+            self.is_diverged_snapshot(&manifest.sha256)
+        };
+        old.request.as_ref().is_some_and(|it| it.rollback)
+            && self.branches.is_chosen(self.seat_of(machine))
+            && here.dir().member.as_ref().is_some_and(is_saved)
     }
 
     pub(super) fn is_diverged_snapshot(&self, sha256: &Digest) -> bool {
@@ -212,7 +230,7 @@ impl Sim {
         let kept =
             self.branches.kept.take().and_then(|source| *self.branches.saved.get(&source)?);
         for (machine, branch) in recorded {
-            if !self.branches.confirmed_seats.contains(&self.seat_of(*machine)) {
+            if !self.branches.is_chosen(self.seat_of(*machine)) {
                 self.fail(
                     "S29: a restore is committed although diverged data awaits a choice".to_owned(),
                 );

@@ -395,7 +395,7 @@ impl Sim {
         };
         let held = |id: &MemberId, fence: &Fence| {
             let at = self.machines.iter().position(|m| m.instance == fence.instance)?;
-            let machine = &self.machines[at];
+            let machine = self.machines.get(at).filter(|_| !self.is_set_aside(at, old))?;
             let left = fence.database.map(|last| last.index);
             let log = fence.log.as_ref().filter(|_| fence.kind == Evidence::Consent);
             let known = log.map(|log| log.commit).or(left)?;
