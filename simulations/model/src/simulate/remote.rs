@@ -259,9 +259,6 @@ impl Sim {
         machine: usize,
         effect: &EtcdEffect,
     ) -> Deferred {
-        if self.agent(process).is_some_and(|at| self.agents[at].observed_branch) {
-            self.check_followed(machine, "asks the etcd with");
-        }
         let asks = self.is_linearizable(machine) && self.machines[machine].login_refused.is_none();
         let leader = self.live_leader(machine).filter(|_| asks);
         let state = leader.and_then(|at| Some((at, self.machines[at].running()?.1)));

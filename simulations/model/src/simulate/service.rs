@@ -160,6 +160,11 @@ impl Sim {
 
     /// Checks what an agent asks its machine for against what the agent knows.
     pub(super) fn check_request(&mut self, agent: usize, effect: &Effect) {
+        let asks_own_etcd =
+            matches!(effect, Effect::Etcd(call) if !matches!(call, EtcdEffect::Ping(_)));
+        if asks_own_etcd && self.agents[agent].observed_branch {
+            self.check_followed(self.agents[agent].machine, "asks the etcd with");
+        }
         match effect {
             Effect::Machine(MachineEffect::WriteFenceMarker(wanted)) => {
                 self.check_marker_request(agent, *wanted)
