@@ -231,7 +231,7 @@ impl ClusterView<'_> {
             && !self.quorum_is_proven()
             && (self.open_choice().is_some() || ctrl.phase != Phase::Fencing)
         {
-            let serves = self.diverged_seats().any(|(_, it)| it.data.has_quorum);
+            let serves = self.diverged_seats().any(|(seat, it)| self.serves_diverged(seat, it));
             return if serves { ClusterState::Unknown } else { ClusterState::QuorumLost };
         }
         let is_lost = self.verdict() == QuorumState::QuorumLost;

@@ -55,7 +55,8 @@ impl ClusterView<'_> {
     /// The age of the oldest write that is in no snapshot: zero if there is none, `None` if it is unknown.
     pub(super) fn unsaved_for(&self, backup: &BackupState, unix_time: u64) -> Option<Span> {
         let age = |(_, at): &(u64, u64)| Span::seconds(unix_time.saturating_sub(*at).max(1));
-        let is_saved = backup.saved >= Some(self.latest_revision());
+        let is_saved =
+            backup.saved >= Some(self.latest_revision()) && self.diverged_seats().next().is_none();
         backup.unsaved.first().map(age).or_else(|| is_saved.then_some(Span(0)))
     }
 

@@ -25,7 +25,9 @@ impl ClusterView<'_> {
             return Vec::new();
         }
         let mut all = Vec::from_iter(self.diverged_seats());
-        all.sort_by_key(|(_, it)| Reverse(it.data.has_quorum));
+        all.sort_by_key(|(seat, it)| {
+            Reverse((self.serves_diverged(seat, it), self.vote(seat.id).is_some()))
+        });
         let is_alike = |one: &Diverged, other: &Diverged| {
             let both_serve = one.data.has_quorum && other.data.has_quorum;
             one.is_peer_of(other) && (both_serve || one.data.revision == other.data.revision)

@@ -32,7 +32,17 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the requested restore may end this diverged data.
     pub(crate) fn is_chosen(&self, diverged: &Diverged) -> bool {
-        self.is_rollback() && self.added().is_confirmed(diverged)
+        let has_source = self.kept_node().is_none_or(|name| self.kept_data(name).is_some());
+        self.is_rollback() && has_source && self.added().is_confirmed(diverged)
+    }
+
+    /// Whether a seat's diverged data serves clients. A running agent of the same cluster overrules a silent one's record.
+    pub(crate) fn serves_diverged(&self, seat: &Seat, diverged: &Diverged) -> bool {
+        let mut peers = self
+            .diverged_seats()
+            .filter(|(other, it)| self.vote(other.id).is_some() && it.is_peer_of(diverged));
+        diverged.data.has_quorum
+            && (self.vote(seat.id).is_some() || peers.all(|(_, it)| it.data.has_quorum))
     }
 
     /// The node whose data the request keeps, until that data is saved.

@@ -58,7 +58,13 @@ impl ClusterView<'_> {
         if self.ctrl.op.is_none() && missing.is_none() {
             return self.go(Phase::Idle, ReasonCode::AllWell, "every seat has a healthy voter");
         }
-        self.replace_members().or_else(|| self.request_waits()).or_else(|| {
+        // Without a quorum a replacement can only wait, which would hide why the request does.
+        let blocked = self
+            .ctrl
+            .named_source()
+            .filter(|_| !self.quorum_is_proven())
+            .and_then(|_| self.request_waits());
+        blocked.or_else(|| self.replace_members()).or_else(|| self.request_waits()).or_else(|| {
             let name = missing.map(|seat| seat.name.clone()).unwrap_or_default();
             Step::wait(ReasonCode::Healing, alloc::format!("waits until {name} serves clients"))
         })
