@@ -101,6 +101,8 @@ impl Wait {
         let settles = Duration::from_millis(timers.lin.times(2).0);
         let mut idle_since = None;
         let mut round = 0;
+        let began = Instant::now();
+        let mut printed = Vec::new();
         loop {
             // An error does not end the wait, because the agent may be restarting.
             let answer = self.client.ask::<StatusDocument>(&AgentRequest::Status).await;
@@ -118,10 +120,14 @@ impl Wait {
                 let sentence = "the agents are not carrying out the command: it was aborted, or needs another one";
                 return Err(Problem::new(Code::Refused, sentence).because(lines.join("; ")));
             }
-            // An idle status may predate the command.
-            for line in lines.iter().filter(|line| !is_idle && !shown.contains(line)) {
+            // An idle status may predate the command, and so may the first advice.
+            let is_early = began.elapsed() < settles / 2;
+            let due =
+                Vec::from_iter(lines.iter().take(if is_early { 1 } else { lines.len() }).cloned());
+            for line in due.iter().filter(|line| !is_idle && !printed.contains(*line)) {
                 render::notice(line, context.output);
             }
+            printed = due;
             *shown = lines;
             round += 1;
             let mut members = answer.iter().flat_map(|it| &it.overview).flat_map(|it| &it.members);

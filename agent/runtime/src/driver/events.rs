@@ -87,6 +87,11 @@ fn of_write(change: &Change, reason: &Reason) -> Option<(EventKind, String)> {
         {
             (EventKind::Replacement, text)
         }
+        (RecordChange::Ctrl { before: Some(before), after }, _)
+            if reason.code == ReasonCode::MembershipDrift && before.members != after.members =>
+        {
+            (EventKind::Replacement, text)
+        }
         (RecordChange::Seat { after, .. }, "report") => {
             let text = match &after.restore {
                 Some(report) if report.failed => "can't restore the snapshot",

@@ -142,8 +142,11 @@ impl OverviewDocument {
         if reasons.iter().any(|reason| reason.code == ReasonCode::StoreUnreachable.name()) {
             reasons.retain(|reason| reason.code != ReasonCode::StoresUnproven.name());
         }
-        let action =
-            "this node's agent keeps retrying; until it succeeds, it takes no snapshots and makes no repairs".into();
+        let action = if why.code == ReasonCode::NoSeat {
+            "until this node has a seat, its agent takes no snapshots and makes no repairs".into()
+        } else {
+            "this node's agent keeps retrying; until it succeeds, it takes no snapshots and makes no repairs".into()
+        };
         Self {
             now: own.written,
             state: ClusterState::Unknown.name().into(),

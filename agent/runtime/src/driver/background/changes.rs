@@ -153,8 +153,16 @@ impl ChangeWatcher {
             .as_ref()
             .filter(|plan| status.opened && plan.inc > known && plan.attempt > 0)?;
         let (revision, lost) = (plan.source.revision, plan.loss);
+        // The revisions of an adopted file may be those of another history.
+        let is_adopted = plan
+            .source
+            .object
+            .iter()
+            .any(|pin| status.adopted.iter().any(|it| it.sha256 == pin.sha256));
         let loss = if divergence.is_set_aside {
             "the writes of another history are set aside".into()
+        } else if is_adopted && lost == 0 {
+            "any writes that this snapshot lacks are no longer served".into()
         } else {
             loss_text(lost)
         };
