@@ -124,7 +124,8 @@ impl<'a> SeatHistory<'a> {
             if self.has_other_log(ran, ran_here, data, found) {
                 return Some(Cause::OtherLog);
             }
-            return self.is_forced(ran, found).then_some(Cause::Forced);
+            let forced = self.is_forced(ran, found).then_some(Cause::Forced);
+            return forced.or_else(|| found.is_below_a_snapshot.then_some(Cause::OtherLog));
         }
         let awaits_first_start = data.incarnation.as_ref().is_some_and(|it| it.inc > ran.inc);
         if ran_here && awaits_first_start && found.last_forced() > 0 {

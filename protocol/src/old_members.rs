@@ -9,6 +9,7 @@ use crate::{
     coordinator::{ClusterState, ClusterStatus},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::{ClusterRecord, Phase, RestoreSource, adoption},
+    snapshot_checks::{rewound_after, was_served},
 };
 
 /// What the manifest of an old member's state has in the place of etcd's version.
@@ -29,12 +30,26 @@ pub const fn removal_time(seen: u64, keep: u64, seat_id: SeatId) -> u64 {
 /// The snapshot with the last state of an ended incarnation: the one that Raft would elect. It may be doubtful
 /// because keys are gone, which may be just what the operator wants back.
 pub fn last_state(catalogue: &[Manifest]) -> Option<&Manifest> {
+    last_of(catalogue.iter())
+}
+
+/// The same for the history that the records describe. A rewound one may have saved a snapshot before it was noticed.
+pub fn last_recorded_state(catalogue: &[Manifest]) -> Option<&Manifest> {
+    let served = catalogue.iter().filter(|it| was_served(it)).map(|it| it.revision).max();
+    last_of(
+        catalogue
+            .iter()
+            .filter(|it| it.reason != SnapshotTrigger::Adopted && Some(it.revision) >= served),
+    )
+}
+
+fn last_of<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifest> {
     let is_its_state = |manifest: &&Manifest| {
         let is_own =
             manifest.reason != SnapshotTrigger::Adopted || manifest.etcd_version == OLD_MEMBER;
         is_own && !matches!(manifest.doubt, Some(Doubt::Corrupt | Doubt::Differs))
     };
-    catalogue.iter().filter(is_its_state).max_by_key(|it| (it.last_entry(), it.revision))
+    manifests.filter(is_its_state).max_by_key(|it| (it.last_entry(), it.revision))
 }
 
 /// Whether the restore from `source` kept all of a state with this revision. An undo would only lose what was
@@ -43,7 +58,10 @@ pub fn last_state(catalogue: &[Manifest]) -> Option<&Manifest> {
 pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest]) -> bool {
     let is_source = |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.key == it.data);
     let found = catalogue.iter().find(is_source);
-    let is_rewound = last_state(catalogue).is_some_and(|it| it.doubt == Some(Doubt::Rewound));
+    let is_marked =
+        last_state(catalogue).is_some_and(|it| it.doubt == Some(Doubt::Rewound) && !is_source(&it));
+    let is_rewound =
+        is_marked || found.is_some_and(|it| rewound_after(it, catalogue, &[]).is_some());
     found.is_none_or(|it| it.reason != SnapshotTrigger::Adopted)
         && !is_rewound
         && revision <= source.revision

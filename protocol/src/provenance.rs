@@ -47,6 +47,8 @@ pub struct Provenance {
     pub revision: u64,
     /// The applied index, if the member has just served a linearizable read.
     pub(crate) serves_at: Option<u64>,
+    /// It has quorum at a lower revision than an earlier snapshot of its cluster.
+    pub(crate) is_below_a_snapshot: bool,
 }
 
 impl Provenance {
@@ -62,6 +64,7 @@ impl Provenance {
             members: Vec::new(),
             revision: 0,
             serves_at: None,
+            is_below_a_snapshot: false,
         }
     }
 

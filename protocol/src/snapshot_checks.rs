@@ -94,6 +94,11 @@ pub fn holds_the_past(manifest: &Manifest) -> bool {
     is_real && manifest.reason != SnapshotTrigger::Adopted
 }
 
+/// Whether a running member of this cluster had applied the snapshot's revision.
+pub(crate) fn was_served(manifest: &Manifest) -> bool {
+    holds_the_past(manifest) && manifest.reason != SnapshotTrigger::Salvage
+}
+
 /// Whether `other` is doubtful, and may have acknowledged writes that `chosen` lacks.
 pub fn is_newer_and_doubtful(other: &Manifest, chosen: &Manifest) -> bool {
     let is_further = (other.inc, other.revision) > (chosen.inc, chosen.revision);
@@ -118,12 +123,18 @@ pub(crate) fn rewound_after<'a>(
     catalogue: &'a [Manifest],
     adopted: &[Adoption],
 ) -> Option<&'a Manifest> {
-    let later = catalogue.iter().filter(|it| {
-        it.doubt == Some(Doubt::Rewound)
-            && it.revision < chosen.revision
-            && is_newer_and_doubtful(it, chosen)
-    });
-    later.filter(|it| it.term > chosen.term || is_trusted(it, adopted)).max_by_key(|it| it.taken)
+    let lower =
+        || catalogue.iter().filter(|it| it.inc == chosen.inc && it.revision < chosen.revision);
+    // A manifest has only its most serious doubt, which may hide `Rewound`.
+    let proofs =
+        lower().filter(|it| !may_be_behind(it.reason) && is_newer_and_doubtful(it, chosen));
+    let proof = proofs
+        .filter(|it| it.term > chosen.term || is_trusted(it, adopted))
+        .max_by_key(|it| it.taken)?;
+    // A survivor's snapshot is never marked, because it may lag.
+    let later =
+        lower().filter(|it| holds_the_past(it) && it.term >= proof.term && it.taken >= proof.taken);
+    later.chain([proof]).max_by_key(|it| it.revision)
 }
 
 /// Whether two members hold different data. Only hashes of the same revisions can be compared.
@@ -218,6 +229,22 @@ mod tests {
             corrupt: false,
             mine: None,
             peers: &[],
+        }
+    }
+
+    #[test]
+    fn the_last_state_of_a_rewound_cluster_is_found_whatever_its_doubt() {
+        let chosen = Manifest { term: 2, taken: Some(100), ..at(14, None) };
+        for doubt in [Doubt::Rewound, Doubt::Shrunk, Doubt::Empty] {
+            let first = Manifest { term: 3, taken: Some(101), doubt: Some(doubt), ..at(8, None) };
+            let last = Manifest {
+                term: 3,
+                taken: Some(102),
+                reason: SnapshotTrigger::Suspicion,
+                ..at(9, None)
+            };
+            let all = [chosen.clone(), first, last];
+            assert_eq!(rewound_after(&chosen, &all, &[]), Some(&all[2]));
         }
     }
 

@@ -267,7 +267,7 @@ impl Coordinator {
         steps.extend(view.record_volume());
         steps.extend(view.record_origin());
         steps.extend(view.record_progress());
-        steps.extend(view.list_for_last_survivor());
+        steps.extend(view.list_for_last_survivor().or_else(|| view.list_for_rewind()));
         steps.extend(view.saver_part());
         steps.extend(view.draft_part());
         steps.extend(view.prepare_part());

@@ -22,7 +22,7 @@ use crate::{
 };
 use protocol::{
     divergence::Diverged,
-    limits::{Timers, time_to_start},
+    limits::{MANIFESTS_READ, Timers, time_to_start},
     manifest::{Manifest, SnapshotTrigger},
     reason::{Reason, ReasonCode},
     registry::RestoreSource,
@@ -162,10 +162,13 @@ pub(super) async fn show(
         refusal.map(|why| ReasonDocument::from(&Reason::new(ReasonCode::EtcdRefuses, why))),
     );
     obstacles.extend(too_full(&status, source.size));
+    if named.is_none() && !salvages {
+        obstacles.extend(newer_doubtful(catalog, &source.name).await?);
+    }
     let diverged = diverged_data(catalog).await?;
     let set_aside = diverged.iter().map(|(name, data)| {
-format!("the diverged data of {name} ({data}) is saved and set aside, with all writes that only it has")
-});
+        format!("the diverged data of {name} ({data}) is saved and set aside, with all writes that only it has")
+    });
     let warnings = Vec::from_iter(set_aside.chain(warnings.iter().cloned()));
     let holds_data =
         |name: &String| diverged.contains_key(name) || survivors.iter().any(|it| it.name == *name);
@@ -196,6 +199,23 @@ format!("the diverged data of {name} ({data}) is saved and set aside, with all w
                 .because(&first.code))
         }
     }
+}
+
+/// The doubtful snapshot about which the restore of the one with this key would ask.
+async fn newer_doubtful(
+    catalog: &SnapshotCatalog,
+    key: &str,
+) -> Result<Option<ReasonDocument>, Problem> {
+    let (all, _) = catalog.manifests(source::lineage(&catalog.ctrl), MANIFESTS_READ).await?;
+    let Some(chosen) = all.iter().find(|it| it.key() == key) else { return Ok(None) };
+    let newer = all.iter().find(|it| snapshot_checks::is_newer_and_doubtful(it, chosen));
+    Ok(newer.map(|it| {
+        let text = format!(
+            "the later snapshot {} is doubtful, so the restore would wait for approval",
+            it.key()
+        );
+        ReasonDocument::from(&Reason::new(ReasonCode::DoubtfulSnapshot, text))
+    }))
 }
 
 /// The diverged data that is on record, by node.

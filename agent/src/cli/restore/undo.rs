@@ -21,8 +21,7 @@ use protocol::{
     divergence::{SeatHistory, SetAside},
     event::FailureKind,
     manifest::Manifest,
-    manifest::SnapshotTrigger,
-    old_members::{is_undo_useless, last_state},
+    old_members::{is_undo_useless, last_recorded_state, last_state},
     time::Span,
 };
 use std::path::{Path, PathBuf};
@@ -102,10 +101,7 @@ async fn other_history(
     let state = match history.set_aside(&catalogue) {
         Some(SetAside::Diverged(Some(manifest))) => Some(snapshot(manifest)),
         Some(SetAside::OldMember) => state_of(context, catalog, catalog.ctrl.inc - 1, &[]).await?,
-        Some(SetAside::Recorded) => {
-            catalogue.retain(|it| it.reason != SnapshotTrigger::Adopted);
-            last_state(&catalogue).map(snapshot)
-        }
+        Some(SetAside::Recorded) => last_recorded_state(&catalogue).map(snapshot),
         Some(_) | None => None,
     };
     let missing = || {

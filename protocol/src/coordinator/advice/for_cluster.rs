@@ -71,7 +71,10 @@ impl ClusterView<'_> {
         if self.ctrl.approved.contains(&self.approval_of(parked)) {
             return None;
         }
-        let text = format!("the restore needs approval: {}", self.question_text(parked));
+        let mut text = format!("the restore needs approval: {}", self.question_text(parked));
+        if parked == WaitingFor::Approval(ApprovalReason::Doubt) {
+            text.push_str("; `requorum explain` shows the alternative");
+        }
         let argv = ["requorum", "approve", &attempt.to_string()];
         let mut action = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv);
         action

@@ -12,5 +12,6 @@ pub(crate) mod operator_stops;
 pub(crate) mod pace;
 pub(crate) mod preparation;
 pub(crate) mod progress;
+mod rewind;
 pub(crate) mod lanes;
 pub(crate) mod commands;

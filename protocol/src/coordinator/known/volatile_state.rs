@@ -1,6 +1,7 @@
 //! What one agent has read and done since it started. A crash loses all of it, and safety needs none of it:
 //! fence markers are on disk, and decisions are in the lock table.
 
+use super::rewind::{KnownRevisions, RewindWatch};
 use crate::{
     change::{FIRST_START, RECORD_DIVERGED},
     cluster::{Digest, SeatId},
@@ -30,6 +31,7 @@ use crate::{
     registry::{
         ApprovalReason, Change, ClusterRecord, RecordChange, Records, WaitingFor, WriteOutcome,
     },
+    snapshot_checks,
     time::Moment,
     vote::Vote,
 };
@@ -65,6 +67,7 @@ pub(crate) struct VolatileState {
     measured: Option<Arc<Provenance>>,
     /// When this process last wrote the record of its diverged data.
     pub(crate) diverged_written: Option<Moment>,
+    pub(crate) rewind: RewindWatch,
     /// When the last save of diverged data began, and its manifest's key.
     pub(crate) diverged_copy: Option<(Moment, String)>,
     pub(crate) etcd: EtcdHistory,
@@ -96,16 +99,38 @@ impl VolatileState {
     pub(crate) fn take_reading(&mut self, outcome: &Outcome, reading: Option<Reading>) {
         match reading {
             Some(Reading::Fields(added)) => self.added = added,
-            Some(Reading::Provenance(found)) => {
+            Some(Reading::Provenance(mut found)) => {
                 let earlier = self.measured.replace(Arc::clone(&found));
                 if earlier.is_some_and(|earlier| !found.continues(&earlier)) {
-                    (self.etcd.progress, self.etcd.revision) = Default::default();
+                    (self.etcd.progress, self.etcd.revision, self.rewind) = Default::default();
+                }
+                self.watch_for_rewind(&found);
+                if self.rewind.is_below_a_snapshot {
+                    Arc::make_mut(&mut found).is_below_a_snapshot = true;
                 }
                 self.provenance = Some(found);
             }
-            None if matches!(outcome, Outcome::Observed(_)) => self.provenance = None,
+            None if matches!(outcome, Outcome::Observed(_)) => {
+                (self.provenance, self.rewind) = Default::default()
+            }
             None => {}
         }
+    }
+
+    fn watch_for_rewind(&mut self, found: &Provenance) {
+        let Some((_, at)) = found.serves_at.and(self.etcd.reached) else {
+            self.rewind = RewindWatch::default();
+            return;
+        };
+        let listed = self.snapshots.catalogue.iter().flat_map(|it| &it.manifests);
+        let own = listed
+            .filter(|it| it.cluster_id == found.cluster_id && snapshot_checks::was_served(it));
+        let saved = own.map(|it| it.revision).max().unwrap_or(0);
+        self.rewind.see(
+            at,
+            found.revision,
+            KnownRevisions { voted: self.votes.highest_revision(), saved },
+        );
     }
 
     /// Records the outcome of an effect.

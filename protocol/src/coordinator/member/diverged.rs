@@ -109,6 +109,16 @@ impl<'a> ClusterView<'a> {
         )
     }
 
+    /// Lists the snapshots once if a vote, a doubtful snapshot or another node suggests that the cluster was rewound.
+    pub(crate) fn list_for_rewind(&self) -> Option<Step> {
+        let watch = &self.core.known.rewind;
+        let since = watch.since.filter(|_| self.is_at_rest() && self.reaches_quorum())?;
+        let is_suspected = watch.is_below_a_vote
+            || self.latest_doubt().is_some()
+            || self.diverged_seats().next().is_some();
+        is_suspected.then(|| self.catalogue_of(self.ctrl.inc, since).err())?
+    }
+
     /// All steps for diverged data. No later step of the member runs while there is any.
     pub(crate) fn diverged_part(&self) -> Option<Step> {
         let Some(diverged) = self.diverged.as_deref() else {

@@ -128,10 +128,7 @@ impl ClusterView<'_> {
                         "etcd was rewound, and a later snapshot at revision {} has other writes",
                         later.revision
                     );
-                    let otherwise = format!(
-                        "adopt that one, and run `requorum restore --from {} --because TEXT`",
-                        later.key()
-                    );
+                    let otherwise = self.how_to_restore(later);
                     return self.propose(proposal, ApprovalReason::Doubt, &why, &otherwise);
                 }
                 RestoredState::of(chosen)
@@ -152,6 +149,22 @@ impl ClusterView<'_> {
             doubtful.key()
         );
         self.propose(proposal, ApprovalReason::Doubt, &why, &otherwise)
+    }
+
+    /// The commands that restore this snapshot instead of the chosen one.
+    fn how_to_restore(&self, manifest: &Manifest) -> String {
+        let key = manifest.key();
+        let doubt =
+            manifest.doubt.filter(|_| !snapshot_checks::is_trusted(manifest, &self.ctrl.adopted));
+        let adopt = doubt.map(|it| {
+            format!("`requorum snapshot adopt {key} --force {} --because TEXT`, then ", it.name())
+        });
+        let abort = if self.ctrl.request.is_some() { "`requorum abort`, then " } else { "" };
+        let rollback = if self.is_rollback() { " --rollback" } else { "" };
+        format!(
+            "run {}{abort}`requorum restore{rollback} --from {key} --because TEXT`",
+            adopt.unwrap_or_default()
+        )
     }
 
     /// What `restore --without` has promised for the restore that is under way.

@@ -143,10 +143,13 @@ impl ClusterView<'_> {
     /// incarnation that was not opened. The bump of the last restore is no loss: no write has those revisions.
     pub(crate) fn loss(&self, chosen: &RestoreSource) -> u64 {
         // Members that were stopped by hand may never have voted the revisions that a named snapshot goes back from.
-        let listed =
-            self.ctrl.named_source().and_then(|_| self.catalogue().ok()).unwrap_or_default();
+        // Nor may those of a doubtful snapshot have been voted.
+        let counts = |it: &&Manifest| {
+            snapshot_checks::holds_the_past(it)
+                && (it.doubt.is_some() || self.ctrl.named_source().is_some())
+        };
         let saved =
-            listed.iter().filter(|it| snapshot_checks::holds_the_past(it)).map(|it| it.revision);
+            self.catalogue().unwrap_or_default().iter().filter(counts).map(|it| it.revision);
         let highest = saved.fold(self.core.known.votes.highest_revision(), u64::max);
         match &self.ctrl.source {
             Some(source) if !self.ctrl.opened => {

@@ -229,3 +229,32 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(keys(&cluster).await, ["/new"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recent_copies_that_serve_below_a_snapshot_wait_for_a_choice() {
+    let mut cluster = cluster::cluster().await;
+    let copy_of = |host: &Host| host.data_dir().with_extension("copy");
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for host in &mut cluster.hosts {
+        let copied = Command::new("cp").arg("-a").args([host.data_dir(), copy_of(host)]).status();
+        assert!(copied.expect("cp runs").success());
+        host.start_agent().expect("it starts");
+    }
+    for _ in 0..10 {
+        put(&cluster, 0, "/late").await;
+    }
+    succeeds(&cluster, &["save"]).await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for host in &mut cluster.hosts {
+        std::fs::remove_dir_all(host.data_dir()).expect("it is deleted");
+        std::fs::rename(copy_of(host), host.data_dir()).expect("it is put back");
+        host.start_etcd(&etcd_dir()).expect("etcd starts");
+    }
+    put(&cluster, 0, "/fork").await;
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    choose(&cluster, 3, "--keep").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/fork"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/late"]);
+}
