@@ -152,6 +152,8 @@ test-processes:
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 	test ! -e target/tools/etcd-3.7 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.7/bin \
 		$(JOB) cargo test --workspace --locked --test cluster leased_keys::
+	test ! -e target/tools/etcd-3.5.16 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.5.16/bin \
+		$(JOB) cargo test --workspace --locked --test cluster diverged::
 
 PROFILE = proof
 

@@ -82,7 +82,8 @@ fn copy_committed(log: &Path, member: &Path) -> io::Result<(SalvagedData, Versio
     thin_copy::copy(log, &member.join("wal"), applied)?;
     let log = log::summary(member).map_err(io::Error::other)?;
     let committed = log.commit.max(applied) >= log.last_index;
-    if !committed {
+    // Older etcd also drops entries that the database has applied, which may include this member's promotion.
+    if log.commit < log.last_index {
         rewrite::commit_all(&member.join("wal")).map_err(io::Error::other)?;
     }
     Ok((SalvagedData { last: log.last_entry(), committed }, versions))
