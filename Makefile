@@ -164,6 +164,7 @@ test-seeds:
 	$(IDLE) target/$(PROFILE)/simulate --seeds 10 --from $(NEW_SEEDS) --production
 	$(IDLE) target/$(PROFILE)/simulate --seeds 50 --lock s3
 	$(IDLE) target/$(PROFILE)/simulate --seeds 200 --from 1000000000 --manual-work
+	$(IDLE) target/$(PROFILE)/simulate --seeds 1 --from 1000608286
 
 test-models: test-seeds
 	$(IDLE) cargo check --workspace --locked $(RELEASED)

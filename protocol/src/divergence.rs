@@ -61,7 +61,9 @@ impl<'a> SeatHistory<'a> {
         found: &Provenance,
     ) -> Option<Diverged> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
-        if self.ctrl.inc == 0 || data.swap.is_some() || data.log.owner() != Some(found.owner()) {
+        // An interrupted swap may have put its member in place without a note. That one has no request in its log.
+        let is_swapped_in = data.swap.is_some() && found.origin.digest().is_none();
+        if self.ctrl.inc == 0 || is_swapped_in || data.log.owner() != Some(found.owner()) {
             return None;
         }
         let stored = self.added.diverged.get(&self.seat_id);
