@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system test-system-short test-scripts test-hosts-short test-seeds check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system test-system-short test-scripts test-hosts-short test-seeds test-explorer check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -91,10 +91,10 @@ test-system: test-build
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 	.ci/drill-hosts kubeadm-gate
 
-# Runs the part of test-system that two cores finish in 15 minutes. Needs root and Python.
+# Runs the part of test-system that .ci/run has time for. Needs root and Python.
 test-system-short: test-build
-	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk test-api
-	$(MAKE) --jobs=2 --output-sync=line test-hosts-short test-seeds PROFILE=debug
+	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api
+	$(MAKE) --jobs=2 --output-sync=line test-hosts-short test-explorer
 
 # The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
@@ -155,22 +155,22 @@ test-processes:
 	test ! -e target/tools/etcd-3.5.16 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.5.16/bin \
 		$(JOB) cargo test --workspace --locked --test cluster diverged::
 
-PROFILE = proof
-
 test-seeds:
-	$(IDLE) target/$(PROFILE)/simulate --seeds 100
-	$(IDLE) target/$(PROFILE)/simulate --seeds 40 --production --members 3
-	$(IDLE) target/$(PROFILE)/simulate --seeds 50 --from $(NEW_SEEDS)
-	$(IDLE) target/$(PROFILE)/simulate --seeds 10 --from $(NEW_SEEDS) --production
-	$(IDLE) target/$(PROFILE)/simulate --seeds 50 --lock s3
-	$(IDLE) target/$(PROFILE)/simulate --seeds 200 --from 1000000000 --manual-work
-	$(IDLE) target/$(PROFILE)/simulate --seeds 1 --from 1000608286
+	$(IDLE) target/proof/simulate --seeds 100
+	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
+	$(IDLE) target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
+	$(IDLE) target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
+	$(IDLE) target/proof/simulate --seeds 50 --lock s3
+	$(IDLE) target/proof/simulate --seeds 200 --from 1000000000 --manual-work
+	$(IDLE) target/proof/simulate --seeds 1 --from 1000608286
 
-test-models: test-seeds
-	$(IDLE) cargo check --workspace --locked $(RELEASED)
-	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
+test-explorer: test-seeds
 	$(IDLE) target/proof/explore --members 3
 	$(IDLE) target/proof/explore --mutants
+
+test-models: test-explorer
+	$(IDLE) cargo check --workspace --locked $(RELEASED)
+	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
 
 # Each commit tests new seeds, derived from its id. A failing seed prints the command that replays it.
 NEW_SEEDS = $$((0x$$(git rev-parse --short=12 HEAD 2>/dev/null || date +%s) % 1000000000000))
