@@ -153,7 +153,7 @@ impl Coordinator {
         })
     }
 
-    /// Why an operator must choose which data to keep, if so, after an id that is the same on all agents.
+    /// The id and the description of the choice that an operator must make, if any. All agents have the same id.
     pub fn open_choice(&self, now: Moment) -> Option<(String, Reason)> {
         let view = self.last_view(now).ok()?;
         let first = view.ctrl.seats.iter().find_map(|seat| view.diverged_at(seat.id))?;

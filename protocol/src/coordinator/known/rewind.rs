@@ -22,8 +22,8 @@ pub(crate) struct RewindWatch {
 }
 
 impl RewindWatch {
-    /// Takes an observation with quorum. Its status precedes its read, so only the read of the observation before has
-    /// made the member catch up, and only with what was known before that one.
+    /// Compares `revision` with what was known two observations ago. A follower may lag until it serves a linearizable
+    /// read, and each observation asks for the status before that read. So anything newer may not show yet.
     pub(crate) fn see(&mut self, at: Moment, revision: u64, known: KnownRevisions) {
         let [due, next] = self.earlier;
         self.earlier = [next, Some(known)];

@@ -58,7 +58,7 @@ impl ClusterView<'_> {
         if self.ctrl.op.is_none() && missing.is_none() {
             return self.go(Phase::Idle, ReasonCode::AllWell, "every seat has a healthy voter");
         }
-        // Without a quorum a replacement can only wait, which would hide why the request does.
+        // Without a quorum a replacement can only wait, and its reason would hide that of the requested restore.
         let blocked = self
             .ctrl
             .named_source()

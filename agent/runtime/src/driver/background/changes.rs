@@ -175,7 +175,7 @@ impl ChangeWatcher {
         Some(once(format!("restored-{}", plan.inc), event, Span(0)))
     }
 
-    /// The choice must last, because a last survivor is followed without an operator.
+    /// Diverged data becomes an event only after a delay, because the agents may accept it as the last survivor.
     fn diverged(
         &self,
         status: &ClusterStatus,
