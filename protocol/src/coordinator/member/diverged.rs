@@ -176,14 +176,20 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let saved = diverged.saved.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
+        let is_stored = saved.is_some_and(|(_, key)| key.is_some());
         if self.ctrl.phase == Phase::Fencing && self.is_chosen(diverged) {
-            let is_stored = saved.is_some_and(|(_, key)| key.is_some());
             return self
                 .fencing_part()
                 .or_else(|| self.save_diverged(diverged).filter(|_| !is_stored));
         }
         self.ctrl.op.as_ref().filter(|op| op.seat_id == self.seat_id)?;
-        if saved.is_some() { self.replacement_part() } else { self.save_diverged(diverged) }
+        // An undo needs the snapshot. Only data that etcd can't open will never have one.
+        let is_unreadable = saved.is_some() && self.copies_are_refused();
+        if is_stored || is_unreadable {
+            self.replacement_part()
+        } else {
+            self.save_diverged(diverged)
+        }
     }
 
     fn save_diverged(&self, diverged: &Diverged) -> Option<Step> {
