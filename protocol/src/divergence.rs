@@ -21,7 +21,8 @@ use alloc::{format, string::String, vec::Vec};
 /// What the manifest of diverged data has in the place of etcd's version.
 pub const DIVERGED: &str = "diverged";
 
-/// How the messages begin that ask for a choice.
+/// How the messages begin that ask for a choice. They have no code of their own, because the released `ReasonCode` is
+/// exhaustive.
 pub(crate) const HAS_DIVERGED: &str = "data has diverged from the cluster's history";
 
 /// How the source of a request begins if it names a node. Older agents take it for a missing manifest, and wait.
@@ -62,7 +63,7 @@ impl<'a> SeatHistory<'a> {
     ) -> Option<Diverged> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
         // An interrupted swap may have put its member in place without a note. That one has no request in its log.
-        let is_swapped_in = data.swap.is_some() && found.origin.digest().is_none();
+        let is_swapped_in = data.swap.is_some() && found.origin == Origin::Pending;
         if self.ctrl.inc == 0 || is_swapped_in || data.log.owner() != Some(found.owner()) {
             return None;
         }

@@ -7,6 +7,7 @@ mod records;
 
 mod adopting;
 mod begun_once;
+mod divergence;
 mod lock_move;
 mod old_members;
 mod packs;

@@ -268,6 +268,25 @@ async fn a_swap_may_continue_with_another_plan() {
 }
 
 #[tokio::test]
+async fn data_that_appears_during_an_interrupted_swap_is_kept_by_the_next_one() {
+    let steps = [SwapStep::Record, SwapStep::MoveOut, SwapStep::MoveIn, SwapStep::Note];
+    let (first, second) = (Digest::of(b"first"), Digest::of(b"second"));
+    for done in 1..=steps.len() {
+        let dirs = Dirs::new();
+        dirs.member("member", "old");
+        dirs.restored(&first.short(), "first");
+        let swap = Swap::new(&dirs.data(), &first.short(), 2, 1);
+        steps[..done].iter().for_each(|step| swap.perform(*step).expect("a step"));
+        dirs.member("member", "by hand");
+        dirs.restored(&second.short(), "second");
+        dirs.disk().swap(second, 3, 2).await.expect("the operator's choice");
+        assert_eq!(dirs.content("member").as_deref(), Some("second"));
+        let kept = format!(".requorum/old/inc-2-{}/member", second.short());
+        assert_eq!(dirs.content(&kept).as_deref(), Some("by hand"), "after {done}");
+    }
+}
+
+#[tokio::test]
 async fn a_member_moved_aside_is_kept() {
     let dirs = Dirs::new();
     for content in ["one", "two"] {
