@@ -43,6 +43,18 @@ pub fn last_recorded_state(catalogue: &[Manifest]) -> Option<&Manifest> {
     )
 }
 
+/// The last state before the cluster was rewound, if the restore took a snapshot from after that.
+pub fn state_before_rewind<'a>(
+    ctrl: &ClusterRecord,
+    catalogue: &'a [Manifest],
+) -> Option<&'a Manifest> {
+    let pin = ctrl.source.as_ref()?.object.as_ref()?;
+    let source = catalogue.iter().find(|it| it.data == pin.key)?;
+    let before = last_recorded_state(catalogue)?;
+    let last = rewound_after(before, catalogue, &ctrl.adopted)?;
+    (source.taken > before.taken && source.revision <= last.revision).then_some(before)
+}
+
 fn last_of<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifest> {
     let is_its_state = |manifest: &&Manifest| {
         let is_own =

@@ -137,6 +137,16 @@ pub(crate) fn rewound_after<'a>(
     later.chain([proof]).max_by_key(|it| it.revision)
 }
 
+/// The snapshot about which an operator is asked before `chosen` is restored.
+pub fn questioned_by<'a>(
+    chosen: &Manifest,
+    catalogue: &'a [Manifest],
+    adopted: &[Adoption],
+) -> Option<&'a Manifest> {
+    let doubtful = doubtful_alternatives(RestoredState::of(chosen), catalogue, adopted);
+    rewound_after(chosen, catalogue, adopted).or_else(|| doubtful.first().copied())
+}
+
 /// Whether two members hold different data. Only hashes of the same revisions can be compared.
 fn contradicts(one: &MemberContent, other: &MemberContent) -> bool {
     let same = (one.revision, one.compact) == (other.revision, other.compact);
@@ -261,7 +271,7 @@ mod tests {
                 Manifest { term, taken: Some(taken), doubt: Some(Doubt::Rewound), ..at(12, None) };
             let adopted = Vec::from_iter(is_adopted.then(|| adoption_of(&other)));
             assert_eq!(
-                rewound_after(&chosen, &[other], &adopted).is_some(),
+                questioned_by(&chosen, &[other], &adopted).is_some(),
                 counts,
                 "{term} {taken}"
             );

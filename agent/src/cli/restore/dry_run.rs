@@ -208,10 +208,10 @@ async fn newer_doubtful(
 ) -> Result<Option<ReasonDocument>, Problem> {
     let (all, _) = catalog.manifests(source::lineage(&catalog.ctrl), MANIFESTS_READ).await?;
     let Some(chosen) = all.iter().find(|it| it.key() == key) else { return Ok(None) };
-    let newer = all.iter().find(|it| snapshot_checks::is_newer_and_doubtful(it, chosen));
+    let newer = snapshot_checks::questioned_by(chosen, &all, &catalog.ctrl.adopted);
     Ok(newer.map(|it| {
         let text = format!(
-            "the later snapshot {} is doubtful, so the restore would wait for approval",
+            "the later snapshot {} may have other writes, so the restore would wait for approval",
             it.key()
         );
         ReasonDocument::from(&Reason::new(ReasonCode::DoubtfulSnapshot, text))

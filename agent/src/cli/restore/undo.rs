@@ -21,7 +21,7 @@ use protocol::{
     divergence::{SeatHistory, SetAside},
     event::FailureKind,
     manifest::Manifest,
-    old_members::{is_undo_useless, last_recorded_state, last_state},
+    old_members::{is_undo_useless, last_recorded_state, last_state, state_before_rewind},
     time::Span,
 };
 use std::path::{Path, PathBuf};
@@ -61,6 +61,9 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
             }
         }
         if is_undo_useless(ctrl, inc, revision, &catalogue) {
+            if let Some(manifest) = state_before_rewind(ctrl, &catalogue) {
+                return Ok(AsideState::Snapshot(manifest.clone().into()));
+            }
             let text = format!(
                 "there is nothing to undo: the last restore kept the newest state known to this node, revision {revision}"
             );

@@ -221,17 +221,20 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
     }
 
     cluster.hosts[0].start_agent().expect("it starts");
-    let refuses =
-        async |it: &Cluster| it.hosts[0].log().contains("has quorum at raft index").then_some(());
-    cluster.until("the agent refuses the start", refuses).await.expect("it does");
+    let refuses = async |it: &Cluster| {
+        let (_, text) = run(&it.hosts[0], &["status"]).await;
+        (text.contains("has quorum at raft index") && !text.contains("no action required"))
+            .then_some(())
+    };
+    cluster.until("status shows the refused start", refuses).await.expect("it does");
     cluster.hosts[1..].iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 2, "--keep").await;
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(keys(&cluster).await, ["/new"]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn recent_copies_that_serve_below_a_snapshot_wait_for_a_choice() {
+/// A cluster that has saved `/late`, and then takes `/fork` on older copies of its data, without agents.
+async fn rewound_cluster() -> Cluster {
     let mut cluster = cluster::cluster().await;
     let copy_of = |host: &Host| host.data_dir().with_extension("copy");
     cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
@@ -251,8 +254,46 @@ async fn recent_copies_that_serve_below_a_snapshot_wait_for_a_choice() {
         host.start_etcd(&etcd_dir()).expect("etcd starts");
     }
     put(&cluster, 0, "/fork").await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recent_copies_that_serve_below_a_snapshot_wait_for_a_choice() {
+    let mut cluster = rewound_cluster().await;
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 3, "--keep").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/fork"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/late"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_of_a_rewound_cluster_can_be_chosen_and_given_up_again() {
+    let mut cluster = rewound_cluster().await;
+    // Without a later term its snapshot could be that of a member that lags.
+    for _ in 0..3 {
+        cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+        cluster.hosts.iter_mut().for_each(|it| it.start_etcd(&etcd_dir()).expect("etcd starts"));
+        assert_eq!(keys(&cluster).await, ["/fork"]);
+    }
+    let (_, saved) = run(&cluster.hosts[0], &["save"]).await;
+    assert!(saved.contains("rewound"), "{saved}");
+    for host in &mut cluster.hosts {
+        host.power_off().and_then(|()| host.wipe(Wipe::Data)).expect("it is emptied");
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    let asked = async |it: &Cluster| {
+        let status = status(&it.hosts[0]).await?;
+        let mut reasons = status["reasons"].as_array()?.iter();
+        reasons.find_map(|it| Some(it["text"].as_str()?.split_once("; otherwise ")?.1.to_owned()))
+    };
+    let advice = cluster.until("the restore asks", asked).await.expect("it does");
+    let (_, plan) = run(&cluster.hosts[0], &["restore", "--dry-run"]).await;
+    assert!(plan.contains("may have other writes"), "{plan}");
+    for command in advice.split('`').filter_map(|it| it.strip_prefix("requorum ")) {
+        cluster::exits(&cluster.hosts[0], command, 0).await;
+    }
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(keys(&cluster).await, ["/fork"]);
     undo(&cluster, 3).await;
