@@ -405,6 +405,19 @@ fn rare_logs_are_read_as_etcd_reads_them() {
     }
 }
 
+#[tokio::test]
+async fn a_forced_removal_shows_the_entries_that_it_has_overwritten() {
+    use common::logs::{change, founded, write};
+    for (forced_at, overwritten) in [(5, 6), (6, 6), (7, 0)] {
+        let dirs = Dirs::new();
+        let later = vec![write(2, 4), write(2, 5), write(2, 6), change(2, forced_at, 1, 3)];
+        logs::put(&dirs.data().join("member"), &[founded(3), later].concat());
+        let found = dirs.disk().provenance(None).await.expect("the log is read");
+        assert_eq!(found.forced_out, [(forced_at, MemberId(3))]);
+        assert_eq!(found.overwritten, overwritten);
+    }
+}
+
 /// The writes in a log from `index` on, as keys and values.
 fn writes_from(index: u64, member_dir: &Path) -> Vec<(String, String)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

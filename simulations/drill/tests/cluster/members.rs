@@ -160,3 +160,19 @@ async fn the_guide_for_two_lost_machines_can_be_pasted() {
     expect(host, "remove etcd3 --wait --timeout 2m", 0, "etcd3 is removed").await;
     status_shows(&cluster, host, &["HEALTHY", "no action required"]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "run by `make test-members`"]
+async fn slow_a_node_with_the_volume_of_a_lost_machine_replaces_it() {
+    let mut cluster = cluster::cluster().await;
+    put(&cluster.hosts[0], "kept").await;
+    let mut node = new_node(&cluster, "etcd4").await;
+    node.kill_agent();
+    cluster.hosts[2].power_off().expect("it stops");
+    std::fs::rename(cluster.hosts[2].data_dir(), node.data_dir()).expect("the volume moves");
+    node.start_agent().expect("it starts");
+    status_shows(&cluster, &cluster.hosts[0], &["requorum attest etcd3"]).await;
+    expect(&node, "join", 17, "`requorum join --replaces etcd3` if that machine is gone").await;
+    expect(&node, "join --replaces etcd3 --wait --timeout 2m", 0, "etcd4 is a healthy voter").await;
+    assert_eq!(get(&node).await, "kept");
+}
