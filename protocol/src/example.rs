@@ -3,7 +3,8 @@
 use crate::{
     cluster::{ClusterId, Digest, Instance, MemberId, Nonce, Seat, SeatId},
     manifest::{Manifest, SnapshotTrigger},
-    observation::EtcdStatus,
+    observation::{EntryId, EtcdStatus},
+    provenance::PeerCheck,
     version::InstalledVersions,
     vote::{Health, Vote},
 };
@@ -88,4 +89,9 @@ pub fn seats(names: &[impl AsRef<str>]) -> Vec<Seat> {
         client_url: format!("http://{name}:2379"),
     };
     (0..).zip(names.iter().map(AsRef::as_ref)).map(seat).collect()
+}
+
+/// The check of a member whose database has this revision.
+pub fn peer_check(peers: &[&str], cluster_id: ClusterId, revision: u64) -> PeerCheck {
+    PeerCheck { peers: seats(peers), cluster_id, revision, applied: EntryId::default() }
 }

@@ -101,6 +101,11 @@ pub enum ProbeResult {
 }
 
 impl ProbeResult {
+    /// The status, if etcd has answered.
+    pub const fn status(&self) -> Option<&EtcdStatus> {
+        if let Self::Status(status) = self { Some(status) } else { None }
+    }
+
     /// Why the agent can't find out whether there is a quorum: etcd refuses its requests. Example: the
     /// agent's certificate expired. That must not be taken for a lost quorum. `None` if etcd answered, if it
     /// gave no answer at all, or if it had no quorum when it refused.

@@ -8,19 +8,15 @@ use protocol::{
     cluster::Seat,
     divergence::{Diverged, SeatHistory},
     event::Failure,
-    observation::{EtcdStatus, MemberData, PersistentState, ProbeResult},
+    observation::{MemberData, PersistentState, ProbeResult},
     provenance::Provenance,
 };
-
-const fn status(answer: &ProbeResult) -> Option<&EtcdStatus> {
-    if let ProbeResult::Status(status) = answer { Some(status) } else { None }
-}
 
 impl Executor {
     /// The provenance of this node's data. `answer`: what its etcd has just answered.
     pub(super) async fn provenance(&self, answer: &ProbeResult) -> Option<Provenance> {
-        let found = self.ports.machine.provenance(status(answer).map(|it| it.term)).await?;
-        Some(found.with_status(status(answer)))
+        let found = self.ports.machine.provenance(answer.status().map(|it| it.term)).await?;
+        Some(found.with_status(answer.status()))
     }
 
     /// Describes this node's data if it has diverged from the cluster `uid`. It records nothing.
@@ -55,7 +51,7 @@ impl Executor {
         };
         let asked = Vec::from_iter(history.other_seats().map(ask));
         let answers = join_all(asked).await;
-        let answers = Vec::from_iter(answers.iter().filter_map(status).cloned());
+        let answers = Vec::from_iter(answers.iter().filter_map(ProbeResult::status).cloned());
         let decision = boot::gate(me, data, state, &StoredCluster::Read(ctrl.clone()));
         let decision = history.unless_beside_cluster(decision, &diverged, &found, &answers);
         if matches!(decision, StartDecision::Start(_)) {

@@ -5,17 +5,11 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use protocol::{
     boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
-    observation::{EtcdStatus, ProbeResult},
     provenance::PeerCheck,
 };
 
-async fn status_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
-    let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
-    Some(status)
-}
-
 async fn cluster_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<ClusterId> {
-    Some(status_at(etcd, endpoint).await?.cluster_id)
+    Some(etcd.probe(endpoint).await.status()?.cluster_id)
 }
 
 /// The client URLs at which the cluster of the member at `own` answers.
@@ -38,7 +32,7 @@ pub(super) async fn of_same_cluster(
 pub(super) async fn check_start(etcd: &dyn Etcd, check: &PeerCheck) -> Option<String> {
     let ask = |peer: &Seat| {
         let endpoint = MemberEndpoint::Client(peer.client_url.clone());
-        async move { status_at(etcd, &endpoint).await.filter(|it| check.is_decided_by(it)) }
+        async move { etcd.probe(&endpoint).await.status().filter(|it| check.is_decided_by(it)).cloned() }
     };
     let mut asked = FuturesUnordered::new();
     for peer in &check.peers {
@@ -70,4 +64,24 @@ pub async fn check_empty_start<'a>(
         }
     }
     start.refusal()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::fakes::FakePorts;
+    use protocol::example;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_peer_with_quorum_decides_however_slow_it_is() {
+        for (peers, is_refused) in [
+            (["foreign", "slow"], true),
+            (["foreign", "foreign"], false),
+            (["slow", "lagging"], false),
+        ] {
+            let check = example::peer_check(&peers, ClusterId(7), 1);
+            let refusal = check_start(&*FakePorts::new(0), &check).await;
+            assert_eq!(refusal.is_some(), is_refused, "{peers:?}");
+        }
+    }
 }

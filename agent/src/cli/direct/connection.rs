@@ -52,7 +52,7 @@ impl Probed {
     }
 
     pub(in crate::cli) const fn status(&self) -> Option<&EtcdStatus> {
-        if let ProbeResult::Status(status) = &self.answer { Some(status) } else { None }
+        self.answer.status()
     }
 
     pub(in crate::cli) fn has_quorum(&self) -> bool {

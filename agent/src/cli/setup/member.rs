@@ -9,22 +9,14 @@ use crate::{
     },
     render::{self, OutputFormat},
 };
-use protocol::{
-    observation::{EtcdStatus, ProbeResult, probes},
-    pod::APPLIED_WITHIN,
-};
+use protocol::{observation::probes, pod::APPLIED_WITHIN};
 use std::{sync::Arc, time::Duration};
 use tokio::time::{sleep, timeout};
 
 /// The version of this node's etcd, if it answers.
 pub(super) async fn running_version(etcd: &dyn Etcd, settings: &Settings) -> Option<String> {
     let own = MemberEndpoint::Client(settings.own_seat()?.client_url.clone());
-    Some(status_at(etcd, &own).await?.version)
-}
-
-async fn status_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
-    let ProbeResult::Status(status) = etcd.probe(endpoint).await else { return None };
-    Some(status)
+    Some(etcd.probe(&own).await.status()?.version.clone())
 }
 
 /// This node's member.
@@ -43,7 +35,7 @@ impl PodMember {
     }
 
     pub(super) async fn serves(&self) -> bool {
-        status_at(&*self.etcd, &self.own()).await.is_some_and(|status| status.linearizable)
+        self.etcd.probe(&self.own()).await.status().is_some_and(|status| status.linearizable)
     }
 
     /// Why a restart of this member could cost the quorum.
@@ -52,10 +44,11 @@ impl PodMember {
             Ok(members) => members,
             Err(why) => return Some(format!("this member does not answer: {why}")),
         };
-        let cluster_id = status_at(&*self.etcd, &self.own()).await.map(|own| own.cluster_id);
+        let cluster_id = self.etcd.probe(&self.own()).await.status().map(|own| own.cluster_id);
         for [name, _, url] in members.into_iter().filter(|[name, ..]| *name != self.settings.name) {
-            let status = status_at(&*self.etcd, &MemberEndpoint::Client(url)).await;
-            if !status
+            let answer = self.etcd.probe(&MemberEndpoint::Client(url)).await;
+            if !answer
+                .status()
                 .is_some_and(|it| it.linearizable && probes::belongs(cluster_id, it.cluster_id))
             {
                 return Some(format!("the member {name} is not healthy"));

@@ -89,7 +89,6 @@ impl Machine {
         found.forced_out = state.forced_out();
         found.members = state.peers().iter().map(|peer| peer.id).collect();
         found.revision = if state.log.is_empty() { 1 } else { state.revision() };
-        let status = if let ProbeResult::Status(status) = answer { Some(status) } else { None };
-        Some(Reading::Provenance(found.with_status(status).into()))
+        Some(Reading::Provenance(found.with_status(answer.status()).into()))
     }
 }

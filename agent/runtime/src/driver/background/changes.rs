@@ -20,7 +20,7 @@ use protocol::{
     event::Command,
     limits::Timers,
     plan::loss_text,
-    registry::{ApprovalReason, Phase, WaitingFor},
+    registry::{ApprovalReason, Phase, WaitingFor, adoption},
     time::{Moment, Span},
 };
 use std::collections::BTreeMap;
@@ -158,7 +158,7 @@ impl ChangeWatcher {
             .source
             .object
             .iter()
-            .any(|pin| status.adopted.iter().any(|it| it.sha256 == pin.sha256));
+            .any(|pin| adoption::find(&status.adopted, &pin.sha256).is_some());
         let loss = if divergence.is_set_aside {
             "the writes of another history are set aside".into()
         } else if is_adopted && lost == 0 {

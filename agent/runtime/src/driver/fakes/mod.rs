@@ -197,6 +197,10 @@ fn unexpected_call() -> EtcdError {
 impl Etcd for FakePorts {
     async fn probe(&self, endpoint: &MemberEndpoint) -> ProbeResult {
         let revision = self.state().revision;
+        self.state().revision += u64::from(has_word(endpoint, "lagging"));
+        if has_word(endpoint, "slow") {
+            tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+        }
         ProbeResult::Status(EtcdStatus {
             cluster_id: ClusterId(7 + u64::from(has_word(endpoint, "foreign"))),
             ..protocol::example::status(MemberId(1), revision)
