@@ -103,12 +103,15 @@ impl ProvenanceReader {
     }
 }
 
-/// Reads a log's first file until its first request is committed.
+/// Reads a log's first file until its first request is committed. The digest also covers whether the log began with
+/// `etcdutl snapshot restore`: a leader sends such a member its own first request, which is then applied to other keys.
 fn origin(first: &WalFile) -> Origin {
     if first.index > 0 {
         return Origin::Unknown;
     }
     let mut last = 0;
+    let mut has_elected = false;
+    let mut beginning: &[u8] = b"";
     let mut request: Option<(u64, Digest)> = None;
     let unknown = || WalError::Damaged(String::new());
     let read = super::read(slice::from_ref(first), |kind, data| {
@@ -119,11 +122,12 @@ fn origin(first: &WalFile) -> Origin {
                     return Err(unknown());
                 }
                 last = entry.at.index;
+                has_elected |= entry.at.term > 1;
                 // An entry replaces those at its index and after it.
                 let own = entry.request().filter(|it| !it.is_empty());
                 request = request
                     .filter(|(index, _)| *index < last)
-                    .or_else(|| Some((last, Digest::of(own?))));
+                    .or_else(|| Some((last, Digest::of(&[beginning, own?].concat()))));
             }
             WalRecordKind::Snapshot if log::snapshot_index(data).map_err(|_| unknown())? > last => {
                 return Err(unknown());
@@ -134,6 +138,7 @@ fn origin(first: &WalFile) -> Origin {
                     return Ok(Flow::Stop);
                 }
             }
+            WalRecordKind::Snapshot if last > 0 && !has_elected => beginning = b"restored",
             WalRecordKind::Snapshot | WalRecordKind::Metadata => {}
         }
         Ok(Flow::Continue)
