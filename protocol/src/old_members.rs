@@ -9,7 +9,7 @@ use crate::{
     coordinator::{ClusterState, ClusterStatus},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::{ClusterRecord, Phase, RestoreSource, adoption},
-    snapshot_checks::{rewound_after, was_served},
+    snapshot_checks::{rewound_after, unsound_member, was_served},
 };
 
 /// What the manifest of an old member's state has in the place of etcd's version.
@@ -48,11 +48,25 @@ pub fn state_before_rewind<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
 ) -> Option<&'a Manifest> {
-    let pin = ctrl.source.as_ref()?.object.as_ref()?;
-    let source = catalogue.iter().find(|it| it.data == pin.key)?;
+    let source = restored(ctrl, catalogue)?;
     let before = last_recorded_state(catalogue)?;
     let last = rewound_after(before, catalogue, &ctrl.adopted)?;
     (source.taken > before.taken && source.revision <= last.revision).then_some(before)
+}
+
+/// Whether the restore took the data of another member than `name` while their data differed. Their revisions can't be
+/// compared then.
+pub fn may_differ_from_source(ctrl: &ClusterRecord, name: &str, catalogue: &[Manifest]) -> bool {
+    restored(ctrl, catalogue).zip(ctrl.seat_named(name)).is_some_and(|(source, seat)| {
+        ctrl.opened
+            && source.taken_by != seat.id
+            && unsound_member(source.inc, catalogue, &ctrl.adopted).is_some()
+    })
+}
+
+fn restored<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a Manifest> {
+    let pin = ctrl.source.as_ref()?.object.as_ref()?;
+    catalogue.iter().find(|it| it.data == pin.key)
 }
 
 fn last_of<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifest> {

@@ -8,6 +8,7 @@
 
 use crate::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
+    observation::EtcdStatus,
     registry::{
         RestoreSource,
         adoption::{self, Adoption},
@@ -147,6 +148,23 @@ pub fn questioned_by<'a>(
     rewound_after(chosen, catalogue, adopted).or_else(|| doubtful.first().copied())
 }
 
+/// The snapshot which shows that a member of incarnation `inc` has wrong data, unless a later one was sound.
+pub fn unsound_member<'a>(
+    inc: u64,
+    catalogue: &'a [Manifest],
+    adopted: &[Adoption],
+) -> Option<&'a Manifest> {
+    let newest = RestoredState { inc, revision: u64::MAX, is_salvage: true };
+    doubtful_alternatives(newest, catalogue, adopted).first().copied()
+}
+
+/// Whether a peer has applied all entries of a snapshot, and still has a lower revision. etcd does not read the two
+/// numbers of one answer together, so they come from successive answers.
+pub fn stays_below(applied: u64, revision: u64, first: &EtcdStatus, second: &EtcdStatus) -> bool {
+    let is_level = first.linearizable && first.applied >= applied;
+    is_level && first.member_id == second.member_id && second.revision < revision
+}
+
 /// Whether two members hold different data. Only hashes of the same revisions can be compared.
 fn contradicts(one: &MemberContent, other: &MemberContent) -> bool {
     let same = (one.revision, one.compact) == (other.revision, other.compact);
@@ -171,14 +189,14 @@ pub struct RestoredState {
     pub inc: u64,
     /// The revision there.
     pub revision: u64,
-    /// It is a survivor's log.
+    /// It is the last state of one member, which was not compared with the others.
     pub is_salvage: bool,
 }
 
 impl RestoredState {
     /// The state that a snapshot holds.
     pub fn of(chosen: &Manifest) -> Self {
-        let is_salvage = chosen.reason == SnapshotTrigger::Salvage;
+        let is_salvage = may_be_behind(chosen.reason) && chosen.reason != SnapshotTrigger::Adopted;
         Self { inc: chosen.inc, revision: chosen.revision, is_salvage }
     }
 }
@@ -193,15 +211,20 @@ pub fn doubtful_alternatives<'a>(
     adopted: &[Adoption],
 ) -> Vec<&'a Manifest> {
     let sound = |manifest: &&Manifest| {
-        let own = !matches!(manifest.reason, SnapshotTrigger::Salvage | SnapshotTrigger::Adopted);
-        manifest.inc == restored.inc && own && is_trusted(manifest, adopted)
+        manifest.inc == restored.inc
+            && !may_be_behind(manifest.reason)
+            && is_trusted(manifest, adopted)
     };
-    let last_sound = catalogue.iter().filter(sound).map(|manifest| manifest.revision).max();
+    // Members with different data have the same entries, but not the same revisions.
+    let position = |manifest: &Manifest| (manifest.last_entry(), manifest.revision);
+    let last_sound = catalogue.iter().filter(sound).max_by_key(|it| position(it));
     let matters = |manifest: &&Manifest| {
         let of_the_data = matches!(manifest.doubt, Some(Doubt::Corrupt | Doubt::Differs));
-        let of_the_salvage = restored.is_salvage && of_the_data;
         let newer = manifest.revision > restored.revision;
-        newer || (of_the_salvage && last_sound.is_none_or(|sound| manifest.revision > sound))
+        match last_sound.filter(|sound| of_the_data && position(sound) >= position(manifest)) {
+            Some(repaired) => newer && repaired.revision > restored.revision,
+            None => newer || (of_the_data && restored.is_salvage),
+        }
     };
     let mut found: Vec<&Manifest> = catalogue
         .iter()
@@ -393,6 +416,18 @@ mod tests {
             doubtful_alternatives(RestoredState::of(&salvage), &mended, &[]).is_empty(),
             "a later one is not doubtful"
         );
+    }
+
+    #[test]
+    fn a_difference_between_members_ends_by_raft_index() {
+        let sound = Manifest { applied: 40, ..at(27, None) };
+        let last =
+            Manifest { reason: SnapshotTrigger::BeforeRollback, applied: 42, ..at(28, None) };
+        for (applied, revision, asks) in [(41, 27, true), (41, 50, true), (39, 50, false)] {
+            let differs = Manifest { doubt: Some(Doubt::Differs), applied, ..at(revision, None) };
+            let all = [sound.clone(), differs, last.clone()];
+            assert_eq!(questioned_by(&last, &all, &[]).is_some(), asks, "{applied} {revision}");
+        }
     }
 
     #[test]

@@ -62,7 +62,9 @@ impl ClusterView<'_> {
         let regular = matches!(reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand);
         let by_clock =
             reason == SnapshotTrigger::Timer && due(known.saves.exported, self.timers().export);
-        let asks = regular && due(known.saves.peers_asked, self.timers().peer_check);
+        // Only another comparison may end this doubt.
+        let differs = matches!(self.latest_doubt(), Some((_, Doubt::Differs)));
+        let asks = regular && (differs || due(known.saves.peers_asked, self.timers().peer_check));
         Effect::Data(DataEffect::Save(Box::new(SaveRequest {
             reason,
             inc: self.ctrl.inc,

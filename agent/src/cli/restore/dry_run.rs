@@ -162,8 +162,8 @@ pub(super) async fn show(
         refusal.map(|why| ReasonDocument::from(&Reason::new(ReasonCode::EtcdRefuses, why))),
     );
     obstacles.extend(too_full(&status, source.size));
-    if named.is_none() && !salvages {
-        obstacles.extend(newer_doubtful(catalog, &source.name).await?);
+    if named.is_none() {
+        obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
     }
     let diverged = diverged_data(catalog).await?;
     let set_aside = diverged.iter().map(|(name, data)| {
@@ -205,15 +205,20 @@ pub(super) async fn show(
 async fn newer_doubtful(
     catalog: &SnapshotCatalog,
     key: &str,
+    salvages: bool,
 ) -> Result<Option<ReasonDocument>, Problem> {
     let (all, _) = catalog.manifests(source::lineage(&catalog.ctrl), MANIFESTS_READ).await?;
     let Some(chosen) = all.iter().find(|it| it.key() == key) else { return Ok(None) };
-    let newer = snapshot_checks::questioned_by(chosen, &all, &catalog.ctrl.adopted);
+    let newer = if salvages {
+        snapshot_checks::unsound_member(chosen.inc, &all, &catalog.ctrl.adopted)
+    } else {
+        snapshot_checks::questioned_by(chosen, &all, &catalog.ctrl.adopted)
+    };
     Ok(newer.map(|it| {
-        let text = format!(
-            "the later snapshot {} may have other writes, so the restore would wait for approval",
-            it.key()
-        );
+        let why =
+            if salvages { "shows that a member has wrong data" } else { "may have other writes" };
+        let text =
+            format!("the snapshot {} {why}, so the restore would wait for approval", it.key());
         ReasonDocument::from(&Reason::new(ReasonCode::DoubtfulSnapshot, text))
     }))
 }

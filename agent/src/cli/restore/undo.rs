@@ -21,7 +21,10 @@ use protocol::{
     divergence::{SeatHistory, SetAside},
     event::FailureKind,
     manifest::Manifest,
-    old_members::{is_undo_useless, last_recorded_state, last_state, state_before_rewind},
+    old_members::{
+        is_undo_useless, last_recorded_state, last_state, may_differ_from_source,
+        state_before_rewind,
+    },
     time::Span,
 };
 use std::path::{Path, PathBuf};
@@ -61,6 +64,11 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
             }
         }
         if is_undo_useless(ctrl, inc, revision, &catalogue) {
+            if may_differ_from_source(ctrl, &catalog.executor.config.name, &catalogue)
+                && let Some(own) = state_of(context, catalog, inc, &[]).await?
+            {
+                return Ok(own);
+            }
             if let Some(manifest) = state_before_rewind(ctrl, &catalogue) {
                 return Ok(AsideState::Snapshot(manifest.clone().into()));
             }

@@ -144,6 +144,10 @@ impl ClusterView<'_> {
         let doubtful = found.into_iter().find(|manifest| manifest.revision <= newest)?;
         let doubt = doubtful.doubt.map_or("", Doubt::name);
         let why = format!("a snapshot at revision {} is doubtful ({doubt})", doubtful.revision);
+        if self.is_rollback() && doubtful.revision <= restored.revision {
+            let otherwise = "run `requorum abort`, and replace the member whose data is wrong";
+            return self.propose(proposal, ApprovalReason::Doubt, &why, otherwise);
+        }
         let otherwise = format!(
             "run `requorum snapshot adopt {} --force {doubt} --because TEXT` to use the doubtful one",
             doubtful.key()

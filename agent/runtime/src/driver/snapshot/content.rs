@@ -1,8 +1,8 @@
 //! Reads what members hold at a snapshot's revision, so that the new snapshot can be judged
 //! (`protocol/src/snapshot_checks.rs`).
 //!
-//! If a member does not answer, or has no hash for that revision, its content counts as unknown and never as
-//! different.
+//! If a member does not answer, or no longer has a hash for that revision, its content counts as unknown and
+//! never as different.
 
 use super::SnapshotStore;
 use crate::driver::peers::of_same_cluster;
@@ -11,12 +11,12 @@ use protocol::{
     effect::SaveRequest,
     manifest::Manifest,
     observation::ContentCheck,
-    snapshot_checks::{MemberContent, SnapshotContext},
+    snapshot_checks::{MemberContent, SnapshotContext, stays_below},
 };
 use std::time::Duration;
 use tokio::{task::JoinSet, time::timeout};
 
-/// How long the peers may take. A frozen machine accepts a request and never answers, and no other snapshot
+/// How long a peer may take. A frozen machine accepts a request and never answers, and no other snapshot
 /// is moved while a save runs.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -30,6 +30,8 @@ pub(super) struct SnapshotFacts {
     pub(super) mine: Option<MemberContent>,
     peers: Vec<MemberContent>,
     corrupt: bool,
+    /// A peer has applied the same entries, and has a lower revision.
+    pub(super) is_ahead: bool,
 }
 
 impl SnapshotFacts {
@@ -61,7 +63,7 @@ impl SnapshotStore {
     pub(super) async fn read_content(
         &self,
         endpoint: &MemberEndpoint,
-        StreamFacts { revision, keys, .. }: StreamFacts,
+        StreamFacts { revision, keys, applied, .. }: StreamFacts,
         save: &SaveRequest,
         database: u64,
         corrupt: bool,
@@ -77,11 +79,18 @@ impl SnapshotStore {
             (live_keys, self.content_of(endpoint, revision).await)
         };
         let peers = save.peers.as_deref().unwrap_or_default();
-        let others = timeout(PEERS_TIMEOUT, self.contents_of(endpoint, peers, revision));
-        let ((live_keys, mine), peers) = tokio::join!(mine, others);
+        let others = self.contents_of(endpoint, peers, applied, revision);
+        let ((live_keys, mine), (peers, is_ahead)) = tokio::join!(mine, others);
         let unleased_keys = keys.and_then(|keys| keys.live.checked_sub(keys.leased));
-        let peers = peers.unwrap_or_default();
-        SnapshotFacts { live_keys, unleased_keys, source_unleased_keys: None, mine, corrupt, peers }
+        SnapshotFacts {
+            live_keys,
+            unleased_keys,
+            source_unleased_keys: None,
+            mine,
+            corrupt,
+            peers,
+            is_ahead,
+        }
     }
 
     /// The unleased keys of the incarnation's source, while it has no snapshot of its own to compare with. If the
@@ -99,25 +108,40 @@ impl SnapshotStore {
         self.manifest_at(&key).await.ok()??.unleased_keys
     }
 
-    /// The content of those peers that answer for this cluster. All are asked at the same time.
+    /// The content of those peers that answer for this cluster, and whether one of them stays below `revision`.
     async fn contents_of(
         &self,
         own: &MemberEndpoint,
         peers: &[String],
+        applied: u64,
         revision: u64,
-    ) -> Vec<MemberContent> {
+    ) -> (Vec<MemberContent>, bool) {
         let mut asked = JoinSet::new();
         for url in of_same_cluster(&*self.ports.etcd, own, peers).await {
             let snapshots = self.clone();
-            asked.spawn(async move {
-                snapshots.content_of(&MemberEndpoint::Client(url), revision).await
-            });
+            asked.spawn(timeout(PEERS_TIMEOUT, async move {
+                let peer = MemberEndpoint::Client(url);
+                let content = snapshots.content_of(&peer, revision).await;
+                (
+                    content,
+                    content.is_none() && snapshots.stays_below(&peer, applied, revision).await,
+                )
+            }));
         }
-        let mut contents = Vec::new();
-        while let Some(answer) = asked.join_next().await {
-            contents.extend(answer.ok().flatten());
-        }
-        contents
+        let answers = Vec::from_iter(asked.join_all().await.into_iter().flatten());
+        (
+            answers.iter().filter_map(|(content, _)| *content).collect(),
+            answers.iter().any(|(_, is_below)| *is_below),
+        )
+    }
+
+    async fn stays_below(&self, peer: &MemberEndpoint, applied: u64, revision: u64) -> bool {
+        let first = self.ports.etcd.probe(peer).await;
+        let second = self.ports.etcd.probe(peer).await;
+        first
+            .status()
+            .zip(second.status())
+            .is_some_and(|(first, second)| stays_below(applied, revision, first, second))
     }
 
     async fn content_of(&self, endpoint: &MemberEndpoint, revision: u64) -> Option<MemberContent> {

@@ -99,6 +99,7 @@ impl SnapshotStore {
             &manifest,
             &facts.context(compared_with.before, compared_with.save),
         )
+        .or_else(|| facts.is_ahead.then_some(Doubt::Differs))
         .or_else(|| (!origin.committed).then_some(Doubt::Uncommitted));
         let key = self.keys(uid).under(&manifest.key());
         let bytes = encode_manifest(&manifest);

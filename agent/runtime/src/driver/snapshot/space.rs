@@ -42,7 +42,10 @@ impl SnapshotStore {
     /// The same, with a tenth of the volume to spare.
     pub(super) fn has_spare_space(&self, needed: u64, purpose: &str) -> Result<(), DataFailure> {
         let spare = self.ports.snapshots.volume_size().unwrap_or(0) / 10;
-        self.has_space(needed.saturating_add(spare), &format!("{purpose} ahead of time and keep a tenth free"))
+        self.has_space(
+            needed.saturating_add(spare),
+            &format!("{purpose} ahead of time and keep a tenth free"),
+        )
     }
 
     /// Adds the free space and what to do to the error of a write that filled the disk, which says neither.
