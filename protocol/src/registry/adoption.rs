@@ -2,10 +2,11 @@
 //! with their name and reason. It is kept in the cluster record, so that the decision can be understood
 //! later.
 
-use super::ClusterRecord;
+use super::{ClusterRecord, RestoreSource};
 use crate::{
     cluster::Digest,
-    limits::{ADOPTED_MAX, BECAUSE_MAX},
+    limits::{ADOPTED_MAX, BECAUSE_MAX, BUMP_MIN},
+    plan,
 };
 use alloc::{string::String, vec::Vec};
 
@@ -27,6 +28,16 @@ pub struct Adoption {
 /// The adoption of the snapshot with this digest, if there is one.
 pub fn find<'a>(adopted: &'a [Adoption], sha256: &Digest) -> Option<&'a Adoption> {
     adopted.iter().find(|adoption| adoption.sha256 == *sha256)
+}
+
+/// What a restore of `source` loses. The revisions of an adopted file may be those of another history, or from before a bump.
+pub fn loss_text(adopted: &[Adoption], source: &RestoreSource, loss: u64) -> String {
+    if !(1..BUMP_MIN).contains(&loss)
+        && source.object.iter().any(|pin| find(adopted, &pin.sha256).is_some())
+    {
+        return "any writes that this snapshot lacks are no longer served".into();
+    }
+    plan::loss_text(loss)
 }
 
 /// Whether the snapshot with this manifest key was adopted. The key contains the first digits of the digest.

@@ -11,9 +11,9 @@ use crate::{
     fence::{self, FenceStatus},
     limits::{ABORTS_PER_WINDOW, REVISION_END},
     manifest::{Doubt, Manifest},
-    plan::{Plan, loss_text},
+    plan::Plan,
     reason::{Reason, ReasonCode},
-    registry::{ApprovalReason, Proposal, RestoreSource, WaitingFor},
+    registry::{ApprovalReason, Proposal, RestoreSource, WaitingFor, adoption},
     snapshot_checks,
     source::{self, SourceChoice},
     time::Moment,
@@ -419,7 +419,11 @@ impl ClusterView<'_> {
                 self.ctrl.attempt,
                 self.ctrl.inc,
                 plan.source.revision,
-                self.describe_choice().unwrap_or_else(|| loss_text(loss))
+                self.describe_choice().unwrap_or_else(|| adoption::loss_text(
+                    &self.ctrl.adopted,
+                    &plan.source,
+                    loss
+                ))
             );
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
             let commit = change::unless_diverged_since(commit, self.ctrl, self.added());

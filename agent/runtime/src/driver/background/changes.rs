@@ -19,7 +19,6 @@ use protocol::{
     coordinator::{ClusterState, ClusterStatus},
     event::Command,
     limits::Timers,
-    plan::loss_text,
     registry::{ApprovalReason, Phase, WaitingFor, adoption},
     time::{Moment, Span},
 };
@@ -153,18 +152,10 @@ impl ChangeWatcher {
             .as_ref()
             .filter(|plan| status.opened && plan.inc > known && plan.attempt > 0)?;
         let (revision, lost) = (plan.source.revision, plan.loss);
-        // The revisions of an adopted file may be those of another history.
-        let is_adopted = plan
-            .source
-            .object
-            .iter()
-            .any(|pin| adoption::find(&status.adopted, &pin.sha256).is_some());
         let loss = if divergence.is_set_aside {
             "the writes of another history are set aside".into()
-        } else if is_adopted && lost == 0 {
-            "any writes that this snapshot lacks are no longer served".into()
         } else {
-            loss_text(lost)
+            adoption::loss_text(&status.adopted, &plan.source, lost)
         };
         let text = format!(
             "the cluster was restored from revision {revision} and accepts clients; {loss} ({})",
