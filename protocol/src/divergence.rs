@@ -329,7 +329,9 @@ impl<'a> SeatHistory<'a> {
         let (seat_id, own) =
             all.iter().max_by_key(|(id, it)| (**id == self.seat_id, it.data.revision))?;
         let source = snapshot_checks::source_manifest(self.ctrl.source.as_ref()?);
-        if all.iter().any(|(_, it)| it.manifest() == source.as_ref()) {
+        let kept = all.iter().find(|(_, it)| it.manifest() == source.as_ref());
+        let has_served = **seat_id == self.seat_id && own.data.origin.is_some();
+        if kept.is_some_and(|(_, kept)| !has_served || own.is_of_one_history_with(kept)) {
             return Some(SetAside::Recorded);
         }
         let saved = own.latest_state(all.iter().map(|(_, it)| *it), catalogue);
@@ -368,6 +370,11 @@ impl Diverged {
             && origins.is_none_or(|(own, others)| own == others)
             && self.data.members.contains(&other.data.member_id)
             && other.data.members.contains(&self.data.member_id)
+    }
+
+    /// The same, except that a database which can't be read lists no members.
+    fn is_of_one_history_with(&self, other: &Self) -> bool {
+        self.is_peer_of(other) || self.data.members.is_empty() || other.data.members.is_empty()
     }
 
     /// The snapshot with all writes of this data's cluster. Its peers may have acknowledged more after this member

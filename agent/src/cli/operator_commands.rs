@@ -191,7 +191,7 @@ async fn ask_when_awake(
     let is_early = |reply: &ReplyDocument| reply.code == "PACE";
     if is_early(&reply) {
         render::notice(
-            "waiting until the votes show which agents run; at the slow pace this takes about a minute",
+            "waiting until the votes show which agents and members run; at the slow pace this takes about a minute",
             context.output,
         );
     }

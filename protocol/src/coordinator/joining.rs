@@ -209,14 +209,12 @@ impl<'a> ClusterView<'a> {
     /// Whether the machine that may start a seat's member is proven gone. Another one that has only claimed the seat
     /// can't be attested, and loses it by silence. A claim by this machine is a join that was interrupted.
     fn is_left(&self, seat: &Seat) -> bool {
-        let (record, known) = (self.records.seat(seat.id), &self.core.known);
-        let claimed = known.since.owner.get(&seat.id).map(|(_, since)| self.now.since(*since));
-        let silence = claimed.map(|span| span.min(known.votes.unchanged_for(seat.id)));
+        let record = self.records.seat(seat.id);
         let is_out = |machine: &Instance| {
             let has_only_claimed = record.starter(self.ctrl.inc) != Some(machine);
             record.is_gone(machine)
                 || self.is_terminated(machine)
-                || (has_only_claimed && silence >= Some(self.abandoned_after()))
+                || (has_only_claimed && self.is_owner_silent(seat.id))
         };
         record.owner.is_some()
             && record.ran.as_ref().is_none_or(|ran| ran.instance != self.core.me.instance)

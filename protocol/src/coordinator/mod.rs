@@ -141,8 +141,11 @@ impl Coordinator {
         let mut output = Output { turn, additions: Vec::new() };
         self.answer_commands(now, &mut output);
         let Output { turn, additions } = &mut output;
-        let view = self.view(now).is_ok();
-        self.known.update_blind_since(now, view);
+        // A node that the records exclude is not cut off from them.
+        let is_excluded =
+            |why: Reason| matches!(why.code, ReasonCode::NoSeat | ReasonCode::Foreign);
+        let sees = self.view(now).err().is_none_or(is_excluded);
+        self.known.update_blind_since(now, sees);
         for step in self.steps(now) {
             let (effect, addition, reason) = match step {
                 Step::Do(effect, reason) => (effect, None, reason),

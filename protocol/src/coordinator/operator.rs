@@ -102,7 +102,7 @@ impl Coordinator {
         }
         let (change, reason) = match view.decide_command(pending.command.clone()) {
             Ok(decided) => decided,
-            Err(refusal) => return Some(CommandReply::Refused(refusal)),
+            Err(refusal) => return self.refuse_if_current(pending, refusal),
         };
         if matches!(pending.command, Command::DryRun(_)) {
             return Some(CommandReply::Accepted(reason));
@@ -118,6 +118,14 @@ impl Coordinator {
             pending.state = CommandState::Writing(change, reason);
         }
         None
+    }
+
+    /// Only a write proves that the records are current. So a refusal needs records that were read after the command
+    /// arrived: the operator may just have given another one on another node.
+    fn refuse_if_current(&mut self, pending: &PendingCommand, why: Reason) -> Option<CommandReply> {
+        let table = &mut self.known.table;
+        table.must_read |= table.records.as_ref().is_some_and(|(at, _)| *at < pending.received_at);
+        (!table.must_read).then_some(CommandReply::Refused(why))
     }
 }
 

@@ -52,6 +52,11 @@ pub(super) fn of_effect(effect: &Effect, reason: &Reason) -> Option<(EventKind, 
     if let Effect::Table(TableEffect::Write(change)) = effect {
         return of_write(change, reason);
     }
+    if matches!(effect, Effect::Machine(MachineEffect::MoveAside { .. }))
+        && reason.code == ReasonCode::Degraded
+    {
+        return Some((EventKind::Replacement, reason.text.to_string())); // it has writes that the cluster lacks
+    }
     let is_routine_save = matches!(effect, Effect::Data(DataEffect::Save(save))
         if matches!(save.reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand));
     let matters = matches!(
@@ -82,6 +87,9 @@ fn of_write(change: &Change, reason: &Reason) -> Option<(EventKind, String)> {
     let text = reason.text.to_string();
     Some(match (&*change.record, change.name) {
         (_, "start fencing" | "commit" | "abort" | "replan") => (EventKind::Attempt, text),
+        // These name the snapshot of diverged data.
+        (_, "diverged") if reason.code == ReasonCode::Salvaging => (EventKind::Attempt, text),
+        (_, "diverged") if reason.code == ReasonCode::Replacing => (EventKind::Replacement, text),
         (RecordChange::Ctrl { before: Some(before), after }, _)
             if before.op.is_none() && after.op.is_some() =>
         {

@@ -98,7 +98,9 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
         (MemberState::NoQuorum, _) => "etcd is running with its data, but has no quorum",
         (MemberState::Dead, None) => "its machine was attested to be gone",
         (MemberState::Dead, Some(Health::DataLost)) => "its data is lost",
-        (MemberState::Dead, Some(Health::NeverRan)) => "its machine has no data of this cluster",
+        (MemberState::Dead, Some(Health::NeverRan)) => {
+            "its machine has no current data of this cluster"
+        }
         (MemberState::Dead, Some(Health::Unmounted)) => "its data volume is not mounted",
         (MemberState::Dead, Some(_)) => "etcd is not running; its data is present",
         (MemberState::Unreachable, _) => "no report from its agent; etcd may still be running",
@@ -143,12 +145,14 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         NextStep::Start(names) => {
             plain("start", &format!("start etcd again on {}, with its data", listed(names)))
         }
-        NextStep::Restart => {
-            timed("restart", "restart etcd on all nodes", "with its data; nothing is restored")
-        }
+        NextStep::Restart => timed(
+            "restart",
+            "restart etcd on all nodes",
+            "with its data; nothing is restored if their logs show a quorum",
+        ),
         NextStep::Replace(name) => {
             let action = format!("replace {name} with a new, empty member");
-            timed("replace", &action, "unless its data comes back; no write is lost")
+            timed("replace", &action, "unless its data comes back; the cluster keeps its data")
         }
         NextStep::ContinueReplacement(name) => {
             plain("continue-replacement", &format!("finish the membership change of {name}"))

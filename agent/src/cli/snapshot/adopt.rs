@@ -69,8 +69,11 @@ pub(in crate::cli) fn check_trusted(
         return Ok(());
     }
     check_doubt(catalog, manifest, None)?;
-    Err(Problem::new(Code::Refused, format!("{} is not adopted any more", manifest.key()))
-        .next(format!("requorum snapshot adopt {} --because TEXT", manifest.key())))
+    Err(Problem::new(
+        Code::Refused,
+        format!("{} must be adopted before it is used", manifest.key()),
+    )
+    .next(format!("requorum snapshot adopt {} --because TEXT", manifest.key())))
 }
 
 /// Stores an earlier state of this cluster among the snapshots that a restore chooses from, and adopts it.

@@ -456,6 +456,7 @@ impl VolatileState {
             }
             MachineEffect::Swap { .. } | MachineEffect::MoveAside { .. } => {
                 self.machine.opened_data = None;
+                self.fence.copies = None;
                 self.etcd.starts = 0;
             }
             MachineEffect::TakePrepared { .. } => self.preparation.has_files = Some(false),

@@ -34,7 +34,7 @@ impl<'a> ClusterView<'a> {
         }
     }
 
-    pub(super) fn provenance(&self) -> Option<&'a Provenance> {
+    pub(crate) fn provenance(&self) -> Option<&'a Provenance> {
         self.core
             .known
             .provenance
@@ -209,7 +209,10 @@ impl<'a> ClusterView<'a> {
             .filter(|(began, _)| Some(*began) >= known.diverged_written);
         if let Some((_, key)) = copied {
             let text = format!("has saved its diverged data as {key}");
-            return self.write_diverged(Some(with(Some(key.clone()))), text);
+            let (change, addition) = self.history().record(Some(with(Some(key.clone()))));
+            let code =
+                if self.is_at_rest() { ReasonCode::Replacing } else { ReasonCode::Salvaging };
+            return Step::act_with(TableEffect::Write(change), addition, code, text);
         }
         let is_in_vain = self.copies_are_refused() || self.copies().failed >= FAILURES_OF_A_LEADER;
         if is_in_vain && *diverged != with(None) {
@@ -236,14 +239,35 @@ impl<'a> ClusterView<'a> {
         self.core.peer_check(self.now, self.history().other_seats())
     }
 
+    /// The voters that hold another log with the recorded ids. One that etcd has removed reaches no member.
+    fn other_logs(&self) -> impl Iterator<Item = (&'a Seat, &Diverged)> {
+        self.diverged_seats()
+            .filter(|(seat, it)| it.data.cause == Cause::OtherLog && self.ctrl.is_member(seat.id))
+    }
+
+    /// Stops a recorded member that can have quorum only with peers that serve another log. raft would mix the two,
+    /// and the mixture would be saved as the backup.
+    pub(super) fn leave_diverged_peers(&self) -> Option<Step> {
+        if self.is_stopped() || self.pause().is_some() {
+            return None;
+        }
+        // Older copies have a recorded origin. This member may be one of them, which it finds out only while it runs.
+        let is_new = |origin| self.added().origins.values().all(|it| it.digest != Some(origin));
+        let serves = self
+            .other_logs()
+            .any(|(seat, it)| it.data.origin.is_some_and(is_new) && self.serves_diverged(seat, it));
+        let text = "stops etcd, because the diverged members would overwrite its data";
+        (serves && self.other_logs().count() >= blocking(self.ctrl.members.len()))
+            .then(|| Step::act(MachineEffect::Stop, ReasonCode::Degraded, text))?
+    }
+
     /// Keeps a recorded member stopped if members with its ids and another log have a quorum, or are needed for one.
     /// raft would overwrite one of the two histories.
     pub(crate) fn await_diverged_peers(&self) -> Option<Step> {
-        let peers = || self.diverged_seats().filter(|(_, it)| it.data.cause == Cause::OtherLog);
         let text =
             "etcd stays stopped, because it could overwrite the diverged data of other members";
-        (peers().any(|(_, it)| it.data.has_quorum)
-            || peers().count() >= blocking(self.ctrl.members.len()))
+        (self.other_logs().any(|(_, it)| it.data.has_quorum)
+            || self.other_logs().count() >= blocking(self.ctrl.members.len()))
         .then(|| Step::wait(ReasonCode::Degraded, text))?
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
-    registry::Phase,
+    registry::{Phase, Stage},
     vote::Health,
 };
 
@@ -95,6 +95,17 @@ impl ClusterView<'_> {
             let text = "the data dir holds a different member than the recorded one: if this is intended, \
                         start etcd by hand and run `requorum replace` for this node";
             return Step::wait(ReasonCode::Foreign, text);
+        }
+        if self
+            .ctrl
+            .op
+            .as_ref()
+            .is_some_and(|op| op.stage == Stage::Removed && op.removed == Some(ran.member_id))
+        {
+            return Step::wait(
+                ReasonCode::Replacing,
+                "the old member was removed, so it stays stopped",
+            );
         }
         if self.is_kept_down() {
             let text = alloc::format!(

@@ -5,7 +5,7 @@
 
 use crate::{
     change,
-    cluster::Seat,
+    cluster::{Seat, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
         state::Coordinator,
@@ -146,6 +146,7 @@ impl ClusterView<'_> {
             .or_else(|| self.take_over_member())
             .or_else(|| self.own_phase_part())
             .or_else(|| self.replacement_part())
+            .or_else(|| self.leave_diverged_peers())
             .or_else(|| self.keep_running())
     }
 
@@ -347,7 +348,15 @@ impl ClusterView<'_> {
         if mutant::is(Mutant::SeatForEver) {
             return false;
         }
-        self.core.known.votes.unchanged_for(self.seat_id) >= self.abandoned_after()
+        self.is_owner_silent(self.seat_id)
+    }
+
+    /// Whether a seat's owner has neither claimed it nor voted for [`Self::abandoned_after`].
+    pub(crate) fn is_owner_silent(&self, seat_id: SeatId) -> bool {
+        let known = &self.core.known;
+        let claimed = known.since.owner.get(&seat_id).map(|(_, since)| self.now.since(*since));
+        claimed
+            .is_some_and(|it| it.min(known.votes.unchanged_for(seat_id)) >= self.abandoned_after())
     }
 
     /// For how long an owner must be silent before another machine takes its seat.

@@ -40,7 +40,11 @@ impl ClusterView<'_> {
             None => known.votes.unchanged_for(op.seat_id) >= patience,
             Some(vote) => stands_still && vote.health != Health::NoQuorum,
         };
-        if !late || mutant::is(Mutant::NeverGivesWay) {
+        let is_promoted = listed.iter().any(|it| Some(it.id) == op.added && !it.learner);
+        if !late
+            || (is_promoted && op.stage == Stage::Promoting)
+            || mutant::is(Mutant::NeverGivesWay)
+        {
             return None;
         }
         let next = self.next_beside(op, listed)?;
@@ -129,7 +133,7 @@ impl ClusterView<'_> {
                 } else {
                     alloc::format!(
                         "the replacement of {name} is cancelled: its seat has no voter \
-                         until it is refilled"
+                         until it is refilled, which the agents do as soon as they can, unless they are paused"
                     )
                 };
                 let reason = Reason::new(ReasonCode::Requested, text);

@@ -269,7 +269,7 @@ impl ClusterView<'_> {
         }
         if self.vote(seat_id).is_none() {
             let text = alloc::format!(
-                "no agent votes for {}: start the agent there first",
+                "no agent votes for {}: start the agent there first, and wait until `requorum status` shows it",
                 self.name(seat_id)
             );
             return refuse(text.into());

@@ -29,6 +29,24 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }
 
+    /// Refuses for now while a voter's last vote may be from before its promotion. The command is repeated on this code.
+    fn await_first_vote(&self, seat_id: SeatId) -> Result<(), Reason> {
+        let is_new = self
+            .core
+            .known
+            .since
+            .version
+            .is_some_and(|(_, at)| self.now.since(at) < self.timers().lin);
+        if is_new && self.vote(seat_id).is_some() && !self.is_healthy(seat_id) {
+            let text = format!(
+                "{} has not reported healthy yet: run this again in a moment",
+                self.name(seat_id)
+            );
+            return Err(Reason::new(ReasonCode::Pace, text));
+        }
+        Ok(())
+    }
+
     /// The cluster record with the removal of a seat's voter begun. A seat without a member is dropped at once.
     pub(crate) fn removal_of(&self, seat: &Seat, because: String) -> Result<ClusterRecord, Reason> {
         self.check_change(Some(seat.id))?;
@@ -41,6 +59,7 @@ impl ClusterView<'_> {
             return Err(Reason::new(ReasonCode::ReplaceWaits, text));
         }
         if healthy < quorum(others.len()) {
+            others.iter().try_for_each(|voter| self.await_first_vote(voter.seat_id))?;
             let text = format!(
                 "removing {} would cost the quorum: {healthy} of the {} other voters are healthy; bring the \
                  others back, or remove them first",

@@ -476,11 +476,23 @@ impl ClusterView<'_> {
             return Some(foreign);
         }
         let inc = self.data_inc().unwrap_or(0);
-        Step::act(
-            MachineEffect::MoveAside { inc },
-            ReasonCode::Replacing,
-            "moves the old member's data aside",
-        )
+        let plain = || Reason::new(ReasonCode::Replacing, "moves the old member's data aside");
+        Some(Step::Do(
+            MachineEffect::MoveAside { inc }.into(),
+            self.unrestored_writes().unwrap_or_else(plain),
+        ))
+    }
+
+    /// Describes the writes of a member that came back too late for the last restore.
+    fn unrestored_writes(&self) -> Option<Reason> {
+        let ended = self.ctrl.predecessor().filter(|it| !it.is_named)?;
+        let own = self.provenance().filter(|it| it.cluster_id == ended.cluster_id)?.revision;
+        let restored = Some(self.ctrl.source.as_ref()?.revision).filter(|it| *it < own)?;
+        let text = alloc::format!(
+            "moves its old member aside, which has revision {own} although only {restored} was restored: \
+             `requorum restore --undo --because TEXT` on this node goes back to it, and sets aside all writes since"
+        );
+        Some(Reason::new(ReasonCode::Degraded, text))
     }
 
     /// etcd joins a cluster only if it is given exactly the present members, so changes by hand count too.

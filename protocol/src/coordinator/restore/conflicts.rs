@@ -62,6 +62,9 @@ impl<'a> ClusterView<'a> {
         let owner = self.records.seat(seat_id).owner.as_ref();
         let is_owners = |vote: &&Vote| owner.is_none_or(|owner| owner.instance == vote.instance);
         let Some(vote) = self.vote(seat_id).filter(is_owners) else {
+            if seat_id == self.seat_id && !self.core.observes {
+                return Some("its agent is running, but has not voted yet".into());
+            }
             return Some(
                 "its agent is not voting: bring the machine back, or start the agent".into(),
             );

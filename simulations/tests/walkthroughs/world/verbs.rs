@@ -8,7 +8,9 @@ use protocol::{
     cluster::Instance,
     event::{Command, Event, Ticket},
     observation::{PersistentState, ProbeResult},
+    reason::ReasonCode,
     registry::{Evidence, Phase, RestoreRequest, SeatRecord},
+    time::Span,
     version::EtcdVersion,
 };
 use simulations::world::{
@@ -323,6 +325,7 @@ impl World {
                 ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
             }
             None if what == "protected" => self.is_protected(),
+            None if what == "requested" => ctrl.request.is_some(),
             None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
             None if what == "replaced" => ctrl.op.is_none(),
@@ -513,6 +516,12 @@ impl World {
             .position(|agent| !agent.paused && machine.is_none_or(|at| at == agent.machine));
         self.count += 1;
         let ticket = Ticket(self.count);
-        self.handle(index.expect("an agent runs"), Event::Operator(ticket, command));
+        let index = index.expect("an agent runs");
+        let is_blind =
+            |world: &Self| world.agents[index].notes.iter().any(|it| it.code == ReasonCode::Blind);
+        let was_blind = is_blind(self);
+        self.handle(index, Event::Operator(ticket, command));
+        // A refusal waits for a read of the lock table.
+        self.run(Span(100), |world| was_blind || !is_blind(world));
     }
 }
