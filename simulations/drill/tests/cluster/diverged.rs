@@ -1,14 +1,17 @@
 //! Rebuilds, restores and forces members with etcd's own tools, and then runs the commands that `status` offers.
 
 use crate::cluster::{self, etcd_dir, program, run};
-use etcd_client::GetOptions;
+use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
     stores::{BUCKET, PREFIX},
     writer::connect,
 };
-use std::process::Command;
+use std::{
+    path::{Path, PathBuf},
+    process::Command,
+};
 
 async fn put(cluster: &Cluster, at: usize, key: &str) {
     let url = &cluster.hosts[at].client_url;
@@ -68,6 +71,11 @@ async fn until_history_has(cluster: &Cluster, text: &str) {
     cluster.until("the history has the event", has).await.expect(text);
 }
 
+async fn until_log_has(cluster: &Cluster, text: &str) {
+    let has = async |it: &Cluster| it.hosts[0].log().contains(text).then_some(());
+    cluster.until("the agent logs it", has).await.expect(text);
+}
+
 async fn undo(cluster: &Cluster, inc: u64) {
     must(&cluster.hosts[0], &["restore", "--undo", "--wait", "--because", "a test"]).await;
     cluster.healed(inc).await.expect("it is undone");
@@ -80,6 +88,64 @@ async fn build_anew(cluster: &mut Cluster, wipe: Wipe, key: &str) {
     host.wipe(wipe).expect("it is emptied");
     host.start_etcd(&etcd_dir()).expect("etcd starts");
     put(cluster, 0, key).await;
+}
+
+/// Three members with etcd's default token, and no agents yet.
+async fn founded_by_hand() -> Cluster {
+    let mut cluster = cluster::cluster().await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for host in &mut cluster.hosts {
+        host.set("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", &format!("s3://{BUCKET}/{PREFIX}/adopted"));
+        host.wipe(Wipe::DataAndState)
+            .and_then(|()| host.start_etcd(&etcd_dir()))
+            .expect("etcd starts");
+    }
+    cluster
+}
+
+async fn protect(cluster: &mut Cluster) {
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    succeeds(cluster, &["status", "--exit-code"]).await;
+}
+
+fn save_by_hand(cluster: &Cluster) -> PathBuf {
+    let file = cluster.dir().join("backup.db");
+    let mut save = Command::new(etcd_dir().join("etcdctl"));
+    save.args(["--endpoints", &cluster.hosts[0].env()["ETCD_ADVERTISE_CLIENT_URLS"]]);
+    assert!(save.args(["snapshot", "save"]).arg(&file).output().expect("it runs").status.success());
+    file
+}
+
+fn restore_by_hand(host: &Host, file: &Path) {
+    host.wipe(Wipe::Data).expect("it is emptied");
+    let mut restore = Command::new(etcd_dir().join("etcdutl"));
+    restore.args(["snapshot", "restore", "--name", &host.name]);
+    restore.args(["--initial-advertise-peer-urls", &host.peer_url]);
+    restore.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"], "--data-dir"]);
+    let output = restore.args([&host.data_dir(), file]).output().expect("etcdutl runs");
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Restores all members from the present state, and starts them without their agents.
+fn restart_from_snapshot(cluster: &mut Cluster) {
+    let file = save_by_hand(cluster);
+    let hosts = &mut cluster.hosts;
+    hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    hosts.iter().for_each(|host| restore_by_hand(host, &file));
+    hosts.iter_mut().for_each(|host| host.start_etcd(&etcd_dir()).expect("etcd starts"));
+}
+
+/// Restores the last member into its running cluster, whose leader then has it apply all writes a second time.
+async fn restore_one_member(cluster: &mut Cluster) {
+    for _ in 0..10 {
+        put(cluster, 0, "/old").await;
+    }
+    let file = save_by_hand(cluster);
+    // A leader that remembers the member's progress would make it panic.
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    restore_by_hand(&cluster.hosts[2], &file);
+    cluster.hosts.iter_mut().for_each(|host| host.start_etcd(&etcd_dir()).expect("etcd starts"));
+    put(cluster, 2, "/old").await;
 }
 
 async fn force(cluster: &mut Cluster) {
@@ -117,34 +183,12 @@ async fn a_rebuilt_cluster_with_the_same_ids_waits_for_a_choice_that_can_be_undo
 #[tokio::test(flavor = "multi_thread")]
 async fn members_that_were_restored_by_hand_can_be_kept_and_given_up_again() {
     let mut cluster = cluster::cluster().await;
-    let file = cluster.dir().join("backup.db");
     put(&cluster, 0, "/early").await;
-    let mut save = Command::new(etcd_dir().join("etcdctl"));
-    save.args([
-        "--endpoints",
-        &cluster.hosts[0].env()["ETCD_ADVERTISE_CLIENT_URLS"],
-        "snapshot",
-        "save",
-    ]);
-    assert!(save.arg(&file).output().expect("etcdctl runs").status.success());
+    let file = save_by_hand(&cluster);
     put(&cluster, 0, "/late").await;
     must(&cluster.hosts[0], &["save"]).await;
     cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
-    for host in &cluster.hosts {
-        host.wipe(Wipe::Data).expect("it is emptied");
-        let mut restore = Command::new(etcd_dir().join("etcdutl"));
-        restore.args([
-            "snapshot",
-            "restore",
-            "--name",
-            &host.name,
-            "--initial-advertise-peer-urls",
-            &host.peer_url,
-        ]);
-        restore.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"], "--data-dir"]);
-        let output = restore.args([&host.data_dir(), &file]).output().expect("etcdutl runs");
-        assert!(output.status.success(), "{output:?}");
-    }
+    cluster.hosts.iter().for_each(|host| restore_by_hand(host, &file));
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 3, "--keep").await;
     cluster.healed(2).await.expect("it is restored");
@@ -170,6 +214,7 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     choose(&cluster, 1, "replace").await;
     cluster.healed(1).await.expect("it is replaced");
     assert_eq!(keys(&cluster).await, ["/majority"]);
+    until_history_has(&cluster, "has saved its diverged data as inc/1/").await;
     undo(&cluster, 2).await;
     assert_eq!(keys(&cluster).await, ["/forced"]);
     undo(&cluster, 3).await;
@@ -195,22 +240,14 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
-    let mut cluster = cluster::cluster().await;
-    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
-    for host in &mut cluster.hosts {
-        host.set("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", &format!("s3://{BUCKET}/{PREFIX}/adopted"));
-        host.wipe(Wipe::DataAndState)
-            .and_then(|()| host.start_etcd(&etcd_dir()))
-            .expect("etcd starts");
-    }
+    let mut cluster = founded_by_hand().await;
     put(&cluster, 0, "/old").await;
     // Leases add entries and no revision, so that only the raft index tells the two histories apart.
     let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd serves");
     for _ in 0..60 {
         client.lease_grant(600, None).await.expect("it is granted");
     }
-    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
-    succeeds(&cluster, &["status", "--exit-code"]).await;
+    protect(&mut cluster).await;
     must(&cluster.hosts[0], &["save"]).await;
     cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
     for host in &mut cluster.hosts[1..] {
@@ -298,4 +335,100 @@ async fn the_snapshot_of_a_rewound_cluster_can_be_chosen_and_given_up_again() {
     assert_eq!(keys(&cluster).await, ["/fork"]);
     undo(&cluster, 3).await;
     assert_eq!(keys(&cluster).await, ["/late"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_restored_into_its_cluster_has_diverged() {
+    let mut cluster = founded_by_hand().await;
+    protect(&mut cluster).await;
+    restore_one_member(&mut cluster).await;
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    choose(&cluster, 1, "replace").await;
+    succeeds(&cluster, &["status", "--exit-code"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_member_is_restored_unasked_while_their_data_differs() {
+    // In a cluster that began with a restore, the member's log shows no difference.
+    let mut cluster = founded_by_hand().await;
+    put(&cluster, 0, "/old").await;
+    restart_from_snapshot(&mut cluster);
+    protect(&mut cluster).await;
+    restore_one_member(&mut cluster).await;
+    let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd serves");
+    let revision = client
+        .put("/old", "", None)
+        .await
+        .expect("written")
+        .header()
+        .expect("it has one")
+        .revision();
+    let unchanged = Compare::mod_revision("/old", CompareOp::Equal, revision);
+    let write = Txn::new().when([unchanged]).and_then([TxnOp::put("/majority", "", None)]);
+    assert!(client.txn(write).await.expect("it is answered").succeeded());
+    for host in [&cluster.hosts[2], &cluster.hosts[0]] {
+        let (_, saved) = run(host, &["save"]).await;
+        assert!(saved.contains("differs"), "{saved}");
+    }
+    // The rollback's own snapshots are not compared, unless one with the same content exists.
+    put(&cluster, 2, "/old").await;
+    for host in &mut cluster.hosts {
+        host.set("REQUORUM_SNAPSHOT_INTERVAL", "0s");
+        host.start_agent().expect("it starts");
+    }
+    cluster.healed(1).await.expect("all members serve");
+    succeeds(&cluster, &["restore", "--rollback", "--because", "a test"]).await;
+    succeeds(&cluster, &["approve", "1"]).await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/old"]);
+    cluster::exits(&cluster.hosts[2], "restore --undo --dry-run", 12).await;
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/majority", "/old"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_member_leaves_a_majority_that_was_restored_with_its_ids() {
+    let mut cluster = founded_by_hand().await;
+    put(&cluster, 0, "/old").await;
+    protect(&mut cluster).await;
+    // If it led, or ran before the others have a leader, raft could make any of the three panic.
+    let leader = cluster.leader_first().await[0];
+    cluster.hosts.swap(leader, 2);
+    let file = save_by_hand(&cluster);
+    cluster.hosts[0].pause_etcd().expect("it pauses");
+    for host in &mut cluster.hosts[1..] {
+        host.power_off().expect("it ends");
+        restore_by_hand(host, &file);
+    }
+    cluster.hosts[1..].iter_mut().for_each(|it| it.start_etcd(&etcd_dir()).expect("etcd starts"));
+    put(&cluster, 1, "/old").await;
+    cluster.hosts[1..].iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    until_log_has(&cluster, "stops etcd, because the diverged members").await;
+    drop(cluster.hosts[0].resume_etcd()); // it may have been killed already
+    until_log_has(&cluster, "etcd stays stopped").await;
+    for _ in 0..30 {
+        put(&cluster, 1, "/new").await;
+    }
+    choose(&cluster, 2, "--rollback").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/old"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_on_a_node_with_a_third_history_brings_that_back() {
+    let mut cluster = cluster::cluster().await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for key in ["/kept", "/third"] {
+        cluster.hosts.swap(0, 1);
+        force(&mut cluster).await;
+        put(&cluster, 0, key).await;
+        cluster.hosts[0].kill_etcd().expect("it ends");
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    choose(&cluster, 2, &cluster.hosts[1].name).await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/forced", "/kept"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/forced", "/third"]);
+    until_history_has(&cluster, "any writes that this snapshot lacks").await;
 }
