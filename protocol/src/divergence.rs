@@ -144,8 +144,9 @@ impl<'a> SeatHistory<'a> {
             let is_outdated = is_unstarted && found.origin.digest().is_some();
             noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none()) && !is_outdated
         });
-        // The package of etcd may have started an empty cluster on a new machine.
-        let is_used = found.revision > 1 || ran_here;
+        // An empty cluster may come from etcd's package on a new machine, or from a founding that was given up.
+        let had_quorum = found.origin != Origin::Pending || self.origin().is_some();
+        let is_used = found.revision > 1 || (ran_here && had_quorum);
         (is_used && !is_noted && Some(found.cluster_id) != ctrl.cluster_id)
             .then_some(Cause::OtherCluster)
     }

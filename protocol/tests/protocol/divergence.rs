@@ -27,7 +27,9 @@ fn an_interrupted_swap_explains_only_a_log_without_requests() {
     let log = LogState::Present { cluster_id, member_id };
     let data = MemberData { log, swap: Some("plan".into()), ..MemberData::empty(None) };
     for origin in [Origin::Pending, Origin::Unknown, Origin::Known(Digest::of(b"request"))] {
-        let diverged = history.compare(&me, &data, &Provenance::new(cluster_id, member_id, origin));
+        let mut found = Provenance::new(cluster_id, member_id, origin);
+        found.revision = 2;
+        let diverged = history.compare(&me, &data, &found);
         assert_eq!(diverged.is_none(), origin == Origin::Pending, "{origin:?}");
     }
 }
