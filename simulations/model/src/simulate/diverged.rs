@@ -39,6 +39,8 @@ pub(super) struct Branches {
     origins: BTreeSet<MemberId>,
     /// The seats whose diverged data was on record at the last choice.
     confirmed_seats: BTreeSet<SeatId>,
+    /// The branch that each machine held when its diverged data was last recorded.
+    seen: BTreeMap<usize, Option<usize>>,
     /// The source that the last choice has named.
     kept: Option<String>,
     /// The branch that each node has saved last, by its [`node_source`].
@@ -113,9 +115,11 @@ impl Sim {
             .any(|at| self.branch_at(at).is_some() || self.is_recorded_as_diverged(at))
     }
 
-    /// Whether only the machine's log shows that its data has diverged.
+    /// Whether only the machine's log shows which branch it holds. Its record may still describe an earlier one.
     pub(super) fn hides_a_branch(&self, machine: usize) -> bool {
-        self.branch_at(machine).is_some() && !self.is_recorded_as_diverged(machine)
+        let branch = self.branch_at(machine);
+        let is_seen = self.branches.seen.get(&machine) == Some(&branch);
+        branch.is_some() && !(is_seen && self.is_recorded_as_diverged(machine))
     }
 
     fn is_recorded_as_diverged(&self, machine: usize) -> bool {
@@ -176,6 +180,11 @@ impl Sim {
                     "S29: data counts as diverged although nobody has changed any by hand"
                         .to_owned(),
                 );
+            }
+            RecordChange::Seat { seat_id, .. } if change.name == "diverged" => {
+                let machines = (0..self.machines.len()).filter(|at| self.seat_of(*at) == *seat_id);
+                let held = Vec::from_iter(machines.map(|at| (at, self.branch_at(at))));
+                self.branches.seen.extend(held);
             }
             RecordChange::Ctrl { before: Some(old), after: new }
                 if !self.branches.all.is_empty() =>
