@@ -65,6 +65,13 @@ impl Round {
         let now = Instant::now();
         let over: Vec<_> = self.outages.extract_if(.., |_, end| *end <= now).collect();
         for (outage, _) in over {
+            // A new agent exits if the stores refuse it, and the service manager tries again.
+            if let (Outage::Agent(at), Some(&end)) = (outage, self.outages.get(&Outage::Stores))
+                && !self.has_run_a_member(at)
+            {
+                self.outages.insert(outage, end);
+                continue;
+            }
             self.print(&format!("end of outage {outage:?}"));
             if let Outage::Agent(at) = outage {
                 self.free_address(at).await?;
@@ -83,6 +90,11 @@ impl Round {
             }
         }
         Ok(())
+    }
+
+    fn has_run_a_member(&self, machine: usize) -> bool {
+        let file = self.cluster.hosts[machine].state_dir().join("memory.json");
+        std::fs::read_to_string(file).is_ok_and(|text| text.contains("member_id"))
     }
 
     fn lose_answers(&self, count: u32) {
