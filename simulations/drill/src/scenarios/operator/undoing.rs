@@ -58,12 +58,15 @@ pub(super) async fn after_rollback(test: &mut TestCluster) -> Result<(), Trouble
     test.restored().await?;
     test.check_writes(Loss::Nothing).await?;
     // nothing was written between the two, and the jump of the revision is no loss
-    let told = [
-        "mistake",
-        "revisions are lost",
-        "no revision is known to be lost (asked for by ada: regret)",
-    ];
+    let told = ["mistake", "revisions are lost", "are no longer served (asked for by ada: regret)"];
     test.all_show("history", &told).await?;
+    let history = document(&test.cluster.hosts[0], "history").await?;
+    let undo = items(&history["events"]).iter().rfind(|it| it["kind"] == "restored");
+    test.checks.equal(
+        "the undo counts no lost revision",
+        &undo.and_then(|it| it["revisions_lost"].as_u64()),
+        &Some(0),
+    );
     test.cluster.stores.cut_bucket(true);
     test.check_command(0, "save", 15, "requorum: ").await?;
     test.cluster.stores.cut_bucket(false);
