@@ -123,8 +123,12 @@ impl Sim {
     }
 
     fn is_recorded_as_diverged(&self, machine: usize) -> bool {
+        self.has_diverged_record(self.seat_of(machine))
+    }
+
+    fn has_diverged_record(&self, seat_id: SeatId) -> bool {
         let added = self.table.added(self.bucket.uid().unwrap_or_default());
-        added.diverged(&self.records(), self.seat_of(machine)).is_some()
+        added.diverged(&self.records(), seat_id).is_some()
     }
 
     /// Whether the restore that ends `old` sets this machine's data aside at an operator's choice, with a snapshot of it.
@@ -174,6 +178,7 @@ impl Sim {
                 if has_addition
                     && self.branches.all.is_empty()
                     && added.diverged(before, *seat_id).is_none()
+                    && self.has_diverged_record(*seat_id)
                     && !self.holds_abandoned_member(*seat_id) =>
             {
                 self.fail(
