@@ -79,18 +79,23 @@ fn known(mutant: Mutant) -> Option<Layer> {
 }
 
 fn notices(mutant: Mutant, layer: Layer) -> Option<MutantFound> {
+    // With short timers even the slow pace reads the records before they are too old.
+    let pace = if mutant == Mutant::OldRecordUsed { Pace::Production } else { Pace::Quick };
     Mutant::switch(Some(mutant));
-    let attacked = check(layer);
+    let attacked = check(layer, pace);
     Mutant::switch(None);
     let (broken, after) = attacked?;
     // an invariant that breaks without the mutant too shows nothing
-    check(layer).is_none().then_some(MutantFound { by: layer, after, broken })
+    check(layer, pace).is_none().then_some(MutantFound { by: layer, after, broken })
 }
 
 /// The broken invariant, and after how many states or seeds.
-fn check(layer: Layer) -> Option<(String, u64)> {
+fn check(layer: Layer, pace: Pace) -> Option<(String, u64)> {
     match layer {
-        Layer::Simulate(seed) => Some((run::run(options(seed), false).broken?, 1)),
+        Layer::Simulate(seed) => {
+            let options = Options::drawn(seed, Options::seats(seed), pace, MINUTES);
+            Some((run::run(options, false).broken?, 1))
+        }
         Layer::Explore(name) => {
             let sub = submodels::ALL.iter().find(|sub| sub.name == name)?.clone().with_members(3);
             catch_unwind(|| explored(&sub)).unwrap_or_else(|_| Some(("an assertion".into(), 0)))
