@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system test-system-short test-scripts test-hosts-short test-seeds test-explorer check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -94,7 +94,7 @@ test-system: test-build
 # Runs the part of test-system that .ci/run has time for. Needs root and Python.
 test-system-short: test-build
 	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api
-	$(MAKE) --jobs=2 --output-sync=line test-hosts-short test-explorer
+	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short test-explorer
 
 # The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
@@ -123,7 +123,6 @@ test-hosts:
 
 test-hosts-short:
 	for name in quorum-lost setup restored-by-hand gate-alone; do .ci/drill-hosts $$name || exit 1; done
-	target/debug/drill random --seed 172110 --round 1
 
 test-tools: test-scripts
 	$(IDLE) .ci/tools-moto
@@ -140,14 +139,16 @@ test-scripts:
 	$(IDLE) .ci/tools-shellcheck
 	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/tools-*
 
-test-processes:
+test-processes-short:
 	target/debug/drill snapshots
 	target/debug/drill prepared
 	target/debug/drill lock-moved
 	target/debug/drill random --seed 172110 --round 1
 	target/debug/drill --lock s3 older-table:repaired
-	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes:: --skip members::slow_
 	target/debug/drill --prometheus target/tools/prometheus operator
+
+test-processes: test-processes-short
+	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes:: --skip members::slow_
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 	test ! -e target/tools/etcd-3.7 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.7/bin \
