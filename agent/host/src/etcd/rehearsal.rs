@@ -90,7 +90,7 @@ impl RehearsalRun<'_> {
             )),
             FirstRead::Revision(shown) => {
                 let head = match how {
-                    Restore::Unchanged => self.inside,
+                    Restore::Unchanged => self.inside.max(1), // etcd serves an empty file at revision 1
                     Restore::Bumped => self.inside.saturating_add(BUMP_MIN),
                 };
                 check_revision(shown, head)?;

@@ -48,11 +48,11 @@ pub(super) async fn load_ballast(test: &TestCluster) -> Result<(), Trouble> {
     Ok(())
 }
 
-/// Waits until the newest snapshot consists of a full one and some packs.
+/// Waits until the newest snapshot has the ballast, and consists of a full one and some packs.
 pub(super) async fn end_of_a_chain(test: &TestCluster) -> Result<Line, Trouble> {
     let what = "the newest snapshot is the end of a chain";
     let found = test.cluster.until(what, async |cluster| {
-        let newest = newest(cluster).await.ok()?;
+        let newest = newest(cluster).await.ok().filter(|it| it.live_keys >= BALLAST as u64)?;
         let output =
             cluster.hosts[0].run(&["-o", "json", "snapshot", "inspect", &newest.key]).await;
         let shown: Value = serde_json::from_slice(&output.ok()?.stdout).ok()?;

@@ -92,6 +92,16 @@ async fn a_good_snapshot_has_the_recorded_content() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_snapshot_of_an_empty_cluster_passes() {
+    let cluster = Cluster::start(1, &[]);
+    let file = cluster.root.path().join("empty.db");
+    cluster.members[0].save(&file);
+    let expected = RecordedContent { revision: 0, check: None, compact: None, live_keys: Some(0) };
+    let result = Dirs::new().tools().rehearse(&file, &expected).await;
+    assert_eq!(result.map(|it| it.live_keys), Ok(Comparison::Same));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn what_can_not_be_compared_counts_as_unknown() {
     let (_cluster, file, expected) = recorded();
     let dirs = Dirs::new();
