@@ -77,6 +77,37 @@ pub fn doubt(new: &Manifest, around: &SnapshotContext<'_>) -> Option<Doubt> {
     (rewound && !may_be_behind(new.reason)).then_some(Doubt::Rewound)
 }
 
+/// What the other members showed about a new snapshot, apart from their hashes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerFinding {
+    /// None was asked.
+    #[default]
+    NotAsked,
+    /// They were asked, and may not have answered.
+    Asked,
+    /// One of them [stays below](stays_below) the snapshot's revision.
+    Below,
+}
+
+/// Like [`doubt`], with the differences that hashes can't show. A known difference lasts until a peer agrees.
+pub fn doubt_with_peers(
+    new: &Manifest,
+    around: &SnapshotContext<'_>,
+    finding: PeerFinding,
+) -> Option<Doubt> {
+    let differs = match finding {
+        PeerFinding::NotAsked => false,
+        PeerFinding::Asked => {
+            let known = unsound_member(new.inc, around.before, around.adopted);
+            known.is_some_and(|it| it.doubt == Some(Doubt::Differs))
+                && around.mine.is_some_and(|mine| !around.peers.contains(&mine))
+        }
+        PeerFinding::Below => true,
+    };
+    if differs && !around.corrupt { Some(Doubt::Differs) } else { doubt(new, around) }
+}
+
 /// The key of the manifest of `source`. Only that has its number of unleased keys.
 pub fn source_manifest(source: &RestoreSource) -> Option<String> {
     let object = source.object.as_ref()?;
@@ -377,6 +408,29 @@ mod tests {
         assert_eq!(told(&[mine, MemberContent { hash_kv: 8, ..mine }]), Some(Doubt::Differs));
         assert_eq!(told(&[MemberContent { hash_kv: 8, compact: 4, ..mine }]), None);
         assert_eq!(told(&[MemberContent { hash_kv: 8, revision: 10, ..mine }]), None);
+    }
+
+    #[test]
+    fn no_lesser_doubt_hides_a_peer_that_stays_below() {
+        let before = [at(20, Some(100))];
+        for new in [at(30, Some(100)), at(30, Some(0)), at(30, Some(9)), at(10, Some(100))] {
+            let found = doubt_with_peers(&new, &around(&before), PeerFinding::Below);
+            assert_eq!(found, Some(Doubt::Differs));
+        }
+    }
+
+    #[test]
+    fn a_difference_lasts_until_a_peer_agrees() {
+        let before = [Manifest { doubt: Some(Doubt::Differs), ..at(8, None) }];
+        let mine = MemberContent { revision: 9, compact: 3, hash_kv: 7 };
+        let found = |before, peers: &[MemberContent]| {
+            let around = SnapshotContext { mine: Some(mine), peers, ..around(before) };
+            doubt_with_peers(&at(9, None), &around, PeerFinding::Asked)
+        };
+        assert_eq!(found(&before, &[]), Some(Doubt::Differs));
+        assert_eq!(found(&before, &[MemberContent { compact: 4, ..mine }]), Some(Doubt::Differs));
+        assert_eq!(found(&before, &[mine]), None);
+        assert_eq!(found(&[], &[]), None);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use protocol::{
     effect::SaveRequest,
     manifest::Manifest,
     observation::ContentCheck,
-    snapshot_checks::{MemberContent, SnapshotContext, stays_below},
+    snapshot_checks::{MemberContent, PeerFinding, SnapshotContext, stays_below},
 };
 use std::time::Duration;
 use tokio::{task::JoinSet, time::timeout};
@@ -30,8 +30,7 @@ pub(super) struct SnapshotFacts {
     pub(super) mine: Option<MemberContent>,
     peers: Vec<MemberContent>,
     corrupt: bool,
-    /// A peer has applied the same entries, and has a lower revision.
-    pub(super) is_ahead: bool,
+    pub(super) finding: PeerFinding,
 }
 
 impl SnapshotFacts {
@@ -80,7 +79,7 @@ impl SnapshotStore {
         };
         let peers = save.peers.as_deref().unwrap_or_default();
         let others = self.contents_of(endpoint, peers, applied, revision);
-        let ((live_keys, mine), (peers, is_ahead)) = tokio::join!(mine, others);
+        let ((live_keys, mine), (peers, finding)) = tokio::join!(mine, others);
         let unleased_keys = keys.and_then(|keys| keys.live.checked_sub(keys.leased));
         SnapshotFacts {
             live_keys,
@@ -89,7 +88,7 @@ impl SnapshotStore {
             mine,
             corrupt,
             peers,
-            is_ahead,
+            finding,
         }
     }
 
@@ -115,7 +114,10 @@ impl SnapshotStore {
         peers: &[String],
         applied: u64,
         revision: u64,
-    ) -> (Vec<MemberContent>, bool) {
+    ) -> (Vec<MemberContent>, PeerFinding) {
+        if peers.is_empty() {
+            return (Vec::new(), PeerFinding::NotAsked);
+        }
         let mut asked = JoinSet::new();
         for url in of_same_cluster(&*self.ports.etcd, own, peers).await {
             let snapshots = self.clone();
@@ -129,10 +131,9 @@ impl SnapshotStore {
             }));
         }
         let answers = Vec::from_iter(asked.join_all().await.into_iter().flatten());
-        (
-            answers.iter().filter_map(|(content, _)| *content).collect(),
-            answers.iter().any(|(_, is_below)| *is_below),
-        )
+        let is_below = answers.iter().any(|(_, is_below)| *is_below);
+        let finding = if is_below { PeerFinding::Below } else { PeerFinding::Asked };
+        (answers.iter().filter_map(|(content, _)| *content).collect(), finding)
     }
 
     async fn stays_below(&self, peer: &MemberEndpoint, applied: u64, revision: u64) -> bool {

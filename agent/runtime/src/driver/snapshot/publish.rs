@@ -95,11 +95,11 @@ impl SnapshotStore {
             doubt: None,
             taken: Some(self.ports.clock.unix()),
         };
-        manifest.doubt = snapshot_checks::doubt(
+        manifest.doubt = snapshot_checks::doubt_with_peers(
             &manifest,
             &facts.context(compared_with.before, compared_with.save),
+            facts.finding,
         )
-        .or_else(|| facts.is_ahead.then_some(Doubt::Differs))
         .or_else(|| (!origin.committed).then_some(Doubt::Uncommitted));
         let key = self.keys(uid).under(&manifest.key());
         let bytes = encode_manifest(&manifest);
