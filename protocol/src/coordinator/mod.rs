@@ -82,9 +82,13 @@ impl Coordinator {
         self.known.cluster.uid.as_deref()
     }
 
-    /// [`Self::step`] without readings and additions, so diverged data goes unnoticed.
+    /// [`Self::step`] without readings and additions, so diverged data goes unnoticed. A command is refused in
+    /// the same turn, without another read of the lock table.
     pub fn handle(&mut self, now: Moment, event: Event) -> Turn {
-        self.step(now, event.into()).turn
+        self.commands.refuses_at_once = true;
+        let turn = self.step(now, event.into()).turn;
+        self.commands.refuses_at_once = false;
+        turn
     }
 
     /// Takes one input at `now` and returns what to do.

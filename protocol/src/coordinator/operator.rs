@@ -102,6 +102,9 @@ impl Coordinator {
         }
         let (change, reason) = match view.decide_command(pending.command.clone()) {
             Ok(decided) => decided,
+            Err(refusal) if self.commands.refuses_at_once => {
+                return Some(CommandReply::Refused(refusal));
+            }
             Err(refusal) => return self.refuse_if_current(pending, refusal),
         };
         if matches!(pending.command, Command::DryRun(_)) {

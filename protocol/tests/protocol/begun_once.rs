@@ -7,10 +7,10 @@ use protocol::{
     cluster::{ClusterId, Instance, Member, MemberId, Nonce, SeatId},
     coordinator::{
         Coordinator, Policy, RequestedEffect,
-        model::{HASTY, TurnInput},
+        model::{HASTY, NOW, TurnInput},
     },
     effect::{Effect, Lane, TableEffect},
-    event::{Event, Failure, FailureKind, Outcome},
+    event::{Command, Event, Failure, FailureKind, Outcome, Ticket},
     example::seats,
     observation::{
         Identity, LogState, MemberData, MemberHost, NodeObservation, PersistentState, ProbeResult,
@@ -200,4 +200,15 @@ fn no_cluster_is_created_if_the_data_can_not_be_read() {
         assert!(texts.iter().any(|text| text.contains("its log is elsewhere")), "{texts:?}");
         assert!(!texts.iter().any(|text| text.contains("--bootstrap")), "{texts:?}");
     }
+}
+
+#[test]
+fn handle_refuses_a_command_in_the_same_turn() {
+    let mut core = agent();
+    let ctrl = ClusterRecord::new("u".into(), seats(&["a", "b", "c"]));
+    turn(&mut core, records(ctrl, None), look(Process::Stopped, None, None));
+    let (later, command) =
+        (Moment(NOW.0 + 1), Event::Operator(Ticket(1), Command::Approve { attempt: 9 }));
+    assert!(core.clone().step(later, command.clone().into()).turn.replies.is_empty());
+    assert_eq!(core.handle(later, command).replies.len(), 1);
 }

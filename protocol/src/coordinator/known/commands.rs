@@ -27,6 +27,8 @@ pub enum CommandReply {
 pub(crate) struct PendingCommands {
     pub(crate) open: Vec<PendingCommand>,
     pub(crate) replies: Vec<(Ticket, CommandReply)>,
+    /// The caller of this turn expects a refusal without another read.
+    pub(crate) refuses_at_once: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
