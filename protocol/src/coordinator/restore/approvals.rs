@@ -94,7 +94,12 @@ impl ClusterView<'_> {
         }
         let approval = Approval { attempt: self.ctrl.attempt, parked, about: None };
         let Proposal { revision, loss } = proposal;
-        let text = format!("{why}; revision {revision} is restored, and {}", loss_text(loss));
+        // The revisions of a doubtful snapshot need not be comparable.
+        let loss = match (reason, loss) {
+            (ApprovalReason::Doubt, 0) => "any writes that it lacks are lost".into(),
+            _ => loss_text(loss),
+        };
+        let text = format!("{why}; revision {revision} is restored, and {loss}");
         Some(self.ask(
             Question { approval, proposal: Some(proposal), text, epoch: self.epoch() },
             otherwise,
@@ -145,7 +150,8 @@ impl ClusterView<'_> {
         let doubt = doubtful.doubt.map_or("", Doubt::name);
         let why = format!("a snapshot at revision {} is doubtful ({doubt})", doubtful.revision);
         if self.is_rollback() && doubtful.revision <= restored.revision {
-            let otherwise = "run `requorum abort`, and replace the member whose data is wrong";
+            let otherwise = "run `requorum abort`, compare the members with `etcdctl endpoint hashkv --cluster`, \
+                             and run `requorum replace NAME` for the one that differs";
             return self.propose(proposal, ApprovalReason::Doubt, &why, otherwise);
         }
         let otherwise = format!(

@@ -347,8 +347,8 @@ async fn a_member_that_was_restored_into_its_cluster_has_diverged() {
     succeeds(&cluster, &["status", "--exit-code"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn no_member_is_restored_unasked_while_their_data_differs() {
+/// A cluster whose last member lacks `/majority`, and whose rollback waits for an approval.
+async fn rollback_of_differing_members() -> Cluster {
     // In a cluster that began with a restore, the member's log shows no difference.
     let mut cluster = founded_by_hand().await;
     put(&cluster, 0, "/old").await;
@@ -378,13 +378,41 @@ async fn no_member_is_restored_unasked_while_their_data_differs() {
     }
     cluster.healed(1).await.expect("all members serve");
     succeeds(&cluster, &["restore", "--rollback", "--because", "a test"]).await;
+    let asks =
+        async |it: &Cluster| it.explain().await.contains("`requorum replace NAME`").then_some(());
+    cluster.until("the restore asks", asks).await.expect("it does");
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_brings_back_the_data_of_a_member_that_differs_from_the_restored_one() {
+    let cluster = rollback_of_differing_members().await;
     succeeds(&cluster, &["approve", "1"]).await;
     cluster.healed(2).await.expect("it is restored");
-    // The approved restore may take any member's data.
-    if keys(&cluster).await == ["/old"] {
-        cluster::exits(&cluster.hosts[2], "restore --undo --dry-run", 12).await;
-        undo(&cluster, 3).await;
+    // The approved restore may take any member's data. Only that member has nothing to undo.
+    let mut codes = Vec::new();
+    for host in &cluster.hosts {
+        codes.push(run(host, &["restore", "--undo", "--dry-run"]).await.0);
     }
+    let (source, other) = match codes[..] {
+        [0, 0, 12] => (2, 0),
+        [12, 0, 0] | [0, 12, 0] => (0, 2),
+        _ => panic!("{codes:?}"),
+    };
+    let keys_of = |at| if at == 2 { vec!["/old"] } else { vec!["/majority", "/old"] };
+    assert_eq!(keys(&cluster).await, keys_of(source));
+    must(&cluster.hosts[other], &["restore", "--undo", "--wait", "--because", "a test"]).await;
+    assert_eq!(keys(&cluster).await, keys_of(other));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replacing_the_member_that_differs_ends_the_doubt() {
+    let cluster = rollback_of_differing_members().await;
+    must(&cluster.hosts[0], &["abort"]).await;
+    cluster.healed(1).await.expect("all members serve");
+    succeeds(&cluster, &["replace", &cluster.hosts[2].name, "--wait"]).await;
+    let (code, saved) = run(&cluster.hosts[0], &["save"]).await;
+    assert!(code == 0 && !saved.contains("doubtful"), "{saved}");
     assert_eq!(keys(&cluster).await, ["/majority", "/old"]);
 }
 
@@ -432,4 +460,5 @@ async fn an_undo_on_a_node_with_a_third_history_brings_that_back() {
     assert_eq!(keys(&cluster).await, ["/forced", "/kept"]);
     undo(&cluster, 3).await;
     assert_eq!(keys(&cluster).await, ["/forced", "/third"]);
+    until_history_has(&cluster, "any writes that this snapshot lacks").await;
 }
