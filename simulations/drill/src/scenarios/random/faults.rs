@@ -53,7 +53,8 @@ impl Round {
                 stores.objects.fail_calls(one_in(*calls, S3ErrorCode::SlowDown))
             }
             Injection::Deny(calls) => {
-                stores.objects.fail_calls(one_in(*calls, S3ErrorCode::AccessDenied))
+                self.is_denied = true;
+                stores.objects.fail_calls(one_in(*calls, S3ErrorCode::AccessDenied));
             }
         }
         self.outages.insert(Outage::Stores, end);
@@ -67,6 +68,7 @@ impl Round {
         for (outage, _) in over {
             // A new agent exits if the stores refuse it, and the service manager tries again.
             if let (Outage::Agent(at), Some(&end)) = (outage, self.outages.get(&Outage::Stores))
+                && self.is_denied
                 && !self.has_run_a_member(at)
             {
                 self.outages.insert(outage, end);
@@ -86,6 +88,7 @@ impl Round {
                     self.cluster.stores.tables.cut(false);
                     self.cluster.stores.objects.fail_calls(Vec::new());
                     self.lose_answers(0);
+                    self.is_denied = false;
                 }
             }
         }

@@ -38,6 +38,8 @@ pub(super) struct Round {
     pub(super) cluster: Cluster,
     pub(super) backups: Backups,
     pub(super) ledger: Ledger,
+    /// The bucket answers some calls with "access denied".
+    pub(super) is_denied: bool,
     /// The two histories, if the manual work of this episode has made a second one.
     pub(super) split: Option<Split>,
     /// The last revision that the histories of an earlier episode share. An undo may go back to the other one.
@@ -73,6 +75,7 @@ impl Round {
             backups,
             ledger,
             unrelated: None,
+            is_denied: false,
             split: None,
             shared_revision: u64::MAX,
             inc: 0,
