@@ -65,8 +65,11 @@ pub fn may_differ_from_source(ctrl: &ClusterRecord, name: &str, catalogue: &[Man
 }
 
 fn restored<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a Manifest> {
-    let pin = ctrl.source.as_ref()?.object.as_ref()?;
-    catalogue.iter().find(|it| it.data == pin.key)
+    catalogue.iter().find(|it| ctrl.source.as_ref().is_some_and(|source| is_source(source, it)))
+}
+
+fn is_source(source: &RestoreSource, manifest: &Manifest) -> bool {
+    source.object.as_ref().is_some_and(|pin| pin.key == manifest.data)
 }
 
 fn last_of<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> Option<&'a Manifest> {
@@ -82,10 +85,9 @@ fn last_of<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> Option<&'a Mani
 /// written since. The revisions of an adopted file can't be compared. If the source's manifest is gone, it counts
 /// as the cluster's own.
 pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest]) -> bool {
-    let is_source = |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.key == it.data);
-    let found = catalogue.iter().find(is_source);
-    let is_marked =
-        last_state(catalogue).is_some_and(|it| it.doubt == Some(Doubt::Rewound) && !is_source(&it));
+    let found = catalogue.iter().find(|it| is_source(source, it));
+    let is_marked = last_state(catalogue)
+        .is_some_and(|it| it.doubt == Some(Doubt::Rewound) && !is_source(source, it));
     let is_rewound =
         is_marked || found.is_some_and(|it| rewound_after(it, catalogue, &[]).is_some());
     found.is_none_or(|it| it.reason != SnapshotTrigger::Adopted)

@@ -497,6 +497,12 @@ impl ClusterRecord {
         self.members.iter().copied().filter(|member| self.seat(member.seat_id).is_some())
     }
 
+    /// The client URLs of the voters other than that of `seat_id`.
+    pub fn peers_of(&self, seat_id: SeatId) -> Vec<String> {
+        let others = self.members.iter().filter(|member| member.seat_id != seat_id);
+        others.filter_map(|member| Some(self.seat(member.seat_id)?.client_url.clone())).collect()
+    }
+
     /// Whether `seat_id` has a voter in this incarnation.
     pub fn is_member(&self, seat_id: SeatId) -> bool {
         self.members.iter().any(|member| member.seat_id == seat_id)

@@ -142,13 +142,8 @@ async fn save_directly(
     let adopted = ctrl.adopted.clone();
     let (export, spares_foreign) = (settings.export, ctrl.began_empty());
     let whole = SaveRequest::whole(SnapshotTrigger::Hand, ctrl.inc);
-    let peers = ctrl
-        .seats
-        .iter()
-        .filter(|it| it.id != seat.id && ctrl.is_member(it.id))
-        .map(|it| it.client_url.clone());
     let save = SaveRequest {
-        peers: Some(peers.collect()),
+        peers: Some(ctrl.peers_of(seat.id)),
         export,
         keeps_foreign_file: spares_foreign,
         source_keys,

@@ -72,7 +72,7 @@ impl ClusterView<'_> {
                 "disarms CORRUPT if all members have the same data"
             }
         };
-        let same_as = if compared { self.peers() } else { Vec::new() };
+        let same_as = if compared { self.ctrl.peers_of(self.seat_id) } else { Vec::new() };
         Step::act(EtcdEffect::Disarm { alarms: over, same_as }, ReasonCode::EtcdAlarm, text)
     }
 
@@ -103,7 +103,7 @@ impl ClusterView<'_> {
     fn all_can_be_compared(&self) -> bool {
         let others = self.ctrl.members.len().saturating_sub(1);
         let well = self.ctrl.members.iter().all(|member| self.votes_healthy(member.seat_id));
-        others > 0 && well && self.peers().len() == others
+        others > 0 && well && self.ctrl.peers_of(self.seat_id).len() == others
     }
 
     fn is_voter(&self, id: Option<MemberId>) -> bool {

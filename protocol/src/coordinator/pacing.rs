@@ -180,7 +180,7 @@ impl ClusterView<'_> {
         let is_due = self.core.known.pace.pinged.is_none_or(|(at, _)| self.now.since(at) >= poll);
         is_due.then(|| {
             Step::act(
-                EtcdEffect::Ping(self.peers()),
+                EtcdEffect::Ping(self.ctrl.peers_of(self.seat_id)),
                 ReasonCode::AllWell,
                 "checks whether the other members respond",
             )

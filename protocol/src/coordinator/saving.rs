@@ -71,7 +71,7 @@ impl ClusterView<'_> {
             chain,
             export: self.core.policy.exports && (by_clock || reason == SnapshotTrigger::Hand),
             keeps_foreign_file: self.ctrl.began_empty(),
-            peers: asks.then(|| self.peers()),
+            peers: asks.then(|| self.ctrl.peers_of(self.seat_id)),
             pointers: self.others_manifests(),
             source_keys: self.ctrl.source.as_ref().and_then(|source| source.live_keys),
             source_manifest: self.ctrl.source.as_ref().and_then(snapshot_checks::source_manifest),
@@ -82,15 +82,6 @@ impl ClusterView<'_> {
     fn others_manifests(&self) -> Vec<String> {
         let others = self.ctrl.seats.iter().filter(|seat| seat.id != self.seat_id);
         others.filter_map(|seat| self.core.known.votes.last(seat.id)?.manifest.clone()).collect()
-    }
-
-    /// The client URLs of the other members.
-    pub(crate) fn peers(&self) -> Vec<String> {
-        let others = self.ctrl.members.iter().filter(|member| member.seat_id != self.seat_id);
-        others
-            .filter_map(|member| self.ctrl.seat(member.seat_id))
-            .map(|seat| seat.client_url.clone())
-            .collect()
     }
 
     /// Whether this member has had no quorum for half of `timers.confirm`. The snapshot should be ready when
