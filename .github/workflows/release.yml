@@ -43,7 +43,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
       - run: cat ./*/SHA256SUMS >SHA256SUMS && mv ./*/requorum* . && sha256sum --check SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See deploy/CHANGELOG.md." requorum* SHA256SUMS
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md." requorum* SHA256SUMS
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
