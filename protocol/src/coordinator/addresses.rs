@@ -1,7 +1,8 @@
 //! Follows members whose peer URLs change (docs/protocol.md#changed-addresses).
 //!
 //! In: etcd's member list, and the URL from its settings that each agent records when it claims its seat. While etcd
-//! has a quorum, its list counts. Without one etcd can't change a URL, so the settings count for the next plan.
+//! has a quorum, its list is authoritative. Without a quorum etcd can't change a URL, so the next plan uses the
+//! configured URLs.
 
 use crate::{
     cluster::{Seat, SeatId, quorum},
@@ -26,14 +27,14 @@ impl<'a> ClusterView<'a> {
         url.filter(|_| !self.records.seat(seat.id).is_vacant())
     }
 
-    /// The URL to which the machine that ran the seat's member has moved without etcd.
+    /// The new peer URL of the machine that ran the seat's member, if etcd does not know that URL.
     fn new_url(&self, seat: &Seat) -> Option<&'a str> {
         let (url, record) = (self.unknown_url(seat)?, self.records.seat(seat.id));
         (record.owner.as_ref()?.instance == record.ran.as_ref()?.instance).then_some(url)
     }
 
-    /// The seat at the URLs of another machine that has succeeded its own. An older agent records no client URL, and may
-    /// be a stray: it claims a seat without [`Self::why_stray`].
+    /// The seat with its successor's URLs, if the successor has a different peer URL. An older agent does not qualify:
+    /// it records no client URL, and claims a seat without the check in [`Self::why_stray`].
     pub(crate) fn successor(&self, seat: &Seat) -> Option<Seat> {
         let peer_url = self.unknown_url(seat).filter(|_| self.new_url(seat).is_none())?.into();
         let client_url = self.records.seat(seat.id).owner.as_ref()?.client_url.clone()?;
@@ -71,7 +72,7 @@ impl<'a> ClusterView<'a> {
         Some(Reason::new(ReasonCode::SeatsDiffer, text))
     }
 
-    /// All seats at the URLs that their nodes have now; those on record if two would have the same.
+    /// All seats with their nodes' current URLs, or with the recorded URLs if two seats would share a peer URL.
     pub(crate) fn present_seats(&self) -> Vec<Seat> {
         let moved = |seat: &Seat| Some(seat.moved_to(self.new_url(seat)?, &self.policy().seats));
         let mut moved: Vec<Seat> = self.ctrl.seats.iter().filter_map(moved).collect();
@@ -119,8 +120,8 @@ impl<'a> ClusterView<'a> {
         self.seats_moved(&moved)
     }
 
-    /// Ends an attempt whose intact members are a quorum, unless a quorum of them has moved. Those would not find
-    /// each other after a restart, so they are restored from the best of their logs (S8).
+    /// Aborts the attempt if the intact members form a quorum, unless a quorum of them has new peer URLs. Such members
+    /// would not find each other after a restart, so they are restored from the best of their logs (S8).
     pub(crate) fn restart_unless_moved(&self, standing: &FenceStatus) -> Option<Step> {
         let mut moved = self.present_seats();
         moved.retain(|seat| self.ctrl.is_member(seat.id) && !self.ctrl.seats.contains(seat));
@@ -142,8 +143,8 @@ impl<'a> ClusterView<'a> {
         self.abort_attempt(ReasonCode::Recoverable, &text)
     }
 
-    /// Asks an operator before a restore counts on a node that has moved and lost its data. A copy of a machine that
-    /// still runs looks like that, as soon as the original has put later progress on record.
+    /// Asks an operator before a restore counts on a node that has moved and lost its data. A clone of a running
+    /// machine looks the same once the original has recorded a later raft index.
     pub(crate) fn ask_about_copies(
         &self,
         standing: &FenceStatus,
@@ -163,8 +164,8 @@ impl<'a> ClusterView<'a> {
         self.propose(proposal, ApprovalReason::Ask, &why, otherwise)
     }
 
-    /// Waits while etcd has a quorum and does not know a node's new URL. That may be mistyped, or meant for later, and
-    /// a rollback would end the cluster for it.
+    /// Waits while etcd has a quorum and does not know a node's new URL. The URL may be mistyped or meant for later,
+    /// and a rollback would stop a working cluster to apply it.
     pub(crate) fn unconfirmed_move(&self) -> Option<Step> {
         self.report_addresses().filter(|_| self.has_moved_beside_a_quorum())
     }

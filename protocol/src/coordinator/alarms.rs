@@ -110,7 +110,7 @@ impl ClusterView<'_> {
         self.ctrl.members.iter().any(|member| Some(member.id) == id)
     }
 
-    /// Whether a CORRUPT alarm may be about the file that all members were restored from.
+    /// Whether a CORRUPT alarm may refer to the snapshot that all members were restored from.
     fn came_with_snapshot(&self, alarm: &Alarm) -> bool {
         let restored = self.ctrl.source.as_ref().filter(|source| source.object.is_some());
         let about_it = restored.is_some_and(|source| {

@@ -28,7 +28,7 @@ use core::fmt::Display;
 pub(crate) enum Step {
     /// Begin this effect.
     Do(Effect, Reason),
-    /// Begin this effect with an addition.
+    /// Begin this effect, with the extra parameters in the `Addition`.
     DoWith(Effect, Addition, Reason),
     /// Wait; steps further down the list must not run before this.
     Wait(Reason),
@@ -70,7 +70,7 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) seat_id: SeatId,
     /// The record of this agent's seat.
     pub(crate) mine: &'a SeatRecord,
-    /// This machine's data, if it has left the cluster's history.
+    /// This machine's data, if it has diverged.
     pub(crate) diverged: Option<Box<Diverged>>,
 }
 
@@ -116,8 +116,8 @@ impl<'a> ClusterView<'a> {
         self.ctrl.members.iter().copied().find(|member| member.seat_id == self.seat_id)
     }
 
-    /// The incarnation of the data in place, or of the process that runs. If the data dir was deleted under a
-    /// running process, the record of the last start tells. `None`: unknown, or the data is foreign.
+    /// The incarnation of the data dir or of the running etcd. If the data dir was deleted while etcd was running, this
+    /// is the incarnation recorded at the last start. `None`: unknown, or the data is foreign.
     pub(crate) fn data_inc(&self) -> Option<u64> {
         if self.foreign_data().is_some() {
             return None;
@@ -154,8 +154,8 @@ impl<'a> ClusterView<'a> {
             && self.ctrl.op.as_ref().is_none_or(|op| op.seat_id != self.seat_id)
             && self.ctrl.drift.is_none()
         {
-            // While this seat is refilled, or after members were changed by hand, another member
-            // may be the right one.
+            // During a replacement of this seat, or after a manual membership change, a different member id may be
+            // valid.
             alloc::format!("of etcd member {member_id}, not {}", ran.member_id)
         } else {
             return None;
@@ -259,8 +259,9 @@ impl<'a> ClusterView<'a> {
             .or_else(|| self.slow_vote(seat_id))
     }
 
-    /// A vote of the slow pace that is not overdue. It counts only while this agent's own member has a quorum, so it
-    /// never hides a loss. A command without an agent has no member, and goes by the vote's date.
+    /// A healthy vote that was written at the slow pace and is not overdue. It counts only while this agent's own
+    /// member has a quorum, so it never hides a quorum loss. A command without an agent has no member, and uses the
+    /// vote's timestamp.
     fn slow_vote(&self, seat_id: SeatId) -> Option<&'a crate::vote::Vote> {
         if self.ctrl.pace == AgentPace::Fast {
             return None;
@@ -298,7 +299,7 @@ impl<'a> ClusterView<'a> {
         ))
     }
 
-    /// Whether the last read of a seat's vote failed, so that it may say anything.
+    /// Whether the last read of a seat's vote failed, so that its content is unknown.
     pub(crate) fn is_vote_unread(&self, seat_id: SeatId) -> bool {
         self.core.known.exchange.failed.iter().any(|(of, _)| *of == seat_id)
     }
@@ -326,7 +327,7 @@ impl<'a> ClusterView<'a> {
         self.ctrl.members.iter().any(|member| member.id == id)
     }
 
-    /// `name: text; name: text` for the seats about which `text` has something; `None` if there is no such seat.
+    /// `name: text; name: text` for the seats for which `text` returns a value; `None` if there is no such seat.
     pub(crate) fn about_seats<T: Display>(
         &self,
         text: impl Fn(SeatId) -> Option<T>,

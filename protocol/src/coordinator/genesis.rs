@@ -92,8 +92,8 @@ impl Coordinator {
             (Some(uid), None) if unreachable || self.known.cluster.discovered.is_some() => {
                 Some(uid)
             }
-            // The id in the bucket counts. If the disk has another one, no view is built and
-            // the agent does nothing.
+            // The id in the bucket takes precedence. If the disk has another one, no view is built and the agent does
+            // nothing.
             (_, Some(uid)) => Some(uid),
             (_, None) => None,
         };
@@ -120,8 +120,8 @@ impl Coordinator {
                         adopt the running cluster";
             return Step::wait(ReasonCode::NotFounded, text);
         }
-        // By a cluster record, the gates of hosts without data keep their etcds down. In a cluster that is just being
-        // installed these may be the ones that are missing for a quorum.
+        // Once a cluster record exists, the gate keeps etcd stopped on hosts without data. A cluster that is still
+        // being installed may need those hosts for a quorum.
         let no_quorum = match &observation.etcd {
             ProbeResult::Status(status) => !status.linearizable,
             ProbeResult::Refused { quorum, .. } => *quorum == Some(false),
@@ -203,7 +203,7 @@ impl ClusterView<'_> {
         let waits = (is_added || self.ctrl.unattended.iter().any(|member| member.id == member_id))
             && self.ctrl.cluster_id == Some(cluster_id);
         let founding = self.ctrl.phase == Phase::Genesis;
-        // It may have been replaced by hand before the cluster was adopted.
+        // The recorded member may have been replaced by hand before the cluster was adopted.
         let replaced = self.mine.ran.as_ref().filter(|ran| {
             founding && ran.instance == self.core.me.instance && ran.member_id != member_id
         });
@@ -227,8 +227,8 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Why this machine takes no seat in a cluster that is just beginning. One that begins with a snapshot must not
-    /// replace an etcd that has data here.
+    /// Why this machine may not claim a seat in a new cluster. A cluster that is created from a snapshot must not
+    /// overwrite existing etcd data on this machine.
     pub(crate) fn refuse_first_seat(&self) -> Option<Step> {
         let is_imported = self.ctrl.inc == 1
             && self.ctrl.source.as_ref().is_some_and(|source| source.object.is_some())
@@ -245,7 +245,8 @@ impl ClusterView<'_> {
         self.refuse_earlier_state(1).filter(|_| begins)
     }
 
-    /// A machine can be fenced before it has run a member. Its marker may outlast the stored cluster id, or precede it.
+    /// Whether this machine's fence state comes from this cluster. A machine can be fenced before it has run a member,
+    /// and its marker may be written before the cluster id is stored, or outlast that id.
     fn is_fenced_by_this_cluster(&self) -> bool {
         let state = &self.observation.persistent_state;
         let is_known =
@@ -254,8 +255,8 @@ impl ClusterView<'_> {
             || (state.retired == 0 && self.marker().is_some_and(is_known))
     }
 
-    /// Fence markers of an earlier cluster would forbid this machine to run its member as soon as the cluster
-    /// is created or adopted.
+    /// Waits if fence markers of an earlier cluster would forbid this machine to run its member once this cluster is
+    /// created or adopted.
     pub(crate) fn refuse_earlier_state(&self, inc: u64) -> Option<Step> {
         let text = alloc::format!(
             "this machine's stored state is from an earlier cluster and forbids incarnation {inc}: if that \

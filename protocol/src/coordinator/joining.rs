@@ -1,8 +1,8 @@
 //! Makes a node without a seat a member (docs/protocol.md#joining-and-leaving): by `requorum join`, or with
 //! `REQUORUM_JOIN=automatic`.
 //!
-//! A join only gives the node a seat, a new one or that of a machine that is gone. The leader then refills the seat
-//! like any other, or includes it in a restore.
+//! A join only gives the node a seat, a new one or that of a machine that is gone. The leader then adds a member for
+//! the seat as for any seat without a voter, or includes the seat in a restore.
 
 use crate::{
     change,
@@ -104,7 +104,7 @@ impl<'a> ClusterView<'a> {
         self.ask_cloud_about(machines).or_else(|| best?.err().map(Step::Wait))
     }
 
-    /// Checks that this node could run a new member, or that of the seat `old`. Returns it as its settings describe it.
+    /// Checks that this node could run a new member, or the member of seat `old`. Returns this node's configured seat.
     fn check_node(&self, old: Option<&Seat>) -> Result<&'a Seat, Reason> {
         let (ctrl, state) = (self.ctrl, &self.observation.persistent_state);
         let refuse = |code, text: String| Err(Reason::new(code, text));
@@ -176,12 +176,13 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// A refusal that rests on votes, unless those may still arrive.
+    /// Returns `refusal`, which is based on votes, or a request to retry if more votes may still arrive.
     pub(crate) fn unless_early(&self, refusal: Reason) -> Reason {
         self.await_votes().err().unwrap_or(refusal)
     }
 
-    /// Refuses for now, until the votes show who runs. The command is repeated on this code.
+    /// Refuses until the votes were read for long enough to show which agents run. The code `Pace` tells the caller to
+    /// retry the command.
     pub(crate) fn await_votes(&self) -> Result<(), Reason> {
         if self.core.known.votes.watched_for() >= self.timers().lin {
             return Ok(());
@@ -206,8 +207,9 @@ impl<'a> ClusterView<'a> {
             && self.core.known.votes.unchanged_for(seat.id) >= self.timers().lin
     }
 
-    /// Whether the machine that may start a seat's member is proven gone. Another one that has only claimed the seat
-    /// can't be attested, and loses it by silence. A claim by this machine is a join that was interrupted.
+    /// Whether the machine that may start a seat's member is proven gone. A machine that has only claimed the seat
+    /// can't be attested, and loses the seat when it stops voting. A claim by this machine is a join that was
+    /// interrupted.
     fn is_left(&self, seat: &Seat) -> bool {
         let record = self.records.seat(seat.id);
         let is_out = |machine: &Instance| {

@@ -33,8 +33,8 @@ impl ClusterView<'_> {
         votes.quorum_state(self.ctrl, self.records, served, self.now, self.timers())
     }
 
-    /// From when on failures count: this agent saw that the present incarnation is open to clients, and members that
-    /// had not started by then have had some time for that.
+    /// The moment from which failures count: when this agent first saw the present incarnation open to clients, plus
+    /// `timers.confirm` if the members had not started by then.
     pub(crate) fn served(&self) -> Moment {
         let since = self.core.known.since.opened.filter(|(inc, _)| *inc == self.ctrl.inc);
         let to_start = self.timers().confirm.times(self.was_opened_unstarted().into());
@@ -158,8 +158,8 @@ impl ClusterView<'_> {
         self.is_above_threshold().then(|| Step::Wait(Reason::new(ReasonCode::AboveThreshold, text)))
     }
 
-    /// Whether the remaining work needs etcd's quorum, which exists but which this agent's own member does
-    /// not reach, or is leaving. That is the case for replacing a member and for the first snapshot.
+    /// Whether another agent should lead: the remaining work needs etcd's quorum, and this agent's member is cut off
+    /// from that quorum or is being removed. This applies to replacements and to the first snapshot.
     fn is_left_to_others(&self) -> bool {
         if self.ctrl.phase == Phase::Genesis {
             // To adopt a running cluster the leader lists its members, which needs an etcd of
@@ -285,9 +285,9 @@ impl ClusterView<'_> {
         self.core.policy.mode != Mode::Off && self.verdict() == QuorumState::QuorumLost
     }
 
-    /// After an abort the next attempt waits for `timers.recover`. Each further abort doubles the pause,
-    /// up to eight times that (L8). The pause counts from when this agent first saw the phase, because
-    /// agents share no clock.
+    /// After an abort the next attempt waits for `timers.recover`. Each further abort doubles this backoff, up to a
+    /// factor of eight (L8). The backoff counts from when this agent first saw the phase, because agents share no
+    /// clock.
     pub(crate) fn cool_down_window(&self) -> Option<(Moment, Span)> {
         let aborts = self.ctrl.aborts;
         if aborts == 0 || self.ctrl.request.is_some() {

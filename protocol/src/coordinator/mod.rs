@@ -6,9 +6,9 @@
 //! Each turn decides from the present records and observations alone. So a crash, a lost answer or a new
 //! leader needs no code of its own: the next turn finds the same work to do.
 //!
-//! `known/` is what an agent remembers, and `cluster_view` what a turn decides from. `member/` runs this
-//! machine's etcd, `leading` holds the lease, `restore/` restores the whole cluster, `replace/` replaces one
-//! member, `saving` takes snapshots, and `pacing` sets how often the stores are asked.
+//! `known/` is what an agent remembers, and `cluster_view` what a turn decides from. `member/` runs this machine's
+//! etcd, `leading` holds the lease, `restore/` restores the whole cluster, `replace/` replaces one member, `saving`
+//! takes snapshots, and `pacing` sets how often the stores are polled.
 
 mod policy;
 pub(crate) mod known;
@@ -77,7 +77,7 @@ impl Coordinator {
         Self { observes: true, ..Self::new(policy, me) }
     }
 
-    /// The id of the cluster whose records it reads and writes, as soon as it has read one.
+    /// The id of this coordinator's cluster, once it is known.
     pub fn uid(&self) -> Option<&str> {
         self.known.cluster.uid.as_deref()
     }
@@ -145,7 +145,7 @@ impl Coordinator {
         let mut output = Output { turn, additions: Vec::new() };
         self.answer_commands(now, &mut output);
         let Output { turn, additions } = &mut output;
-        // A node that the records exclude is not cut off from them.
+        // A node that has no seat or belongs to another cluster can still read the records, so it is not blind.
         let is_excluded =
             |why: Reason| matches!(why.code, ReasonCode::NoSeat | ReasonCode::Foreign);
         let sees = self.view(now).err().is_none_or(is_excluded);
@@ -167,7 +167,7 @@ impl Coordinator {
             let failed = self.why_retried(&effect, &reason);
             let begins = self.begin(now, effect, Some(&reason), turn);
             additions.extend(addition.filter(|_| begins).map(|addition| (lane, addition)));
-            // A question stays visible while the work beside it runs or pauses.
+            // A reason that needs an operator is reported even while its effect's lane is busy or backing off.
             let is_shown = begins || reason.code.needs_operator();
             turn.reasons.extend(failed.or_else(|| is_shown.then_some(reason)));
         }
@@ -178,7 +178,8 @@ impl Coordinator {
         output
     }
 
-    /// The lanes whose work is no longer needed. That is seen without the stores too, if the quorum is back.
+    /// The lanes whose work is no longer needed. This uses the last view, so it notices a regained quorum even while
+    /// the stores are unreachable.
     fn needless_work(&self, now: Moment) -> Vec<Lane> {
         let works =
             [Lane::Draft, Lane::Data].into_iter().any(|lane| self.lanes.running(lane).is_some());
@@ -186,8 +187,8 @@ impl Coordinator {
         view.map(|view| view.needless_work()).unwrap_or_default()
     }
 
-    /// Whether the lock table must be read before this effect begins. At the slow pace a view may be older than one
-    /// that anything is changed on (S27).
+    /// Whether the lock table must be read before this effect begins. At the slow pace the view may be too old to base
+    /// a change on (S27).
     fn needs_newer_records(&self, now: Moment, effect: &Effect) -> bool {
         let only_asks =
             matches!(effect, Effect::Etcd(EtcdEffect::ListMembers | EtcdEffect::Ping(_)));
@@ -415,7 +416,7 @@ impl Coordinator {
         {
             self.known.asked.records = Some(now);
         }
-        // Another agent may create or adopt the cluster that this one found no trace of.
+        // No cluster was found, but another agent may still create or adopt one.
         let is_missing = !reads && self.known.cluster.discovered == Some(None);
         let period = if is_missing { timers.vote } else { periods.discover };
         if is_missing && self.known.asked.discovery.is_none() {
@@ -463,7 +464,7 @@ impl Coordinator {
         due.into_iter().chain(self.lanes.next_try(now)).min().unwrap_or(now + timers.poll)
     }
 
-    /// A text that no other process creates: a hash of this process's random nonce and a counter.
+    /// A unique id: a hash of this process's random nonce and a counter.
     fn fresh(&self, purpose: &str) -> String {
         let unique = alloc::format!("{}/{}/{purpose}", self.me.nonce.0, self.counter);
         alloc::format!("{}", Digest::of(unique.as_bytes())).chars().take(16).collect()

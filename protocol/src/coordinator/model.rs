@@ -5,8 +5,8 @@
 //! has forgotten everything that its next turn reads again. So two histories that leave the same fence
 //! markers behind are one state.
 //!
-//! Time has no value here. In each turn either all timeouts have passed or none has, which covers more cases
-//! than real clocks allow.
+//! The model has no clock. In each turn either all timeouts have passed or none has, which covers more cases than real
+//! clocks allow.
 
 use crate::{
     coordinator::{
@@ -92,7 +92,7 @@ impl Coordinator {
             let votes: alloc::vec::Vec<_> = votes.collect();
             known.votes.record(at, &votes, &self.policy.timers);
         }
-        // Failures count from the opening at the earliest.
+        // Failures count only from when the incarnation opened to clients.
         known.since.opened = occasion.votes.first().zip(early).map(|(vote, at)| (vote.inc, at));
         known.asked.votes = Some(NOW);
         known.asked.discovery = Some(NOW);
@@ -129,10 +129,9 @@ impl Coordinator {
         self.end_turn();
     }
 
-    /// Forgets what no later turn needs. Incarnations, attempts and epochs never go back, and member
-    /// ids never return. So what belongs to ended ones can't change a decision, and would only make
-    /// equal states look different. If an outcome arrives between two turns, no records were read yet,
-    /// and everything is kept.
+    /// Forgets what no later turn needs. Incarnations, attempts and epochs never decrease, and member ids are never
+    /// reused. So state about past ones can't change a decision, and would only make equal states look different. If an
+    /// outcome arrives between two turns, no records were read yet, and everything is kept.
     fn forget_what_is_over(&mut self) {
         let known = &mut self.known;
         let Some((_, records)) = &known.table.records else { return };

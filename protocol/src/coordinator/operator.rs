@@ -63,7 +63,7 @@ impl Coordinator {
         {
             return None; // the running save gives the reply
         }
-        // The wake-up comes first, so that these commands succeed when they are given again.
+        // Wake the other agents before replying, so that a retry of the command can succeed.
         if pending.command.needs_silence()
             && self.known.pace.recorded.0.is_slow()
             && now.since(pending.received_at) < COMMAND_TIMEOUT
@@ -124,7 +124,7 @@ impl Coordinator {
     }
 
     /// Only a write proves that the records are current. So a refusal needs records that were read after the command
-    /// arrived: the operator may just have given another one on another node.
+    /// arrived: the operator may just have given another command on another node.
     fn refuse_if_current(&mut self, pending: &PendingCommand, why: Reason) -> Option<CommandReply> {
         let table = &mut self.known.table;
         table.must_read |= table.records.as_ref().is_some_and(|(at, _)| *at < pending.received_at);
@@ -196,7 +196,7 @@ impl ClusterView<'_> {
                 let after = ClusterRecord { paused: Some(because), paused_until, ..ctrl() };
                 recorded(after, "automation is paused")
             }
-            // an operator may have begun another pause since the agent saw that one end
+            // an operator may have begun a new pause since the agent saw the previous one expire
             Command::EndPause { unix_time }
                 if self.ctrl.paused_until.is_none_or(|until| unix_time < until) =>
             {
@@ -209,7 +209,7 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Records what the reply to a command shows, because the command approves no more than that.
+    /// Records the loss or the diverged data shown in a command's reply, because the command approves only that.
     fn confirmation(&self, command: &Command, change: &Change) -> Option<Addition> {
         let after = (change.record.row() == Row::Ctrl).then(|| change_target(change.clone()))?;
         let ids = |only: Option<SeatId>| {
@@ -276,7 +276,7 @@ impl ClusterView<'_> {
         self.refuse_while_committed().or_else(|| self.opened_without_quorum())
     }
 
-    /// Why no snapshot can be saved here now, if so.
+    /// Why this node can't save a snapshot now; `None` if it can.
     fn why_no_save(&self) -> Option<Reason> {
         if self.owner().is_none() {
             let text = alloc::format!(
@@ -319,8 +319,8 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), adopting::accepted(self.ctrl)))
     }
 
-    /// Replaces a committed restore. The command's own write begins the attempt, so the incarnation either opened
-    /// before, and the write is refused, or it can't open while the request stands.
+    /// Replaces a committed restore. One conditional write records the request and begins the attempt. If the
+    /// incarnation has opened first, the write fails; otherwise it can't open while the request is pending.
     fn decide_other_source(&self, request: RestoreRequest) -> CommandResult {
         self.check_named_source(&request)?;
         if let Some(Step::Wait(reason)) =
@@ -405,8 +405,8 @@ impl ClusterView<'_> {
         ))
     }
 
-    /// Whether operators keep so many members stopped that a start is enough for a quorum. A restore attempt
-    /// would be aborted.
+    /// Whether operators have stopped a quorum of members, so that starting them is enough. A restore attempt would be
+    /// aborted.
     fn is_kept_down_by_operators(&self) -> bool {
         let members = &self.ctrl.members;
         let kept = members.iter().filter(|member| {
@@ -473,12 +473,12 @@ impl ClusterView<'_> {
         Ok((change::attest(seat_id, record, attest), Reason::new(ReasonCode::Requested, text)))
     }
 
-    /// Whether `machine` does not vote any more. The votes must have been read without a gap for so long that
-    /// a running agent's would have changed. If another machine votes for the seat, that is certain: it could
-    /// take the seat only after a longer silence (`is_abandoned`).
+    /// Whether `machine` has stopped voting. The votes must have been read continuously for long enough to see a
+    /// running agent's vote change. A vote from another machine in the seat is also proof, because taking the seat
+    /// requires a longer silence (`is_abandoned`).
     ///
-    /// A new owner of the seat may have sent no vote yet. So if no machine has run the member, its owner must
-    /// be on record for a while first: the operator may mean the machine before it.
+    /// A new owner of the seat may have sent no vote yet. So if no machine has run the member, the owner must have been
+    /// on record for `timers.lin`: the operator may mean the previous owner.
     fn is_silent(&self, seat_id: SeatId, machine: &Instance) -> bool {
         let votes = &self.core.known.votes;
         let ran =

@@ -57,16 +57,17 @@ fn outdated(ctrl: &ClusterRecord, later: TableState) -> Reason {
 }
 
 impl ClusterView<'_> {
-    /// A copy of the table may lack only the record that this machine ran its member, so that no number shows its age.
-    /// Then the seat could be fenced as one that never ran, and another machine could start the same member.
+    /// Rewrites this machine's `ran` record if the table lacks it. A backup of the table may lack only that record, so
+    /// no counter shows that it is outdated. The seat could then be fenced as one that never ran, and another machine
+    /// could start the same member.
     pub(crate) fn record_forgotten_member(&self) -> Option<Step> {
         let ran = self.observation.persistent_state.ran.as_ref().filter(|_| self.nobody_ran())?;
         self.my_member().filter(|member| member.id == ran.member_id && ran.inc == self.ctrl.inc)?;
         self.record_member_again()
     }
 
-    /// Records the member of this machine again. If another machine has taken the seat since, that is known
-    /// by its votes, or by its etcd, which has a quorum.
+    /// Records this machine's member again. Another machine may have taken the seat since, so this requires that the
+    /// seat's last vote is from this machine, or that this machine's etcd has a quorum.
     pub(crate) fn record_member_again(&self) -> Option<Step> {
         let me = &self.core.me.instance;
         let memory = &self.observation.persistent_state;

@@ -32,7 +32,7 @@ pub struct Outlook {
     pub is_mute: bool,
     /// What the agents do next.
     pub next: NextStep,
-    /// In how long, if a timer decides that.
+    /// The time until the next step, if a timer triggers it.
     pub due: Option<Span>,
 }
 
@@ -78,7 +78,7 @@ pub enum MemberState {
     Unknown,
 }
 
-/// What the agents do next. Members are named.
+/// What the agents do next. Members are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NextStep {
     /// Nothing, unless a member changes.
@@ -95,7 +95,7 @@ pub enum NextStep {
     ContinueReplacement(String),
     /// Begin an attempt to restore the cluster.
     BeginRestore {
-        /// So many members are a quorum.
+        /// The quorum size.
         quorum: usize,
         /// The attempt will wait for an approval.
         asks: bool,
@@ -116,11 +116,11 @@ pub enum NextStep {
     AwaitRequest(Option<String>),
     /// Nothing, until an operator does what the leader's reason says.
     AwaitOperator,
-    /// It is not known, for this reason.
+    /// The next step is unknown, for this reason.
     Unknown(Reason),
 }
 
-/// A step, and in how long it is due.
+/// A step, and the time until it is due.
 type Next = (NextStep, Option<Span>);
 
 impl Coordinator {
@@ -179,7 +179,7 @@ impl ClusterView<'_> {
         self.voters().filter(is_so).map(|seat_id| self.name(seat_id)).collect()
     }
 
-    /// Whether the members that report their data are a quorum.
+    /// Whether the members that report intact data form a quorum.
     pub(crate) fn is_restart_enough(&self) -> bool {
         let intact = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         self.voters_that_are(&intact).len() >= quorum(self.ctrl.members.len())
@@ -293,13 +293,13 @@ impl ClusterView<'_> {
         if self.pause().is_some() && !stays { (NextStep::AwaitResume, None) } else { next }
     }
 
-    /// Whether clients are let in, and the first snapshot or a late member is still missing.
+    /// Whether the restored cluster is open to clients, but still lacks its first snapshot or a late member.
     fn is_finishing_restore(&self) -> bool {
         let is_late = |id| self.member_state(id) == MemberState::Restoring;
         !self.ctrl.began_empty() && (self.ctrl.phase == Phase::Open || self.voters().any(is_late))
     }
 
-    /// In how long the leader gives up on a restore that makes no progress, and starts over.
+    /// The time until the leader gives up on a restore that makes no progress, and starts over.
     fn start_over_due(&self) -> Option<Span> {
         let is_timed = !self.ctrl.opened && self.pause().is_none();
         is_timed.then(|| Span(self.timers().restore.times(2).0.saturating_sub(self.in_phase().0)))
@@ -338,7 +338,7 @@ impl ClusterView<'_> {
         }
     }
 
-    /// In how long an attempt begins if no vote changes; `None` if too few members have failed.
+    /// The time until an attempt begins if no vote changes; `None` if too few members have failed.
     fn attempt_due(&self) -> Option<Span> {
         let left = |seat_id: SeatId| {
             let attested = self.records.is_attested(seat_id, self.ctrl.inc).then_some(Span(0));

@@ -1,8 +1,8 @@
-//! Sets how often this agent asks the stores, and records the pace for all (docs/protocol.md#pace).
+//! Sets how often this agent polls the stores, and records the cluster's pace (docs/protocol.md#pace).
 //!
-//! In: the latest view, however old. Out: the periods of the regular reads, and writes of the pace. An agent is slow
-//! only while the record says so and it has seen nothing amiss itself. So it is fast at the first sign, before it could
-//! tell anybody.
+//! In: the latest view, however old. Out: the periods of the regular reads, and writes of the pace. An agent polls
+//! slowly only while the recorded pace is slow and it sees no problem itself. So it speeds up at the first sign of
+//! trouble, even before it can wake the other agents.
 
 use crate::{
     change,
@@ -31,7 +31,7 @@ pub(crate) struct Periods {
 }
 
 impl Coordinator {
-    /// Notes whether anything is amiss, and returns the periods for this turn.
+    /// Records whether anything requires the fast pace, and returns the polling periods for this turn.
     pub(crate) fn set_pace(&mut self, now: Moment) -> Periods {
         let timers = self.policy.timers;
         let view = self.last_view(now).ok();
@@ -60,7 +60,7 @@ impl Coordinator {
         }
     }
 
-    /// Whether all has been well for long enough to go to the slow pace.
+    /// Whether nothing has required the fast pace for `timers.calm`.
     pub(crate) fn is_calm(&self, now: Moment) -> bool {
         self.known.pace.calm_since.is_some_and(|since| now.since(since) >= self.policy.timers.calm)
     }
@@ -71,8 +71,9 @@ impl Coordinator {
         self.is_calm(now).then_some(poll)
     }
 
-    /// Votes are read until each is a calm one, which may have come after this agent's last read. One that has not
-    /// changed is read again when it becomes late, so that nobody is woken because two agents wrote at the same time.
+    /// The period of the vote exchange at the slow pace. It stays short until every vote has `calm` set, because such a
+    /// vote may arrive after this agent's last read. An unchanged vote is reread when it becomes overdue, so that
+    /// simultaneous writes by two agents cause no wake-up.
     fn slow_vote_period(&self) -> Span {
         let (known, timers) = (&self.known, &self.policy.timers);
         let asked = known.asked.votes.unwrap_or_default();
@@ -93,7 +94,7 @@ impl Coordinator {
         self.wake(now, ctrl)
     }
 
-    /// Why a command that rests on silence must be given again.
+    /// Why a command that depends on missing votes must be retried: the agents are not at the fast pace yet.
     pub(crate) fn await_fast_pace(&self, ctrl: &ClusterRecord) -> Option<Reason> {
         let timers = &self.policy.timers;
         let seconds = (ctrl.pace.time_to_wake(timers) + timers.vote.times(2)).0.div_ceil(1000);
@@ -106,7 +107,7 @@ impl Coordinator {
         (ctrl.pace != AgentPace::Fast).then(|| Reason::new(ReasonCode::Pace, text()))
     }
 
-    /// The code for a seat that is not silent yet: `Pace` if a wake-up ended so lately that no seat could be.
+    /// The code for a seat that is not silent yet: `Pace` if a wake-up ended too recently to detect silence.
     pub(crate) fn not_silent(&self, now: Moment, otherwise: ReasonCode) -> ReasonCode {
         let timers = &self.policy.timers;
         let is_early = |at: Moment| now.since(at) < timers.lin + timers.vote.times(2);
@@ -132,7 +133,7 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
-    /// This agent's part in the pace of all.
+    /// This agent's pacing step: wake the other agents, switch to the slow pace, or ping the other members.
     pub(crate) fn pace_part(&self) -> Option<Step> {
         self.core.wake(self.now, self.ctrl).or_else(|| self.slow_down()).or_else(|| self.ping())
     }
@@ -152,7 +153,8 @@ impl ClusterView<'_> {
         if self.records.is_one_object { SAVES_PER_CLAIM } else { 1 }
     }
 
-    /// Agents of the first release never vote `calm`, so the pace stays fast while one of them has a seat.
+    /// Records the slow pace once every agent votes `calm`. Agents of the first release never vote `calm`, so the pace
+    /// stays fast while one of them has a seat.
     fn slow_down(&self) -> Option<Step> {
         if self.ctrl.pace != AgentPace::Fast
             || !self.core.is_calm(self.now)
@@ -174,7 +176,8 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Asks the other members, which costs nothing. Their votes would show a dead machine only after minutes.
+    /// Pings the other members, which needs no request to the stores. Their votes would show a dead machine only after
+    /// minutes.
     fn ping(&self) -> Option<Step> {
         let poll = self.core.slow_poll(self.now)?;
         let is_due = self.core.known.pace.pinged.is_none_or(|(at, _)| self.now.since(at) >= poll);
@@ -236,7 +239,7 @@ impl ClusterView<'_> {
             || self.core.outdated(self.ctrl).is_some()
     }
 
-    /// Whether its next vote would differ from the last in more than the revision and the newest snapshot.
+    /// Whether this agent's next vote would differ from the last in more than the revision and the newest snapshot.
     fn has_news(&self) -> bool {
         let (Some(sent), Some(next)) = (&self.core.known.pace.sent, self.my_vote()) else {
             return true;

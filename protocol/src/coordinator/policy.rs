@@ -22,7 +22,7 @@ pub struct Policy {
     pub exports: bool,
     /// A restore is prepared while the loss of the quorum is confirmed (`REQUORUM_PREPARE`).
     pub prepares: bool,
-    /// An attempt may begin before `timers.confirm` is over, because no operator has set that time.
+    /// An attempt may begin before `timers.confirm` has elapsed. Off if an operator has configured that timer.
     pub confirms_early: bool,
     /// The agents may go to the slow pace (`REQUORUM_PACE`).
     pub slows: bool,
@@ -86,9 +86,9 @@ pub enum Threshold {
 pub enum CloudTrust {
     /// None: there is no cloud, or it must not be asked.
     Off,
-    /// That it is terminated.
+    /// Only the answer that the machine is terminated.
     Terminated,
-    /// Also that it was not listed for [`UNLISTED_FOR`](crate::limits::UNLISTED_FOR), if it has been on record
-    /// for [`UNLISTED_AFTER`](crate::limits::UNLISTED_AFTER).
+    /// Also that the cloud has not listed the machine for [`UNLISTED_FOR`](crate::limits::UNLISTED_FOR), if it has been
+    /// on record for [`UNLISTED_AFTER`](crate::limits::UNLISTED_AFTER).
     Unlisted,
 }

@@ -4,10 +4,9 @@
 //! In: the record `save`, the votes, and the state of this machine's member. Out: a claim to
 //! save next, or a save.
 //!
-//! While etcd has a quorum, the same member keeps saving for all. The files of two members have hardly
-//! a block in common, so each change of the member begins a new chain of incremental snapshots. The
-//! record `save` is no lock: two members may save during a change, which only costs an extra file,
-//! because keys are immutable.
+//! While etcd has a quorum, one agent, the saver, takes all regular snapshots. The files of two members have hardly a
+//! block in common, so each change of saver begins a new chain of incremental snapshots. The record `save` is not a
+//! lock: two members may save during a change, which only costs an extra file, because keys are immutable.
 
 use crate::{
     change,
@@ -35,7 +34,7 @@ impl ClusterView<'_> {
             return Step::act(self.save(SnapshotTrigger::Hand, None), ReasonCode::Saving, why);
         }
         if self.diverged_at(self.seat_id).is_some() {
-            return None; // until the record has followed a last survivor, its snapshot would look like later writes
+            return None; // until the records accept a last survivor, its snapshot would look like later writes
         }
         if self.quorum_is_proven() {
             return self.regular_save();
@@ -53,7 +52,7 @@ impl ClusterView<'_> {
             .flatten()
     }
 
-    /// A save of the present incarnation. Only regular saves are incremental; all others need no other file.
+    /// A save of the present incarnation. Only regular saves are incremental; all others are full snapshots.
     pub(crate) fn save(&self, reason: SnapshotTrigger, chain: Option<String>) -> Effect {
         let known = &self.core.known;
         let due = |last: Option<Moment>, period| {
@@ -62,7 +61,7 @@ impl ClusterView<'_> {
         let regular = matches!(reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand);
         let by_clock =
             reason == SnapshotTrigger::Timer && due(known.saves.exported, self.timers().export);
-        // Only another comparison may end this doubt.
+        // Only a new comparison of the members can clear `Doubt::Differs`.
         let differs = matches!(self.latest_doubt(), Some((_, Doubt::Differs)));
         let asks = regular && (differs || due(known.saves.peers_asked, self.timers().peer_check));
         Effect::Data(DataEffect::Save(Box::new(SaveRequest {
@@ -126,7 +125,7 @@ impl ClusterView<'_> {
     /// The regular saves at the slow pace. Nobody takes them over, and the claim is renewed only after writes.
     fn slow_save(&self) -> Option<Step> {
         let (known, period) = (&self.core.known, self.save_period());
-        // A save that hangs must let the claim grow old.
+        // Do not renew the claim during a save, so that other agents notice if the save hangs.
         let (saver, claimed) =
             self.own_claim().filter(|_| self.core.lanes.running(Lane::Data).is_none())?;
         if known.pace.written_since.is_some()
@@ -174,11 +173,11 @@ impl ClusterView<'_> {
         matches!(self.ctrl.phase, Phase::Idle | Phase::Healing) && self.ctrl.opened
     }
 
-    /// Reports that no restore would choose the latest snapshot by itself. Every agent learns that from the
-    /// vote of the member that saves.
+    /// Reports that the latest snapshot is doubtful, so no restore would choose it automatically. Every agent learns
+    /// that from the saver's vote.
     pub(crate) fn report_doubtful_snapshot(&self) -> Option<Step> {
         let (key, doubt) = self.latest_doubt().filter(|_| self.is_at_rest())?;
-        // The unused log of a stopped member needs no operator.
+        // A snapshot of a stopped member's possibly uncommitted entries needs no operator.
         let doubt = Some(doubt).filter(|doubt| *doubt != Doubt::Uncommitted)?;
         let doubt = Some(doubt).filter(|_| !adoption::includes_key(&self.ctrl.adopted, &key))?;
         let text = alloc::format!(
@@ -207,7 +206,7 @@ impl ClusterView<'_> {
         Some((mine.key(), doubt))
     }
 
-    /// The claim of this process, until it has saved something after it.
+    /// This process's claim, if it has saved no snapshot since writing the claim.
     fn unused_claim(&self) -> Option<&Saver> {
         let (rvn, claimed) = self.core.known.saves.claimed.as_ref()?;
         let saver = self.records.save.as_ref().filter(|saver| saver.rvn == *rvn)?;
@@ -247,10 +246,10 @@ impl ClusterView<'_> {
         self.timers().snapshot.max(share)
     }
 
-    /// The members that are passed over if this one takes over the saves now; `None` if it must not. An
-    /// earlier process of this seat is followed after one period without a save, so that an agent that keeps
-    /// restarting does not begin a chain each time. That happens only once, because the save itself may be
-    /// what ends the agent. Another member is followed if it is unhealthy too, or after several periods.
+    /// The members to skip if this agent becomes the saver now; `None` if it must not. It takes over from an earlier
+    /// process of its own seat after one period without a save, so that a crash loop does not begin a chain on each
+    /// restart. It does so only once, because the save may be what crashes the agent. It takes over from another member
+    /// after one period if that member is unhealthy, otherwise after several.
     fn passed_if_taken_over(&self, before: Option<&Saver>) -> Option<Vec<SeatId>> {
         if self.ctrl.pace != AgentPace::Fast {
             return None;
@@ -274,16 +273,16 @@ impl ClusterView<'_> {
         (next == self.seat_id).then_some(passed)
     }
 
-    /// Who saves after a member that did not, and who is passed over then. If all healthy members have had
-    /// their turn, each gets another, because the cause may have been the bucket.
+    /// The next saver after one that failed to save, and the members to skip from then on. If all healthy members have
+    /// had their turn, each gets another, because the cause may have been the bucket.
     fn next_after(&self, saver: &Saver, passed: Vec<SeatId>) -> Option<(SeatId, Vec<SeatId>)> {
         let sitting = [passed, alloc::vec![saver.member], Vec::new()];
         let mut next = sitting.into_iter().filter_map(|out| Some((self.next_saver(&out)?, out)));
         next.next()
     }
 
-    /// The lowest healthy member that is not passed over. etcd's leader comes last, because
-    /// it has the most work.
+    /// The lowest seat with a healthy member that is not in `sits_out`. etcd's leader comes last, because it has the
+    /// most work.
     fn next_saver(&self, sits_out: &[SeatId]) -> Option<SeatId> {
         let leader = self.answer().and_then(|status| status.leader);
         let well = self.ctrl.members.iter().filter(|member| {
@@ -299,8 +298,7 @@ impl ClusterView<'_> {
             .is_some_and(|vote| vote.inc == self.ctrl.inc && vote.health == Health::Healthy)
     }
 
-    /// Whether this is the lowest seat with a healthy member, which does the work that
-    /// one agent does for all.
+    /// Whether this is the lowest seat with a healthy member. Its agent performs the cluster-wide tasks.
     pub(crate) fn is_first_healthy(&self) -> bool {
         let mut seats = self.ctrl.members.iter().map(|member| member.seat_id);
         seats.find(|seat_id| self.votes_healthy(*seat_id)) == Some(self.seat_id)

@@ -1,4 +1,4 @@
-//! All that one agent's coordinator consists of.
+//! The complete state of one agent's coordinator.
 
 use crate::{
     coordinator::{
@@ -17,6 +17,6 @@ pub struct Coordinator {
     pub(crate) commands: PendingCommands,
     pub(crate) lanes: Lanes,
     pub(crate) counter: u64,
-    /// Only reports and records operators' commands, because no etcd member belongs to it.
+    /// This coordinator has no etcd member. It only reports the status and records operators' commands.
     pub(crate) observes: bool,
 }

@@ -33,7 +33,7 @@ pub struct ClusterStatus {
     pub paused: Option<String>,
     /// When that pause ends, in seconds since 1970.
     pub paused_until: Option<u64>,
-    /// How often the agents ask the stores.
+    /// How often the agents poll the stores.
     pub pace: AgentPace,
     /// The version of the cluster record.
     pub version: u64,
@@ -145,7 +145,7 @@ impl Coordinator {
         })
     }
 
-    /// Whether the last restore has kept one of several histories. Then its plan's loss says nothing about the others.
+    /// Whether the last restore chose among diverged histories. If so, its plan's loss excludes those set aside.
     pub fn has_set_history_aside(&self, now: Moment) -> bool {
         self.last_view(now).is_ok_and(|view| {
             let ended = view.ctrl.predecessor().map_or(0..0, |it| it.inc..view.ctrl.inc);
@@ -153,7 +153,7 @@ impl Coordinator {
         })
     }
 
-    /// The id and the description of the choice that an operator must make, if any. All agents have the same id.
+    /// The id and the description of the choice that an operator must make, if any. All agents report the same id.
     pub fn open_choice(&self, now: Moment) -> Option<(String, Reason)> {
         let view = self.last_view(now).ok()?;
         let first = view.ctrl.seats.iter().find_map(|seat| view.diverged_at(seat.id))?;

@@ -1,5 +1,5 @@
-//! What a node does whose `ETCD_NAME` is no seat's (docs/protocol.md#membership): it stops a member that was removed,
-//! adds a seat for one that was added with `etcdctl`, or renames its seat. `joining` makes it a new member.
+//! What a node does if its `ETCD_NAME` matches no seat (docs/protocol.md#membership): it stops a member that was
+//! removed, adds a seat for one that was added with `etcdctl`, or renames its seat. `joining` makes it a new member.
 
 use crate::{
     change,
@@ -18,7 +18,7 @@ use crate::{
 };
 use alloc::{format, string::String};
 
-/// The number in the view of a node without a seat. No seat or voter has it.
+/// The placeholder seat id in the view of a node without a seat. No seat or voter uses it.
 const NO_SEAT: SeatId = SeatId(SLOTS_MAX as u8);
 
 impl Coordinator {
@@ -35,7 +35,7 @@ impl Coordinator {
         }
         let had = observation.persistent_state.seat_id;
         if let Some(outdated) = self.outdated(ctrl) {
-            // a backup of the table may be older than the name
+            // a restored backup of the table may predate this seat name
             return had.and_then(|had| ctrl.seat(had)).ok_or(outdated);
         }
         let url = self.me.location.as_ref().map(|location| &location.peer_url);
@@ -99,8 +99,8 @@ impl<'a> ClusterView<'a> {
         self.policy().seats.iter().find(|seat| seat.name == self.core.me.name)
     }
 
-    /// Applies boot rule 1 to a machine that has lost its seat, and stops a member that was removed. One that was cut
-    /// off does not learn of its removal, and goes on serving old data.
+    /// Applies boot rule 1 to a machine that has lost its seat, and stops a member that was removed. A partitioned
+    /// member does not learn of its removal, and goes on serving old data.
     fn stop_former_member(&self) -> Option<Step> {
         let (ran, inc) = (self.observation.persistent_state.ran.as_ref()?, self.ctrl.inc);
         let mut attestations = self.records.seats.iter().filter_map(|(_, it)| it.attest.as_ref());
@@ -119,7 +119,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Adds a seat for this node if etcd lists a member for it: a voter whose data it holds, or one at its URL that
-    /// never started. A voter counts as before until its agent has put it on record.
+    /// never started. The new seat does not change how a voter is counted until its agent has recorded the member.
     fn add_own_seat(&self) -> Option<Step> {
         let (ctrl, configured) = (self.ctrl, self.configured_seat()?);
         let at_rest = matches!(ctrl.phase, Phase::Idle | Phase::Healing)
@@ -140,7 +140,7 @@ impl<'a> ClusterView<'a> {
                     self.answer().is_some_and(|it| it.linearizable && it.member_id == member_id);
                 match ctrl.unattended.iter().find(|member| member.id == member_id) {
                     Some(member) if !member.learner => (member_id, &member.peer_url),
-                    // beside older agents, a voter that was added by hand is only a difference
+                    // while older agents run, a manually added voter is recorded only as drift
                     None if serves
                         && ctrl.drift.is_some()
                         && !self.is_recorded_voter(member_id) =>
@@ -181,14 +181,14 @@ impl<'a> ClusterView<'a> {
         if peer_url != configured.peer_url {
             after.outdated_urls.push((id, configured.peer_url.clone()));
         }
-        // No fence of the new seat may stand for a removed member that had this number.
+        // A fence of the new seat must not count for a removed member that had the same seat number.
         after.intent = after.intent.filter(|intent| intent.iter().all(|it| it.seat_id != id));
         Some(change::add_seat(self.ctrl, after, id))
     }
 
-    /// The number for a new seat at this URL; that of a seat that was removed is used again. A seat that no agent has
-    /// claimed and that etcd does not list comes from an old `ETCD_INITIAL_CLUSTER`, or from a `join` a moment ago. So a
-    /// node that joins takes it only if nothing else is free.
+    /// The number for a new seat at this URL; numbers of removed seats are reused. A seat that no agent has claimed and
+    /// that etcd does not list comes from an old `ETCD_INITIAL_CLUSTER`, or from a `join` a moment ago. So a node that
+    /// joins takes such a seat only if nothing else is free.
     fn free_number(&self, peer_url: &str) -> Option<SeatId> {
         let ctrl = self.ctrl;
         let is_claimed = |id: SeatId| self.records.seat(id).owner.is_some();
@@ -261,8 +261,8 @@ impl<'a> ClusterView<'a> {
         self.ctrl.is_member(seat_id) && ran.is_none_or(|ran| ran.inc < self.ctrl.inc)
     }
 
-    /// Agents of the first release number the seats by the names in their own settings. After a change of the seats,
-    /// `attest` and `replace` would hit another member there than the one that was named.
+    /// Refuses while a seat has an agent of the first release. Such agents number the seats by the names in their own
+    /// settings. After a change of the seats, `attest` and `replace` would act on the wrong member there.
     fn await_upgrade(&self) -> Option<Reason> {
         let is_old = |seat: &&Seat| {
             self.records.seat(seat.id).owner.as_ref().is_some_and(|owner| owner.location.is_none())

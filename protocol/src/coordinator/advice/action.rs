@@ -6,9 +6,9 @@ use alloc::{string::String, vec::Vec};
 /// A complete command that an operator has to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OperatorAction {
-    /// The problem that it is for.
+    /// The code of the problem that the command addresses.
     pub code: ReasonCode,
-    /// That problem in a sentence.
+    /// A one-sentence description of the problem.
     pub text: String,
     /// The member on whose node to run it; `None`: any node.
     pub node: Option<String>,
@@ -25,7 +25,7 @@ pub struct Precondition {
     pub kind: PreconditionKind,
     /// The member that it is about.
     pub member: Option<String>,
-    /// How many revisions are lost at least, if that is known.
+    /// A lower bound on the number of lost revisions, if known.
     pub revisions: Option<u64>,
     /// The condition as a clause that follows "only if".
     pub text: String,
@@ -90,7 +90,7 @@ impl OperatorAction {
         self.on(node).only_if(PreconditionKind::CauseFixed, Some(node), "you have fixed the cause")
     }
 
-    /// `what` is lost, which is at least `revisions`.
+    /// Adds the precondition that the operator accepts losing `what`, at least `revisions` revisions.
     pub(super) fn losing(self, what: &str, revisions: Option<u64>) -> Self {
         let count = revisions.map(|count| alloc::format!(" (at least {count} revisions)"));
         let text = alloc::format!("you accept the loss of {what}{}", count.unwrap_or_default());

@@ -1,7 +1,7 @@
-//! Tracks which revisions are in a snapshot, and since when the others exist.
+//! Tracks which revisions are in a snapshot, and the age of the unsaved ones.
 //!
-//! etcd does not date its writes, so an agent notes when it first sees a revision. Agents pass the result on in their
-//! reports. That way it survives a restart, and a command without an agent can show it.
+//! etcd does not timestamp its writes, so an agent notes when it first sees a revision. Agents pass the result on in
+//! their reports. That way it survives a restart, and a command without an agent can show it.
 
 use crate::{
     coordinator::{cluster_view::ClusterView, state::Coordinator},
@@ -12,7 +12,7 @@ use crate::{
 };
 use alloc::vec::Vec;
 
-/// The most revisions whose time is kept: the oldest one and the newest ones.
+/// The maximum number of timestamped revisions. The oldest one and the newest ones are kept.
 const SAMPLES_MAX: usize = 16;
 
 /// How far snapshots have caught up with the writes of one incarnation.
@@ -27,7 +27,7 @@ pub struct BackupState {
 }
 
 impl Coordinator {
-    /// Merges the states that this agent and the others had before with the latest view. `None` without a view.
+    /// Merges the `earlier` backup states of all agents with the latest view. `None` without a view.
     pub fn backup_state(
         &self,
         now: Moment,
@@ -60,7 +60,7 @@ impl ClusterView<'_> {
         backup.unsaved.first().map(age).or_else(|| is_saved.then_some(Span(0)))
     }
 
-    /// At the slow pace the vote of the agent that saves is minutes old.
+    /// Whether this agent learns of each save promptly. At the slow pace the saver's vote is minutes old.
     fn sees_each_save(&self) -> bool {
         let saves = self.records.save.as_ref().is_some_and(|saver| saver.member == self.seat_id);
         self.ctrl.pace == AgentPace::Fast || (saves && !self.core.observes)

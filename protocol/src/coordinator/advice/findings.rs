@@ -49,7 +49,8 @@ impl ClusterView<'_> {
             && self.latest_doubt().is_some_and(|(key, _)| Some(&key) == self.ctrl.named_source())
     }
 
-    /// Only an agent that has listed the snapshots knows whether another one is doubtful.
+    /// Reports a requested snapshot that is untrusted. Except for the latest snapshot, only an agent that has listed
+    /// the bucket can know that.
     fn untrusted_request(&self) -> Option<Reason> {
         let key = self.ctrl.named_source().filter(|_| !self.requests_latest_doubt())?;
         let catalogue = self.core.known.snapshots.catalogue.as_ref()?;
@@ -64,7 +65,7 @@ impl ClusterView<'_> {
         Some(Reason::new(ReasonCode::Retrying, format!("etcd's last error: {error}")))
     }
 
-    /// The agents replace a member only if its vote says that its data is lost.
+    /// Why an operator must replace this member. The agents do so automatically only if its vote reports lost data.
     fn needed_replacement(&self) -> Option<Reason> {
         let is_replaced = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
         self.my_member().filter(|_| self.is_at_rest() && !is_replaced)?;

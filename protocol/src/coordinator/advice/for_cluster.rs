@@ -55,7 +55,7 @@ impl ClusterView<'_> {
         actions
     }
 
-    /// A pause with an end needs nobody, unless it delays a repair.
+    /// Suggests `resume`. A timed pause needs no operator, unless it delays a repair.
     fn for_pause(&self) -> Option<OperatorAction> {
         let is_needed = self.ctrl.paused_until.is_none() || self.next().0 != NextStep::Nothing;
         self.pause().filter(|_| is_needed)?;
@@ -64,7 +64,8 @@ impl ClusterView<'_> {
         Some(action.only_if(PreconditionKind::MaintenanceOver, None, "the maintenance is over"))
     }
 
-    /// The text comes from the record, like the command, because the leader's report may show an earlier question.
+    /// Suggests `approve`. The text and the command both come from the cluster record, because the leader's report may
+    /// show an earlier question.
     fn for_question(&self) -> Option<OperatorAction> {
         let attempt = self.ctrl.attempt;
         let parked = self.awaited_approval(attempt).ok()?;
@@ -128,7 +129,7 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
     }
 
-    /// A lost quorum that the agents may not repair, or keep failing to.
+    /// The action for a quorum loss that the agents may not repair, or repeatedly fail to repair.
     fn for_lost_quorum(&self) -> Option<OperatorAction> {
         let ctrl = self.ctrl;
         if self.cluster_state() != ClusterState::QuorumLost
@@ -171,7 +172,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// A restore that is stuck again. The agents keep its snapshot as long as they can read it.
+    /// The action for a restore that was started over and is stuck again. The agents keep its snapshot as long as they
+    /// can read it.
     fn for_stuck_restore(&self) -> Option<OperatorAction> {
         let ctrl = self.ctrl;
         let is_late = ctrl.phase != Phase::Fencing && self.in_phase() >= self.timers().restore;
@@ -192,7 +194,7 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(ReasonCode::Restoring, text, &argv).losing(UNSAVED, None))
     }
 
-    /// A restore that has opened, and whose members gain no quorum by restarts.
+    /// The action for a restore that is open to clients, but gains no quorum despite restarts.
     fn for_opened_restore(&self) -> Option<OperatorAction> {
         let is_stuck = self.ctrl.aborts > 1 && self.ctrl.request.is_none();
         let why = self.opened_without_quorum().filter(|_| is_stuck)?;
@@ -200,7 +202,7 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(why.code, why.text, &argv).losing(UNSAVED, None))
     }
 
-    /// Released agents never save a survivor a second time.
+    /// The action for an overdue second salvage of a survivor, which agents of earlier releases never perform.
     fn for_overdue_salvage(&self) -> Option<OperatorAction> {
         let is_overdue =
             self.in_phase() >= self.timers().restore && self.next().0 == NextStep::Commit;
@@ -284,7 +286,8 @@ impl ClusterView<'_> {
         actions
     }
 
-    /// This agent may know of a quorum before any vote shows it.
+    /// A seat with a healthy member. Falls back to this agent's seat, because the agent may know of a quorum before any
+    /// vote shows it.
     fn healthy_seat(&self) -> Option<&Seat> {
         let own = || self.ctrl.seat(self.seat_id).filter(|_| self.reaches_quorum());
         self.ctrl.seats.iter().find(|seat| self.votes_healthy(seat.id)).or_else(own)

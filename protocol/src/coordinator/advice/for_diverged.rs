@@ -12,7 +12,7 @@ const BECAUSE: &str = "the data has diverged";
 const GO_BACK: [&str; 5] = ["requorum", "restore", "--rollback", "--because", BECAUSE];
 
 impl OperatorAction {
-    /// Whether it sets diverged data aside for the backup of the recorded cluster.
+    /// Whether this action sets diverged data aside and restores the backup of the recorded cluster.
     pub fn goes_back_to_backup(&self) -> bool {
         self.argv == GO_BACK
     }

@@ -66,7 +66,7 @@ impl ClusterView<'_> {
             format!("start the agent on {name}, after starting or replacing its machine if needed");
         let mut actions =
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
-        // `attest` is refused after a shorter silence; without an agent the command itself waits
+        // `attest` is refused before `timers.lin` of silence; without an agent the command itself waits
         let is_silent =
             self.core.observes || self.core.known.votes.unchanged_for(seat.id) >= self.timers().lin;
         let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
@@ -241,7 +241,7 @@ impl ClusterView<'_> {
         Some(action?.only_if(kind, Some(name), condition))
     }
 
-    /// `None` while the command would be refused.
+    /// The `replace` action for a seat; `None` while the command would be refused.
     pub(super) fn replace_action(&self, seat: &Seat, text: String) -> Option<OperatorAction> {
         let argv = ["requorum", "replace", &seat.name];
         let is_accepted = self.is_at_rest() && self.decide_replace(seat.id, String::new()).is_ok();

@@ -50,7 +50,7 @@ impl Coordinator {
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
         if view.open_choice().is_none() {
-            // The reports of other agents ask for a choice a little longer than the records.
+            // Other agents' reports lag behind the records, and may still ask for a choice that was made.
             actions.retain(|action| !action.text.starts_with(HAS_DIVERGED));
         }
         actions.extend(view.stall_actions(reports));

@@ -25,7 +25,7 @@ const DISABLING: [ReasonCode; 8] = [
 /// Whether the agents would restore the cluster if it lost quorum now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protection {
-    /// Why they would not, or only from an outdated snapshot. Empty: the cluster is protected.
+    /// What would prevent a restore, or limit it to an outdated snapshot. Empty: the cluster is protected.
     pub gaps: Vec<Reason>,
     /// The settings require an approval for every restore.
     pub needs_approval: bool,
@@ -120,7 +120,7 @@ impl ClusterView<'_> {
         self.records.save_unreadable.then(|| Reason::new(ReasonCode::RecordUnreadable, text))
     }
 
-    /// Saves that hang, or stop for an unknown cause. The limit leaves another agent time to take them over.
+    /// Reports saves that hang, or stop for an unknown cause. The limit leaves another agent time to take them over.
     pub(super) fn overdue_save(&self, reports: &AgentReports) -> Option<Reason> {
         let is_explained = self.records.save_unreadable
             || self.report_doubtful_snapshot().is_some()

@@ -11,7 +11,7 @@ use crate::{
 };
 use alloc::{collections::BTreeMap, string::String, vec::Vec};
 
-/// The reports of the running agents, including this one. Members are named.
+/// The reports of the running agents, including this one. Members are identified by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentReports {
     /// The reasons of each member's agent.

@@ -16,9 +16,9 @@ use crate::{
 };
 use alloc::{format, string::String, vec::Vec};
 
-/// An operation has stalled after so many times the expected duration of a step.
+/// An operation counts as stalled after this multiple of a step's expected duration.
 const STALL_FACTOR: u64 = 5;
-/// How often one step may pass over the database: to transfer, to check and to open it.
+/// How many times one step may read the whole database: to transfer, to check and to open it.
 const PASSES: u64 = 3;
 
 impl ClusterView<'_> {
@@ -87,7 +87,8 @@ impl ClusterView<'_> {
         Some(reason.text.as_ref().into())
     }
 
-    /// `for_members` has the actions for a vacant seat, and for a member that still has its data.
+    /// The action for a voter whose absence blocks a new learner. `for_members` has the actions for a vacant seat, and
+    /// for a member that still has its data.
     fn for_blocking_voter(&self, voter: Member) -> Option<OperatorAction> {
         let seat = self.ctrl.seat(voter.seat_id).filter(|seat| !self.is_vacant(seat.id))?;
         let name = &seat.name;

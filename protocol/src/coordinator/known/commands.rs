@@ -21,8 +21,8 @@ pub enum CommandReply {
     Refused(Reason),
 }
 
-/// Commands without a reply yet, in their order. A reply follows only when the command is done, because an
-/// earlier one could be wrong.
+/// Unanswered commands in order of arrival. A command is answered only when done, because an earlier reply could be
+/// wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PendingCommands {
     pub(crate) open: Vec<PendingCommand>,
@@ -73,7 +73,7 @@ impl PendingCommands {
 }
 
 impl PendingCommand {
-    /// The reply that follows from an outcome. If a write was refused, another one was faster, and the
+    /// The reply that follows from an outcome. If a write was refused, it lost a race with another write, and the
     /// command is checked again. If a write was not answered, it may have been applied.
     fn answer(&mut self, effect: &Effect, outcome: &Outcome) -> Option<CommandReply> {
         match (&self.state, effect) {

@@ -13,8 +13,8 @@ pub(crate) struct Contradictions {
     /// The latest state of the table that agents on this machine have read, and since when
     /// this agent knows it.
     pub(crate) reached: (TableState, Moment),
-    /// Since when the seats' records are later than the cluster record. A single read may show that while the
-    /// table is being written.
+    /// Since when the seats' records have been ahead of the cluster record. A single read may show that while the table
+    /// is being written.
     pub(crate) seats: Option<Moment>,
     /// A later incarnation that votes name.
     pub(crate) voted: Option<Voted>,
@@ -49,7 +49,7 @@ impl Contradictions {
         contradicted && since.is_none()
     }
 
-    /// Compares the votes with the cluster record. They stay in the bucket even if all machines are replaced.
+    /// Compares the votes with the cluster record. The votes stay in the bucket even if all machines are replaced.
     pub(crate) fn compare_votes<'a>(
         &mut self,
         now: Moment,

@@ -26,7 +26,7 @@ impl VolatileState {
         Some(Reason::new(code, alloc::format!("{}; {so}", failure.text)))
     }
 
-    /// The space that this machine's disks lack for work that failed.
+    /// The error text of an effect that failed for lack of disk space on this machine.
     pub(crate) fn shortage(&self) -> Option<&str> {
         let failures = self.unfinished.iter().map(|(_, failure)| failure);
         let mut failures = failures.chain(self.failures.get(&Lane::Machine));
@@ -58,7 +58,7 @@ impl VolatileState {
         self.unfinished.iter().find(|(effect, _)| is_of_plan(effect)).map(|(_, failure)| failure)
     }
 
-    /// Removes the failures that a success ends.
+    /// Clears the recorded failures that this effect's success resolves.
     pub(crate) fn succeeded(&mut self, effect: &Effect) {
         self.failures.remove(&effect.lane());
         if effect.lane() != Lane::Data {
@@ -84,15 +84,15 @@ impl VolatileState {
         self.fence.copies = Some((attempt, copies));
     }
 
-    /// Snapshots that this attempt could not use. One that could not be read in an earlier attempt, or before
-    /// a salvage of perhaps the same data, is tested again before it is passed over (S12).
+    /// Snapshots that this attempt could not use. A snapshot is retested before it is skipped if it failed in an
+    /// earlier attempt, or before a salvage that may have rewritten it (S12).
     pub(crate) fn bad_in(&self, attempt: u64) -> Vec<Digest> {
         let counts = |of: u64| of == attempt || mutant::is(Mutant::BadForEver);
         self.snapshots.bad.iter().filter(|(of, _)| counts(*of)).map(|(_, sha256)| *sha256).collect()
     }
 
-    /// Passes over all snapshots that need a damaged object: testing a long chain one by one would take hours. One
-    /// failure is not enough for that, because its cause may have been the download.
+    /// Marks all snapshots that depend on a damaged object as bad: testing a long chain one by one would take hours.
+    /// One failure is not enough for that, because its cause may have been the download.
     pub(crate) fn object_damaged(&mut self, object: &str) {
         let attempt = self.since.phase.map_or(0, |((_, attempt, _), _)| attempt);
         let known = self.snapshots.catalogue.iter().chain(&self.snapshots.ended);
@@ -121,7 +121,8 @@ impl VolatileState {
         self.pace.disturb("a request failed");
         match effect {
             Effect::Draft(effect) => self.preparation.ended_in_failure(effect),
-            // The restore needs no early salvage, so its failure is no shortage that others should wait for.
+            // An early salvage is optional, so its failure is not reported as a lack of space that other agents wait
+            // on.
             Effect::Data(DataEffect::SalvageRunning { .. }) => {
                 self.preparation.failed_salvages += 1;
                 return;

@@ -19,14 +19,14 @@ use alloc::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct InstanceHistory {
     terminated: BTreeSet<Instance>,
-    /// The first and the last answer that did not list the machine, without another answer in between.
+    /// The times of the first and the last of the consecutive answers that did not list each machine.
     unlisted: BTreeMap<Instance, (Moment, Moment)>,
     /// Since when each machine is on record.
     recorded: BTreeMap<Instance, Moment>,
 }
 
 impl InstanceHistory {
-    /// Takes an answer of the cloud that was asked for at `asked`.
+    /// Records the cloud's answers to a request sent at `asked`.
     pub(crate) fn take(&mut self, asked: Moment, answers: &[(Instance, InstanceState)]) {
         for (machine, state) in answers {
             let terminated =
@@ -48,7 +48,7 @@ impl InstanceHistory {
         self.unlisted.get(machine).copied().filter(|(_, last)| now.since(*last) <= UNLISTED_FOR)
     }
 
-    /// A machine that votes runs, whatever the cloud has omitted.
+    /// Records a vote from `machine`, which proves that it runs even if the cloud does not list it.
     pub(crate) fn voted(&mut self, machine: &Instance) {
         self.unlisted.remove(machine);
     }
@@ -84,7 +84,7 @@ impl InstanceHistory {
         }
     }
 
-    /// Keeps the terminated machines, without any points in time.
+    /// Keeps the terminated machines, and drops all timestamps.
     #[cfg(debug_assertions)]
     pub(crate) fn timeless(self) -> Self {
         Self { terminated: self.terminated, ..Self::default() }

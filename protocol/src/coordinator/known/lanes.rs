@@ -1,7 +1,6 @@
-//! Keeps which effect runs in each lane, and when a lane may be used again after a failure.
+//! Tracks which effect runs in each lane, and when a lane may be used again after a failure.
 //!
-//! A lane runs one effect at a time. After a failure it pauses for a poll period, and after each further one
-//! for twice as long, up to sixteen periods.
+//! A lane runs one effect at a time. After a failure it backs off exponentially, from one poll period up to sixteen.
 
 use crate::{
     effect::{Effect, Lane},
@@ -17,8 +16,8 @@ pub(crate) struct Lanes {
     busy: [Option<Effect>; Lane::COUNT],
     failures: BTreeMap<Lane, u32>,
     not_before: BTreeMap<Lane, Moment>,
-    /// How often a lane failed in a row for a reason on this agent's side, and when it last did. Bad
-    /// content does not count.
+    /// Each lane's number of consecutive failures on this agent's side, and the time of the last. `FailureKind::Bad`
+    /// does not count.
     repeated: BTreeMap<Lane, (u32, Moment)>,
 }
 
@@ -48,7 +47,7 @@ impl Lanes {
         self.busy[lane as usize].take()
     }
 
-    /// Pauses the lane after a failure.
+    /// Starts the lane's backoff after a failure.
     pub(crate) fn failed(&mut self, lane: Lane, now: Moment, kind: FailureKind, timers: &Timers) {
         let failures = self.failures.entry(lane).or_insert(0);
         let rest = timers.poll.times(1 << (*failures).min(4));
@@ -60,7 +59,7 @@ impl Lanes {
         }
     }
 
-    /// Whether a lane failed at least `often` in a row, the last time less than `pause` ago.
+    /// Whether a lane failed at least `often` times in a row, the last time less than `pause` ago.
     pub(crate) fn is_failing(&self, lane: Lane, now: Moment, often: u32, pause: Span) -> bool {
         let repeated = self.repeated.get(&lane);
         repeated.is_some_and(|(failures, at)| *failures >= often && now.since(*at) < pause)
@@ -71,8 +70,8 @@ impl Lanes {
         self.repeated.clear();
     }
 
-    /// Ends the pause of the lane for data, because another attempt, phase or plan has begun. Otherwise
-    /// pauses of the last attempt could use up the time of this one.
+    /// Resets the data lane's backoff when a new attempt, phase or plan begins. Otherwise a backoff from the last
+    /// attempt could use up the time of this one.
     pub(crate) fn retry_data_now(&mut self) {
         self.failures.remove(&Lane::Data);
         self.not_before.remove(&Lane::Data);
@@ -92,7 +91,7 @@ impl Lanes {
         *self = Self { busy, ..Self::default() };
     }
 
-    /// The next moment at which a pause ends.
+    /// The next moment at which a lane's backoff ends.
     pub(crate) fn next_try(&self, now: Moment) -> Option<Moment> {
         self.not_before.values().copied().filter(|moment| *moment > now).min()
     }

@@ -20,9 +20,9 @@ pub(crate) struct MachineHistory {
     /// When the machine last changed. An observation that began earlier shows the state before.
     pub(crate) changed: Option<Moment>,
     pub(crate) stops: OperatorStops,
-    /// Whether etcd opened the data of which member; `None` inside: the log does not name its member.
+    /// The member whose data etcd last tried to open, and the result. The id is `None` if the log names no member.
     pub(crate) opened_data: Option<(Option<MemberId>, EtcdVerdict)>,
-    /// The file system of the data dir and whether a log is there, and since when both are so.
+    /// The data dir's file system, whether it holds a log, and when either last changed.
     pub(crate) data_since: Option<((Option<String>, bool), Moment)>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct EtcdHistory {
     pub(crate) revision: (u64, u64),
     pub(crate) progress: Progress,
     pub(crate) listed: Option<(Moment, Vec<ListedMember>)>,
-    /// When a change of members last failed, and why. The lane forgets its failure with the next list of members.
+    /// When a membership change last failed, and why. Kept here because the next member list clears the lane's failure.
     pub(crate) failed_change: Option<(Moment, String)>,
     /// When this agent last disarmed alarms, or tried to.
     pub(crate) disarmed: Option<Moment>,
@@ -73,8 +73,7 @@ pub(crate) struct EtcdHistory {
 }
 
 impl EtcdHistory {
-    /// Whether etcd must wait before its next start. If it ends again and again, the pause
-    /// doubles, up to 32 polls.
+    /// Whether etcd must wait before its next start. If it keeps exiting, the backoff doubles, up to 32 polls.
     pub(crate) fn waits_to_start(&self, now: Moment, timers: &Timers) -> bool {
         let rest = timers.poll.times(1 << self.starts.min(5));
         let again_at = self.started_at.filter(|_| self.starts > 0).map(|started| started + rest);
@@ -82,18 +81,17 @@ impl EtcdHistory {
     }
 }
 
-/// How far this machine is with fencing its member.
+/// This machine's progress in fencing its member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct FenceProgress {
-    /// The highest fence marker and the latest retired incarnation of this machine, also if its
-    /// disk was emptied since.
+    /// The highest fence marker and the latest retired incarnation of this machine, even if its disk was emptied since.
     pub(crate) marker: Option<AttemptId>,
     pub(crate) retired: u64,
     /// The highest fence marker that this process wrote to both of its places, and when.
     pub(crate) marker_written: Option<(AttemptId, Moment)>,
     /// When a fence marker was last removed.
     pub(crate) marker_removed: Option<Moment>,
-    /// The summary of the stopped member's log, with the attempt; `None` inside: the log could not be read.
+    /// The attempt, and the summary of the stopped member's log. The summary is `None` if the log was unreadable.
     pub(crate) log: Option<(u64, Option<LogSummary>)>,
     /// The attempt for which a snapshot was taken, or tried, just before etcd is stopped.
     pub(crate) final_snapshot: Option<u64>,

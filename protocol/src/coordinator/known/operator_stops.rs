@@ -11,7 +11,7 @@ use alloc::collections::BTreeMap;
 /// The stops by operators that one agent has observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct OperatorStops {
-    /// An operator's stop was in effect when this was last known.
+    /// Whether etcd was stopped by an operator when its process state was last known.
     pub(crate) stands: bool,
     /// When a stop was last observed to be over.
     pub(crate) over: Option<Moment>,

@@ -1,4 +1,4 @@
-//! Remembers since when all has been well, and since when the pace on record stands.
+//! Remembers how long the cluster has been healthy, and when the recorded pace last changed.
 
 use crate::{
     observation::EtcdStatus,
@@ -15,21 +15,21 @@ pub(crate) struct PaceHistory {
     pub(crate) recorded: (AgentPace, Moment),
     /// When the end of a wake-up was read, if the pace has been fast since.
     pub(crate) woken: Option<Moment>,
-    /// Since when nothing has been amiss; `None`: something is.
+    /// Since when nothing has required the fast pace; `None` while something does.
     pub(crate) calm_since: Option<Moment>,
-    /// What last ended the calm.
+    /// Why this agent last needed the fast pace.
     pub(crate) disturbance: Option<&'static str>,
     /// When an operator last gave a command.
     pub(crate) commanded: Option<Moment>,
     /// The last vote that this agent sent.
     pub(crate) sent: Option<Box<Vote>>,
-    /// When the other members were last asked at the slow pace, and how many answered.
+    /// When the other members were last pinged at the slow pace, and how many answered.
     pub(crate) pinged: Option<(Moment, usize)>,
     /// Raft's term and the applied index, as this machine's member last reported them.
     seen: Option<(u64, u64)>,
-    /// When the member first applied more after the saver's last claim.
+    /// When the member's applied index first advanced after the saver's last claim.
     pub(crate) written_since: Option<Moment>,
-    /// Every wake-up counts as long past. Only the explorer sets this.
+    /// Treat the wake-up timeout as elapsed. Only the explorer sets this.
     pub(crate) is_woken: bool,
 }
 
@@ -52,19 +52,19 @@ impl PaceHistory {
         }
     }
 
-    /// A member that never answers is no sign, because a firewall may keep this agent from it.
+    /// Records a ping. Only a drop in the number of answers counts, because a firewall may block some members for good.
     pub(crate) fn take_ping(&mut self, asked: Moment, answering: usize) {
         if self.pinged.replace((asked, answering)).is_some_and(|(_, before)| answering < before) {
             self.disturb("another member stopped responding");
         }
     }
 
-    /// How long the pace on record has stood.
+    /// How long the recorded pace has been unchanged.
     pub(crate) fn stood(&self, now: Moment) -> Span {
         if self.is_woken { Span(u64::MAX) } else { now.since(self.recorded.1) }
     }
 
-    /// Lets all timeouts of the pace have passed, or none.
+    /// Treats all timeouts of the pace as elapsed if `is_hasty`, otherwise none.
     #[cfg(debug_assertions)]
     pub(crate) const fn begin_turn(&mut self, is_hasty: bool) {
         self.is_woken = is_hasty;

@@ -1,13 +1,13 @@
 //! Remembers what this process has done for a restore that is not committed.
 //!
-//! A prepared member counts only for the process that made it. So what a crash leaves is never used.
+//! Only the process that prepared a member may use it, so files left by a crash are never used.
 
 use crate::{cluster::Digest, effect::DraftEffect, time::Moment};
 
 /// The work on drafts, and on this member's data while it still runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Preparation {
-    /// When a read last showed another draft than the read before, or none any more.
+    /// When a read last showed that the draft was added, replaced or removed.
     pub(crate) draft_changed: Option<Moment>,
     pub(crate) prepared: Option<PreparedMember>,
     /// The draft that could not be prepared. It is not tried again, because the restore needs no preparation.
@@ -16,7 +16,7 @@ pub(crate) struct Preparation {
     pub(crate) has_files: Option<bool>,
     /// How often the running member's data could not be copied since it last had a quorum.
     pub(crate) failed_salvages: u32,
-    /// Whether it was saved since then.
+    /// Whether the running member's data was salvaged since it last had a quorum.
     pub(crate) is_salvaged: bool,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct PreparedMember {
 }
 
 impl Preparation {
-    /// Notes that an effect has begun. Both delete what was prepared before.
+    /// Records that a `DraftEffect` has begun. `Prepare` and `Discard` both delete what was prepared before.
     pub(crate) const fn began(&mut self) {
         (self.prepared, self.has_files) = (None, Some(true));
     }
@@ -44,7 +44,7 @@ impl Preparation {
         (self.failed_salvages, self.is_salvaged) = (0, false);
     }
 
-    /// The same without points in time.
+    /// This state without its timestamps.
     #[cfg(debug_assertions)]
     pub(crate) fn timeless(self) -> Self {
         Self { draft_changed: None, ..self }

@@ -1,4 +1,4 @@
-//! Remembers how far this machine's member has come, by what its etcd reports.
+//! Tracks the applied raft index that this machine's etcd reports.
 
 use crate::{
     cluster::MemberId,
@@ -9,7 +9,7 @@ use crate::{
 /// How long etcd may take to write an applied entry to its disk. It applies entries while
 /// they are being written.
 const SETTLES: Span = Span::seconds(15);
-/// How often the record is renewed.
+/// How often the progress is written to the seat's record.
 const PERIOD: Span = Span::seconds(60);
 
 /// The progress that etcd has reported.
@@ -43,7 +43,7 @@ impl Progress {
         self.recorded = Some(at);
     }
 
-    /// The progress to record now. `rarely`: the least time between two records, if that is longer than usual.
+    /// The progress to record now. `rarely`: the minimum interval between writes, if longer than `PERIOD`.
     pub(crate) fn due(
         &self,
         now: Moment,

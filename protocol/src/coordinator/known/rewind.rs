@@ -23,7 +23,8 @@ pub(crate) struct RewindWatch {
 
 impl RewindWatch {
     /// Compares `revision` with what was known two observations ago. A follower may lag until it serves a linearizable
-    /// read, and each observation asks for the status before that read. So anything newer may not show yet.
+    /// read, and each observation asks for the status before that read. So the status may not yet reflect revisions
+    /// that became known more recently.
     pub(crate) fn see(&mut self, at: Moment, revision: u64, known: KnownRevisions) {
         let [due, next] = self.earlier;
         self.earlier = [next, Some(known)];

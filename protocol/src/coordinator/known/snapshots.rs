@@ -32,7 +32,7 @@ pub(crate) struct SaveHistory {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Catalogue {
     pub(crate) inc: u64,
-    /// When the bucket was asked.
+    /// When the bucket was listed.
     pub(crate) asked: Moment,
     /// The manifests that were asked for by name, because a LIST may not show new ones.
     pub(crate) pointers: Vec<String>,
@@ -48,9 +48,9 @@ pub(crate) struct KnownSnapshots {
     pub(crate) ended: Option<Catalogue>,
     /// Snapshots that were tested and can be restored, and when each test began.
     pub(crate) verified: Vec<(Digest, Moment)>,
-    /// The oldest etcd that can open each of them, as the file itself says.
+    /// The oldest etcd version that can open each tested snapshot, as read from the file.
     pub(crate) min_etcd: BTreeMap<Digest, EtcdVersion>,
-    /// Why etcd would refuse this agent after a restore of such a snapshot.
+    /// Why etcd would refuse this agent's login after a restore, for each affected snapshot.
     pub(crate) login_refused: BTreeMap<Digest, String>,
     /// Snapshots that can't be restored, each with the attempt that found it.
     pub(crate) bad: Vec<(u64, Digest)>,

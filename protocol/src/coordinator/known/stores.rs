@@ -15,7 +15,7 @@ pub(crate) struct Discovery {
     pub(crate) uid: Option<String>,
     /// Both stores were tested and honour conditional writes.
     pub(crate) proven: bool,
-    /// The cluster id in `cluster.json`, once that was read; `None` inside: the file does not exist.
+    /// The cluster id in `cluster.json`, once that was read; `Some(None)`: the file does not exist.
     pub(crate) discovered: Option<Option<String>>,
     /// The id under which this agent tries to create a cluster, and whether its cluster record is written.
     pub(crate) founding: Option<(String, bool)>,
@@ -40,7 +40,7 @@ pub(crate) struct VoteExchange {
     pub(crate) unreadable: Vec<(SeatId, String)>,
     /// The seats whose votes the store did not deliver the last time, and why.
     pub(crate) failed: Vec<(SeatId, String)>,
-    /// How old the votes were when they were read last, by their dates.
+    /// The age of each vote at the last read, according to its timestamp.
     pub(crate) ages: Vec<(SeatId, Span)>,
     pub(crate) seq: u64,
 }
@@ -61,7 +61,7 @@ impl LastRead {
     }
 }
 
-/// What a phase's timeouts are counted for: phase, attempt and plan. A new plan restarts them.
+/// The phase, attempt and plan. A change to any of them restarts the phase's timeouts.
 type Standstill = (Phase, u64, Option<Digest>);
 
 /// Since when parts of the records are unchanged, by this agent's clock.

@@ -37,7 +37,7 @@ use crate::{
 };
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
 
-/// After so many starts in vain, what a copy showed of the data no longer counts.
+/// After this many failed starts, the result of testing a copy of the data is discarded.
 const STARTS_PER_TEST: u32 = 8;
 
 /// Whether a snapshot is saved because its member is about to be stopped.
@@ -51,7 +51,7 @@ pub(crate) struct VolatileState {
     pub(crate) cluster: Discovery,
     pub(crate) asked: LastAsked,
     pub(crate) table: LastRead,
-    /// The added attributes of the same read.
+    /// The attributes that the record types lack, from the same read as `table`.
     pub(crate) added: Arc<AddedFields>,
     pub(crate) since: RecordAges,
     /// Since when there is no view to act on.
@@ -63,7 +63,7 @@ pub(crate) struct VolatileState {
     pub(crate) machine: MachineHistory,
     /// What the last observation showed of the data's history.
     pub(crate) provenance: Option<Arc<Provenance>>,
-    /// The same for the data that the progress and the revision in `etcd` were read from.
+    /// The provenance of the data that `etcd.progress` and `etcd.revision` were read from.
     measured: Option<Arc<Provenance>>,
     /// When this process last wrote the record of its diverged data.
     pub(crate) diverged_written: Option<Moment>,
@@ -300,7 +300,7 @@ impl VolatileState {
             self.snapshots.bad.clear(); // the new salvage may be a snapshot that could not be read before
         }
         if self.table.records.as_ref().is_some_and(|(_, before)| gives_up_data(before, &records)) {
-            // A salvage that ends too early is not on record, but may be the newest snapshot.
+            // A salvage that ends before the fenced log does is not recorded, but may be the newest snapshot.
             (self.snapshots.catalogue, self.snapshots.ended) = (None, None);
         }
         self.table.must_read |= self.table.contradictions.compare_records(now, &records);
@@ -390,7 +390,8 @@ impl VolatileState {
         self.preparation.has_files.get_or_insert(!observation.data.restored.is_empty());
         self.machine.must_observe = self.machine.changed.is_some_and(|changed| asked < changed);
         if self.fence.marker_removed.is_none_or(|marker_removed| marker_removed < asked) {
-            self.fence.marker = self.fence.marker.max(observation.persistent_state.fence_marker); // an older one shows the removed marker
+            // An observation from before the removal would still show the marker.
+            self.fence.marker = self.fence.marker.max(observation.persistent_state.fence_marker);
         }
         self.fence.retired = self.fence.retired.max(observation.persistent_state.retired);
         self.machine.found_data(asked, &observation);
@@ -469,7 +470,7 @@ impl VolatileState {
     }
 }
 
-/// Whether a failed salvage was recorded between two reads, or an approval beside one.
+/// Whether a failed salvage was recorded between two reads, or an approval while such a failure is on record.
 fn gives_up_data(before: &Records, after: &Records) -> bool {
     let failed = |records: &Records| {
         let ctrl = records.ctrl.as_ref()?;

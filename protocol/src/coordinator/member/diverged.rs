@@ -53,7 +53,7 @@ impl<'a> ClusterView<'a> {
         self.diverged_at(self.seat_id).filter(|it| it.instance == self.core.me.instance)
     }
 
-    /// Describes this machine's data if it has diverged. While the data can't be read, its record stands.
+    /// Describes this machine's data if it has diverged. While the data can't be read, the existing record applies.
     pub(crate) fn find_diverged(&self) -> Option<Diverged> {
         let Some(found) = self.provenance() else {
             let mut recorded = self.own_record()?.clone();
@@ -64,7 +64,8 @@ impl<'a> ClusterView<'a> {
             return (!is_deleted).then_some(recorded);
         };
         let diverged = self.compare_data()?;
-        // Its record keeps a leader from committing a restore until the recorded voters have followed.
+        // The divergence record keeps a leader from committing a restore until the recorded voters match the forced
+        // member's.
         let is_followed = diverged.data.cause == Cause::Forced
             && self.own_record().is_some()
             && self.is_last_survivor(found);
@@ -141,7 +142,7 @@ impl<'a> ClusterView<'a> {
     }
 
     fn update_record(&self, diverged: &Diverged) -> Option<Step> {
-        // The revision of a member that serves clients is only shown, so it is renewed at intervals.
+        // The revision of a member that serves clients is informational, so its updates are rate-limited.
         let written = self.core.known.diverged_written;
         let is_recent = written.is_some_and(|at| self.now.since(at) < self.timers().lin);
         let stands = self.diverged_at(self.seat_id).is_some_and(|recorded| {
@@ -159,7 +160,8 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// Clients can't tell a forced member from the cluster that it has left, because both have the same id.
+    /// Stops a forced member if the cluster that it left still has quorum. Clients can't tell the two apart, because
+    /// both have the same cluster id.
     fn stop_second_cluster(&self, diverged: &Diverged) -> Option<Step> {
         let mut others = self.ctrl.voters_with_agents().map(|voter| voter.seat_id);
         let is_second = diverged.data.cause == Cause::Forced
@@ -233,13 +235,13 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// The check before a start, if the member has ever had quorum.
+    /// The comparison with peers to run before etcd starts, if the member has ever had quorum.
     pub(super) fn peer_check(&self) -> Option<Addition> {
         self.history().origin()?;
         self.core.peer_check(self.now, self.history().other_seats())
     }
 
-    /// The voters that hold another log with the recorded ids. One that etcd has removed reaches no member.
+    /// The voters that have the recorded ids but a different log. Removed members are omitted: they can reach no peer.
     fn other_logs(&self) -> impl Iterator<Item = (&'a Seat, &Diverged)> {
         self.diverged_seats()
             .filter(|(seat, it)| it.data.cause == Cause::OtherLog && self.ctrl.is_member(seat.id))
@@ -261,8 +263,8 @@ impl<'a> ClusterView<'a> {
             .then(|| Step::act(MachineEffect::Stop, ReasonCode::Degraded, text))?
     }
 
-    /// Keeps a recorded member stopped if members with its ids and another log have a quorum, or are needed for one.
-    /// raft would overwrite one of the two histories.
+    /// Keeps a recorded member stopped if peers with the recorded ids but a different log have a quorum, or are needed
+    /// for one. raft would overwrite one of the two histories.
     pub(crate) fn await_diverged_peers(&self) -> Option<Step> {
         let text =
             "etcd stays stopped, because it could overwrite the diverged data of other members";
@@ -273,7 +275,8 @@ impl<'a> ClusterView<'a> {
 }
 
 impl Coordinator {
-    /// The check before a start, unless the member has just had quorum. Peers may have been changed without their agents.
+    /// The comparison with peers to run before etcd starts, unless the member has just had quorum. A peer's data may
+    /// have been changed without its agent noticing.
     pub(super) fn peer_check<'a>(
         &self,
         now: Moment,

@@ -1,4 +1,5 @@
-//! Decides whether the record may follow a forced member without an operator (docs/protocol.md#diverged-data).
+//! Decides whether the agents may accept a member started with `--force-new-cluster` without asking an operator
+//! (docs/protocol.md#diverged-data).
 
 use crate::{
     cluster::{Member, SeatId},
@@ -20,7 +21,7 @@ impl ClusterView<'_> {
                 .is_ok_and(|all| all.iter().all(|it| self.holds_snapshot(found, it)))
     }
 
-    /// Lists the snapshots for that decision, and again before the list is too old.
+    /// Lists the snapshots for `is_last_survivor`, and refreshes the list before it expires.
     pub(crate) fn list_for_last_survivor(&self) -> Option<Step> {
         self.own_record().filter(|it| it.data.cause == Cause::Forced && !self.is_chosen(it))?;
         let found = self.provenance().filter(|it| self.has_outlived_the_others(it))?;
@@ -28,7 +29,8 @@ impl ClusterView<'_> {
             .err()
     }
 
-    /// A voter may have saved a snapshot until it failed. One that is attested has been silent for longer than `age`.
+    /// The earliest acceptable time of a snapshot listing. A voter may have saved snapshots until it failed; an
+    /// attested voter has been silent for longer than `age`.
     fn listing_needed_since(&self, found: &Provenance, age: Span) -> Moment {
         let history = self.history();
         let failures = history.left_behind(found).filter_map(|it| self.failing_since(it.seat_id));
@@ -56,7 +58,8 @@ impl ClusterView<'_> {
         let split = self.history().split_at(found);
         let held = match split {
             Some(at) if manifest.applied < at => found.revision,
-            // This log never had the snapshot's last entry. It may be an older copy, which its vote does not describe.
+            // This log never had the snapshot's last entry. The data may be an older copy, which the seat's vote does
+            // not describe.
             Some(_) if manifest.applied > found.overwritten => self.least_revision(found),
             Some(_) | None if manifest.member == Some(found.member_id) => found.revision,
             Some(_) | None => self.shared_revision(found),
@@ -64,7 +67,7 @@ impl ClusterView<'_> {
         manifest.reason == SnapshotTrigger::Adopted || manifest.revision <= held
     }
 
-    /// A revision that this data had reached when it was forced. Each entry raises the revision by one at most.
+    /// A lower bound on this data's revision when it was forced. Each entry raises the revision by one at most.
     fn least_revision(&self, found: &Provenance) -> u64 {
         let last = found.serves_at.or_else(|| self.data().last_index);
         last.map_or(0, |last| {
@@ -72,7 +75,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// The same, or the revision in its last vote. No vote has the revision of diverged data.
+    /// `least_revision`, or the revision in this seat's last vote if that is higher. Votes never report the revision of
+    /// diverged data.
     fn shared_revision(&self, found: &Provenance) -> u64 {
         self.voted_revision(self.seat_id).min(found.revision).max(self.least_revision(found))
     }

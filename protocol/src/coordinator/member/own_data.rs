@@ -27,8 +27,7 @@ impl ClusterView<'_> {
 
     /// The state of this machine's data dir.
     pub(crate) fn data_state(&self) -> DataState {
-        // While this seat is refilled, or after members were changed by hand, another member
-        // may be the right one.
+        // During a replacement of this seat, or after a manual membership change, a different member id may be valid.
         let changes = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
         let settled = self.ran_here() && !changes && self.ctrl.drift.is_none();
         let ran = self.mine.ran.as_ref();
@@ -45,15 +44,15 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Whether the file system of the data dir, and whether a log is there, have been the same for
-    /// `timers.permanent`. Before that, another volume may still be mounted.
+    /// Whether the data dir's file system and the presence of a log have been unchanged for `timers.permanent`. Until
+    /// then, another volume may yet be mounted.
     pub(crate) fn is_data_unchanged_for_long(&self) -> bool {
         let since =
             self.core.known.machine.data_since.as_ref().map_or(self.now, |(_, since)| *since);
         self.now.since(since) >= self.timers().permanent
     }
 
-    /// Whether the member's data is lost. In every doubt it is not.
+    /// Whether the member's data is lost. Returns `false` when in doubt.
     pub(crate) fn data_is_lost(&self) -> bool {
         let state = self.data_state();
         let away = state == DataState::VolumeAway && mutant::is(Mutant::UnmountedIsLost);
@@ -77,8 +76,8 @@ impl ClusterView<'_> {
         runs && self.ran_here() && self.data().log == LogState::Missing && self.answer().is_some()
     }
 
-    /// Lets etcd open a copy of the data if it does not come up with the data itself. Only that tells damaged
-    /// data from a full disk or a port in use. etcd is not started on the data meanwhile.
+    /// Tests etcd on a copy of the data if it fails to start on the original. Only this test distinguishes damaged data
+    /// from a full disk or a port in use. etcd is not started on the data meanwhile.
     pub(crate) fn examine_data(&self) -> Option<Step> {
         let unknown = matches!(self.data_state(), DataState::Unproven | DataState::Unreadable);
         if !unknown || self.opened() != EtcdVerdict::NotKnown {

@@ -1,4 +1,4 @@
-//! Records how far this machine's member has come, so that an older copy of its disk can be recognised.
+//! Records the raft index of this machine's member, so that an older copy of its disk can be recognised.
 //!
 //! In: etcd's status. Out: a write of the seat's record once a minute while the member makes progress. If a
 //! machine is restored from an older image, all its disks are old, but the lock table has the latest index.
@@ -23,7 +23,7 @@ impl ClusterView<'_> {
         Step::act(TableEffect::Write(change), ReasonCode::AllWell, text)
     }
 
-    /// The write before the first start of a member whose log has begun anew and holds no writes.
+    /// Resets the recorded raft index before the first start of a member whose log was recreated and holds no writes.
     pub(crate) fn forget_progress(&self) -> Option<Step> {
         let change = boot::forget_progress(self.seat_id, self.mine, self.data())?;
         let text = "records that its member's log has been reset";

@@ -90,8 +90,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::DataLost, text);
         }
         if self.holds_another_than(ran.member_id) {
-            // Members were changed by hand. A fence of this seat would stand for the member on
-            // record, not for this one.
+            // Members were changed by hand. A fence of this seat would apply to the member on record, not for this one.
             let text = "the data dir holds a different member than the recorded one: if this is intended, \
                         start etcd by hand and run `requorum replace` for this node";
             return Step::wait(ReasonCode::Foreign, text);
@@ -140,8 +139,8 @@ impl ClusterView<'_> {
         self.data().log.owner().map(|(_, member_id)| member_id)
     }
 
-    /// How a member without a log starts, if it may: only as a first member of an empty cluster, by the plan
-    /// that its record names. Learners start elsewhere.
+    /// The bootstrap settings for a member without a log. Only a founding member of an empty cluster gets them, from
+    /// the plan that its record names. Learners use `start_learner`.
     fn beginning(&self, ran: &MemberHost) -> Option<Join> {
         let recorded = self.ctrl.plan.as_ref().is_some_and(|pin| pin.sha256.short() == ran.plan);
         let plan = self.plan().filter(|plan| recorded && plan.source.object.is_none())?;
@@ -181,8 +180,8 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Whether etcd serves clients before the restored members were compared. Another attempt would lose what
-    /// they write. The agent started it in quarantine, but a unit file or a script changed its settings.
+    /// Whether etcd serves clients before the restored members were compared. Another attempt would lose the clients'
+    /// writes. The agent started etcd in quarantine, but a unit file or a script changed its settings.
     fn lets_in_too_early(&self) -> bool {
         matches!(self.ctrl.phase, Phase::Starting | Phase::Verifying) && !self.may_open()
     }

@@ -1,4 +1,4 @@
-//! Claims the agent's seat, and follows the fences that bind this machine in every phase.
+//! Claims the agent's seat, and enforces the fences that apply to this machine in every phase.
 //!
 //! The order of the steps matters: first what must not run (retire, stop), then what may run again (remove a
 //! fence marker), then the steps of the phase (docs/protocol.md#boot-rule).
@@ -59,8 +59,8 @@ impl Coordinator {
         another.then(|| self.names_both_clusters(ctrl, seat, recorded, observation, cure))
     }
 
-    /// The same check for a machine that has another name in the other cluster. Before a cluster has its
-    /// first incarnation, agents on one machine may share an instance id.
+    /// The check of `serves_another_cluster` for a machine that has another name in the other cluster. Before a cluster
+    /// has its first incarnation, agents on one machine may share an instance id.
     fn is_on_record_elsewhere(
         &self,
         ctrl: &ClusterRecord,
@@ -173,7 +173,8 @@ impl ClusterView<'_> {
         // The disk was emptied since the marker was written, and only this process still has it.
         if self.marker() > self.observation.persistent_state.fence_marker {
             let marker = self.marker()?;
-            // Unless the attempt was aborted: then the marker was removed, and only the answer was lost.
+            // If the attempt was aborted, the marker was removed on purpose, and only the outcome of that effect was
+            // lost.
             return self.unmark().or_else(|| {
                 Step::act(
                     MachineEffect::WriteFenceMarker(marker),
@@ -258,8 +259,8 @@ impl ClusterView<'_> {
         }
         let free = match &self.mine.owner {
             None => true,
-            // The owner may be an earlier process on this machine. If it still votes, it is another machine
-            // with the same name. If another agent took the seat from this process, this one waits.
+            // The owner may be an earlier process on this machine. An owner that still votes is another machine with
+            // the same id. This process also waits if another agent took the seat from it.
             Some(owner)
                 if owner.instance == self.core.me.instance
                     && !self.core.known.cluster.owned_seat =>
@@ -365,7 +366,7 @@ impl ClusterView<'_> {
         (timers.lease_ttl + timers.lease_margin).max(timers.lin)
     }
 
-    /// The fence that binds this seat's member: of the present incarnation, and of no aborted attempt.
+    /// The fence in force for this seat: it belongs to the present incarnation, and its attempt was not aborted.
     pub(crate) fn binding_fence(&self) -> Option<AttemptId> {
         let fence = self.mine.fence.as_ref().filter(|fence| fence.inc == self.ctrl.inc)?;
         let over = self

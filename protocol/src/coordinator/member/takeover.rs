@@ -21,7 +21,7 @@ use crate::{
 };
 use alloc::{string::String, vec::Vec};
 
-/// Who attested it, if it was the cloud. Stored with the attestation.
+/// The value of `Attestation::by` if the evidence came from the cloud.
 pub const THE_CLOUD: &str = "the cloud";
 
 impl ClusterView<'_> {
@@ -83,8 +83,7 @@ impl ClusterView<'_> {
         self.core.known.instance_history.is_gone(machine, self.now, self.policy().cloud)
     }
 
-    /// This agent owns the seat, and the machine that ran its member is terminated: takes the member over, or
-    /// attests that the old machine is gone.
+    /// Takes over the member of a terminated machine, or attests that machine, if this agent now owns its seat.
     pub(crate) fn take_over_member(&self) -> Option<Step> {
         let ran = self.previous_host().filter(|ran| self.is_terminated(&ran.instance))?;
         let owner = self.owner()?;

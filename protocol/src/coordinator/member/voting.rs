@@ -18,7 +18,7 @@ impl ClusterView<'_> {
     pub(crate) fn my_vote(&self) -> Option<Vote> {
         self.owner()?;
         let known = &self.core.known;
-        // until then the seat's last vote is unknown, and would be overwritten
+        // do not overwrite the seat's last vote before it has been read
         known.votes.seat_read_at(self.seat_id)?;
         let voted = known.votes.last(self.seat_id).filter(|vote| vote.inc == self.ctrl.inc);
         let voted = voted.map_or(0, |vote| vote.revision).min(REVISION_MAX);
@@ -106,7 +106,8 @@ impl ClusterView<'_> {
         Step::wait(ReasonCode::EtcdFailed, lines?)
     }
 
-    /// Whether the log could not be read for the open attempt. `stopped` would tell the leader that it can be now.
+    /// Whether the log could not be read for the open attempt. A vote of `stopped` would then wrongly tell the leader
+    /// that the log is readable again.
     fn log_is_refused(&self) -> bool {
         let refused =
             matches!(self.core.known.fence.log, Some((of, None)) if of == self.ctrl.attempt);

@@ -1,8 +1,8 @@
 //! What an agent does while it can't use the lock table or the bucket (docs/protocol.md#boot-rule, rule 2).
 //!
-//! etcd never depends on the stores. A fence marker is obeyed without them. A member that this machine's own
-//! record covers is started without them, after `timers.alone`. That pause only makes stale reads from a
-//! minority rarer; the record and the marker alone keep the start safe.
+//! etcd never depends on the stores. Without them the agent still enforces fence markers, and after `timers.alone` it
+//! starts a member that this machine's own record allows. That delay only makes stale reads from a minority rarer; the
+//! record and the marker alone keep the start safe.
 
 use crate::{
     boot::{self, AllowedStart, StartDecision, StoredCluster},
@@ -34,7 +34,7 @@ impl Coordinator {
         Reason::new(ReasonCode::StoresUnproven, text)
     }
 
-    /// This machine's step in a turn without a view; `why` is the reason for that.
+    /// This machine's step in a turn without a view; `why` says why there is none.
     pub(crate) fn without_view(&self, now: Moment, why: &Reason) -> Option<Step> {
         let silent = matches!(
             why.code,

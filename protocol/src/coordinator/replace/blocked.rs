@@ -1,7 +1,7 @@
 //! Handles a new member that etcd refuses because voters are down (docs/internals/etcd.md#changing-members).
 //!
 //! A command that would only wait for those voters is refused. An operation that already waits gives way to their
-//! removal, and its seat is refilled afterwards like any seat without a voter.
+//! removal, and its seat gets a new member afterwards, like any seat without a voter.
 
 use crate::{
     cluster::{Member, SeatId, quorum},
@@ -63,8 +63,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Refuses a new member that could only wait. One that replaces a failed voter is never refused here, because
-    /// several failed voters can only be removed one at a time.
+    /// Refuses a new member that etcd would not accept now. The replacement of a failed voter is never refused here,
+    /// because several failed voters can only be removed one at a time.
     pub(crate) fn check_learner(&self, replaced: Option<SeatId>) -> Result<(), Reason> {
         let is_repair = replaced.is_some_and(|seat_id| self.has_failed_voter(seat_id));
         let why = self.why_no_learner(replaced).filter(|_| !is_repair);

@@ -1,8 +1,8 @@
-//! Cancels a replacement that can't be finished: the learner is removed, and the seat has no voter
-//! until it is refilled.
+//! Cancels a replacement that can't be finished: the learner is removed, and the seat has no voter until its next
+//! replacement.
 //!
-//! An operator cancels it with `requorum abort`. The leader does so if the learner does not start and another
-//! seat could be refilled, because etcd allows only one learner at a time.
+//! An operator cancels it with `requorum abort`. The leader does so if the learner does not start and another seat
+//! could get a new member, because etcd allows only one learner at a time.
 //!
 //! A learner has no vote, so nothing is lost with it. If its promotion may still succeed, it counts as a
 //! voter until etcd no longer lists it. A paused earlier leader may add a learner again; `is_stray`
@@ -24,13 +24,13 @@ use crate::{
 };
 use alloc::string::String;
 
-/// How many times `timers.replace` a replacement may stand still while its agent votes. Joining and the first
+/// How long a replacement may stall while its agent votes, in multiples of `timers.replace`. Joining and the first
 /// start may take several calls, each up to its own deadline.
 const STANDSTILL: u64 = 6;
 
 impl ClusterView<'_> {
-    /// Cancels a replacement if another seat could be refilled and the learner's agent does not vote for
-    /// `timers.replace`, or no etcd runs there for several times as long.
+    /// Cancels a stalled replacement if another seat could get a new member. It has stalled if the learner's agent is
+    /// silent for `timers.replace`, or if no etcd runs there for `STANDSTILL` times as long.
     pub(crate) fn give_way(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let (known, patience) = (&self.core.known, self.timers().replace);
         let since = known.since.version.map(|(_, since)| since);
@@ -55,7 +55,7 @@ impl ClusterView<'_> {
         self.write_operation(self.called_off(op), text)
     }
 
-    /// Another seat that could be refilled now.
+    /// Another seat that could get a new member now.
     pub(crate) fn next_beside(&self, op: &Operation, listed: &[ListedMember]) -> Option<Candidate> {
         let mut others = self.candidates().filter(|candidate| candidate.seat_id != op.seat_id);
         others.find(|candidate| self.has_room(candidate, listed))
@@ -97,8 +97,8 @@ impl ClusterView<'_> {
         None
     }
 
-    /// Whether this is a learner at one of the seats that was never started, or is stopped according to its
-    /// agent. A replacement of its own seat uses it; one of another seat removes it first.
+    /// Whether this is a learner at one of the seats that was never started, or is stopped according to its agent. A
+    /// replacement of the same seat reuses the learner if it never started; otherwise it is removed first.
     pub(crate) fn is_stray(&self, listed: &ListedMember) -> bool {
         let seat = self.ctrl.seats.iter().find(|seat| seat.peer_url == listed.peer_url);
         let is_idle = |seat_id| self.vote(seat_id).is_some_and(|vote| vote.health.is_stopped());

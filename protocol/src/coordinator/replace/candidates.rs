@@ -22,7 +22,7 @@ use crate::{
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
-/// A seat to refill.
+/// A seat that needs a new member.
 #[derive(Clone, Copy)]
 pub(crate) struct Candidate {
     pub(crate) seat_id: SeatId,
@@ -32,13 +32,13 @@ pub(crate) struct Candidate {
 }
 
 impl ClusterView<'_> {
-    /// Whether a seat should be refilled without an operator.
+    /// Whether a seat should get a new member automatically.
     pub(crate) fn wants_replacement(&self) -> bool {
         self.quorum_is_proven() && self.candidates().next().is_some()
     }
 
-    /// The seats to refill without an operator. Lost voters come first, because an empty seat takes nothing
-    /// from the quorum, and refilling it may just have failed.
+    /// The seats that should get a new member automatically. Lost voters come first, because a seat without a voter
+    /// does not count toward the quorum size, and its replacement may just have failed.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = Candidate> {
         let on = self.policy().mode != Mode::Off;
         let all = move || {
@@ -101,8 +101,8 @@ impl ClusterView<'_> {
         self.is_long_ago(seat_id, failing)
     }
 
-    /// Whether the member on record has been stopped for `timers.replace`. A learner that still receives its
-    /// data counts as failing too, so a single stop after that is no reason to begin again.
+    /// Whether the member on record has been stopped for `timers.replace`. Time spent failing is not used here: it
+    /// includes a learner's catch-up, after which a single stop must not restart the replacement.
     pub(crate) fn was_stopped_long(&self, seat_id: SeatId) -> bool {
         let stopped = self.core.known.votes.stopped_since(seat_id, self.now, self.timers());
         self.is_long_ago(seat_id, stopped)
@@ -114,8 +114,8 @@ impl ClusterView<'_> {
         since.is_some_and(|since| self.now.since(since) >= self.timers().replace)
     }
 
-    /// S18: whether a quorum of the other voters is healthy, and more than one of them if there are several.
-    /// etcd's own list counts, because members that were changed by hand may not be on record.
+    /// S18: whether a quorum of the other voters is healthy, and more than one of them if there are several. etcd's own
+    /// member list is used, because members that were changed by hand may not be on record.
     pub(crate) fn has_room(&self, candidate: &Candidate, listed: &[ListedMember]) -> bool {
         let stays =
             |member: &&ListedMember| !member.learner && Some(member.id) != candidate.removed;
@@ -175,11 +175,12 @@ impl ClusterView<'_> {
         reported && !self.is_attested_away(seat_id)
     }
 
-    /// Whether etcd would need a seat's learner for its quorum once that votes, and the learner receives nothing.
+    /// Whether a seat's learner receives no entries, although the quorum would depend on it after its promotion.
     pub(crate) fn would_be_missed(&self, seat_id: SeatId) -> bool {
         let voters = &self.ctrl.members;
         let healthy = voters.iter().filter(|voter| self.is_healthy(voter.seat_id)).count();
-        // Only progress counts, not its index: while nothing is written, a learner that is cut off has all entries.
+        // Check that the index advances, whatever its value: without writes, even a partitioned learner has all
+        // entries.
         healthy < quorum(voters.len() + 1)
             && self.core.known.votes.learner_stalls(seat_id, u64::MAX, self.now, self.timers())
     }
@@ -240,8 +241,7 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Replacing, text)))
     }
 
-    /// Why an operator's request begins no replacement, if so. `begun`: the request only lets the
-    /// present one continue.
+    /// Why an operator's `replace` is refused, if it is. `begun`: the request only continues the present replacement.
     fn why_no_replacement(&self, seat_id: SeatId, begun: bool) -> Option<Reason> {
         let refuse = |why: Cow<'static, str>| Some(Reason::new(ReasonCode::ReplaceWaits, why));
         if let Some(why) = &self.ctrl.paused {
@@ -281,8 +281,8 @@ impl ClusterView<'_> {
         }
         let others = self.ctrl.members.iter().filter(|member| member.seat_id != seat_id);
         let healthy = others.filter(|member| self.is_healthy(member.seat_id)).count();
-        // A member that serves no client is not missed. If members were changed by hand, etcd's own list
-        // tells how many of the others it needs.
+        // After a manual membership change, skip this check for a member that serves no clients: removing it costs
+        // nothing, and etcd's own list determines how many of the others are needed.
         let counts = self.ctrl.drift.is_none() || self.is_healthy(seat_id);
         let too_few = !begun && counts && healthy < quorum(self.ctrl.members.len());
         if too_few && !mutant::is(Mutant::ReplacesAtTheEdge) {

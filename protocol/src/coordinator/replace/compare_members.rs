@@ -1,9 +1,9 @@
 //! Makes the cluster record follow etcd's member list (docs/protocol.md#membership).
 //!
-//! In: the list, from a linearizable read. Out: the voters, and the seats without those of removed members.
+//! In: the list, from a linearizable read. Out: the updated voters and seats; a removed member loses its seat.
 //!
-//! During a replacement, or beside older agents, the differences are only noted in `ctrl.drift`. While there are any,
-//! no restore begins by itself, because a member without a readable log can't show a change that was made by hand.
+//! During a replacement, or while older agents run, the differences are only noted in `ctrl.drift`. While there are
+//! any, no restore begins by itself, because a member without a readable log can't show a change that was made by hand.
 
 use crate::{
     change,
@@ -19,7 +19,7 @@ use crate::{
 use alloc::{string::String, vec::Vec};
 
 impl ClusterView<'_> {
-    /// The steps of the agent that compares for all: the lowest seat with a healthy member.
+    /// Compares etcd's members with the records. Only the agent of the lowest seat with a healthy member does so.
     pub(crate) fn comparer_part(&self) -> Option<Step> {
         let mine = self.owner().is_some() && self.reaches_quorum() && self.is_first_healthy();
         if !self.is_at_rest() || !mine {
@@ -95,7 +95,7 @@ impl ClusterView<'_> {
             .any(|seat| fence::log_shown_before(self.ctrl, self.records, seat.id).is_some());
         let members_seen =
             if same && has_old_log { self.ctrl.attempt } else { self.ctrl.members_seen };
-        // Otherwise aborts that lie months apart would delay a restore.
+        // Reset the abort count, or aborts that are months apart would add up and delay a restore.
         let well =
             self.in_phase() >= self.timers().permanent && self.seat_without_service().is_none();
         let aborts = if well { 0 } else { self.ctrl.aborts };
@@ -246,7 +246,7 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Waits instead of a restore that no operator asked for while etcd's members differ from the records.
+    /// Blocks automatic restores while etcd's members differ from the records.
     pub(crate) fn drift(&self) -> Option<Step> {
         let drift = self.ctrl.drift.as_ref().filter(|_| self.ctrl.request.is_none())?;
         let text = alloc::format!(

@@ -29,7 +29,8 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }
 
-    /// Refuses for now while a voter's last vote may be from before its promotion. The command is repeated on this code.
+    /// Refuses for now while a voter's last vote may be from before its promotion. The code `Pace` tells the caller to
+    /// retry the command.
     fn await_first_vote(&self, seat_id: SeatId) -> Result<(), Reason> {
         let is_new = self
             .core

@@ -64,8 +64,8 @@ impl ClusterView<'_> {
         self.write_operation(self.begun_again(op, added), text)
     }
 
-    /// The replacement from its first stage, with the learner as the member to remove. If its promotion may
-    /// still succeed, it counts as a voter until etcd no longer lists it.
+    /// The cluster record with the replacement reset to its first stage, and the learner as the member to remove. If
+    /// its promotion may still succeed, it counts as a voter until etcd no longer lists it.
     pub(crate) fn begun_again(&self, op: &Operation, added: MemberId) -> ClusterRecord {
         let again =
             Operation { removed: Some(added), added: None, stage: Stage::Intent, ..op.clone() };
@@ -207,7 +207,7 @@ impl ClusterView<'_> {
         }
     }
 
-    /// The voters beside the one that is being replaced.
+    /// The voters other than the one that is being replaced.
     pub(crate) fn others(&self, op: &Operation) -> impl Iterator<Item = Member> {
         let stays = |member: &Member| member.seat_id != op.seat_id && Some(member.id) != op.removed;
         self.ctrl.members.iter().copied().filter(stays)
@@ -343,7 +343,7 @@ impl ClusterView<'_> {
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);
         }
-        // It does so too if the learner was cut off since, until that is a tenth of the log behind.
+        // etcd also promotes a learner that has since been partitioned, until it lags by a tenth of the log.
         if self.would_be_missed(op.seat_id) {
             let text = alloc::format!(
                 "{} can be promoted once it receives etcd's entries, because the quorum would \
@@ -410,8 +410,8 @@ impl ClusterView<'_> {
         };
         match (recorded, holds_it) {
             (Some(_), true) => None,
-            // An earlier start of this seat's learner took the id of the present one, because etcd goes by
-            // the peer URL. It has a log, so it is kept and never started empty.
+            // A learner started earlier for this seat has taken the present learner's id, because etcd matches members
+            // by peer URL. It has a log, so it is kept and never started empty.
             (None, true) => record(change::of_running_member),
             (None, false) => self.move_old_data_aside().or_else(|| record(|change| change)),
             // Other data in the data dir, such as an older copy, must not count as the learner's.
@@ -435,7 +435,7 @@ impl ClusterView<'_> {
                     "the learner's data is gone, and etcd is not started with an empty data dir",
                 )
             }
-            // A volume that was away when `ran` was recorded has been mounted since.
+            // A volume that was unmounted when `ran` was recorded has been mounted since.
             (Some(_), false) if !empty || boot::holds_leftovers(self.data()) => {
                 self.move_old_data_aside()
             }
@@ -495,7 +495,8 @@ impl ClusterView<'_> {
         Some(Reason::new(ReasonCode::Degraded, text))
     }
 
-    /// etcd joins a cluster only if it is given exactly the present members, so changes by hand count too.
+    /// The settings for a learner's first start. etcd joins a cluster only if it is given exactly the present members,
+    /// so manual changes are included.
     fn join(&self, seat_id: SeatId) -> Join {
         let voters = || self.ctrl.members.iter().filter(|voter| !self.is_unlisted(voter.seat_id));
         let listed = self

@@ -24,7 +24,8 @@ use alloc::{format, string::String};
 const SALVAGE: WaitingFor = WaitingFor::Approval(ApprovalReason::Salvage);
 
 impl ClusterView<'_> {
-    /// Puts a question on record, or waits if it is. `otherwise`: what the operator can do instead of approving.
+    /// Records a question, or waits if it is already recorded. `otherwise`: what the operator can do instead of
+    /// approving.
     fn ask(&self, question: Question, otherwise: &str) -> Step {
         let is_doubt = question.approval.parked == WaitingFor::Approval(ApprovalReason::Doubt);
         let code = if is_doubt { ReasonCode::DoubtfulSnapshot } else { ReasonCode::ApprovalNeeded };
@@ -138,12 +139,12 @@ impl ClusterView<'_> {
                 }
                 RestoredState::of(chosen)
             }
-            // The incarnation's own source was approved before, but not passing over all that was saved since.
+            // Restoring the incarnation's source was approved before, but skipping all snapshots saved since was not.
             None => {
                 RestoredState { inc: self.ctrl.inc, revision: chosen.revision, is_salvage: false }
             }
         };
-        // The commit has passed over those that are newer than its source.
+        // The commit has already skipped the doubtful snapshots that are newer than its source.
         let newest = committed.map_or(u64::MAX, |source| source.revision);
         let found = snapshot_checks::doubtful_alternatives(restored, catalogue, &self.ctrl.adopted);
         let doubtful = found.into_iter().find(|manifest| manifest.revision <= newest)?;
@@ -177,7 +178,7 @@ impl ClusterView<'_> {
         )
     }
 
-    /// What `restore --without` has promised for the restore that is under way.
+    /// The revision and loss that `restore --without` showed the operator for the restore in progress.
     fn shown_restore(&self) -> Option<Proposal> {
         let confirmed = self.added().confirmed.as_ref()?;
         let is_under_way = !self.ctrl.opened || self.ctrl.request.is_some();
@@ -186,7 +187,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Whether a snapshot of `revision` has all writes up to `wanted`. No write has revision 1, or one of the bump.
+    /// Whether a snapshot of `revision` has all writes up to `wanted`. No write has revision 1, or a revision that the
+    /// bump skipped.
     fn reaches(&self, revision: u64, wanted: u64) -> bool {
         let again =
             self.ctrl.source.as_ref().filter(|it| self.ctrl.opened && it.revision == revision);
@@ -246,7 +248,8 @@ impl ClusterView<'_> {
         self.propose(proposal, reason, why, self.way_back())
     }
 
-    /// Approves what the attempt asks now, and nothing that it may ask later. `id`: only if it is this question.
+    /// Approves what the attempt asks now, and nothing that it may ask later. `id`: approve only if the open question
+    /// has this id.
     pub(crate) fn decide_approval(
         &self,
         attempt: u64,
@@ -271,7 +274,7 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), reply))
     }
 
-    /// The approval that answers the present question. A released leader records only what it waits for.
+    /// The approval that answers the present question. A leader of an earlier release records only `parked`.
     pub(crate) fn approval_of(&self, parked: WaitingFor) -> Approval {
         let unrecorded = || {
             let about = (parked == SALVAGE).then(|| self.asked_about()).flatten();
@@ -286,7 +289,7 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn awaited_approval(&self, attempt: u64) -> Result<WaitingFor, Reason> {
-        // Released agents also ask in phase `restoring`.
+        // Agents of earlier releases also ask in phase `restoring`.
         let asks = matches!(self.ctrl.phase, Phase::Fencing | Phase::Restoring);
         match self.ctrl.parked.filter(|_| asks && attempt == self.ctrl.attempt) {
             Some(WaitingFor::Approval(ApprovalReason::NoSource)) => Err(Reason::new(

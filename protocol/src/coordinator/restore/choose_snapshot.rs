@@ -22,7 +22,7 @@ use crate::{
 };
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
 
-/// The most rejected snapshots that a plan names.
+/// The maximum number of rejected snapshots that a plan names.
 const NAMED_MAX: usize = 8;
 
 impl ClusterView<'_> {
@@ -59,7 +59,7 @@ impl ClusterView<'_> {
         }
     }
 
-    /// When those manifests were last listed.
+    /// When the manifests that a restore chooses from were last listed.
     pub(crate) fn listed_at(&self) -> Option<Moment> {
         let known = &self.core.known;
         let has_ended = source::lineage(self.ctrl) < self.ctrl.inc;
@@ -139,11 +139,11 @@ impl ClusterView<'_> {
             .or_else(|| self.commit(standing, chosen, loss))
     }
 
-    /// How many revisions that clients may have seen are lost at least. Clients never saw those of an
-    /// incarnation that was not opened. The bump of the last restore is no loss: no write has those revisions.
+    /// A lower bound on the lost revisions that clients may have seen. It excludes revisions of an incarnation that
+    /// never opened, which no client saw, and those that the last restore's bump skipped, which no write has.
     pub(crate) fn loss(&self, chosen: &RestoreSource) -> u64 {
-        // Members that were stopped by hand may never have voted the revisions that a named snapshot goes back from.
-        // Nor may those of a doubtful snapshot have been voted.
+        // Snapshots count too, because votes may lack their revisions: those of a doubtful snapshot, and those that a
+        // restore of a named snapshot discards after members were stopped by hand.
         let counts = |it: &&Manifest| {
             snapshot_checks::holds_the_past(it)
                 && (it.doubt.is_some() || self.ctrl.named_source().is_some())
@@ -171,7 +171,7 @@ impl ClusterView<'_> {
 
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     fn choose(&self, catalogue: &[Manifest]) -> Result<(RestoreSource, Vec<String>), Step> {
-        // A snapshot that was whole in an earlier attempt may be gone now.
+        // A snapshot that was intact in an earlier attempt may be gone now.
         let since = self.core.known.since.phase.map(|(_, since)| since).unwrap_or_default();
         let Some((source, fallbacks)) = self.best_source(catalogue) else {
             return Err(self.await_source());
@@ -212,9 +212,8 @@ impl ClusterView<'_> {
         })
     }
 
-    /// If a fenced member's data could not be read before and can be now, the attempt is aborted, because it
-    /// keeps the first fence of a seat and only the next attempt can use that data. After several aborts an
-    /// operator is asked instead.
+    /// Aborts the attempt if a fenced member's data has become readable. An attempt keeps the first fence of a seat, so
+    /// only the next attempt can use that data. After several aborts an operator is asked instead.
     fn data_is_back(&self) -> Option<Step> {
         let named = self.ctrl.named_source().is_some();
         let back = self.readable_again();
@@ -277,8 +276,8 @@ impl ClusterView<'_> {
             .or_else(|| self.would_lock_out(&source))
     }
 
-    /// Users and passwords are restored with the keys. A rollback does not end a working cluster for one that the
-    /// agents can't protect.
+    /// Blocks a rollback that would lock the agents out of etcd, because users and passwords are restored with the
+    /// keys. It would replace a working cluster with one that the agents can't protect.
     fn would_lock_out(&self, source: &RestoreSource) -> Option<Step> {
         self.ctrl.named_source().filter(|_| self.is_rollback())?;
         let why = self.core.known.snapshots.login_refused.get(&source.object.as_ref()?.sha256)?;

@@ -1,8 +1,8 @@
 //! Finds nodes that can't take part in a restore because of their settings or a full disk.
 //!
-//! In: the observation of this node and the votes of the others. If settings let clients reach an etcd that
-//! should start without them, it would accept writes that the restore discards. So no plan uses such a node,
-//! and no attempt begins if too few others are left. Its etcd and its snapshots go on as before.
+//! In: the observation of this node and the votes of the others. If settings let clients reach an etcd that should
+//! start in quarantine, it would accept writes that the restore discards. So no plan uses such a node, and no attempt
+//! begins if too few others are left. The node keeps running etcd and saving snapshots.
 
 use crate::{
     cluster::{SeatId, quorum},
@@ -33,7 +33,7 @@ impl<'a> ClusterView<'a> {
         observed.or_else(|| self.address_conflict().map(Cow::from))
     }
 
-    /// All such nodes with their reasons, for a message.
+    /// All nodes that a restore can't use, with their reasons, for a message.
     fn conflicts(&self) -> Option<String> {
         self.about_seats(|seat_id| self.conflict_of(seat_id))
     }
@@ -58,7 +58,7 @@ impl<'a> ClusterView<'a> {
         seat_id: SeatId,
         min_etcd: Option<EtcdVersion>,
     ) -> Option<Cow<'a, str>> {
-        // A plan takes the address of the seat's owner, for which the last vote of its predecessor says nothing.
+        // A plan uses the address of the seat's owner, so a vote from the previous owner does not count.
         let owner = self.records.seat(seat_id).owner.as_ref();
         let is_owners = |vote: &&Vote| owner.is_none_or(|owner| owner.instance == vote.instance);
         let Some(vote) = self.vote(seat_id).filter(is_owners) else {
@@ -75,7 +75,7 @@ impl<'a> ClusterView<'a> {
         self.conflict_of(seat_id).or_else(|| away.map(Cow::from)).or_else(too_old)
     }
 
-    /// The same for all such nodes.
+    /// The result of `why_left_out` for every excluded node, as one message.
     pub(crate) fn left_out(&self, min_etcd: Option<EtcdVersion>) -> String {
         let lines = self.ctrl.seats.iter().filter_map(|seat| {
             let why = self.why_left_out(seat.id, min_etcd)?;
@@ -113,8 +113,8 @@ impl<'a> ClusterView<'a> {
         Step::wait(ReasonCode::SettingsConflict, text)
     }
 
-    /// Reports settings that an operator must change, also while the cluster is healthy: during an outage it
-    /// would cost time.
+    /// Reports settings that an operator must change, even while the cluster is healthy: fixing them during an outage
+    /// would delay the restore.
     pub(crate) fn report_conflicts(&self) -> Option<Step> {
         let conflicts = self.conflicts()?;
         let prevented = self.conflicts_prevent_a_restore().filter(|_| self.wants_fencing());

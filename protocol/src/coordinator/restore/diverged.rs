@@ -30,13 +30,14 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// Whether the requested restore may end this diverged data.
+    /// Whether the requested restore may set aside this diverged data.
     pub(crate) fn is_chosen(&self, diverged: &Diverged) -> bool {
         let has_source = self.kept_node().is_none_or(|name| self.kept_data(name).is_some());
         self.is_rollback() && has_source && self.added().is_confirmed(diverged)
     }
 
-    /// Whether a seat's diverged data serves clients. A running agent of the same cluster overrules a silent one's record.
+    /// Whether a seat's diverged data serves clients. If the seat's agent is silent, running agents of the same
+    /// diverged cluster override its record.
     pub(crate) fn serves_diverged(&self, seat: &Seat, diverged: &Diverged) -> bool {
         let mut peers = self
             .diverged_seats()
@@ -71,7 +72,7 @@ impl<'a> ClusterView<'a> {
         Some(Reason::new(ReasonCode::Foreign, text))
     }
 
-    /// The same, unless all diverged members are being replaced at an operator's request.
+    /// Like `why_choice_is_needed`, unless all diverged members are being replaced at an operator's request.
     pub(crate) fn open_choice(&self) -> Option<Reason> {
         let is_replaced = |(seat, diverged): (&Seat, &Diverged)| {
             self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat.id)

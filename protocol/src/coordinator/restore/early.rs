@@ -1,7 +1,7 @@
 //! Confirms the loss of the quorum early if waiting can't help (docs/protocol.md#early-attempts).
 //!
-//! Each agent says in its vote whether anything on its machine speaks for waiting, and the leader needs the
-//! word of all voters. That only decides when an attempt begins: its fences and its commit are those of any other.
+//! Each agent's vote says whether its machine shows a reason to wait, and the leader needs all voters to allow an early
+//! attempt. This affects only when the attempt begins; it fences and commits like any other.
 
 use crate::{
     cluster::SeatId,
@@ -44,7 +44,7 @@ impl<'a> ClusterView<'a> {
             && self.allows_early_attempt()
     }
 
-    /// In how long an early attempt may begin if no vote changes; `None` if the whole `timers.confirm` is needed.
+    /// The time until an early attempt may begin if no vote changes; `None` if the whole `timers.confirm` is needed.
     pub(crate) fn early_attempt_due(&self) -> Option<Span> {
         if !self.policy().confirms_early || !self.ctrl.opened {
             return None;
@@ -62,8 +62,8 @@ impl<'a> ClusterView<'a> {
         Some(self.left_of(self.timers().confirm_early(), since))
     }
 
-    /// A seat's vote, if it allows an early attempt. An agent that died stays fresh for longer than that takes, so
-    /// only a newer vote counts here.
+    /// A seat's vote, if it allows an early attempt. A dead agent's vote stays fresh for longer than the early
+    /// confirmation takes, so only a vote from the last vote period counts.
     fn vote_for_early(&self, seat_id: SeatId) -> Option<&'a Vote> {
         let is_new = self.core.known.votes.age(seat_id, self.now)? <= self.timers().vote;
         self.failing_since(seat_id)?;

@@ -1,9 +1,9 @@
 //! The phase FENCING (docs/protocol.md#fencing): each agent makes sure that its member stays stopped, and the
 //! leader counts the fences.
 //!
-//! The agent stops etcd, writes the fence marker, checks once more that etcd is stopped, reads the log, and
-//! writes the fence. After a crash before the marker etcd may start again, and nothing was counted. After a
-//! crash after it etcd stays down, and the next turn continues.
+//! The agent stops etcd, writes the fence marker, checks once more that etcd is stopped, reads the log, and writes the
+//! fence. If the agent crashes before writing the marker, etcd may start again, and no fence was counted. If it crashes
+//! later, etcd stays down, and the next turn continues.
 //!
 //! The leader aborts the attempt if a restart is enough. It commits a restore once the
 //! fences block every quorum.
@@ -51,7 +51,7 @@ impl ClusterView<'_> {
             // S20: a member with a quorum is never fenced, and its healthy vote ends the attempt.
             return None;
         }
-        // Nor is a member that may have a quorum but refuses the agent's requests.
+        // A member that refuses the agent's requests may have a quorum, so it is not fenced either.
         if !has_marker
             && self.ctrl.is_guarded()
             && let Some(refused) = self.report_etcd_refusal()
@@ -62,7 +62,7 @@ impl ClusterView<'_> {
             // An older version of the agent may have begun the attempt without knowing of such settings.
             return Some(step);
         }
-        // Nor does it compare versions.
+        // An older agent does not compare etcd versions before it begins an attempt.
         if !has_marker
             && let Some((request, since)) =
                 self.ctrl.request.as_ref().zip(self.core.known.since.request)
@@ -181,8 +181,8 @@ impl ClusterView<'_> {
         Step::act(MachineEffect::WriteFenceMarker(attempt), ReasonCode::Fencing, text)
     }
 
-    /// A gate that ran just before the marker was written may still have started etcd. So only an observation
-    /// after that proves that etcd is stopped (A3).
+    /// A gate that ran just before the marker was written may still have started etcd. So only an observation made
+    /// after the write proves that etcd is stopped (A3).
     fn confirm_stopped(&self) -> Option<Step> {
         if mutant::is(Mutant::NoSecondLook) || mutant::is(Mutant::MarkedWhileRunning) {
             return None;
@@ -238,7 +238,7 @@ impl ClusterView<'_> {
             let text = "fences its seat: the member's data is lost";
             return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
-        // The fence stands for the member that ran here, so another member's log does not count.
+        // The fence applies to the member that ran here, so another member's log does not count.
         let its_own = |id| {
             let ran = self.mine.ran.as_ref();
             ran.is_some_and(|ran| ran.member_id == id) || mutant::is(Mutant::ForeignLog)
@@ -247,7 +247,7 @@ impl ClusterView<'_> {
             && self.data_inc() == Some(self.ctrl.inc);
         let read =
             self.core.known.fence.log.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
-        // If the disk stalls, the log is waited for during half of `timers.fence` only.
+        // If the disk stalls, wait for the log for at most half of `timers.fence`.
         let stalls = self.core.known.failures.contains_key(&Lane::Machine)
             && self.in_phase() >= self.timers().fence.half();
         let log = match (readable && !(stalls && read.is_none()), read) {
@@ -387,8 +387,7 @@ impl ClusterView<'_> {
         let seat_id = standing.missing.iter().copied().find(is_open)?;
         let record = self.records.seat(seat_id);
         let machine = record.attest.as_ref()?.instance.clone();
-        // If an operator attested it, members that only an old log of this machine names are
-        // not waited for either.
+        // An operator's attestation omits the machine's old log, so members that only this log names are not awaited.
         let by_cloud = record.attest.as_ref().is_some_and(|attest| attest.by == THE_CLOUD);
         let log = by_cloud.then(|| self.log_shown_before(seat_id)).flatten();
         let change = change::fence_attested(seat_id, record, self.ctrl, &machine, log);
@@ -415,8 +414,8 @@ impl ClusterView<'_> {
         self.ctrl.request.as_ref().is_some_and(|request| !request.scope.iter().all(is_fenced))
     }
 
-    /// An attempt whose fences do not block every quorum ends after `timers.fence`. One whose fences do may
-    /// last longer, while a machine is waited for.
+    /// Waits for more fences, and aborts after `timers.fence` unless the attempt replaces a committed restore. An
+    /// attempt that has enough fences may last longer, while it waits for a machine.
     fn wait_for_evidence(&self, standing: &FenceStatus) -> Option<Step> {
         let lasted = self.in_phase();
         let text = alloc::format!(
@@ -493,7 +492,7 @@ impl ClusterView<'_> {
         let blocking = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
         let may_recover = self.ctrl.is_guarded()
             && standing.may_recover
-            && !standing.recoverable // they have moved
+            && !standing.recoverable // if recoverable here, the intact members have moved
             && !standing.awaited.is_empty()
             && !mutant::is(Mutant::GatherOnly);
         if may_recover && blocking < self.timers().permanent {
@@ -545,7 +544,8 @@ impl ClusterView<'_> {
         self.waited_since(self.core.known.since.phase.map(|(_, since)| since))
     }
 
-    /// The time since then, or since a pause ended in which no machine could fence.
+    /// The time elapsed since `since`, or since the last pause ended if that is later. No machine fences during a
+    /// pause.
     pub(crate) fn waited_since(&self, since: Option<Moment>) -> Span {
         let since =
             since.map(|since| self.core.known.since.paused_at.map_or(since, |at| at.max(since)));

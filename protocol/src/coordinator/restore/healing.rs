@@ -51,8 +51,8 @@ impl ClusterView<'_> {
             .map(|read| read.manifests.len())
     }
 
-    /// The cluster is whole once every seat has a voter that serves clients. Members that are late restore
-    /// the plan themselves; the others are added one by one as learners.
+    /// Healing ends once every seat has a voter that serves clients. Members that are late restore the plan themselves;
+    /// the others are added one by one as learners.
     pub(crate) fn lead_healing(&self) -> Option<Step> {
         let missing = self.seat_without_service();
         if self.ctrl.op.is_none() && missing.is_none() {
@@ -70,7 +70,7 @@ impl ClusterView<'_> {
         })
     }
 
-    /// A seat without a voter that serves clients. One whose machine is gone is not waited for.
+    /// A seat that lacks a serving voter. A vacant seat without a voter is ignored.
     pub(crate) fn seat_without_service(&self) -> Option<&Seat> {
         let serves = |seat_id| {
             self.vote(seat_id).is_some_and(|vote| {

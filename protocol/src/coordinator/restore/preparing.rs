@@ -31,7 +31,7 @@ impl<'a> ClusterView<'a> {
         self.ctrl.draft.as_deref().filter(|draft| draft.inc == self.ctrl.inc + 1)
     }
 
-    /// Since when so many members report a failure that an attempt will begin; `None` if too few do.
+    /// Since when enough members have been failing for an attempt to begin; `None` if too few are.
     pub(crate) fn first_sign(&self) -> Option<Moment> {
         if self.quorum_is_proven() {
             return None;
@@ -43,14 +43,14 @@ impl<'a> ClusterView<'a> {
         self.blocked_since(failing)
     }
 
-    /// Since when the voters that have failed since these moments are enough to block a quorum.
+    /// Given the time of each voter's failure, the moment at which too few voters were left for a quorum.
     pub(crate) fn blocked_since(&self, failed: impl Iterator<Item = Moment>) -> Option<Moment> {
         let mut since: Vec<Moment> = failed.collect();
         since.sort_unstable();
         since.get(blocking(self.ctrl.members.len()).checked_sub(1)?).copied()
     }
 
-    /// Whether a restore is the likely end of the present trouble. After a partition or a power cut it is not, because
+    /// Whether the present outage is likely to end in a restore. After a partition or a power cut it is not, because
     /// the members with data are a quorum.
     fn may_prepare(&self) -> bool {
         let ctrl = self.ctrl;
@@ -90,7 +90,7 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// Whether that snapshot holds all that the member has applied.
+    /// Whether the snapshot from `salvage_early` holds all that the member has applied.
     pub(crate) fn is_salvaged_early(&self) -> bool {
         let known = &self.core.known;
         let saved = known.saves.last.as_ref().filter(|_| known.preparation.is_salvaged);
@@ -152,9 +152,9 @@ impl<'a> ClusterView<'a> {
         self.record_draft(source)
     }
 
-    /// Whether a member has data, and has not saved it since the loss. Its snapshot would outdate the draft. If
-    /// that has the content of a regular one, it gets no manifest of its own, so after a while a regular one counts
-    /// too.
+    /// Whether a member has data that it has not saved since the quorum loss. Its snapshot would outdate the draft. A
+    /// snapshot identical to a regular one gets no manifest of its own, so after half of `timers.confirm` a regular
+    /// snapshot counts too.
     fn is_unsaved(&self, seat_id: SeatId, catalogue: &[Manifest], since: Moment) -> bool {
         let is_late = self.now.since(since) >= self.timers().confirm.half();
         let has_data =
@@ -210,9 +210,9 @@ impl<'a> ClusterView<'a> {
         let proof =
             if is_drafted { self.proven(source, since) } else { self.tested(source, since) };
         let Err(test) = proof else { return Ok(()) };
-        // Nodes may keep coming and going, so a draft is replaced for their sake only at first.
+        // Nodes may keep coming and going, so a draft is replaced for that reason only within `timers.gather`.
         let is_outdated = !is_drafted && self.in_phase() < self.timers().gather;
-        // An attempt that waits tests its snapshots again and again.
+        // A parked attempt retests its snapshots repeatedly, so it records no draft.
         let drafts =
             (draft.is_none() || is_outdated) && self.may_prepare() && self.ctrl.parked.is_none();
         let instead = drafts.then(|| self.record_draft(self.as_tested(source.clone()))).flatten();
@@ -273,8 +273,9 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// Whether this machine has yet to restore this snapshot for the draft, so that a test would only slow that down. If
-    /// it fails, the draft is no longer wanted. A snapshot that was found bad is tested again all the same.
+    /// Whether this machine has yet to restore this snapshot for the draft, so that a test would only slow that down.
+    /// If the preparation fails, the draft is no longer wanted. A snapshot that was found bad is tested again all the
+    /// same.
     pub(crate) fn preparation_replaces_test(&self, source: &RestoreSource) -> bool {
         let is_bad =
             source.object.as_ref().is_some_and(|it| self.bad_snapshots().contains(&it.sha256));
@@ -283,7 +284,8 @@ impl<'a> ClusterView<'a> {
         is_wanted && !is_bad && !self.has_prepared(source)
     }
 
-    /// Whether this machine has yet to start a member of a plan that has this draft, or may have it.
+    /// Whether this machine has yet to start its member of the committed plan, and that plan matches `draft` or has not
+    /// been fetched.
     fn is_committed(&self, draft: Digest) -> bool {
         let awaits_start = self.ctrl.inc > 1
             && self.my_member().is_some()

@@ -73,7 +73,8 @@ impl ClusterView<'_> {
         is_busy.then(|| Reason::new(ReasonCode::Restoring, text))
     }
 
-    /// A rollback needs the fence of every member, and another restore so many that the rest is no quorum.
+    /// Why too few members could be fenced. A rollback needs a fence for every member; any other restore needs enough
+    /// fences to block a quorum.
     fn too_few_fences(&self, request: &RestoreRequest) -> Option<Reason> {
         let needs_all = request.rollback && self.ctrl.opened;
         if self.ctrl.opened
@@ -101,7 +102,7 @@ impl ClusterView<'_> {
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))
     }
 
-    /// Whether members were changed by hand or a log is away, and too few logs are left to show the voters.
+    /// Whether members were changed by hand or a volume is unmounted, and too few logs are left to show the voters.
     fn may_need_every_fence(&self) -> bool {
         let voters = &self.ctrl.members;
         let healths = || voters.iter().filter_map(|it| Some(self.vote(it.seat_id)?.health));

@@ -159,7 +159,7 @@ impl ClusterView<'_> {
         None
     }
 
-    /// Waits if this machine has succeeded the seat's at another URL, because the seat's member is still at the old one.
+    /// Waits if this machine is a successor with a different peer URL, because the seat's member still has the old URL.
     pub(crate) fn await_own_url(&self) -> Option<Step> {
         let url = self.successor(self.ctrl.seat(self.seat_id)?)?.peer_url;
         Step::wait(ReasonCode::Replacing, alloc::format!("waits for a new member at {url}"))
@@ -224,7 +224,7 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Reports the running member's cluster id, leader and content, until the record has the same. If etcd refuses
+    /// Reports the running member's cluster id, leader and content, unless the recorded report matches. If etcd refuses
     /// the agent, only the content from before its start is known.
     fn show_content(&self) -> Option<Step> {
         let verifies = matches!(self.ctrl.phase, Phase::Starting | Phase::Verifying);
@@ -243,7 +243,8 @@ impl ClusterView<'_> {
             }
             None => return None,
         };
-        // A released leader takes a report without a check for a disagreement, so it is withdrawn if it is not needed.
+        // A leader of an earlier release treats a report without `check` as a mismatch, so such a report is withdrawn
+        // once it is not needed.
         let started = Some(started).filter(|it| it.check.is_some() || !self.is_quorum_checked());
         let attempt = self.ctrl.attempt;
         let shown =
@@ -295,7 +296,8 @@ impl ClusterView<'_> {
         self.ctrl.phase == Phase::Open && is_unstarted() && is_same_content(&self.reports())
     }
 
-    /// No member starts before all have restored the snapshot, or after `timers.restore` a quorum of them.
+    /// Lets the members start once all have restored the snapshot. A quorum is enough after `timers.restore`, or if the
+    /// rest have failed.
     pub(crate) fn lead_restoring(&self) -> Option<Step> {
         let reports = self.reports();
         let ready = reports.iter().filter(|(_, restored)| !restored.failed).count();
@@ -342,7 +344,7 @@ impl ClusterView<'_> {
     }
 
     /// If too few members can restore this plan, the leader writes another, with a new token and the nodes that vote
-    /// now. No member has started yet, and the snapshot stays: another one takes another attempt.
+    /// now. No member has started yet, and the snapshot stays the same: changing it requires a new attempt.
     fn replan(&self) -> Option<Step> {
         if let Some(lost) = self.unreadable_source() {
             let trouble = alloc::format!("the committed snapshot {} can't be read", lost.key);
@@ -454,7 +456,8 @@ impl ClusterView<'_> {
     }
 
     /// If the new incarnation can't be verified in time, it is fenced and restored again. It has served no client, so
-    /// nothing is lost. A new cluster whose etcd refuses the agent has no snapshot to compare, so that would not help.
+    /// nothing is lost. A new cluster whose etcd refuses the agent has no snapshot to compare, so starting over would
+    /// not help it.
     fn start_over(&self, trouble: &str) -> Option<Step> {
         let refused = self.report_etcd_refusal().filter(|_| self.ctrl.began_empty());
         if let Some(refused) = refused.or_else(|| self.conflicts_prevent_a_restore()) {

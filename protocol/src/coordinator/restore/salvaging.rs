@@ -67,14 +67,15 @@ impl ClusterView<'_> {
                 since.unwrap_or_default(),
             );
         }
-        // The leader gives up a lost member's database as soon as this is on record, so the disk or the
-        // bucket first gets some time.
+        // The leader gives up a lost member's database as soon as a failure is recorded, so the disk or the bucket
+        // first gets `timers.fence` to recover.
         let database = self.has_only_database(self.seat_id);
         let tried = !database || self.in_phase() >= self.timers().fence;
         // The disk may have been put back to an older copy since the fence was written.
         let is_shorter = self.data().last_index.is_some_and(|last| last < log.last_index);
         let is_other = matches!(self.data_state(), DataState::OlderCopy | DataState::OtherMember);
-        // A restored member may be in its place, so after a commit only a salvage that ends too early shows that.
+        // After a commit the data dir may hold a restored member, so only a salvage that ends before the fenced log
+        // does shows that the old data was replaced.
         let is_replaced = if self.ctrl.opened {
             !database && (is_shorter || is_other)
         } else {
@@ -99,8 +100,8 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Whether the data was saved in this attempt, and no log or volume has come or gone since. If that snapshot ends
-    /// before the fence, so would the next one.
+    /// Whether the data was saved in this attempt, and no log or volume has come or gone since. If that snapshot lacks
+    /// entries that the fence recorded, so would the next one.
     fn has_saved_what_is_left(&self) -> bool {
         let known = &self.core.known;
         let began = known.since.phase.map(|(_, at)| at);
@@ -108,8 +109,8 @@ impl ClusterView<'_> {
         known.saves.copied.is_some_and(|copied| Some(copied) >= began.max(found))
     }
 
-    /// The snapshot may be damaged after this machine's test, and then a leader elsewhere waits for a salvage. So the
-    /// test is repeated while the attempt lasts.
+    /// Tests the snapshot that makes a salvage unnecessary. If it is damaged later, a leader on another machine waits
+    /// for a salvage. So the test is repeated while the attempt lasts.
     fn test_instead_of_salvage(&self, held: &RestoreSource, since: Moment) -> Option<Step> {
         let leads = self.ctrl.lease.as_ref().is_some_and(|lease| lease.holder == self.seat_id);
         let period = self.timers().fence;
@@ -127,9 +128,9 @@ impl ClusterView<'_> {
 
     // ------------------------------------------------------------ the leader
 
-    /// Waits for the salvage if the best log ends later than any snapshot. If the data can't be saved, an
-    /// operator decides whether to restore without it. Only a machine that stopped voting is given up after
-    /// `timers.fence`, and not in a rollback or a move.
+    /// Waits for the salvage if the best log ends later than any snapshot. If the data can't be saved, an operator
+    /// decides whether to restore without it. Only a machine that stopped voting is given up after `timers.fence`, and
+    /// not in a rollback or a restore for changed addresses.
     pub(crate) fn await_salvage(&self, standing: &FenceStatus) -> Option<Step> {
         if mutant::is(Mutant::SalvageSkipped) {
             return None;
@@ -186,7 +187,7 @@ impl ClusterView<'_> {
         catalogue: &[Manifest],
         key: &str,
     ) -> Option<Step> {
-        // Its key was asked for too, so a manifest that is not in the catalogue is missing or damaged.
+        // The manifest was also requested by key, so a manifest that is not in the catalogue is missing or damaged.
         let salvaged = catalogue.iter().find(|manifest| manifest.key() == key);
         let readable = salvaged.is_some_and(|found| !self.bad_snapshots().contains(&found.sha256));
         if readable || mutant::is(Mutant::BadForEver) {
@@ -217,7 +218,7 @@ impl ClusterView<'_> {
         self.best_among(standing, |seat_id| !self.is_given_up(*seat_id))
     }
 
-    /// The survivor of the predecessor that this attempt has not saved again.
+    /// The survivor of the previous incarnation that this attempt has not saved again.
     pub(crate) fn unsaved_survivor(&self) -> Option<SeatId> {
         self.committed_source().filter(|_| self.ctrl.phase == Phase::Fencing)?;
         let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
@@ -266,7 +267,8 @@ impl ClusterView<'_> {
         self.ctrl.predecessor().map(|it| (it.inc, it.cluster_id))
     }
 
-    /// The survivors of the predecessor. They were saved before its end, so a named snapshot does not wait for them.
+    /// The survivors of the previous incarnation. Their data was saved before it ended, so a restore of a named
+    /// snapshot does not wait for them.
     fn earlier_survivors(&self) -> impl Iterator<Item = &Survivor> {
         let predecessor = self.ctrl.predecessor().filter(|it| {
             it.inc == source::lineage(self.ctrl) && self.ctrl.named_source().is_none()
@@ -286,7 +288,7 @@ impl ClusterView<'_> {
         kept
     }
 
-    /// A seat whose remaining database was given up, although no snapshot reaches as far.
+    /// A seat whose remaining database was given up, although no snapshot contains its last entry.
     pub(crate) fn lost_database(&self) -> Option<SeatId> {
         let is_lost = |seat_id: &SeatId| self.ctrl.opened && self.is_given_up(*seat_id);
         let (seat_id, last) = fence::best_database(self.ctrl, self.records, is_lost)?;

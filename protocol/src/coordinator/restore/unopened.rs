@@ -1,6 +1,6 @@
-//! The ways out of a restore that is committed and has not let clients in (docs/protocol.md#after-the-commit).
+//! Retries or replaces a restore that is committed but not yet open to clients (docs/protocol.md#after-the-commit).
 //!
-//! Only a commit changes the source. So each way out is an attempt against the unopened incarnation: it fences the
+//! Only a commit changes the source. So either case needs an attempt against the unopened incarnation: it fences the
 //! members that have started, and chooses the snapshot as the first attempt did.
 
 use crate::{
@@ -26,13 +26,14 @@ impl<'a> ClusterView<'a> {
         self.ctrl.source.as_ref().filter(|_| !self.ctrl.opened)
     }
 
-    /// Its snapshot, if this agent found that it can't be restored.
+    /// The snapshot of the committed restore, if this agent found that it can't be restored.
     pub(crate) fn unreadable_source(&self) -> Option<&'a ObjectRef> {
         let object = self.committed_source()?.object.as_ref();
         object.filter(|object| self.bad_snapshots().contains(&object.sha256))
     }
 
-    /// Whether an operator has rejected that restore. An abort would resume it, so only an operator aborts then.
+    /// Whether an operator has requested another snapshot in place of the committed restore. An abort would resume the
+    /// rejected restore, so only an operator may abort this attempt.
     pub(crate) fn replaces_a_restore(&self) -> bool {
         !self.ctrl.opened && self.ctrl.named_source().is_some()
     }
@@ -80,7 +81,7 @@ impl<'a> ClusterView<'a> {
             && !self.is_approved_without(seat_id)
     }
 
-    /// A seat whose data an earlier commit went without, and whose agent may be running now.
+    /// A seat whose data an earlier commit left out, and whose agent may be running now.
     pub(crate) fn returned_seat(&self) -> Option<SeatId> {
         let predecessor = self.ctrl.predecessor().filter(|_| !self.ctrl.opened)?;
         let votes = &self.core.known.votes;
@@ -100,7 +101,8 @@ impl<'a> ClusterView<'a> {
             .or_else(|| Step::act(TableEffect::Write(change::start_fencing(self.ctrl)), code, text))
     }
 
-    /// While an operator is asked about another snapshot, somebody may put the committed one back or add a better one.
+    /// Keeps testing and listing snapshots while a question is open, because somebody may put the committed snapshot
+    /// back or add a better one.
     pub(crate) fn keep_looking(&self, question: Step) -> Step {
         let lost = self.unreadable_source().and_then(|_| self.committed_source());
         let (Step::Wait(reason), Some(lost)) = (&question, lost) else { return question };

@@ -1,4 +1,4 @@
-//! Keeps nodes out of a restore whose etcd is too old for the snapshot (docs/protocol.md#versions-of-etcd).
+//! Excludes a node from a restore if its etcd is too old for the snapshot (docs/protocol.md#versions-of-etcd).
 //!
 //! In: the versions in the votes, and the version that the manifest or the tested file names. A restore after a lost
 //! quorum goes on without such nodes. A rollback does not begin, because it would end members that serve clients.
@@ -25,7 +25,7 @@ impl ClusterView<'_> {
         InstalledVersions { etcd: installed.etcd.or_else(running), ..installed }
     }
 
-    /// The source with the version that its file names. Manifests of earlier agents name none.
+    /// The source with the minimum etcd version that a test read from its file. Manifests of earlier agents lack it.
     pub(crate) fn as_tested(&self, source: RestoreSource) -> RestoreSource {
         let tested = source
             .object
@@ -41,7 +41,7 @@ impl ClusterView<'_> {
         versions.too_old_for(needed)
     }
 
-    /// Why no rollback to such a snapshot may begin.
+    /// Why a rollback to a snapshot that needs this etcd version may not begin.
     pub(crate) fn refuse_rollback(&self, needed: Option<EtcdVersion>) -> Option<Reason> {
         let nodes = self.about_seats(|seat_id| self.too_old(seat_id, needed))?;
         let abort = if self.ctrl.request.is_some() { "run `requorum abort` and " } else { "" };

@@ -98,7 +98,8 @@ impl ClusterView<'_> {
         Ok(rest)
     }
 
-    /// The request joins an attempt that is open. A committed restore that waits for the machines gets another attempt.
+    /// The cluster record with `request` added to the open attempt, if any. If a committed restore has not opened yet,
+    /// for example because it waits for missing machines, a new attempt begins.
     pub(crate) fn with_request(&self, request: RestoreRequest) -> ClusterRecord {
         let after = if self.ctrl.opened || self.ctrl.phase == Phase::Fencing {
             ClusterRecord { parked: None, ..self.ctrl.clone() }
