@@ -4,6 +4,6 @@ use std::path::PathBuf;
 
 /// Reads the files at each call, because they may be renewed at any time.
 pub trait CertificateFiles: Send + Sync {
-    /// Each file that can be read, and when it expires, in seconds since 1970.
+    /// The path and expiry (Unix time) of each readable certificate file.
     fn expiries(&self) -> Vec<(PathBuf, u64)>;
 }

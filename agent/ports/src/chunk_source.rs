@@ -1,4 +1,4 @@
-//! Passes large data, such as a snapshot, from one port to another in chunks. The receiver sets the pace.
+//! Passes large data, such as a snapshot, from one port to another in chunks. The receiver pulls each chunk.
 
 use async_trait::async_trait;
 use protocol::cluster::Digest;
@@ -15,8 +15,8 @@ pub struct SizeAndDigest {
 /// Data that is read in chunks.
 #[async_trait]
 pub trait ChunkSource: Send {
-    /// Appends the next chunk, of at most 1 MiB, to `into`. Returns `false` after the last one, if all data
-    /// came and is not damaged. Otherwise it fails with one sentence.
+    /// Appends the next chunk, of at most 1 MiB, to `into`. Returns `false` after the last one, if the data is complete
+    /// and intact; otherwise a one-sentence error.
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String>;
     /// Size and digest of the data so far.
     fn size_and_digest(&self) -> SizeAndDigest;

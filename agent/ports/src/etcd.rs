@@ -33,7 +33,7 @@ pub struct KeyCounts {
     pub leased: u64,
 }
 
-/// What is known of a snapshot once all of it was read.
+/// The metadata of a snapshot whose stream was read to the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamFacts {
     /// Revision of the key space, read from the stream.
@@ -48,10 +48,10 @@ pub struct StreamFacts {
     pub min_etcd: Option<EtcdVersion>,
 }
 
-/// A snapshot that etcd is sending. It ends without an error only if etcd's own sha256 at its end is there
-/// and right.
+/// A snapshot that etcd is sending. The stream ends without an error only if etcd's trailing SHA-256 is present and
+/// matches.
 pub trait SnapshotStream: ChunkSource {
-    /// What was found in the stream; `None` until all of it was read.
+    /// The snapshot's metadata; `None` until the stream was read to the end.
     fn stream_facts(&self) -> Option<StreamFacts>;
     /// Size of etcd's database file in bytes when the stream began.
     fn database_size(&self) -> u64;

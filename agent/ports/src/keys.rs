@@ -1,7 +1,7 @@
 //! The keys of etcd at past revisions, from a running member or from a snapshot file.
 //!
-//! Both hold every revision since the last compaction, and both give the same answers for it. Keys and values are
-//! bytes.
+//! Both sources hold every revision since the last compaction, and return the same results for the same revision. Keys
+//! and values are bytes.
 
 use async_trait::async_trait;
 use std::ops::{Range, RangeInclusive};
@@ -9,12 +9,12 @@ use std::ops::{Range, RangeInclusive};
 /// The most writes in one transaction that etcd accepts by default (`--max-txn-ops`).
 pub const WRITES_MAX: usize = 128;
 
-/// Which keys are meant.
+/// A filter on keys: a prefix and a predicate.
 #[derive(Clone, Debug)]
 pub struct KeySelection {
-    /// They begin with this.
+    /// The prefix of all selected keys.
     pub prefix: Vec<u8>,
-    /// The rest of the test, which gets the key and [`Self::argument`].
+    /// The predicate, called with the key and [`Self::argument`].
     pub test: fn(&[u8], &[u8]) -> bool,
     /// What [`Self::test`] compares with.
     pub argument: Vec<u8>,
@@ -31,7 +31,7 @@ impl KeySelection {
         Self { prefix: key.into(), test: |key, wanted| key == wanted, argument: key.into() }
     }
 
-    /// Whether this key is meant.
+    /// Whether `key` is selected.
     pub fn has(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix) && (self.test)(key, &self.argument)
     }
@@ -48,7 +48,7 @@ pub struct StoredKey {
     pub modified: u64,
     /// Whether it has a lease.
     pub is_leased: bool,
-    /// Where a file has its value.
+    /// The byte range of the value, if the key was read from a snapshot file.
     pub place: Range<u64>,
 }
 
@@ -63,14 +63,14 @@ pub struct KeyChange {
     pub is_deletion: bool,
 }
 
-/// A write that is made only if the key is as it was seen.
+/// A compare-and-swap write of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyWrite {
     /// The key.
     pub key: Vec<u8>,
     /// Its new value.
     pub value: Vec<u8>,
-    /// The revision of its present value; 0 if it must not exist.
+    /// The key's expected modification revision; 0 if the key must not exist.
     pub over: u64,
 }
 
@@ -83,12 +83,12 @@ pub enum KeysError {
     /// The request is larger than etcd allows.
     #[error("{0}")]
     TooLarge(String),
-    /// Anything else. A write may have been made all the same.
+    /// Any other error. A write may still have been applied.
     #[error("{0}")]
     Failed(String),
 }
 
-/// The past of a key space.
+/// The revision history of a key space.
 #[async_trait]
 pub trait KeyHistory: Send + Sync {
     /// The revisions whose state can be read. The changes of the first one are incomplete.
@@ -108,6 +108,6 @@ pub trait KeyHistory: Send + Sync {
 /// The key space of a running etcd.
 #[async_trait]
 pub trait LiveKeys: KeyHistory {
-    /// Makes all of these writes in one transaction, or none. Returns whether it made them.
+    /// Applies all writes in one transaction, or none. Returns whether they were applied.
     async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError>;
 }

@@ -15,7 +15,7 @@ pub const FILE_MAX: usize = 1 << 20;
 pub const CERTIFICATES_MAX: usize = 8 << 20;
 /// Levels of lists and mappings in `cluster.yaml`. kube-aws's has 10.
 pub const YAML_LEVELS_MAX: usize = 100;
-/// Memory for what the anchors and aliases of `cluster.yaml` copy.
+/// The memory limit for expanding the anchors and aliases of `cluster.yaml`.
 pub const YAML_COPIES_MAX: usize = 64 << 20;
 /// A reason or a name in an operator's command.
 pub const TEXT_MAX: usize = 4096;
@@ -44,13 +44,13 @@ pub fn read_text(path: &Path) -> io::Result<String> {
     Ok(decode(&read(path, FILE_MAX)?))
 }
 
-/// The same for a file of certificates or keys.
+/// Reads a whole PEM file of at most `CERTIFICATES_MAX` bytes.
 pub fn read_pem(path: &Path) -> io::Result<String> {
     Ok(decode(&read(path, CERTIFICATES_MAX)?))
 }
 
-/// Decodes UTF-8, or UTF-16 as Windows writes it, with or without a byte order mark. What is neither becomes U+FFFD,
-/// because it does no harm in a comment.
+/// Decodes UTF-8, or UTF-16 as Windows writes it, with or without a byte order mark. Invalid sequences become U+FFFD,
+/// because they are harmless in a comment.
 fn decode(bytes: &[u8]) -> String {
     let utf_16 = |unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();

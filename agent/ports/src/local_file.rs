@@ -82,8 +82,8 @@ impl RunningHash {
     }
 }
 
-/// Hashes bytes, and writes them to a new file or nowhere. Hashing and writing run in threads of their own,
-/// while the next chunks are received.
+/// Hashes bytes, and optionally writes them to a new file. Hashing and writing run in threads of their own, while the
+/// next chunks are received.
 #[derive(Debug)]
 pub struct FileWriter {
     to: mpsc::Sender<Bytes>,
@@ -100,7 +100,7 @@ impl FileWriter {
     /// A file of `size` bytes that must not exist yet. Its space is reserved first: a full disk is noticed at
     /// once, and the file is contiguous on the disk.
     pub async fn at(path: &Path, size: Option<u64>) -> Result<Self, StoreError> {
-        // not in the other thread, which could create it after a cancelled download has removed its file
+        // Create the file here: the blocking thread could do so after a cancelled download has cleaned up.
         let file = File::options().write(true).create_new(true).open(path);
         let (file, place) = (file.map_err(|error| unwritable(path, &error))?, path.to_owned());
         let made = tokio::task::spawn_blocking(move || {
@@ -128,11 +128,11 @@ impl FileWriter {
         self.to.send(chunk).await.map_err(|_| stopped())
     }
 
-    /// Size and digest of all bytes. If `read` is an error, not all were received, and the file is removed.
+    /// Size and digest of all bytes. If `read` is an error, the data is incomplete, and the file is removed.
     pub async fn finish(self, read: Result<(), StoreError>) -> Result<SizeAndDigest, StoreError> {
         drop(self.to);
         let written_file = self.written_file.await.unwrap_or_else(|error| Err(ended(&error)));
-        // the disk's error comes first: after it, no more chunks were taken
+        // a disk error takes precedence, because it also makes `take` fail
         let written_file = written_file.and_then(|moved| read.map(|()| moved));
         if let (Err(_), Some(path)) = (&written_file, &self.file) {
             // Half a file is useless. If it can't be removed, that is no worse than the error itself.
@@ -142,8 +142,8 @@ impl FileWriter {
     }
 }
 
-/// Hashes and writes all chunks, each in a thread of its own: a restore waits for the slower of the two, not
-/// for the sum. A preallocated file is cut to its real size.
+/// Hashes the chunks in one thread and writes them in another, so a restore waits for the slower of the two, not for
+/// the sum. A preallocated file is truncated to its real size.
 fn write_chunks(
     mut from: mpsc::Receiver<Bytes>,
     file: Option<(File, PathBuf)>,
@@ -157,7 +157,7 @@ fn write_chunks(
         });
         let written = (|| {
             while let Some(chunk) = from.blocking_recv() {
-                // the other thread receives until there is no more
+                // the hashing thread receives until the channel is closed
                 let _ = to.send(chunk.clone());
                 if let Some((mut file, path)) = file.as_ref().map(|(file, path)| (file, path)) {
                     file.write_all(&chunk).map_err(|error| unwritable(path, &error))?;
@@ -179,7 +179,7 @@ fn write_chunks(
 
 /// Reserves space on the disk, if its file system can.
 fn preallocate(file: &File, size: u64) -> io::Result<()> {
-    // the length is to show how far the download is
+    // `KEEP_SIZE`, so that the file's length shows the download's progress
     match rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, 0, size) {
         Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => Ok(()),
         taken => Ok(taken?),
@@ -190,7 +190,7 @@ fn ended(error: &JoinError) -> StoreError {
     StoreError::Local(format!("the writer thread exited: {error}"))
 }
 
-/// What a failure of the local disk means.
+/// Converts a local write error to a `StoreError`.
 fn unwritable(path: &Path, error: &io::Error) -> StoreError {
     let sentence = format!("writing {}: {error}", path.display());
     if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) {

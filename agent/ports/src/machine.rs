@@ -1,9 +1,8 @@
 //! The data directory of this machine's member, and the files in which the agent keeps what must survive a
 //! crash.
 //!
-//! When a call returns `Ok`, its change is on disk: file and directory are fsynced. Each call can be
-//! repeated, also after a crash in the middle of it. Members are never deleted, only moved to
-//! `.requorum/old`.
+//! When a call returns `Ok`, its change is on disk: file and directory are fsynced. Each call is idempotent, even after
+//! a crash in the middle of it. Members are never deleted, only moved to `.requorum/old`.
 
 use async_trait::async_trait;
 use protocol::{
@@ -34,13 +33,13 @@ pub enum MachineError {
 pub trait Machine: Send + Sync {
     /// What the data directory contains.
     async fn data(&self) -> MemberData;
-    /// Index of the last entry in a stopped member's log. `None` if the log can't be read, or if somebody has
-    /// just made it by a restore, so that it does not show how far the member had come.
+    /// Index of the last entry in a stopped member's log. `None` if the log can't be read, or if it was just created by
+    /// a restore and so does not show the member's earlier progress.
     async fn last_index(&self) -> Option<u64>;
     /// The database of a stopped member; `None` if there is none or it can't be read.
     async fn database(&self) -> Option<MemberDatabase>;
     /// What the member's files show about their history; `None` if there is no readable log. `term`: the raft term of
-    /// the running member. Forcing a member raises its term, so the log need not be searched again in the same one.
+    /// the running member. `--force-new-cluster` raises the term, so the log needs only one scan per term.
     async fn provenance(&self, _term: Option<u64>) -> Option<Provenance> {
         None
     }
@@ -57,7 +56,7 @@ pub trait Machine: Send + Sync {
     async fn remember_opened(&self, inc: u64) -> Result<(), MachineError>;
     /// Records this machine's cluster and seat.
     async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError>;
-    /// Records how far the lock table of cluster `uid` has come, before the agent acts on it. Does nothing if
+    /// Records the high-water mark of cluster `uid`'s lock table, before the agent acts on that state. Does nothing if
     /// this machine belongs to another cluster.
     async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError>;
     /// Copies the lock table's record of the member on this machine (`ran`) to the root disk, and notes in

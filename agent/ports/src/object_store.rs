@@ -28,8 +28,8 @@ pub struct ObjectVersion {
     pub etag: String,
 }
 
-/// The parts of an uploaded object. The next upload copies parts that are equal inside the bucket. This takes
-/// about 100 bytes a part: 100 kB for an object of 8 GB.
+/// The parts of an uploaded object. The next upload copies unchanged parts server-side. This list takes about 100 bytes
+/// a part: 100 kB for an object of 8 GB.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UploadedParts {
     /// The object.
@@ -83,17 +83,17 @@ pub struct ListedObject {
     pub age: Option<u64>,
 }
 
-/// A part of a listing.
+/// One page of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListedPart {
     /// Its objects, sorted by key.
     pub objects: Vec<ListedObject>,
-    /// Whether no object follows them.
+    /// Whether this is the last page.
     pub is_last: bool,
 }
 
 impl ListedPart {
-    /// All of a whole listing that follows the key `after`.
+    /// The entries of the complete listing `objects` after the key `after`.
     pub fn rest(mut objects: Vec<ListedObject>, after: &str) -> Self {
         objects.retain(|object| object.key.as_str() > after);
         Self { objects, is_last: true }
@@ -142,8 +142,8 @@ pub trait ObjectStore: Send + Sync {
     /// Reads an object of at most `most` bytes; `None` if it does not exist. A larger one fails as
     /// [`StoreError::Bad`] before its content is read.
     async fn get(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError>;
-    /// Like `get`, for an object that is read every few seconds and is often absent. It saves the request that
-    /// confirms an absence, so `None` proves nothing.
+    /// Like `get`, for an object that is read every few seconds and is often absent. It skips the request that confirms
+    /// an absence, so `None` proves nothing.
     async fn poll(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError> {
         self.get(key, most).await
     }
@@ -171,9 +171,8 @@ pub trait ObjectStore: Send + Sync {
     ) -> Result<SizeAndDigest, StoreError> {
         self.upload(key, chunks).await
     }
-    /// Like `upload`, but parts that are equal in the object `like` are copied from there inside the bucket.
-    /// Afterwards `like` describes the new object, if it has parts. After a failure it is `None`: the next
-    /// upload sends all parts.
+    /// Like `upload`, but parts that match those of the object `like` are copied server-side. Afterwards `like`
+    /// describes the new object, if it has parts. After a failure `like` is `None`: the next upload sends all parts.
     async fn upload_reusing_parts(
         &self,
         key: &str,
@@ -184,9 +183,9 @@ pub trait ObjectStore: Send + Sync {
         *like = None;
         Ok(moved)
     }
-    /// Writes data of any size on the condition that the ETag at `key` is `expected`, or that there is no
-    /// object if `expected` is `None`. After a lost answer it may return `Conflict` although it wrote the
-    /// object, so the caller must look again. This default implementation holds all data in memory.
+    /// Writes data of any size on the condition that the ETag at `key` is `expected`, or that there is no object if
+    /// `expected` is `None`. After a lost answer it may return `Conflict` although it wrote the object, so the caller
+    /// must read the object again. This default implementation holds all data in memory.
     async fn replace(
         &self,
         key: &str,
@@ -200,9 +199,9 @@ pub trait ObjectStore: Send + Sync {
             Some(etag) => self.put_if_match(key, bytes, etag).await,
         }
     }
-    /// Copies a version of an object inside the bucket, on the condition that the ETag at `to` is `expected`,
-    /// or that there is no object if `expected` is `None`. After a lost answer it may return `Conflict`
-    /// although it made the copy, so the caller must look again.
+    /// Copies a version of an object inside the bucket, on the condition that the ETag at `to` is `expected`, or that
+    /// there is no object if `expected` is `None`. After a lost answer it may return `Conflict` although it made the
+    /// copy, so the caller must read the destination again.
     async fn copy(
         &self,
         from: &ObjectVersion,

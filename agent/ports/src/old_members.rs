@@ -17,18 +17,18 @@ pub struct OldMember {
     pub seen: Option<u64>,
 }
 
-/// The directories below `.requorum/old` that an agent made. All calls may wait for the disk.
+/// The directories below `.requorum/old` that an agent made. All calls may block on disk I/O.
 pub trait OldMembers: Send + Sync {
-    /// All of them, sorted by their names.
+    /// Lists the old members, sorted by name.
     fn list(&self) -> io::Result<Vec<OldMember>>;
-    /// Records when one was first seen.
+    /// Records when `old` was first seen.
     fn mark_seen(&self, old: &OldMember, now: u64) -> io::Result<()>;
-    /// Whose log it has.
+    /// The cluster id and member id in the log of `old`.
     fn owner(&self, old: &OldMember) -> io::Result<(ClusterId, MemberId)>;
-    /// etcd's tools, with this member in the place of the live one, and with a scratch directory of their own.
+    /// etcd's tools, working on `old` instead of the live member, with a separate scratch directory.
     fn tools(&self, old: &OldMember) -> Arc<dyn Snapshots>;
-    /// Fails if its directory has anything that a snapshot of it would not hold.
+    /// Fails if the directory of `old` contains anything that a snapshot would not preserve.
     fn check_removable(&self, old: &OldMember) -> io::Result<()>;
-    /// Deletes it after that check, and what an interrupted call left of another one.
+    /// Deletes `old` if `check_removable` passes. Also deletes the leftovers of an interrupted removal.
     fn remove(&self, old: &OldMember) -> io::Result<()>;
 }

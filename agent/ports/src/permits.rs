@@ -1,20 +1,19 @@
-//! Passes what systemd can't pass on between the agent and etcd's unit: how to start etcd, and who stopped
+//! Exchanges two facts between the agent and etcd's unit that systemd can't carry: how to start etcd, and who stopped
 //! it.
 //!
-//! The agent can't give arguments to a unit. It writes a permit and asks systemd to start the unit. The
-//! unit's gate, a process of its own, takes the permit and prepares etcd's arguments. When the unit has
-//! stopped, another process of it records whether an operator stopped it. A permit is good for one start in
-//! this boot and is removed when it is taken, whatever happens then. The record of an operator's stop ends
-//! with the boot too.
+//! The agent can't give arguments to a unit. It writes a permit and asks systemd to start the unit. The unit's gate, a
+//! process of its own, takes the permit and prepares etcd's arguments. When the unit has stopped, another of its
+//! processes records whether an operator stopped it. A permit is valid for one start in this boot and is removed when
+//! it is taken, whatever happens then. The record of an operator's stop also expires at reboot.
 
 use super::service::ServiceError;
 use async_trait::async_trait;
 use protocol::effect::StartEtcd;
 
-/// What the processes of etcd's unit do with permits and stops.
+/// Access to permits and stop records, for the processes of etcd's unit.
 #[async_trait]
 pub trait StartPermits: Send + Sync {
-    /// Takes the permit of the start that the agent asks for; `None` if somebody else starts the unit.
+    /// Consumes the agent's permit for this start; `None` if the agent did not request the start.
     ///
     /// # Errors
     /// There is a permit, and it can't be read or removed.
@@ -29,13 +28,13 @@ pub trait StartPermits: Send + Sync {
     /// Writes etcd's arguments for this start. Without `start` it removes those of an earlier start.
     ///
     /// # Errors
-    /// They can't be written, and etcd must not start with those of an earlier start. Or etcd would
-    /// not find its log with the unit's settings.
+    /// The arguments can't be written, and etcd must not start with those of an earlier start. Or etcd would not find
+    /// its log with the unit's settings.
     async fn prepare(&self, start: Option<&StartEtcd>) -> Result<(), ServiceError>;
     /// Called when the unit has stopped. Returns whether an operator stopped it, and records that, so that no
     /// agent starts etcd by itself.
     ///
     /// # Errors
-    /// It could not be found out or recorded.
+    /// The cause of the stop could not be determined or recorded.
     async fn record_unit_stop(&self) -> Result<bool, ServiceError>;
 }

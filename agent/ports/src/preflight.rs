@@ -1,7 +1,7 @@
 //! Checks of the machine and the bucket that no recovery depends on.
 //!
-//! They change nothing except objects at the key that they are given. What could not be checked is an
-//! error, and never a yes or no.
+//! They change nothing except objects at the key that they are given. A check that could not run returns an error,
+//! never a verdict.
 
 use super::object_store::StoreError;
 use async_trait::async_trait;
@@ -29,9 +29,9 @@ pub struct DiskFacts {
 pub struct ExpiryRule {
     /// Its id.
     pub id: String,
-    /// It deletes them. Otherwise it moves them to an archive.
+    /// Whether the rule deletes objects, as opposed to archiving them.
     pub deletes: bool,
-    /// Their age at that time; `None`: the rule has a date.
+    /// The object age in days at which the rule applies; `None` if the rule has a fixed date.
     pub days: Option<i32>,
 }
 
@@ -45,10 +45,10 @@ pub trait BucketChecks: Send + Sync {
     async fn keeps_versions(&self, key: &str) -> Result<bool, StoreError>;
     /// Begins a multipart upload to `key`, sends one part as an agent does, and aborts it.
     async fn aborts_an_upload(&self, key: &str) -> Result<(), StoreError>;
-    /// Makes each kind of request by which agents upload, read and copy snapshots. Afterwards small objects
-    /// are at `key`, and at `key` with `.copy` behind it.
+    /// Makes each kind of request by which agents upload, read and copy snapshots. Leaves small objects at `key` and
+    /// `<key>.copy`.
     async fn transfers(&self, key: &str) -> Result<(), StoreError>;
-    /// The lifecycle rules that take objects in `folder` away.
+    /// The lifecycle rules that delete or archive objects in `folder`.
     async fn lifecycle(&self, folder: &str) -> Result<Vec<ExpiryRule>, StoreError>;
     /// After how many days lifecycle rules delete the old versions of all keys that begin with `prefix`; `None`: never.
     async fn version_expiry(&self, _prefix: &str) -> Result<Option<u32>, StoreError> {

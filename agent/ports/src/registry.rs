@@ -21,7 +21,7 @@ pub const PROBE_ROW: &str = "probe";
 pub struct TableRow {
     /// The sort key.
     pub row: String,
-    /// The attributes without the two keys.
+    /// The attributes without the partition key and the sort key.
     pub attributes: Map<String, Value>,
 }
 

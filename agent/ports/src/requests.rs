@@ -25,7 +25,7 @@ pub enum RequestKind {
 /// A number for each kind of request; a missing kind is 0.
 pub type Requests = BTreeMap<RequestKind, u64>;
 
-/// All requests of this process so far. Clones count together.
+/// All requests of this process so far. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub struct RequestCounter(Arc<Mutex<Requests>>);
 

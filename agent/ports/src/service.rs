@@ -16,7 +16,7 @@ pub struct ServiceError(pub String);
 /// Why an agent can't manage etcd's unit.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotOwned {
-    /// It could not be found out.
+    /// The unit's configuration could not be determined.
     #[error(transparent)]
     Unknown(#[from] ServiceError),
     /// The unit does not exist or is not configured as it must be.
@@ -38,11 +38,11 @@ pub trait Service: Send + Sync {
     async fn conflict(&self) -> Option<String> {
         None
     }
-    /// Why etcd could start without the gate, if an agent runs although that is so.
+    /// Why etcd could start without passing the gate; for setups in which the agent keeps running despite that.
     fn missing_gate(&self) -> Option<String> {
         None
     }
-    /// What on this node may no longer fit the data of an older backup.
+    /// A warning if something on this node, such as its certificate authority, may not match an older backup.
     fn rollback_warning(&self) -> Option<String> {
         None
     }

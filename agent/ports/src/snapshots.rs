@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 
 /// The first version that can listen on a unix socket with a path, where a restored member starts.
 const QUARANTINE: EtcdVersion = EtcdVersion(3, 5, 13);
-/// From here on a learner's promotion outlives an upgrade to 3.6.
+/// The first version in which a learner's promotion survives an upgrade to 3.6.
 const PROMOTION: EtcdVersion = EtcdVersion(3, 5, 26);
 
 /// Whether the tools of this etcd version, such as `3.5.30` or `3.6.0-rc.1`, can do what a restore needs.
@@ -50,7 +50,7 @@ pub struct InspectedSnapshot {
     pub min_etcd: Option<EtcdVersion>,
 }
 
-/// A restored member that holds what its snapshot holds.
+/// A restored member whose content matches its snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoredMember {
     /// A digest of its key space with all revisions.
@@ -81,13 +81,13 @@ pub struct RecordedContent {
     pub live_keys: Option<u64>,
 }
 
-/// The result of a rehearsal. The revision was as expected, unless etcd demanded a user, in which case
-/// nothing could be compared.
+/// The result of a rehearsal. The revision was as expected, unless etcd required authentication, in which case nothing
+/// could be compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RehearsalResult {
-    /// HashKV, compared in a restore that changes nothing.
+    /// HashKV, compared after a restore without a revision bump.
     pub hash_kv: Comparison,
-    /// The number of keys, compared in a restore as for a new incarnation, with raised revisions.
+    /// The number of keys, compared after a restore with a revision bump, as for a new incarnation.
     pub live_keys: Comparison,
 }
 
@@ -105,7 +105,7 @@ pub enum Comparison {
 pub struct VerifiedFile(PathBuf);
 
 impl VerifiedFile {
-    /// The file, if the digest that was found is the one that was wanted.
+    /// Marks `file` as verified; `None` unless its digest `found` equals `wanted`.
     pub fn new(file: &Path, found: &Digest, wanted: &Digest) -> Option<Self> {
         (found == wanted).then(|| Self(file.to_owned()))
     }
@@ -137,15 +137,15 @@ pub trait Snapshots: Send + Sync {
     async fn tools(&self) -> Result<(), SnapshotError>;
     /// Checks a file: the digest at its end, its structure and its revision.
     async fn inspect(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError>;
-    /// The same for a file that [`Self::salvage`] or [`Self::salvage_replaced`] has just written. etcd checked its
-    /// structure when it opened the copy, and the digest is new.
+    /// Like `inspect`, for a file that [`Self::salvage`] or [`Self::salvage_replaced`] has just written. etcd checked
+    /// its structure when it opened the copy, and the digest was just computed.
     async fn inspect_salvaged(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError> {
         self.inspect(file).await
     }
-    /// Restores `file` for the member `name` of the plan to `.requorum/new/<plan>/`: with a fresh cluster
-    /// token, raised revisions and `--mark-compacted`. The result is fsynced and then marked as complete. If
-    /// it is complete already, nothing is done, and an incomplete one is made anew. etcd's own digest in the
-    /// file is not checked, because the file's digest was.
+    /// Restores `file` for the member `name` of the plan to `.requorum/new/<plan>/`: with a fresh cluster token, a
+    /// revision bump and `--mark-compacted`. The result is fsynced and then marked as complete. An existing result is
+    /// kept if complete, and rebuilt otherwise. etcd's own digest in the file is not checked, because the file's digest
+    /// was.
     async fn restore(
         &self,
         file: &VerifiedFile,
@@ -153,7 +153,7 @@ pub trait Snapshots: Send + Sync {
         plan: &Plan,
         digest: Digest,
     ) -> Result<(), SnapshotError>;
-    /// Checks that the member in `.requorum/new/<digest>` has exactly the key space of `file`, and the plan's raised
+    /// Checks that the member in `.requorum/new/<digest>` has exactly the key space of `file`, and the plan's bumped
     /// revision. No etcd is started. A difference fails as [`SnapshotError::Bad`].
     async fn compare_restored(
         &self,
@@ -166,7 +166,7 @@ pub trait Snapshots: Send + Sync {
     /// [`Snapshots::scratch`]. It contains the whole log, including entries that the member did not know to
     /// be committed.
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError>;
-    /// The same for the member of this etcd cluster that a restore has moved to `.requorum/old`.
+    /// Like `salvage`, for the member of this etcd cluster that a restore has moved to `.requorum/old`.
     async fn salvage_replaced(
         &self,
         cluster_id: ClusterId,
@@ -180,10 +180,10 @@ pub trait Snapshots: Send + Sync {
     /// Tests whether etcd starts with a copy of the stopped member's data. It fails as [`SnapshotError::Bad`]
     /// only if etcd refuses the content.
     async fn open_copy(&self) -> Result<(), SnapshotError>;
-    /// Tests that `file` can be restored: it restores the file twice below [`Snapshots::scratch`], starts
-    /// etcd with each result and compares the content. A difference fails as [`SnapshotError::Bad`]. No files
-    /// are left behind. It needs space for one restored database and etcd's log. A second rehearsal at the
-    /// same time ends the first.
+    /// Tests that `file` can be restored: it restores the file twice below [`Snapshots::scratch`], starts etcd with
+    /// each result and compares the content. A difference fails as [`SnapshotError::Bad`]. No files are left behind. It
+    /// needs space for one restored database and etcd's log. Starting a second rehearsal aborts one that is still
+    /// running.
     async fn rehearse(
         &self,
         file: &Path,
@@ -193,8 +193,8 @@ pub trait Snapshots: Send + Sync {
     async fn keys(&self, _file: &VerifiedFile) -> Result<Box<dyn KeyHistory>, SnapshotError> {
         Err(SnapshotError::Failed("these tools do not read keys".into()))
     }
-    /// Changes `file`, below [`Snapshots::scratch`], into a snapshot of its keys at an earlier revision. Keys whose lease
-    /// it no longer has would never expire, so they are left out. Returns their number.
+    /// Changes `file`, below [`Snapshots::scratch`], into a snapshot of its keys at an earlier revision. Keys whose
+    /// lease is no longer in the file would never expire, so they are left out. Returns the number of such keys.
     async fn rewind(&self, _file: &Path, _revision: u64) -> Result<u64, SnapshotError> {
         Err(SnapshotError::Failed("these tools do not rewind snapshots".into()))
     }

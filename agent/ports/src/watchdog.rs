@@ -1,7 +1,7 @@
 //! Tells a watchdog that the agent's loop still runs.
 //!
-//! It is notified after each turn and must not block. If no notification comes for too long, it ends the
-//! agent's process and starts another. etcd keeps running meanwhile.
+//! The watchdog is notified after each turn and must not block. If no notification comes for too long, it restarts the
+//! agent. etcd keeps running meanwhile.
 
 /// A watchdog of the agent's process.
 pub trait Watchdog: Send + Sync {

@@ -1,4 +1,4 @@
-//! The receiver that is told of a lost quorum, a restore and the like.
+//! The receiver of notifications about events such as a lost quorum or a restore.
 
 use async_trait::async_trait;
 
