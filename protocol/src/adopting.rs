@@ -34,8 +34,8 @@ pub fn refusal(ctrl: &ClusterRecord, inc: u64) -> Option<Reason> {
     Some(Reason::new(ReasonCode::DoubtfulSnapshot, text))
 }
 
-/// Whether a restore may choose this snapshot even if nobody adopts it. After the commit it uses only older
-/// snapshots by itself, and newer ones only if they are adopted ([`source::next_older`]).
+/// Whether a restore may choose this snapshot even if nobody adopts it. After the commit this is always false, because
+/// the rules for fallbacks apply ([`source::next_older`]).
 pub fn is_free(ctrl: &ClusterRecord, manifest: &Manifest) -> bool {
     source::lineage(ctrl) == ctrl.inc && snapshot_checks::is_trusted(manifest, &ctrl.adopted)
 }

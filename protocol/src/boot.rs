@@ -1,12 +1,10 @@
 //! Decides whether etcd may start on this machine (`docs/protocol.md#boot-rule`).
 //!
-//! The coordinator asks, and so does the gate of etcd's unit (`requorum reconfigure --gate`), so that both
-//! give the same answer. They pass what the machine holds and, if the lock table can be read, the cluster
-//! record.
+//! This rule is shared by the coordinator and the gate of etcd's unit (`requorum reconfigure --gate`), so that both
+//! give the same answer. They pass the machine's local state and, if the lock table can be read, the cluster record.
 //!
-//! A machine may start its data without asking anybody if its own record of the last start covers that data
-//! and no fence marker forbids it. Then no restore counted on this machine being stopped. In every doubt the
-//! answer is `Pending`.
+//! A machine may start etcd without coordination if its own record of the last start covers that data and no fence
+//! marker forbids it. Then no restore counted on this machine being stopped. When in doubt, the answer is `Pending`.
 
 pub mod empty_member;
 
@@ -38,7 +36,7 @@ pub enum StartDecision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "values are short-lived")]
 pub enum StoredCluster {
-    /// It could not be read. A member that the machine's own record covers starts all the same.
+    /// The lock table could not be read. A member still starts if the machine's record of its last start matches.
     Unread,
     /// There is no cluster under this prefix.
     NotFounded,
@@ -89,7 +87,7 @@ pub fn gate(
 /// The answer of a static pod's gate while no agent answers it. That gate can't read the lock table.
 ///
 /// A fenced machine that has lost its files looks like one that no agent has run on. `ran_at_setup` tells them apart:
-/// the state directory dates from a time when etcd ran here, so it would hold the marker of any later fence.
+/// the state directory was created while etcd ran here, so it would hold the marker of any later fence.
 pub fn gate_in_pod(
     me: &Instance,
     data: &MemberData,
@@ -107,8 +105,9 @@ pub fn gate_in_pod(
     }
 }
 
-/// The answer without the lock table on a machine that is known to have lost no files ([`gate_in_pod`]). Data that
-/// nothing on this machine binds to a cluster starts as it did before the gate was installed.
+/// The answer without the lock table on a machine that is known to have lost no files ([`gate_in_pod`]).
+///
+/// If no local record ties the data to a cluster, etcd starts as it did before the gate was installed.
 pub fn gate_alone(me: &Instance, data: &MemberData, state: &PersistentState) -> StartDecision {
     match gate(me, data, state, &StoredCluster::Unread) {
         StartDecision::Unknown(_) => {
@@ -120,7 +119,7 @@ pub fn gate_alone(me: &Instance, data: &MemberData, state: &PersistentState) -> 
     }
 }
 
-/// Answers `Pending` if etcd would found a cluster, as kubeadm's flags do on an empty data dir. `joins`: they say
+/// Answers `Pending` if etcd would found a cluster, as kubeadm's flags do on an empty data dir. `joins`: the flags say
 /// `initial-cluster-state=existing`.
 pub fn unless_founding(decision: StartDecision, joins: bool, data: &MemberData) -> StartDecision {
     match (&decision, &data.log) {
@@ -138,8 +137,8 @@ pub fn unless_founding(decision: StartDecision, joins: bool, data: &MemberData) 
     }
 }
 
-/// Whether the agent lifts the fence by itself: when its attempt ends, or because another incarnation was
-/// committed. It does not if an operator attested that this machine is gone.
+/// Whether the agent lifts the fence by itself: when the fence's attempt ends, or because another incarnation was
+/// committed. The fence stays if an operator attested that this machine is gone.
 fn is_lifted_by_the_agent(
     data: &MemberData,
     state: &PersistentState,
@@ -171,8 +170,9 @@ pub fn unless_outdated(
     ))
 }
 
-/// Turns `Pending` into `Start` for a member that an operator added with `etcdctl`, while its node has no seat. No
-/// fence stands for such a member, and the quorum may depend on it. `joins`: etcd's settings say
+/// Turns `Pending` into `Start` for a member that an operator added with `etcdctl`, while its node has no seat.
+///
+/// No fence covers such a member, and the quorum may depend on it. `joins`: etcd's settings say
 /// `initial-cluster-state=existing`, so an empty data dir founds no cluster. Such a start must also pass
 /// [`empty_member`].
 pub fn unless_added_by_hand(
@@ -197,7 +197,7 @@ pub fn unless_added_by_hand(
             Some(cluster_id) == ctrl.cluster_id && known.all(|id| id != member_id)
         }
         LogState::Missing => {
-            // under its old id a member that has run would have forgotten what it acknowledged
+            // a member that has run must not start empty under its old id: it would forget what it acknowledged
             let has_run =
                 ctrl.unattended.iter().any(|it| it.started && it.peer_url == node.peer_url);
             joins && !data.occupied && !has_run
@@ -211,8 +211,8 @@ pub fn unless_added_by_hand(
     decision
 }
 
-/// The write before the first start of a member that an operator restored by hand, with the ids that it had. Its
-/// log begins anew, and by the old record it would count as an older copy after the next stop.
+/// Resets the recorded progress before the first start of a member that was restored by hand with its old ids. Its log
+/// starts over, and would otherwise count as an older copy after the next stop.
 pub fn forget_progress(seat_id: SeatId, before: &SeatRecord, data: &MemberData) -> Option<Change> {
     let ran = before.ran.as_ref()?;
     let holds_it = data.log.owner().is_some_and(|(_, member_id)| member_id == ran.member_id);
@@ -359,8 +359,8 @@ fn incarnation(data: &MemberData, state: &PersistentState) -> Option<u64> {
 /// The answer for an etcd that ran before Requorum was installed and was not adopted yet. If agents are
 /// installed node by node, this state may last for days, and no agent starts etcd meanwhile.
 ///
-/// After the adoption an old copy of such data looks the same. So the lock table must confirm that there was
-/// none, or else what an agent recorded on this machine: it has a seat in a cluster without incarnations.
+/// After the adoption an old copy of such data looks the same. So the lock table must confirm that no adoption has
+/// happened. If the table can't be read, the local state must show a seat in a cluster without incarnations.
 fn before_adoption(
     data: &MemberData,
     state: &PersistentState,

@@ -36,7 +36,7 @@ fn text(path: &'static str, value: &str) -> Guard {
     Guard::Is(path, Scalar::Text(value.to_owned()))
 }
 
-/// S19: nothing begins while an operator has paused the agents.
+/// Invariant S19: no attempt, replacement or removal begins while the agents are paused.
 fn unpaused() -> Guard {
     if mutant::is(Mutant::PausedIgnored) {
         return Guard::All(Vec::new());
@@ -100,8 +100,8 @@ pub fn renew(ctrl: &ClusterRecord, lease: &Lease, rvn: String) -> Change {
     lease_change("renew", ctrl, holder_is(lease), Lease { rvn, ..lease.clone() })
 }
 
-/// Gives the lease up. It stays in the record, so that a late write of this leader can't remove the next
-/// one's.
+/// Releases the lease. The entry stays in the record, so that a late write of this leader can't remove its successor's
+/// lease.
 pub fn release(ctrl: &ClusterRecord, lease: &Lease, rvn: String) -> Change {
     lease_change("release", ctrl, holder_is(lease), Lease { rvn, released: true, ..lease.clone() })
 }
@@ -147,9 +147,11 @@ pub fn start_fencing(ctrl: &ClusterRecord) -> Change {
     by_leader("start fencing", ctrl, extra, after)
 }
 
-/// Commits the attempt, which ends the present incarnation. In the same transaction, each seat must be as the
-/// leader counted it. If another fence record or salvage arrived since, a restart may be enough (S8) or
-/// better data may exist (S12), so the leader counts again.
+/// Commits the attempt, which ends the present incarnation.
+///
+/// In the same transaction, each seat's fence and salvage must be as the leader read them. If another fence record or
+/// salvage arrived since, a restart may be enough (S8) or better data may exist (S12), so the leader evaluates them
+/// again.
 pub fn commit(
     ctrl: &ClusterRecord,
     records: &Records,
@@ -162,8 +164,7 @@ pub fn commit(
         vec![phase_is(Phase::Fencing), number("attempt", ctrl.attempt), number("inc", ctrl.inc)];
     let mut change = by_leader("commit", ctrl, extra, incarnation(ctrl, plan, plan_ref));
     let as_counted = |seat_id: SeatId| {
-        // a misread fence does not count, but it stays, because an attempt keeps the first fence record of a
-        // seat
+        // a fence with a misread log does not count, but stays on record: an attempt keeps each seat's first fence
         let fence = if counted.contains(&seat_id) || is_misread(ctrl, records, seat_id) {
             Guard::All(vec![number("fence.attempt", ctrl.attempt), number("fence.inc", ctrl.inc)])
         } else {
@@ -179,7 +180,7 @@ pub fn commit(
     change
 }
 
-/// Adds to a commit what its source was chosen from.
+/// Adds the `Predecessor`, the facts from which the source was chosen, to a commit.
 pub(crate) fn with_predecessor(mut commit: Change, predecessor: Option<Predecessor>) -> Change {
     if let RecordChange::Ctrl { after, .. } = &mut *commit.record {
         after.predecessor = predecessor.map(Box::new);
@@ -290,7 +291,7 @@ pub fn park(ctrl: &ClusterRecord, parked: Option<WaitingFor>) -> Change {
     by_leader("park", ctrl, vec![phase_is(ctrl.phase)], ClusterRecord { parked, ..ctrl.clone() })
 }
 
-/// Parks the attempt with a question. Approvals of a proposal that lost less are withdrawn.
+/// Parks the attempt with a question. Approvals of a proposal with a smaller data loss are withdrawn.
 pub(crate) fn ask(ctrl: &ClusterRecord, question: Question) -> Change {
     let mut after = ctrl.clone();
     after.approved.retain(|approval| {
@@ -348,7 +349,7 @@ pub fn operation(ctrl: &ClusterRecord, after: ClusterRecord) -> Change {
     by_leader("membership", ctrl, vec![phase_is(ctrl.phase), unpaused()], after)
 }
 
-/// Claims the next turn to save snapshots, unless another agent did so since the record was read.
+/// Claims or renews the saver role, unless another agent has written the saver's record since it was read.
 pub fn save_turn(before: Option<&Saver>, after: Saver) -> Change {
     let guard = match before {
         None => Guard::Absent("rvn"),
@@ -403,8 +404,8 @@ pub(crate) fn hand_over(ctrl: &ClusterRecord, seat: Seat, machine: &Instance) ->
     Change { name: "hand over", checks, ..operator_command(ctrl, after) }
 }
 
-/// Writes the request for a restore that a start of etcd requests. It is applied only if each of these seats is still
-/// stopped by an operator, in the same boot of its machine.
+/// Writes the restore request that an operator's start of etcd triggers. It is applied only if each of these seats is
+/// still stopped by an operator, in the same boot of its machine.
 pub fn restore_by_stops(
     ctrl: &ClusterRecord,
     after: ClusterRecord,

@@ -1,14 +1,13 @@
 //! Finds the configurations that the fences must block (`docs/protocol.md#active-configurations`).
 //!
-//! etcd may use other voters than those on record, because a membership change may be under way or may have
-//! been made by hand. So every configuration counts that is recorded, intended or found in the log of a
-//! fenced member. The exception: a log of a member that was away for long names voters that were replaced
-//! since, and nobody can fence those any more. Such a configuration is left out once another log proves that
-//! it is over.
+//! etcd may use other voters than those on record, because a membership change may be under way or may have been made
+//! by hand. So every configuration counts that is recorded, intended or found in the log of a fenced member. The
+//! exception: a log of a member that was away for long names voters that were replaced since, and nobody can fence
+//! those any more. Such a configuration is left out once another log proves that it is superseded.
 //!
-//! Claims: K1 a recorded or intended configuration always counts. K2 A configuration in a log counts unless
-//! another log proves that it is over. K3 With a configuration that is over, no member can be elected, and
-//! nothing can be committed that the other log does not have.
+//! Claims: K1 a recorded or intended configuration always counts. K2 A configuration in a log counts unless another log
+//! proves that it is superseded. K3 In a superseded configuration, no member can be elected, and nothing can be
+//! committed that the other log does not have.
 
 use crate::{
     cluster::{Member, MemberId},
@@ -23,14 +22,14 @@ pub(crate) struct Closure<'a> {
     /// The configurations that may be active, as sorted ids.
     pub(crate) active: BTreeSet<Vec<MemberId>>,
     logs: Vec<&'a LogSummary>,
-    /// The log that proves which configurations are over, if there is one.
+    /// The log that proves which configurations are superseded, if there is one.
     latest: Option<&'a LogSummary>,
 }
 
 impl<'a> Closure<'a> {
-    /// `logs`: all known logs. `kept`: those that still exist. Only these can prove that a configuration is
-    /// over, because they must contain what was committed with it. One pass is enough: configurations lead to
-    /// no further logs.
+    /// `logs`: all known logs. `kept`: those that still exist. Only these can prove that a configuration is superseded,
+    /// because they must contain what was committed with it. One pass is enough: configurations lead to no further
+    /// logs.
     pub(crate) fn of(
         ctrl: &ClusterRecord,
         logs: Vec<&'a LogSummary>,
@@ -50,8 +49,8 @@ impl<'a> Closure<'a> {
         closure
     }
 
-    /// K3: whether this configuration of `log` is over. That is so if it is none of the last two that the
-    /// latest log knows to be committed, and its index is not above that log's commit index.
+    /// K3: whether this configuration of `log` is superseded: it is not among the last two that the latest log knows to
+    /// be committed, and its index is not above that log's commit index.
     pub(crate) fn is_over(&self, log: &LogSummary, config: &Vec<MemberId>) -> bool {
         let Some(latest) = self.latest.filter(|latest| !latest.configs.contains(config)) else {
             return false;
@@ -59,8 +58,8 @@ impl<'a> Closure<'a> {
         log.index_of_config(config).is_some_and(|place| place <= latest.commit)
     }
 
-    /// Whether the member is a voter in any configuration that is recorded, intended or in a log, even if
-    /// that is over.
+    /// Whether the member is a voter in any configuration that is recorded, intended or in a log, even a superseded
+    /// one.
     pub(crate) fn names(&self, id: MemberId) -> bool {
         let shown = self.logs.iter().flat_map(|log| log.configs.iter());
         self.active.iter().chain(shown).any(|config| config.contains(&id))

@@ -49,8 +49,8 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// The seat at another peer URL. Its client URL is that of a seat in `configured` with this peer URL. Without
-    /// one, it moves along if it had the same host.
+    /// The seat at another peer URL. Its client URL is that of a seat in `configured` with this peer URL. Otherwise the
+    /// client URL gets the new host too, if both URLs had the same host.
     #[must_use]
     pub fn moved_to(&self, peer_url: &str, configured: &[Self]) -> Self {
         let client = MemberUrl::new(&self.client_url);

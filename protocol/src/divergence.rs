@@ -18,17 +18,19 @@ use crate::{
 };
 use alloc::{format, string::String, vec::Vec};
 
-/// What the manifest of diverged data has in the place of etcd's version.
+/// The value of `etcd_version` that marks a manifest of diverged data.
 pub const DIVERGED: &str = "diverged";
 
-/// How the messages begin that ask for a choice. They have no code of their own, because the released `ReasonCode` is
-/// exhaustive.
+/// The prefix of messages that ask the operator to choose a history. They have no reason code of their own, because the
+/// released `ReasonCode` is exhaustive.
 pub(crate) const HAS_DIVERGED: &str = "data has diverged from the cluster's history";
 
-/// How the source of a request begins if it names a node. Older agents take it for a missing manifest, and wait.
+/// The prefix of a restore request's source that names a node. Older agents take such a source for a missing manifest,
+/// and wait.
 const NODE: &str = "node:";
 
-/// The source of a request that keeps this node's data. The leader replaces it by a manifest's key once it is saved.
+/// The source of a request that keeps this node's data. The leader replaces it by a manifest's key once the data is
+/// saved.
 pub fn node_source(name: &str) -> String {
     format!("{NODE}{name}")
 }
@@ -62,7 +64,8 @@ impl<'a> SeatHistory<'a> {
         found: &Provenance,
     ) -> Option<Diverged> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
-        // An interrupted swap may have put its member in place without a note. That one has no request in its log.
+        // An interrupted swap may have installed the restored member without recording its incarnation. Such a member
+        // has no request in its log.
         let is_swapped_in = data.swap.is_some() && found.origin == Origin::Pending;
         if self.ctrl.inc == 0 || is_swapped_in || data.log.owner() != Some(found.owner()) {
             return None;
@@ -70,7 +73,8 @@ impl<'a> SeatHistory<'a> {
         let stored = self.added.diverged.get(&self.seat_id);
         let same = stored.filter(|it| it.instance == *me && it.inc >= ran.inc && it.is_of(found));
         let current = same.filter(|it| it.inc == self.ctrl.inc);
-        // The signs fade as the log grows. Those of a forced member last until the record has followed it.
+        // Keep the recorded cause, because its evidence disappears as the log grows. The exception is `Forced`, whose
+        // evidence lasts until the cluster record has the forced membership.
         let earlier = same.map(|it| it.data.cause).filter(|cause| *cause != Cause::Forced);
         let cause = earlier.or_else(|| self.cause(ran, ran.instance == *me, data, found))?;
         let mut members = found.members.clone();
@@ -90,7 +94,7 @@ impl<'a> SeatHistory<'a> {
             return None;
         }
         let version = stored.map_or(0, |it| it.version);
-        // A confirmation raises the version of the cluster record, so it never names a later id.
+        // A confirmation raises the version of the cluster record, so it can't match an id created later.
         let new_id = || format!("{}-{}-{version}", self.seat_id, self.ctrl.version);
         Some(Diverged {
             id: current.map_or_else(new_id, |it| it.id.clone()),
@@ -134,9 +138,10 @@ impl<'a> SeatHistory<'a> {
         if ran_here && awaits_first_start && found.last_forced() > 0 {
             return Some(Cause::Forced);
         }
-        // An agent has noted the data as that of another incarnation, which has another cluster id.
+        // Whether `incarnation.json` assigns the data to another incarnation, which explains the other cluster id.
         let is_noted = data.incarnation.as_ref().is_some_and(|noted| {
-            // The note outlives the member. One that was put in place here and never started has no request in its log.
+            // That file remains when the data is replaced. A member that was installed here and never started has no
+            // request in its log, so a request shows that the file is stale.
             let is_unopened =
                 ctrl.predecessor().is_some_and(|it| (it.inc + 1..ctrl.inc).contains(&noted.inc));
             let is_unstarted =
@@ -151,7 +156,8 @@ impl<'a> SeatHistory<'a> {
             .then_some(Cause::OtherCluster)
     }
 
-    /// Whether data has writes of another history than its ids suggest. It needs no record of the node's own member.
+    /// Whether the data has writes from a different history than its ids suggest. Works without a record of this node's
+    /// member.
     pub(crate) fn has_own_writes(&self, me: &Instance, found: &Provenance) -> bool {
         let recorded = self.added.origins.values().filter(|it| it.cluster_id == found.cluster_id);
         let recorded = Vec::from_iter(recorded.filter_map(|it| it.digest));
@@ -214,7 +220,7 @@ impl<'a> SeatHistory<'a> {
             Origin::Known(_) if self.origin().is_some() => true,
             // Without a quorum the first request may be one that was never committed.
             Origin::Known(_) if found.serves_at.is_some() && recorded().next().is_some() => true,
-            // An older copy of the disk would have the agent's note.
+            // An older copy of the disk would have the agent's `incarnation.json`.
             Origin::Known(_) | Origin::Unknown => {
                 has_writes
                     && data.incarnation.is_none()
@@ -227,7 +233,7 @@ impl<'a> SeatHistory<'a> {
         if ran.inc < self.ctrl.inc {
             return self.origin().is_some_and(|origin| found.last_forced() > origin.forced);
         }
-        // If the log no longer shows how voters were removed, it matters only if they can go on by themselves.
+        // If the log no longer shows how voters were removed, the removal matters only if they form a quorum.
         self.split_at(found).is_some()
             || self.left_behind(found).count() >= quorum(self.ctrl.members.len())
     }
@@ -263,7 +269,7 @@ impl<'a> SeatHistory<'a> {
         })
     }
 
-    /// Turns `Start` into `Pending` if diverged data would run beside the recorded cluster. `answers`: those of
+    /// Turns `Start` into `Pending` if diverged data would run beside the recorded cluster. `answers`: the statuses of
     /// [`Self::other_seats`].
     pub fn unless_beside_cluster(
         &self,
@@ -316,7 +322,8 @@ impl<'a> SeatHistory<'a> {
         if was_named && is_done { Some(ctrl.inc) } else { Some(ctrl.predecessor()?.inc) }
     }
 
-    /// The history that was set aside then; `None` if no data had diverged. `catalogue`: the manifests of that time.
+    /// The history that was set aside in incarnation `set_aside_in`; `None` if no data had diverged. `catalogue`: the
+    /// manifests of that time.
     pub fn set_aside(&self, catalogue: &'a [Manifest]) -> Option<SetAside<'a>> {
         let ended = self.set_aside_in()?..self.ctrl.inc;
         if ended.is_empty() {
@@ -345,11 +352,11 @@ impl<'a> SeatHistory<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SetAside<'a> {
-    /// The one that the records describe.
+    /// The history that the lock table records.
     Recorded,
-    /// The diverged one, with its snapshot if the bucket has that.
+    /// The diverged history, with its snapshot if the bucket has one.
     Diverged(Option<&'a Manifest>),
-    /// The diverged one, which only this seat's old member still has.
+    /// The diverged history, which only this seat's old member still has.
     OldMember,
 }
 
@@ -373,7 +380,7 @@ impl Diverged {
             && other.data.members.contains(&self.data.member_id)
     }
 
-    /// The same, except that a database which can't be read lists no members.
+    /// Like `is_peer_of`, but also true if either member list is empty, as that of an unreadable database is.
     fn is_of_one_history_with(&self, other: &Self) -> bool {
         self.is_peer_of(other) || self.data.members.is_empty() || other.data.members.is_empty()
     }

@@ -60,7 +60,7 @@ pub enum Effect {
     Data(DataEffect),
     /// [`Lane::Draft`].
     Draft(DraftEffect),
-    /// [`Lane::Etcd`], except for one that compares the data of members.
+    /// [`Lane::Etcd`], except for a `Disarm` that compares the members' data, which runs in `Lane::Data`.
     Etcd(EtcdEffect),
     /// Ask the cloud's API for the state of these machines.
     ReadInstanceStates(Vec<Instance>),
@@ -89,8 +89,8 @@ pub enum MachineEffect {
     /// Write the fence marker to the root disk and to the data volume, and fsync the files and their
     /// directories. Must precede the fence record.
     WriteFenceMarker(AttemptId),
-    /// Remove the fence marker from both. Allowed only after the cluster record showed that this attempt, or
-    /// a later one of the same incarnation, was aborted.
+    /// Remove the fence marker from both disks. Allowed only after the cluster record showed that this attempt, or a
+    /// later one of the same incarnation, was aborted.
     RemoveFenceMarker(AttemptId),
     /// Retire this incarnation and all older ones: this machine never starts them again. Written to disk.
     Retire(u64),
@@ -109,8 +109,8 @@ pub enum MachineEffect {
         /// The plan's digest.
         plan: Digest,
     },
-    /// Put the member that this plan restored in the place of the old one. Continues if it was interrupted.
-    /// Allowed from phase STARTING on.
+    /// Replace the old member with the one restored for this plan. Resumes an interrupted swap. Allowed from phase
+    /// STARTING on.
     Swap {
         /// The plan, which was restored here already.
         plan: Box<Plan>,
@@ -151,7 +151,7 @@ pub enum DataEffect {
         /// The incarnation's cluster id in etcd.
         cluster_id: ClusterId,
     },
-    /// The same while the member runs without a quorum. Leaves a tenth of the volume free.
+    /// Like `SalvageCopy`, while the member runs without a quorum. Leaves a tenth of the volume free.
     SalvageRunning {
         /// The incarnation of the data.
         inc: u64,
@@ -190,14 +190,14 @@ pub enum EtcdEffect {
     ListMembers,
     /// Count the members at these client URLs that answer.
     Ping(Vec<String>),
-    /// Remove a member. The cluster record must name the intended voters before.
+    /// Remove a member. The cluster record must already name the intended voters.
     RemoveMember(MemberId),
     /// Add a learner with this peer URL, unless etcd lists one already.
     AddLearner {
         /// Its peer URL.
         peer_url: String,
     },
-    /// Promote a learner. The cluster record must name the intended voters before.
+    /// Promote a learner. The cluster record must already name the intended voters.
     Promote(MemberId),
     /// Commit a raft entry that changes nothing, to see which members receive it.
     CommitEmptyEntry,
@@ -251,11 +251,10 @@ pub struct SaveRequest {
     /// The chain that it may extend; `None`: save a full snapshot. If the agent does not know the chain, it
     /// begins one with a full snapshot.
     pub chain: Option<String>,
-    /// Whether to write it to `snapshot.db` at the old URI too, unless it is doubtful.
+    /// Whether to also export the snapshot to `snapshot.db`, where `etcdadm` saved its own, unless it is doubtful.
     pub export: bool,
-    /// Whether to keep a file at the old URI that this cluster did not write, until an operator adopts it or
-    /// moves it away. Set if the cluster began without data, because the file may be the data that belongs
-    /// into it.
+    /// Whether to keep a `snapshot.db` that this cluster did not write, until an operator adopts it or moves it away.
+    /// Set if the cluster began without data, because the file may hold the data that the cluster should have.
     pub keeps_foreign_file: bool,
     /// The client URLs of the other members, if it is time to compare their hashes with this member's. The list is
     /// empty in a cluster of one member.
@@ -279,14 +278,14 @@ impl SaveRequest {
         same && pack::can_extend(chain, database)
     }
 
-    /// Whether the member is asked for HashKV. Writes through it wait for that, so a regular save of a large database
-    /// asks only when it is time to compare members.
+    /// Whether the member is asked for HashKV. The call blocks writes through that member, so a regular save of a large
+    /// database asks only when it is time to compare members.
     pub fn hashes(&self, database: u64) -> bool {
         self.reason != SnapshotTrigger::Timer || self.peers.is_some() || database <= HASHED_ALWAYS
     }
 
-    /// Whether the saved snapshot is copied to `snapshot.db` at the old URI. A doubtful one would replace a
-    /// better one. `whole`: the whole file is at hand.
+    /// Whether the saved snapshot is exported to `snapshot.db`. A doubtful one would replace a better one. `whole`: the
+    /// whole file is available.
     pub const fn exports(&self, doubt: Option<Doubt>, whole: bool) -> bool {
         self.export && doubt.is_none() && whole
     }

@@ -23,7 +23,7 @@ pub enum Event {
     Done {
         /// The lane in which it ran.
         lane: Lane,
-        /// When it was begun, by this machine's clock. Its result may be as old as that.
+        /// When the effect began, by this machine's clock. The result may reflect a state as old as this.
         asked: Moment,
         /// Its result.
         outcome: Outcome,
@@ -59,7 +59,7 @@ pub enum Outcome {
         unreadable: Vec<(SeatId, String)>,
         /// The seats whose votes the store did not deliver, each with the error. Their agents may well be voting.
         failed: Vec<(SeatId, String)>,
-        /// How long ago votes were written, by the dates in them. Only a command without an agent goes by that.
+        /// The age of each vote, by its timestamp. Used only by commands that run without an agent.
         ages: Vec<(SeatId, Span)>,
     },
     /// Of `Observe`.
@@ -163,7 +163,7 @@ pub enum Command {
         /// How they know.
         because: String,
     },
-    /// The same by the seat's name, for a node that has no seat itself.
+    /// Like `Attest`, but by the seat's name, for a node that has no seat itself.
     AttestNamed {
         /// The seat's name.
         name: String,
@@ -201,7 +201,7 @@ pub enum Command {
         /// about.
         attempt: u64,
     },
-    /// The same, if the attempt still asks this question.
+    /// Like `Approve`, but only if the attempt still asks this question.
     ApproveQuestion {
         /// The attempt's number.
         attempt: u64,
@@ -249,7 +249,7 @@ pub enum Command {
     },
     /// End the pause.
     Resume,
-    /// End the pause if its time is over. The agent sends this, because the coordinator knows no date.
+    /// End the pause if it has expired. The agent sends this, because the coordinator has no wall clock.
     EndPause {
         /// The present time, in seconds since 1970 by the stores' clock.
         unix_time: u64,
@@ -257,7 +257,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether it depends on which agents are silent, so that all must be at the fast pace. A node without a seat may
+    /// Whether the command depends on which agents are silent, and so requires the fast pace. A node without a seat may
     /// give these commands too.
     pub const fn needs_silence(&self) -> bool {
         if let Self::DryRun(command) = self {

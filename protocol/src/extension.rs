@@ -1,6 +1,7 @@
-//! The one place where the coordinator's interface grows. [`Event`], `Effect` and the record types are released and
-//! exhaustive, so later facts travel beside them: a [`Reading`] with an event, an [`Addition`] with an effect.
-//! `Coordinator::step` takes and returns both.
+//! The extension point of the coordinator's interface.
+//!
+//! [`Event`], `Effect` and the record types are released and exhaustive, so new data is passed alongside them: a
+//! [`Reading`] with an event, an [`Addition`] with an effect. `Coordinator::step` takes and returns both.
 
 use crate::{
     event::Event,

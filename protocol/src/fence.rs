@@ -4,9 +4,9 @@
 //! configuration that etcd may use (`docs/protocol.md#active-configurations`). A member that does not answer
 //! is not fenced.
 //!
-//! Claims: F1 Only fence records of the present incarnation and attempt count. F2 A seat's fence record
-//! stands for the member that ran there and for no other. F3 Further fence records never make a blocked
-//! configuration free, but one of them may show another configuration.
+//! Claims: F1 Only fence records of the present incarnation and attempt count. F2 A seat's fence record covers only the
+//! member that ran there. F3 Further fence records never unblock a configuration, but one of them may reveal another
+//! configuration.
 
 use crate::{
     closure::{Closure, ids_of},
@@ -25,7 +25,7 @@ pub struct FenceStatus {
     pub fenced: Vec<(SeatId, Evidence)>,
     /// The seats of voters whose log can be read and whose machine is not attested to be gone.
     pub intact: Vec<SeatId>,
-    /// The same with learners: their logs contain committed entries too.
+    /// Like `intact`, but including learners, whose logs contain committed entries too.
     pub survivors: Vec<SeatId>,
     /// The seats without a fence record.
     pub missing: Vec<SeatId>,
@@ -34,8 +34,8 @@ pub struct FenceStatus {
     pub awaited: Vec<SeatId>,
     /// The seats of voters that are fenced although their log, which is not known to be lost, could not be read.
     pub unread: Vec<SeatId>,
-    /// Whether members may have been removed by hand although no log that was read shows it: another log is unread,
-    /// or a difference is on record. Then a member without a fence may be a quorum of its own.
+    /// Whether members may have been removed by hand although no log that was read shows it: some log is unreadable, or
+    /// drift is recorded. Then a member without a fence may be a quorum of its own.
     pub may_hide_a_change: bool,
     /// Whether the fences block every configuration that may be active.
     pub blocks: bool,
@@ -44,7 +44,7 @@ pub struct FenceStatus {
     /// Whether a restart of the intact members is enough: they are a quorum in a configuration that one of
     /// them uses (S8).
     pub recoverable: bool,
-    /// Whether a restart may be enough if the members return that the attempt waits for.
+    /// Whether a restart may be enough if the `awaited` members return.
     pub may_recover: bool,
 }
 
@@ -99,7 +99,8 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     let (missing, mut unread): (Vec<SeatId>, Vec<SeatId>) =
         waited.iter().copied().partition(unfenced);
     unread.retain(|seat_id| votes(seat_id) && !records.is_attested(*seat_id, ctrl.inc));
-    // A change is in the logs of a quorum. Operators can make none before clients are let in.
+    // A committed membership change is in the logs of a quorum. Operators can't change members before the incarnation
+    // is open to clients.
     let would_show_it =
         !ctrl.opened || configs.iter().all(|config| is_blocked(config, &intact_ids));
     let is_in_doubt = (!unread.is_empty() && seats.iter().any(may_run))
@@ -119,14 +120,14 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     }
 }
 
-/// Whether this is the number of a voter without an agent that etcd listed as never started. Nobody can fence it,
-/// and it has no data to serve.
+/// Whether `seat_id` denotes a voter without an agent that etcd listed as never started. Nobody can fence it, and it
+/// has no data to serve.
 fn was_never_started(ctrl: &ClusterRecord, seat_id: SeatId) -> bool {
     let mut unstarted = ctrl.unattended.iter().filter(|member| !member.started);
     unstarted.any(|member| ctrl.members.contains(&Member { seat_id, id: member.id }))
 }
 
-/// The members that these fence records stand for.
+/// The members that these fence records cover.
 fn all_fenced_members(
     ctrl: &ClusterRecord,
     records: &Records,
@@ -153,10 +154,10 @@ fn members_at(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId) -> Vec<M
     }
 }
 
-/// The configurations in which a quorum may come back if the members return that the attempt waits for. These
-/// are the recorded one, those in the logs, and the intended one, unless it is proven that it was never
-/// committed. To commit it takes a quorum of the recorded voters, each with the entry in its log. So if the
-/// intact logs include a member of each such quorum, and none of them has the entry, it was not committed.
+/// The configurations in which a quorum may come back if the awaited members return. These are the recorded one, those
+/// in the logs, and the intended one, unless it is proven that it was never committed. To commit it takes a quorum of
+/// the recorded voters, each with the entry in its log. So if the intact logs include a member of each such quorum, and
+/// none of them has the entry, it was not committed.
 fn configs_that_may_live<'a>(
     ctrl: &ClusterRecord,
     configs: &'a BTreeSet<Vec<MemberId>>,
@@ -184,10 +185,9 @@ fn logs_of<'a>(
     logs.map(|(seat_id, log)| (members_at(ctrl, records, seat_id), log)).collect()
 }
 
-/// Whether a restart of the intact members brings a quorum back. For that, the voters in the configuration of
-/// one of them must elect it. A member does not vote for another whose log ends before its own, or that it
-/// knows to be removed. A change that no log knows to be committed makes no leader, and neither does a
-/// configuration that is over.
+/// Whether a restart of the intact members brings a quorum back. For that, one of them must win an election in its own
+/// configuration. A member does not vote for another whose log ends before its own, or that it knows to be removed. A
+/// configuration elects no leader if it is superseded, or if no log shows it as committed.
 fn restart_suffices(closure: &Closure<'_>, intact: &[(Vec<MemberId>, &LogSummary)]) -> bool {
     intact.iter().any(|(ids, log)| {
         let votes = intact.iter().filter(|(_, other)| {
@@ -199,9 +199,8 @@ fn restart_suffices(closure: &Closure<'_>, intact: &[(Vec<MemberId>, &LogSummary
     })
 }
 
-/// Whether `other` shows that a member was removed which is still a voter by its own log. So it is if `other`
-/// uses a later configuration, without that member. etcd keeps removed members in its database and ignores
-/// their messages.
+/// Whether `other` shows the removal of a member that is still a voter in its own `log`: `other` uses a later
+/// configuration without that member. etcd keeps removed members in its database and ignores their messages.
 fn knows_removed(other: &LogSummary, ids: &[MemberId], log: &LogSummary) -> bool {
     let places = other.index_of_config(&other.in_force).zip(log.index_of_config(&log.in_force));
     let later = places.is_some_and(|(other_index, own_index)| other_index > own_index);
@@ -268,8 +267,8 @@ pub fn is_misread(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId) -> b
     current.and_then(|fence| fence.log.as_ref()).is_some_and(LogSummary::is_misread)
 }
 
-/// F2: the members that a fence record stands for. If the seat never ran this incarnation, these are the
-/// members that were planned for it.
+/// F2: the members that a fence record covers. If the seat never ran this incarnation, these are the members that were
+/// planned for it.
 fn fenced_members(
     ctrl: &ClusterRecord,
     records: &Records,

@@ -1,9 +1,9 @@
 //! Decides whether this agent holds the leader lease or may take it (`docs/protocol.md#leader-lease`). It
 //! uses only this machine's clock.
 //!
-//! An agent may take the lease after it read the same `rvn` for 25 seconds, without a gap in its reads. The
-//! leader counts from the moment before it sent its last renewal, and stops acting after 10 seconds. If it
-//! was paused in between, its writes are refused because their epoch is outdated.
+//! An agent may take the lease after it read the same `rvn` (the random value of each renewal) for 25 seconds, without
+//! a gap in its reads. The leader counts from the moment before it sent its last renewal, and stops acting after 10
+//! seconds. If its process was suspended in between, its writes are refused because their epoch is outdated.
 
 use crate::{
     cluster::Nonce,

@@ -6,41 +6,45 @@ use crate::time::Span;
 /// The most seats that a cluster may have. etcd advises at most 7. 9 leaves some room, and keeps the
 /// transaction that commits a restore far below DynamoDB's limit of 100 items.
 pub const SLOTS_MAX: usize = 9;
-/// After this many aborted attempts in a row, the wait for the next one doubles only once more, and no
-/// attempt is aborted only because a member's data came back (L8).
+/// After this many aborted attempts in a row, the backoff doubles only once more, and no attempt is aborted only
+/// because a member's data came back (liveness property L8).
 pub const ABORTS_PER_WINDOW: u32 = 3;
 /// The least `--bump-revision` of a restore, which is also the customary value.
 pub const BUMP_MIN: u64 = 1_000_000_000;
-/// The highest revision in a vote that is believed. Votes may be wrong (S21). etcd counts revisions in int64,
-/// and 2^62 leaves room for about 4 * 10^9 restores with their bumps.
+/// The highest revision that is accepted from a vote. Votes may be wrong (S21). etcd counts revisions in int64, and
+/// 2^62 leaves room for about 4 * 10^9 restores with their bumps.
 pub const REVISION_MAX: u64 = 1 << 62;
-/// The highest revision of a snapshot that may be restored: with its bump it still fits into int64. It is far
-/// above [`REVISION_MAX`], because a vote with that revision moves all later ones above it.
+/// The highest revision of a snapshot that may be restored: with its bump it still fits into int64.
+///
+/// It is far above [`REVISION_MAX`], because a vote with that revision makes the next restore bump all revisions beyond
+/// it.
 pub const REVISION_END: u64 = i64::MAX as u64 - 2 * BUMP_MIN;
 /// How many copies of a member's data etcd must refuse before the data counts as lost
 /// (`docs/protocol.md#when-data-counts-as-lost`) or as impossible to save.
 pub const REFUSALS: u32 = 3;
-/// How many terms of a log a fence record contains at most, the newest ones. A snapshot is compared with the
-/// log at the snapshot's last index. That is rarely older than some minutes, and so than a few elections.
+/// How many terms of a log a fence record contains at most, the newest ones.
+///
+/// A snapshot is compared with the log at the snapshot's last index. That entry is rarely more than a few minutes, and
+/// thus a few elections, old.
 pub const LOG_TERMS_MAX: usize = 64;
 /// How many times in a row a leader may fail before it lets another agent lead.
 pub const FAILURES_OF_A_LEADER: u32 = 5;
-/// After how many periods without a sign of the saver another agent takes its turn. It may have missed one,
-/// and a save may take longer than a period.
+/// The number of periods without a renewal after which another agent takes over as saver. The saver may have missed one
+/// period, and a save may take longer than a period.
 pub const TURNS_MISSED: u64 = 3;
 /// At the slow pace, with the lock table in the bucket, a saver renews its claim for so many saves at once. A write
 /// costs eight times as much there as in DynamoDB.
 pub const SAVES_PER_CLAIM: u64 = 5;
-/// How often a running member's data is copied while one loss of the quorum is confirmed. A copy fails if etcd still
-/// writes.
+/// The maximum number of tries to salvage a running member while one quorum loss is being confirmed. A try fails if
+/// etcd is still writing.
 pub const EARLY_SALVAGES: u32 = 3;
-/// A save may take at most one part in this many of the time. If streaming the file takes longer than a third
-/// of the period, saves become rarer, because a stream keeps one core of etcd's machine busy.
+/// The minimum ratio of the save period to a save's duration. If streaming the file takes longer than a third of the
+/// period, saves become rarer, because a stream keeps one core of etcd's machine busy.
 pub const SAVE_SHARE: u64 = 3;
-/// Up to this size of the database, every snapshot records HashKV. etcd holds up writes for it: 0.6 s for each GB.
+/// Up to this size of the database, every snapshot records HashKV. etcd blocks writes while it hashes: 0.6 s for each
+/// GB.
 pub const HASHED_ALWAYS: u64 = 64 << 20;
-/// The longest period between two saves at intervals, however long a save takes. One long save may be an
-/// exception.
+/// The longest period between two periodic saves, however long a save takes. One long save may be an outlier.
 pub const SAVE_PERIOD_MAX: Span = Span::seconds(1800);
 /// The longest reason that is kept with an adoption of a snapshot, in bytes.
 pub const BECAUSE_MAX: usize = 1024;
@@ -51,8 +55,8 @@ pub const ADOPTED_MAX: usize = 32;
 /// How many manifests of an incarnation are read at least, the newest ones by name. Manifests that votes or
 /// records name are read as well.
 pub const MANIFESTS_READ: usize = 32;
-/// How many of them must not be doubtful; else older ones are read too. After a night of doubtful snapshots
-/// the last good one must still be found: new ones are compared with it, and a restore uses it.
+/// Older manifests are read until this many are not doubtful. After a night of doubtful snapshots the last good one
+/// must still be found: new ones are compared with it, and a restore uses it.
 pub const MANIFESTS_SOUND: usize = 8;
 /// After so many manifests in a row without a good snapshot, the search skips ahead in growing steps. So
 /// doubtful snapshots of one night, one a minute, are all read.
@@ -78,15 +82,16 @@ pub const MANIFEST_BYTES: usize = (CHAIN_MAX + 2) * 1024;
 /// The largest plan in bytes. An operator's reason may be long, and a committed plan must be readable.
 pub const PLAN_BYTES: usize = 1 << 20;
 
-/// How long a machine must have been on record before the API's answer that there is no such machine counts
+/// How long a machine must have been on record before its absence from the cloud's API counts as evidence
 /// (`docs/protocol.md#cloud-evidence`).
 pub const UNLISTED_AFTER: Span = Span::seconds(3600);
-/// For how long every answer must have been that.
+/// How long every answer of the cloud's API must have omitted the machine.
 pub const UNLISTED_FOR: Span = Span::seconds(300);
 
-/// How long an operator's command waits until the coordinator has read enough to decide about it. This is
-/// shorter than the time that the command line waits, so that no command is carried out after it was given
-/// up.
+/// How long an operator's command waits until the coordinator has read enough to decide about it.
+///
+/// This is shorter than the time that the command line waits, so that no command is carried out after its caller has
+/// timed out.
 pub const COMMAND_TIMEOUT: Span = Span::seconds(6);
 
 /// How many bytes must be free to restore a database of this size: for the download, the restored member, and
@@ -111,7 +116,7 @@ pub struct Timers {
     pub poll: Span,
     /// How often an agent writes its vote and reads the others'.
     pub vote: Span,
-    /// How long a vote stays fresh after its number rose.
+    /// How long a vote stays fresh after its sequence number increased.
     pub lin: Span,
     /// How long members must have failed before the quorum counts as lost.
     pub confirm: Span,
@@ -127,14 +132,13 @@ pub struct Timers {
     pub lease_ttl: Span,
     /// How often the leader renews the lease.
     pub lease_renew: Span,
-    /// How much longer than the lease lasts other agents wait before they take it.
+    /// How long other agents wait beyond `lease_ttl` before they take the lease.
     pub lease_margin: Span,
     /// The longest time between two reads that does not count as a gap.
     pub gap: Span,
     /// How long a quorum of restored members waits for the rest.
     pub restore: Span,
-    /// How long the next attempt waits after the first one was aborted. The time doubles with each further
-    /// one.
+    /// The backoff after the first aborted attempt. It doubles with each further abort.
     pub recover: Span,
     /// How long a member must have failed before it is replaced.
     pub replace: Span,
@@ -142,18 +146,18 @@ pub struct Timers {
     pub snapshot: Span,
     /// How often a saved snapshot is compared with the data of the other members.
     pub peer_check: Span,
-    /// How often `snapshot.db` at the old URI is renewed.
+    /// How often a snapshot is exported to `snapshot.db`.
     pub export: Span,
     /// How long the agent tries to reach the stores before it starts etcd by the machine's own record
     /// (boot rule 2).
     pub alone: Span,
     /// How often the recorded members are compared with etcd's list.
     pub reconcile: Span,
-    /// How long all must have been well before the agents go to the slow pace.
+    /// How long the cluster must have been healthy before the agents go to the slow pace.
     pub calm: Span,
     /// How often an agent reads the lock table at the slow pace, unless `confirm` is too short for that.
     pub slow_poll: Span,
-    /// How often it exchanges votes at the slow pace.
+    /// How often an agent exchanges votes at the slow pace.
     pub slow_vote: Span,
 }
 
@@ -212,7 +216,7 @@ impl Timers {
         slow_vote: Span::seconds(20),
     };
 
-    /// How long the data of members must have been lost before an early attempt.
+    /// How long the data of members must have been lost before an early attempt (one that does not wait for `confirm`).
     pub const fn confirm_early(&self) -> Span {
         self.vote.times(2)
     }
@@ -227,7 +231,7 @@ impl Timers {
         self.confirm.times(5)
     }
 
-    /// The longest time between two reads of the lock table with which a wake-up takes less than `confirm`.
+    /// The longest poll interval of the lock table that still lets agents return to the fast pace within `confirm`.
     pub fn longest_slow_poll(&self) -> Span {
         let left = self.confirm.0.saturating_sub((self.vote.times(2) + self.poll).0);
         self.slow_poll.min(Span(left)).max(self.poll)

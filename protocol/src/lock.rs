@@ -24,7 +24,8 @@ pub enum LockKind {
 pub struct LockAddress {
     /// The store.
     pub kind: LockKind,
-    /// How often they were moved. Of two addresses of a cluster, the one with more moves is the later one.
+    /// The number of times the lock table was moved. Of two addresses of a cluster, the one with more moves is the
+    /// later one.
     pub moves: u64,
     /// The random id of the last move, if there was one.
     pub move_id: Option<String>,
@@ -55,7 +56,7 @@ pub struct MoveFacts<'a> {
     pub ctrl: &'a ClusterRecord,
     /// All records, from the same read.
     pub records: &'a Records,
-    /// How far this machine has seen the table come.
+    /// The latest state of the lock table that this machine has seen.
     pub reached: TableState,
     /// The votes some periods ago.
     pub earlier_votes: &'a [Arc<Vote>],
@@ -97,7 +98,7 @@ impl MoveFacts<'_> {
         })
     }
 
-    /// The vote of the seat's owner, if its number has risen.
+    /// The vote of the seat's owner, if its sequence number has increased.
     fn fresh_vote(&self, seat_id: SeatId) -> Option<&Vote> {
         let owner = self.records.seat(seat_id).owner.as_ref()?;
         let is_owners = |vote: &&Arc<Vote>| vote.seat_id == seat_id && vote.nonce == owner.nonce;

@@ -1,6 +1,7 @@
-//! Decides what a data directory is to the member that belongs there: for example intact, damaged, or an
-//! older copy. Votes, fences, replacements and starts all use this answer. `docs/reference/data-directory.md` has a
-//! table of all cases.
+//! Classifies a data directory relative to its expected member: for example intact, damaged, or an older copy.
+//!
+//! Votes, fences, replacements and starts all use this answer. `docs/reference/data-directory.md` has a table of all
+//! cases.
 
 use crate::{
     cluster::{ClusterId, MemberId},
@@ -38,14 +39,14 @@ pub struct ExpectedData<'a> {
     pub unchanged_for_long: bool,
 }
 
-/// What a data directory is to the member that belongs there.
+/// The state of a data directory relative to its expected member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum DataState {
     /// There is no log, because a restored member is being put in place.
     Swapping,
-    /// It can't be found out what is there.
+    /// The directory's content can't be determined.
     Unreadable,
-    /// There is no log, and the volume can't be written. Nothing follows from that.
+    /// There is no log, and the volume can't be written. This does not prove that the data is lost.
     ReadOnly,
     /// There is no log on the volume that the member ran on. The database may still be there.
     NoLog,
@@ -89,7 +90,7 @@ impl DataState {
     }
 }
 
-/// Decides what `data` is to the member that belongs there.
+/// Classifies `data` relative to its expected member.
 pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
     let recorded = of.ran.map(|ran| ran.fs.as_str());
     let on_its_volume = recorded.is_some_and(|fs| data.is_on(fs));
@@ -108,8 +109,8 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
         LogState::Present { .. } if on_its_volume && is_of_earlier_incarnation(data, of.ran) => {
             DataState::OlderCopy
         }
-        // A restore put the member on another volume. This data never counts as its lost one, because it may
-        // be another cluster's, and would be moved aside.
+        // A restore put the member on another volume. Never classify this data as lost: it may belong to another
+        // cluster, and would then be moved aside.
         LogState::Present { cluster_id, .. }
             if is_of_earlier_incarnation(data, of.ran)
                 && of.cluster.is_some_and(|present| present != *cluster_id) =>
@@ -131,7 +132,7 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
         LogState::Present { .. } => match of.verdict {
             EtcdVerdict::Refused if mutant::is(Mutant::RefusedStarts) => DataState::Unproven,
             EtcdVerdict::Refused if is_only_copy => DataState::Damaged,
-            // a copy of the member's volume is mounted, and its own one may be sound
+            // a copy of the member's volume is mounted, and the original may be intact
             EtcdVerdict::Refused => DataState::VolumeAway,
             EtcdVerdict::NotKnown => DataState::Unproven,
             EtcdVerdict::Started => DataState::Intact,
@@ -139,8 +140,8 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
     }
 }
 
-/// Whether a member has lost its log or its database if only the other one is in place. If no agent ever saw
-/// both, the missing one may be on a disk that no setting names. Then nothing counts as lost.
+/// Whether a log without a database, or a database without a log, means data loss. Not if no agent ever saw both: the
+/// missing part may be on a disk that no setting names.
 pub const fn is_other_half_lost(
     ran: Option<&MemberHost>,
     belongs: Option<&DataIncarnation>,

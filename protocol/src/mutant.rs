@@ -4,11 +4,11 @@
 //! The code asks [`is`] at each place that a fault changes. The switch exists only with debug assertions. In
 //! a release build [`is`] is always `false`.
 //!
-//! One fault is not among them: a fence with evidence C or D that does not depend on which machine ran the
-//! member. It does harm only if that machine was fenced while its volume was not mounted, was terminated
-//! before its fence arrived, and another machine took the volume over within the same attempt. No search
-//! reaches that, so `tests/protocol/taken_over.rs` tests the write itself. Evidence N needs no such condition: before
-//! the first start on its seat it blocks that start, and after it it counts for no member.
+//! One fault is not among them: a `consent` or `data-lost` fence without the condition on which machine ran the member.
+//! It does harm only if that machine was fenced while its volume was not mounted, was terminated before its fence
+//! arrived, and another machine took the volume over within the same attempt. No search reaches that, so
+//! `tests/protocol/taken_over.rs` tests the write itself. A `never-ran` fence needs no such condition: before the first
+//! start on its seat it blocks that start, and afterwards it covers no member.
 
 /// Declares the faults with their names and descriptions.
 macro_rules! mutants {

@@ -1,8 +1,8 @@
 //! Describes what an agent read from its own machine at one moment: etcd's answers, its process, its data
 //! dir, and the files in which the agent keeps its own state.
 //!
-//! The coordinator gets it, and [`vote`](crate::vote) is made from it. What could not be read has a value of
-//! its own, such as [`Process::Unknown`], and never counts as "no".
+//! The coordinator receives this observation, and [`vote`](crate::vote) is made from it. What could not be read has a
+//! value of its own, such as [`Process::Unknown`], and never counts as "no".
 
 pub mod probes;
 
@@ -73,7 +73,7 @@ pub enum Process {
     Stopped,
     /// It is stopped, and an operator stopped it since the machine booted.
     StoppedByOperator,
-    /// It could not be found out.
+    /// The state of the process could not be determined.
     Unknown,
 }
 
@@ -144,11 +144,11 @@ pub struct EtcdStatus {
     pub quota: Option<u64>,
     /// Its version, such as `3.5.30`.
     pub version: String,
-    /// What it holds at the revision that was asked for. Asked only while restored members are compared.
+    /// The member's hash and key count at the requested revision. Requested only while restored members are compared.
     pub check: Option<ContentCheck>,
 }
 
-/// What a member holds at one revision. Members with equal values hold the same data.
+/// A member's hash and key count at one revision. Members with equal values hold the same data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ContentCheck {
     /// The revision.
@@ -222,7 +222,7 @@ pub struct MemberData {
     pub fs: Option<String>,
     /// The id that `statvfs` reports for the same file system. Version 0.1.0 may have recorded this one.
     pub stated_fs: Option<String>,
-    /// A volume of its own is mounted here: the file system is not that of the state directory.
+    /// A separate volume is mounted here: the file system is not that of the state directory.
     pub mounted: bool,
     /// All file systems on the disks that are attached to this machine; `None`: unknown.
     pub attached: Option<Vec<String>>,
@@ -453,8 +453,8 @@ pub struct PersistentState {
 }
 
 impl PersistentState {
-    /// The state that the lock table must have reached, unless somebody restored an older copy of it. The
-    /// fence marker and `retired` don't count, because a volume of another cluster may have brought them.
+    /// A lower bound on the lock table's state, unless somebody restored an older copy of it. The fence marker and
+    /// `retired` don't count, because a volume of another cluster may have brought them.
     pub fn reached(&self) -> TableState {
         let ran = self.ran.as_ref().map_or(0, MemberHost::shows_committed);
         let own =
@@ -463,8 +463,8 @@ impl PersistentState {
     }
 }
 
-/// How far the cluster record has come. None of these numbers ever falls. If one is lower than before,
-/// somebody restored an older copy of the lock table.
+/// The monotonic counters of the cluster record. If one is lower than before, somebody restored an older copy of the
+/// lock table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TableState {
     /// The incarnation.
@@ -481,7 +481,7 @@ pub struct TableState {
 }
 
 impl TableState {
-    /// The higher one of each number.
+    /// The field-wise maximum.
     #[must_use]
     pub fn furthest(self, other: Self) -> Self {
         Self {
@@ -539,7 +539,7 @@ pub struct MemberHost {
     pub fs: String,
 }
 
-/// How far a member's log has reached.
+/// A lower bound on the last index of a member's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberProgress {
     /// The member.

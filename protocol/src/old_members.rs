@@ -1,8 +1,8 @@
 //! Decides about old members, the data that a restore or a replacement put aside on a node: when one is removed, and
 //! to which state `restore --undo` goes back (`docs/reference/data-directory.md#old-members`).
 //!
-//! Before an old member is removed, its own last state is stored as a snapshot. That snapshot counts as adopted by
-//! nobody, so no restore chooses it: the member may have been replaced because its data was wrong.
+//! Before an old member is removed, its own last state is stored as a snapshot. That snapshot requires an operator's
+//! adoption, so no restore chooses it: the member may have been replaced because its data was wrong.
 
 use crate::{
     cluster::SeatId,
@@ -12,7 +12,7 @@ use crate::{
     snapshot_checks::{rewound_after, unsound_member, was_served},
 };
 
-/// What the manifest of an old member's state has in the place of etcd's version.
+/// The value of `etcd_version` that marks the manifest of an old member's snapshot.
 pub const OLD_MEMBER: &str = "old member";
 
 /// Whether an old member may be stored and removed now. A pause keeps everything as it is.
@@ -21,8 +21,10 @@ pub fn may_remove(status: &ClusterStatus, state: ClusterState) -> bool {
     state == ClusterState::Healthy && status.phase == Phase::Idle && is_left_alone
 }
 
-/// When an old member is removed that was first seen at `seen`, if old members are kept for `keep` seconds. With
-/// seven days each seat waits an hour longer than the one before, so that the disks of a quorum are not busy at once.
+/// When to remove an old member first seen at `seen` and kept for `keep` seconds.
+///
+/// If `keep` is seven days, each seat waits an hour longer than the one before, so that the disks of a quorum are not
+/// busy at once.
 pub const fn removal_time(seen: u64, keep: u64, seat_id: SeatId) -> u64 {
     seen.saturating_add(keep).saturating_add(keep / 168 * seat_id.0 as u64)
 }
@@ -33,7 +35,8 @@ pub fn last_state(catalogue: &[Manifest]) -> Option<&Manifest> {
     last_of(catalogue.iter())
 }
 
-/// The same for the history that the records describe. A rewound one may have saved a snapshot before it was noticed.
+/// Like `last_state`, but only for the recorded history. A rewound cluster may have saved a snapshot before the rewind
+/// was detected.
 pub fn last_recorded_state(catalogue: &[Manifest]) -> Option<&Manifest> {
     let served = catalogue.iter().filter(|it| was_served(it)).map(|it| it.revision).max();
     last_of(
@@ -81,9 +84,10 @@ fn last_of<'a>(manifests: impl Iterator<Item = &'a Manifest>) -> Option<&'a Mani
     manifests.filter(is_its_state).max_by_key(|it| (it.last_entry(), it.revision))
 }
 
-/// Whether the restore from `source` kept all of a state with this revision. An undo would only lose what was
-/// written since. The revisions of an adopted file can't be compared. If the source's manifest is gone, it counts
-/// as the cluster's own.
+/// Whether the restore from `source` kept all of a state with this revision.
+///
+/// If so, an undo would only lose what was written since. The revisions of an adopted file can't be compared. If the
+/// source's manifest is gone, the source counts as the cluster's own.
 pub fn was_restored(revision: u64, source: &RestoreSource, catalogue: &[Manifest]) -> bool {
     let found = catalogue.iter().find(|it| is_source(source, it));
     let is_marked = last_state(catalogue)

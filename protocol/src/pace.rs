@@ -1,17 +1,17 @@
-//! How often the agents ask the stores (`docs/protocol.md#pace`). The cluster record names the pace, so that no agent
-//! takes another for dead because that votes rarely.
+//! How often the agents poll the stores (`docs/protocol.md#pace`). The cluster record names the pace, so that no agent
+//! mistakes a slowly voting agent for a dead one.
 
 use crate::{limits::Timers, time::Span};
 
 /// The pace on record. The span is the time between two reads of the lock table at the slow pace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum AgentPace {
-    /// Every agent that runs votes every few seconds. Only now does silence count.
+    /// Every running agent votes every few seconds. Only at this pace can a machine count as silent.
     #[default]
     Fast,
     /// All is well, and the agents vote rarely.
     Slow(Span),
-    /// An agent has woken the others, which may not have read that yet.
+    /// An agent has requested the fast pace (a wake-up), and the others may not have read that yet.
     Waking(Span),
 }
 
@@ -30,7 +30,7 @@ impl AgentPace {
         matches!(self, Self::Slow(_))
     }
 
-    /// The next pace on the way to the fast one, if it may be recorded after this one has stood for so long.
+    /// The next pace on the way to `Fast`, if it is due after this pace has been on record for `stood`.
     pub fn towards_fast(self, stood: Span, timers: &Timers) -> Option<Self> {
         match self {
             Self::Fast => None,
@@ -39,7 +39,7 @@ impl AgentPace {
         }
     }
 
-    /// How long a wake-up must stand until every agent that runs has read it and voted twice.
+    /// How long `Waking` must be on record until every running agent has read it and voted twice.
     pub fn time_to_wake(self, timers: &Timers) -> Span {
         match self {
             Self::Fast => Span(0),

@@ -5,9 +5,9 @@
 //! blocks of each pack over it, sets the length, and compares the SHA-256 of the result. Only this last check
 //! proves that the file is right. The others find an error earlier and name its place.
 //!
-//! Comparing blocks at the same position is enough, because a page of bbolt never moves: its number is its
-//! place in the file. Each pack names the snapshot before it, so the newest one leads to all others. A pack
-//! without one before holds the whole file; a chain begins with one, and it is the form of an encrypted full snapshot.
+//! Comparing blocks at the same position is enough, because a page of bbolt never moves: its number is its place in the
+//! file. Each pack names the snapshot before it, so the newest one leads to all others. A pack without a predecessor
+//! holds the whole file; a chain begins with such a pack, which is also the format of an encrypted full snapshot.
 //!
 //! The agent compresses and encrypts the blocks (`agent/runtime/src/driver/snapshot/codec.rs`).
 
@@ -22,9 +22,9 @@ use core::fmt;
 /// larger, a bbolt page has several blocks.
 pub const BLOCK: usize = 4096;
 const BLOCK_BYTES: u64 = BLOCK as u64;
-/// The most bytes of a file. Offsets and the numbers in records are int64.
+/// The maximum file size in bytes. Offsets and the numbers in records are int64.
 pub const SIZE_MAX: u64 = i64::MAX as u64;
-/// The most bytes of a pack's index, which is read into memory.
+/// The maximum size in bytes of a pack's index, which is read into memory.
 pub const INDEX_MAX: u64 = 16 << 20;
 /// The most ranges of blocks in a pack. If there are more, at least 1.6 GB have changed in scattered places,
 /// and a full snapshot is better.
@@ -230,7 +230,7 @@ impl Pack {
 pub struct Chain {
     /// The bytes of its full file, before compression.
     pub base: u64,
-    /// The number of packs, with the base if it is one.
+    /// The number of packs, including the full snapshot if that is stored as a pack.
     pub packs: usize,
     /// The bytes of the stored packs after the base, with their indexes.
     pub bytes: u64,

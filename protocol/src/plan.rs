@@ -27,8 +27,8 @@ pub struct Plan {
     pub source: RestoreSource,
     /// The manifest keys of the next older snapshots, newest first, in case this one can't be read.
     pub fallbacks: Vec<String>,
-    /// How many revisions are lost at least: the highest one in any vote minus the snapshot's, without the bump of
-    /// the restore before.
+    /// A lower bound on the lost revisions: the highest revision in any vote minus the snapshot's, excluding the
+    /// previous restore's bump.
     pub loss: u64,
     /// Why the restore is needed, in one sentence.
     pub because: String,
@@ -57,7 +57,7 @@ pub struct RestoreSource {
     pub live_keys: Option<u64>,
     /// The size in bytes.
     pub size: u64,
-    /// The members of the snapshot's incarnation whose data it does not hold; empty if unknown. An alarm that
+    /// The members of the snapshot's incarnation other than the one it was taken from; empty if unknown. An alarm that
     /// names one of them does not make the snapshot doubtful.
     pub other_members: Vec<MemberId>,
     /// The oldest etcd that can open it, such as 3.6.0; `None` if no limit is known.
@@ -89,7 +89,7 @@ pub fn loss_text(loss: u64) -> String {
 }
 
 impl Plan {
-    /// A draft: all of a plan that the restored data depends on (`docs/protocol.md#preparing-a-restore`).
+    /// A draft: the fields of a plan that the restored data depends on (`docs/protocol.md#preparing-a-restore`).
     pub const fn draft(
         uid: String,
         inc: u64,

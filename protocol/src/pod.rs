@@ -12,9 +12,10 @@ use alloc::{format, string::String};
 /// How long the kubelet may take to apply a changed manifest. `kubeadm upgrade` waits as long.
 pub const APPLIED_WITHIN: Span = Span::seconds(300);
 
-/// Whether a pod without a container may be between two containers, as in an upgrade. Then etcd has not failed.
-/// `first_seen`: when the present manifest was first seen; `None` if that was before the last boot, so that this kubelet
-/// has read no other.
+/// Whether a pod without a container may just be waiting for the kubelet to replace it, as in an upgrade.
+///
+/// Then etcd has not failed. `first_seen`: when the present manifest was first seen; `None` if that was before the last
+/// boot, so that this kubelet has read no other.
 pub fn may_be_replacing(now: Moment, first_seen: Option<Moment>) -> bool {
     first_seen.is_some_and(|seen| now.since(seen) < APPLIED_WITHIN)
 }

@@ -1,5 +1,7 @@
-//! What a member's files show about the history that they hold. etcd derives its ids from URLs and a token, so a
-//! cluster that was rebuilt, restored by hand or forced may have the ids of the one before it.
+//! What a member's files show about the history that they hold.
+//!
+//! etcd derives its ids from URLs and a token, so a cluster that was rebuilt, restored by hand or started with
+//! `--force-new-cluster` may have its predecessor's ids.
 
 use crate::{
     cluster::{ClusterId, Digest, MemberId, Seat},
@@ -37,7 +39,7 @@ pub struct Provenance {
     pub origin: Origin,
     /// The members that `--force-new-cluster` removed, each with the index of that entry, in the log's order.
     pub forced_out: Vec<(u64, MemberId)>,
-    /// The highest index among the entries that those have overwritten; 0 if there are none.
+    /// The highest index among the entries that the forced removals have overwritten; 0 if there are none.
     pub overwritten: u64,
     /// The members that the database lists as removed, although the log does not show how.
     pub removed_earlier: Vec<MemberId>,
@@ -47,7 +49,7 @@ pub struct Provenance {
     pub revision: u64,
     /// The applied index, if the member has just served a linearizable read.
     pub(crate) serves_at: Option<u64>,
-    /// It has quorum at a lower revision than an earlier snapshot of its cluster.
+    /// The member has quorum at a lower revision than an earlier snapshot of its cluster.
     pub(crate) is_below_a_snapshot: bool,
 }
 
@@ -109,13 +111,13 @@ pub struct PeerCheck {
 }
 
 impl PeerCheck {
-    /// Whether this answer speaks for the cluster that the member would join.
+    /// Whether `answer` is authoritative: it has this member's cluster id and proves a quorum.
     pub fn is_decided_by(&self, answer: &EtcdStatus) -> bool {
         answer.cluster_id == self.cluster_id && answer.linearizable
     }
 
-    /// Why the member must not start. A quorum of its own history has all that it has applied, whereas a restore begins
-    /// again with the first term and index.
+    /// Why the member must not start. A quorum with the same history has every entry that the member has applied,
+    /// whereas a restore begins again with the first term and index.
     pub fn refusal(&self, peer: &Seat, answer: &EtcdStatus) -> Option<String> {
         let counters = [
             ("revision", answer.revision, self.revision),

@@ -36,7 +36,7 @@ pub enum ReasonCode {
     Degraded,
     /// This machine's member has no usable data.
     DataLost,
-    /// The agent has not read enough yet, or not recently.
+    /// The agent's view is incomplete or stale.
     Blind,
     /// etcd runs, but refuses the agent's requests.
     EtcdRefuses,
@@ -165,7 +165,7 @@ pub enum ReasonCode {
     RehearsalFailed,
 }
 
-/// Who ends the state that a reason describes.
+/// Who resolves the condition that a reason describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EndedBy {
     /// It is information; nothing waits for it.
@@ -183,14 +183,14 @@ pub enum EndedBy {
 pub enum Remedy {
     /// `coordinator/advice` derives it from the records and votes.
     FromRecords,
-    /// This one, on the node that reports the reason.
+    /// Run this command on the node that reports the reason.
     Run(&'static [&'static str]),
-    /// The same, after the operator has removed the cause that the reason names.
+    /// Like `Run`, after the operator has removed the cause that the reason names.
     FixThenRun(&'static [&'static str]),
 }
 
 impl ReasonCode {
-    /// Who ends it. There is no default, so a new code does not compile until it is listed here.
+    /// Who resolves the condition. There is no default, so a new code does not compile until it is listed here.
     pub const fn ended_by(self) -> EndedBy {
         match self {
             Self::ApprovalNeeded
@@ -264,7 +264,7 @@ impl ReasonCode {
         }
     }
 
-    /// Whether it continues only if an operator helps. Such reasons are shown first.
+    /// Whether only an operator can resolve the condition. Such reasons are shown first.
     pub const fn needs_operator(self) -> bool {
         matches!(self.ended_by(), EndedBy::Operator(_))
     }

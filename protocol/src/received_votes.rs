@@ -4,9 +4,9 @@
 //! A missing vote does not prove that a member failed. Only votes that report a failure count, and only if
 //! they do so for a minute. A single fresh vote that proves a quorum outweighs all of them.
 //!
-//! Claims: T1 A vote counts only if this agent saw its number rise. T2 After a gap in reading, all
-//! failures start anew. T3 A fresh healthy vote proves a quorum. T4 Silence counts only at the fast pace.
-//! T5 A failed read of a vote is a gap for that seat alone, and never silence.
+//! Claims: T1 A vote counts only if this agent saw its sequence number increase. T2 After a gap in reading, all failure
+//! timers restart. T3 A fresh healthy vote proves a quorum. T4 Silence counts only at the fast pace. T5 A failed read
+//! of a vote is a gap for that seat alone, and never silence.
 
 use crate::{
     cluster::{Nonce, SeatId, blocking},
@@ -27,42 +27,42 @@ pub struct ReceivedVotes {
     read_at: Option<Moment>,
     /// Since when votes have been read without a gap.
     reading_since: Option<Moment>,
-    /// The same for each seat: the first and the last successful read of its vote without a gap.
+    /// For each seat: the first and the last successful read of its vote without a gap.
     seat_reads: [Option<(Moment, Moment)>; SLOTS_MAX],
     /// The highest revision in any vote that was read.
     highest: u64,
     /// The pace on record is not the fast one.
     may_be_slow: bool,
-    /// From when on all agents that run know that they must vote often.
+    /// The time by which all running agents know of the switch to the fast pace.
     woken: Moment,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct ReceivedVote {
     vote: Arc<Vote>,
-    /// Its number rose since the last gap in reading.
+    /// The sequence number increased since the last gap in reading.
     advanced: bool,
-    /// When its number last rose.
+    /// When the sequence number last increased.
     advanced_at: Moment,
     /// Since when all votes of the seat have been failures, without a gap.
     failing_since: Option<Moment>,
-    /// Since when its last votes were `stopped`; `None`: the last one was not.
+    /// Since when the seat has voted `stopped` continuously; `None` if its last vote was different.
     stopped_since: Option<Moment>,
-    /// When its learner was last seen to have applied more.
+    /// When the applied index of the seat's learner was last seen to increase.
     applied_at: Option<Moment>,
-    /// When a read last showed a higher number than the read before, or another process.
+    /// When a read last showed a higher sequence number than the read before, or another process.
     unchanged_since: Moment,
-    /// The number in the last read, which may be lower than that of `vote`.
+    /// The sequence number in the last read, which may be lower than that of `vote`.
     read_seq: u64,
 }
 
 impl ReceivedVote {
-    /// T1: its number rose, and not too long ago.
+    /// T1: the sequence number increased within the last `timers.lin`.
     fn is_fresh(&self, now: Moment, timers: &Timers) -> bool {
         self.advanced && now.since(self.advanced_at) <= timers.lin
     }
 
-    /// T2: after a gap in reading, its number must rise again before it counts.
+    /// T2: after a gap in reading, the sequence number must increase again before the vote counts.
     const fn forget_freshness(&mut self, asked: Moment) {
         self.advanced = false;
         self.failing_since = None;
@@ -119,7 +119,7 @@ impl ReceivedVotes {
         }
         for (received, had_gap) in self.received.iter_mut().zip(gaps) {
             let Some(received) = received else { continue };
-            // It may be minutes old, and no newer one need follow.
+            // A `calm` vote that is read after a gap may be minutes old, and no newer one need follow.
             received.advanced &= !(had_gap && received.vote.calm.is_some());
             if !received.is_fresh(asked, timers) {
                 received.failing_since = None;
@@ -127,7 +127,7 @@ impl ReceivedVotes {
         }
     }
 
-    /// Takes a new pace on record, which was read at `now` (T4).
+    /// Applies a change of the recorded pace, read at `now` (T4).
     pub fn change_pace(&mut self, now: Moment, pace: AgentPace) {
         self.may_be_slow = pace != AgentPace::Fast && !mutant::is(Mutant::SlowIsSilent);
         self.woken = match pace {
@@ -138,7 +138,8 @@ impl ReceivedVotes {
         };
     }
 
-    /// The last vote of `seat_id` if its agent was calm, and when that vote was first read.
+    /// The last vote of `seat_id` if its agent was ready for the slow pace (`Vote::calm`), and when that vote was first
+    /// read.
     pub fn calm(&self, seat_id: SeatId) -> Option<(&Vote, Moment)> {
         let received = self.received(seat_id).filter(|received| received.vote.calm.is_some())?;
         Some((&received.vote, received.advanced_at))
@@ -162,7 +163,8 @@ impl ReceivedVotes {
             return;
         };
         let same_process = received.vote.nonce == vote.nonce;
-        // Otherwise one false number would make a living agent look silent, and its data could be given up.
+        // Compare with the previous read: otherwise one wrongly high sequence number would make a live agent look
+        // silent, and its data could be given up.
         if vote.seq > received.read_seq {
             received.unchanged_since = asked;
         }
@@ -253,7 +255,7 @@ impl ReceivedVotes {
         unread > timers.gap && unread <= timers.gap + timers.confirm
     }
 
-    /// How long ago the number of the vote of `seat_id` last rose.
+    /// How long ago the sequence number of the seat's vote last increased.
     pub fn age(&self, seat_id: SeatId, now: Moment) -> Option<Span> {
         self.received(seat_id)
             .filter(|received| received.advanced || self.may_be_slow)
@@ -273,7 +275,7 @@ impl ReceivedVotes {
         received.failing_since.and(received.stopped_since)
     }
 
-    /// Whether the learner of `seat_id` has applied less than `index`, and nothing for as long as a vote is fresh.
+    /// Whether the learner of `seat_id` is behind `index` and has applied nothing within the last `timers.lin`.
     pub fn learner_stalls(
         &self,
         seat_id: SeatId,

@@ -74,8 +74,8 @@ pub struct ClusterRecord {
     pub seats: Vec<Seat>,
     /// Peer URLs that nodes still have in their settings, although etcd lists their members at other ones by now.
     pub outdated_urls: Vec<(SeatId, String)>,
-    /// The voters of this incarnation. A voter without an agent has a number that no seat has. So it counts
-    /// in every quorum, and no agent can fence it.
+    /// The voters of this incarnation. A voter without an agent gets an unused seat number. So it counts in every
+    /// quorum, and no agent can fence it.
     pub members: Vec<Member>,
     /// etcd's members without an agent, for operators to see.
     pub unattended: Vec<UnattendedMember>,
@@ -98,7 +98,7 @@ pub struct ClusterRecord {
     pub plan: Option<ObjectRef>,
     /// The snapshot that this incarnation was restored from.
     pub source: Option<RestoreSource>,
-    /// What that snapshot was chosen from. Read it with [`Self::predecessor()`].
+    /// The facts from which `source` was chosen. Read it with [`Self::predecessor()`].
     pub predecessor: Option<Box<Predecessor>>,
     /// The plan that the agents prepare while a loss of the quorum is confirmed. It decides nothing.
     pub draft: Option<Box<Plan>>,
@@ -114,8 +114,8 @@ pub struct ClusterRecord {
     pub paused: Option<String>,
     /// When that pause ends by itself, in seconds since 1970 by the stores' clock.
     pub paused_until: Option<u64>,
-    /// The latest attempt after which etcd listed exactly the recorded members. Other members that logs
-    /// showed in this attempt or before no longer count.
+    /// The latest attempt after which etcd listed exactly the recorded members. Other configurations found in logs up
+    /// to this attempt no longer count.
     pub members_seen: u64,
     /// How many attempts in a row were aborted. It becomes 0 when an attempt is committed or the cluster is
     /// complete again.
@@ -128,8 +128,7 @@ pub struct ClusterRecord {
     pub approved: Vec<Approval>,
     /// The snapshots that operators adopted: those of other clusters, and doubtful ones of this cluster.
     pub adopted: Vec<Adoption>,
-    /// A unique tag of the last write. By it an agent whose write got no answer finds out whether it was
-    /// applied.
+    /// A unique tag of the last write. After a lost response, it tells the agent whether its write was applied.
     pub op_id: String,
 }
 
@@ -155,8 +154,8 @@ pub struct Lease {
     pub nonce: Nonce,
     /// The fencing token. Each new leader has a higher one.
     pub epoch: u64,
-    /// A random text that changes with each renewal. The other agents see by it that the leader works,
-    /// without comparing clocks.
+    /// A random value that changes with each renewal. It shows the other agents that the leader is alive, without
+    /// comparing clocks.
     pub rvn: String,
     /// The leader gave the lease up.
     pub released: bool,
@@ -188,7 +187,7 @@ pub struct Operation {
     pub removed: Option<MemberId>,
     /// The new member, once etcd has listed it.
     pub added: Option<MemberId>,
-    /// How far it is.
+    /// The current stage.
     pub stage: Stage,
     /// An operator asked for it while the member's volume was not mounted: the new member uses the volume
     /// that is mounted now.
@@ -275,13 +274,13 @@ pub struct SeatRecord {
     pub fence: Option<Fence>,
     /// The snapshot that was saved from the fenced member's data.
     pub salvage: Option<Salvage>,
-    /// How far the seat's restore is.
+    /// The progress of the seat's restore.
     pub restore: Option<RestoreReport>,
     /// Set if an operator stopped the member in `ran`. Written only where a start may mean a restore
     /// (`restartMeans`).
     pub stopped: Option<OperatorStop>,
-    /// How far the member's log had reached when this was last written. If the log on disk ends earlier, the
-    /// disk is an older copy.
+    /// A raft index that the member had on disk when this was last written. If the log on disk ends earlier, the disk
+    /// is an older copy.
     pub reached: Option<MemberProgress>,
     /// A unique tag of the last write.
     pub op_id: String,
@@ -353,18 +352,17 @@ pub struct Fence {
     pub database: Option<EntryId>,
 }
 
-/// The evidence in a fence record (`docs/protocol.md#evidence`). Evidence from the cloud (G, X) appears as
-/// one of these: a terminated machine is attested in the cloud's name, or another machine takes the member
-/// over and consents.
+/// The evidence in a fence record (`docs/protocol.md#evidence`). Evidence from the cloud appears as one of these: a
+/// terminated machine is attested in the cloud's name, or another machine takes the member over and consents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Evidence {
-    /// C: the machine that ran the member stopped it and wrote the fence marker.
+    /// The machine that ran the member stopped it and wrote the fence marker (evidence C).
     Consent,
-    /// D: the same, and the member's data is lost.
+    /// Like `Consent`, but the member's data is lost (evidence D).
     DataLost,
-    /// N: the owner of the seat states that it never ran this incarnation.
+    /// The seat's owner states that the seat never ran this incarnation (evidence N).
     NeverRan,
-    /// O: an operator or the cloud states that the machine is gone.
+    /// An operator or the cloud states that the machine is gone (evidence O).
     Attested,
 }
 
@@ -402,7 +400,7 @@ pub struct StartReport {
     pub leader: Option<MemberId>,
     /// Its revision.
     pub revision: u64,
-    /// What it holds at the revision `source.revision + source.bump`, at which all restored members must be
+    /// Its hash and key count at the revision `source.revision + source.bump`, at which all restored members must be
     /// equal. `None`: etcd refuses the agent's requests, so that leader and revision are unknown too.
     pub check: Option<ContentCheck>,
 }
@@ -475,7 +473,7 @@ impl ClusterRecord {
         seats
     }
 
-    /// Whether a peer URL in a node's settings is its seat's, or was before etcd moved the member.
+    /// Whether `url` from a node's settings is the seat's peer URL, or was until the member's URL changed in etcd.
     pub fn knows_url(&self, seat: &Seat, url: &str) -> bool {
         url == seat.peer_url || self.outdated_url(seat.id) == Some(url)
     }
@@ -485,7 +483,7 @@ impl ClusterRecord {
         self.outdated_urls.iter().find(|(of, _)| *of == seat_id).map(|(_, url)| url.as_str())
     }
 
-    /// How far the record has come.
+    /// The record's monotonic counters.
     pub fn reached(&self) -> TableState {
         let opened = if self.opened { self.inc } else { self.inc.saturating_sub(1) };
         let epoch = self.lease.as_ref().map_or(0, |lease| lease.epoch);

@@ -37,8 +37,7 @@ pub struct RepairFacts<'a> {
     pub records: &'a Records,
     /// The state on disk of the machine where the repair was requested.
     pub persistent_state: &'a PersistentState,
-    /// The state that the lock table must have reached, judging by the votes and by the plans and snapshots
-    /// in the bucket.
+    /// A lower bound on the lock table's state, derived from the votes, plans and snapshots in the bucket.
     pub shown: TableState,
     /// The cluster that a member serves at its client URL, and its members after a linearizable read. `None`
     /// if no quorum answers.
@@ -55,7 +54,7 @@ impl RepairFacts<'_> {
         recorded.map(|ctrl| ctrl.inc).chain(planned.map(|(_, plan)| plan.inc)).max()
     }
 
-    /// The state that the cluster record must have reached, judging by all of this.
+    /// A lower bound on the cluster record's state, derived from all these facts.
     pub fn reached(&self) -> TableState {
         self.persistent_state.reached().furthest(self.records.reached()).furthest(self.shown)
     }

@@ -1,12 +1,12 @@
 //! Decides what `systemctl start` means after an operator stopped etcd on every node. By the setting
 //! `restartMeans` it either resumes with the data or restores the newest snapshot.
 //!
-//! The gate of etcd's unit asks. The answer is an operator's request for a restore, or the reason why etcd
+//! The gate of etcd's unit calls this module. The result is an operator's request for a restore, or the reason why etcd
 //! resumes.
 //!
-//! A restore replaces data that may be intact. So it needs a record for every node that an operator stopped
-//! its etcd and that the machine has not rebooted since. These records are written only where the setting is
-//! `restore`. In every doubt etcd resumes.
+//! A restore replaces data that may be intact. So it needs a record for every node that an operator stopped its etcd
+//! and that the machine has not rebooted since. These records are written only where the setting is `restore`. When in
+//! doubt, etcd resumes.
 
 use crate::{
     boot::{StartDecision, StoredCluster, gate},
@@ -58,10 +58,10 @@ pub fn operator_stop_change(me: &Identity, records: &Records, stands: bool) -> O
 /// What the gate does with an operator's start if `restartMeans` is `restore`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StartOutcome {
-    /// It gives this answer.
+    /// The gate returns this decision.
     Decided(StartDecision),
-    /// It first makes this write. Then it reads the records and decides again, whether the write was applied
-    /// or not.
+    /// The gate first makes this write. Then it reads the records and decides again, whether the write was applied or
+    /// not.
     WriteFirst(Change),
 }
 
@@ -129,7 +129,7 @@ fn request(me: &Identity, records: &Records, answering: &[String]) -> Result<Cha
     Ok(change::restore_by_stops(ctrl, after, &stops))
 }
 
-/// What must end before a start can mean a restore.
+/// The condition, such as a pause or a replacement, that keeps a start from triggering a restore.
 fn unfinished(ctrl: &ClusterRecord) -> Option<String> {
     if ctrl.phase != Phase::Idle || !ctrl.opened {
         return Some(format!("the cluster is in phase {}", ctrl.phase.name()));

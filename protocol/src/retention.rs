@@ -4,9 +4,9 @@
 //! Manifests are deleted first and their data later. If the agent stops in between, data without a manifest
 //! is left, but never a manifest without data.
 //!
-//! A snapshot is deleted only if it is known to be old and other good ones are left. Whatever is unknown
-//! keeps it. So nothing is deleted because a list came back empty, a clock jumped, a manifest can't be read,
-//! an incarnation has no good snapshot yet, or nothing was saved for a long time.
+//! A snapshot is deleted only if it is known to be old and other good ones are left. Any uncertainty keeps the
+//! snapshot. So nothing is deleted because a list came back empty, a clock jumped, a manifest can't be read, an
+//! incarnation has no good snapshot yet, or nothing was saved for a long time.
 
 mod unneeded;
 
@@ -58,9 +58,8 @@ pub struct RetentionPolicy {
     /// How many of the newest are kept whatever their age, of each of the last two incarnations. At least one
     /// is. Suspect ones don't count.
     pub least: usize,
-    /// How many are kept at most. Suspect ones don't count. If there are more, those go first that are kept
-    /// only as the newest of an hour or a day, the oldest first. Nothing else is deleted because of this
-    /// limit, so more may remain.
+    /// The maximum number of snapshots, not counting suspect ones. Above it, hourly and daily snapshots are deleted,
+    /// oldest first. Nothing else is deleted because of this limit, so more may remain.
     pub most: Option<usize>,
 }
 
@@ -165,8 +164,8 @@ impl KeepReason {
         }
     }
 
-    /// Whether the limit on the number may delete it. Young snapshots are safe, because a restore or an
-    /// operator may be about to choose them.
+    /// Whether `RetentionPolicy::most` may delete a snapshot kept for this reason. Young snapshots are safe, because a
+    /// restore or an operator may be about to choose them.
     const fn yields_to_the_count(self) -> bool {
         match self {
             Self::Hourly | Self::Daily => true,
@@ -188,8 +187,8 @@ pub fn judge(
     judge_by_both_times(entries, &BTreeMap::new(), now, policy, protected)
 }
 
-/// Like [`judge`], but keeps what either of two times would keep. `entries` have the times at which the store
-/// received the manifests, and `stated` has the times in the manifests, by key.
+/// Like [`judge`], but keeps a snapshot if either of its two timestamps would. `entries` have the times at which the
+/// store received the manifests, and `stated` has the times in the manifests, by key.
 ///
 /// Neither is enough alone: an agent's clock may be wrong, and a copy of a bucket gives all objects the same time.
 pub fn judge_by_both_times(
@@ -258,8 +257,8 @@ struct RetentionContext<'a> {
     policy: &'a RetentionPolicy,
     protected: &'a Protected,
     now: u64,
-    /// When the newest good snapshot of the present incarnation was taken. Ages are counted back from here.
-    /// So if nothing is saved, nothing becomes old, and neither does it if the clock jumps.
+    /// When the newest good snapshot of the present incarnation was taken. Ages are counted back from here. So
+    /// snapshots do not age while nothing is saved, or when the clock jumps.
     latest: u64,
     /// The present incarnation has a snapshot that is not suspect.
     has_sound: bool,

@@ -15,7 +15,7 @@ pub fn clock_error(ahead: i64) -> Option<String> {
     (minutes > 0).then(|| format!("this machine's clock is {minutes} min {side} the stores'"))
 }
 
-/// The same with the command that corrects it, as the agent reports it.
+/// `clock_error` with the command that corrects the clock, as the agent reports it.
 pub fn clock_reason(ahead: i64) -> Option<Reason> {
     clock_error(ahead)
         .map(|wrong| Reason::new(ReasonCode::ClockWrong, format!("{wrong}; correct it: {CURE}")))

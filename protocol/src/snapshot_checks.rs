@@ -1,10 +1,10 @@
 //! Decides whether a complete snapshot is doubtful. A doubtful one is kept, but no restore uses it until an
 //! operator adopts it (`docs/protocol.md#doubtful-snapshots`).
 //!
-//! A digest proves that a file is what etcd sent, and not that etcd had the right data. A member whose keys
-//! were deleted by a faulty script, or whose data differs from the others', sends a valid file too. So the
-//! number of keys, the revision and the hash are compared with earlier snapshots and with other members. The
-//! size of the file shows nothing: a defragmentation alone shrank 452 MB to 391 MB ([MEAS]).
+//! A digest proves that a file is what etcd sent, and not that etcd had the right data. A member whose keys were
+//! deleted by a faulty script, or whose data differs from the others', sends a valid file too. So the number of keys,
+//! the revision and the hash are compared with earlier snapshots and with other members. The size of the file shows
+//! nothing: a defragmentation alone shrank 452 MB to 391 MB in one measurement.
 
 use crate::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
@@ -16,14 +16,14 @@ use crate::{
 };
 use alloc::{string::String, vec::Vec};
 
-/// What a member holds at the revision of a snapshot.
+/// A member's content hash at the revision of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct MemberContent {
     /// The revision that it was asked for.
     pub revision: u64,
     /// Its compact revision: etcd has no older history.
     pub compact: u64,
-    /// etcd's `HashKV` of the history between both.
+    /// etcd's `HashKV` of the history between `compact` and `revision`.
     pub hash_kv: u32,
 }
 
@@ -41,15 +41,15 @@ pub struct SnapshotContext<'a> {
     pub adopted: &'a [Adoption],
     /// Whether etcd reports a CORRUPT alarm.
     pub corrupt: bool,
-    /// What the member holds that sends the snapshot.
+    /// The content hash of the member that sends the snapshot.
     pub mine: Option<MemberContent>,
-    /// What the other members hold. Members that did not answer are left out.
+    /// The content hashes of the other members. Members that did not answer are left out.
     pub peers: &'a [MemberContent],
 }
 
 /// Why `new` is doubtful, if it is. If there are several reasons, this is the most serious one.
 pub fn doubt(new: &Manifest, around: &SnapshotContext<'_>) -> Option<Doubt> {
-    // a snapshot from another cluster has other keys and revisions, so it is no measure
+    // a snapshot from another cluster has other keys and revisions, so it is not a baseline
     let own = |manifest: &&Manifest| {
         manifest.reason != SnapshotTrigger::Adopted && is_trusted(manifest, around.adopted)
     };
@@ -67,7 +67,7 @@ pub fn doubt(new: &Manifest, around: &SnapshotContext<'_>) -> Option<Doubt> {
     if around.mine.as_ref().is_some_and(differs) {
         return Some(Doubt::Differs);
     }
-    // Leased keys are meant to disappear. They count only if one of the two snapshots does not tell them apart.
+    // Leased keys are meant to disappear. They count only if one of the two snapshots has no count of unleased keys.
     match new.unleased_keys.zip(unleased_before).or_else(|| new.live_keys.zip(live_before)) {
         Some((0, before)) if before > 0 => return Some(Doubt::Empty),
         Some((now, before)) if now < before.div_ceil(2) => return Some(Doubt::Shrunk),
@@ -90,7 +90,7 @@ pub enum PeerFinding {
     Below,
 }
 
-/// Like [`doubt`], with the differences that hashes can't show. A known difference lasts until a peer agrees.
+/// Like [`doubt`], with the differences that hashes can't show. A known difference lasts until a peer's hash matches.
 pub fn doubt_with_peers(
     new: &Manifest,
     around: &SnapshotContext<'_>,
@@ -108,7 +108,7 @@ pub fn doubt_with_peers(
     if differs && !around.corrupt { Some(Doubt::Differs) } else { doubt(new, around) }
 }
 
-/// The key of the manifest of `source`. Only that has its number of unleased keys.
+/// The key of the manifest of `source`. Only the manifest has the number of unleased keys.
 pub fn source_manifest(source: &RestoreSource) -> Option<String> {
     let object = source.object.as_ref()?;
     Some(Manifest::key_of(Manifest::inc_of(&object.key)?, source.revision, &object.sha256))
@@ -120,7 +120,8 @@ pub fn is_trusted(manifest: &Manifest, adopted: &[Adoption]) -> bool {
     of_its_own || adoption::find(adopted, &manifest.sha256).is_some()
 }
 
-/// Whether the earlier revisions in a snapshot are this cluster's real past. They are after a mistaken delete too.
+/// Whether the earlier revisions in a snapshot are this cluster's true history. An accidental deletion of keys does not
+/// change that.
 pub fn holds_the_past(manifest: &Manifest) -> bool {
     let is_real = matches!(manifest.doubt, None | Some(Doubt::Shrunk | Doubt::Empty));
     is_real && manifest.reason != SnapshotTrigger::Adopted
@@ -163,7 +164,7 @@ pub(crate) fn rewound_after<'a>(
     let proof = proofs
         .filter(|it| it.term > chosen.term || is_trusted(it, adopted))
         .max_by_key(|it| it.taken)?;
-    // A survivor's snapshot is never marked, because it may lag.
+    // A survivor's snapshot is never marked `Rewound`, because it may lag.
     let later =
         lower().filter(|it| holds_the_past(it) && it.term >= proof.term && it.taken >= proof.taken);
     later.chain([proof]).max_by_key(|it| it.revision)
@@ -189,8 +190,8 @@ pub fn unsound_member<'a>(
     doubtful_alternatives(newest, catalogue, adopted).first().copied()
 }
 
-/// Whether a peer has applied all entries of a snapshot, and still has a lower revision. etcd does not read the two
-/// numbers of one answer together, so they come from successive answers.
+/// Whether a peer has applied all entries of a snapshot, and still has a lower revision. etcd does not read applied
+/// index and revision atomically, so they come from successive answers.
 pub fn stays_below(applied: u64, revision: u64, first: &EtcdStatus, second: &EtcdStatus) -> bool {
     let is_level = first.linearizable && first.applied >= applied;
     is_level && first.member_id == second.member_id && second.revision < revision
@@ -232,10 +233,11 @@ impl RestoredState {
     }
 }
 
-/// The doubtful snapshots that an operator should know of before `restored` is, the newest first. A newer one
-/// counts, because a restore without it may lose acknowledged writes, and a restore of it may bring back a
-/// mistake. For a salvage, snapshots count too whose data differed from other members' or was corrupt, because
-/// the salvage has the same data.
+/// The doubtful snapshots that an operator should know of before `restored` is restored, newest first.
+///
+/// A newer one counts, because a restore without it may lose acknowledged writes, and a restore of it may bring back a
+/// mistake. For a salvage, snapshots count too whose data differed from other members' or was corrupt, because the
+/// salvage has the same data.
 pub fn doubtful_alternatives<'a>(
     restored: RestoredState,
     catalogue: &'a [Manifest],

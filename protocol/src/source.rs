@@ -55,9 +55,10 @@ impl CatalogueProgress {
     }
 }
 
-/// The snapshot that makes it unnecessary to save a survivor's log, if there is one. It reaches as far as the
-/// log. Or the log lacks the snapshot's last entry, which has a later term: then the other members continued
-/// without this one, and the rest of its log was never committed.
+/// The snapshot that makes it unnecessary to save a survivor's log, if there is one.
+///
+/// Either the snapshot reaches as far as the log, or the log lacks the snapshot's last entry, which has a later term:
+/// then the other members continued without this one, and the rest of its log was never committed.
 pub fn snapshot_instead_of_salvage<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
@@ -105,9 +106,10 @@ pub fn choose(ctrl: &ClusterRecord, catalogue: &[Manifest], bad: &[Digest]) -> S
     }
 }
 
-/// The incarnation whose snapshots a restore may choose from. Once the present incarnation is open to
-/// clients, it is that one. Before, it is the one that the source is from: it has ended, but if the chosen
-/// snapshot can't be read, another one of it is needed.
+/// The incarnation whose snapshots a restore may choose from.
+///
+/// This is the present incarnation once it is open to clients. Until then it is the source's incarnation, which has
+/// ended but must supply a fallback if the source can't be read.
 pub fn lineage(ctrl: &ClusterRecord) -> u64 {
     let object = ctrl.source.as_ref().and_then(|source| source.object.as_ref());
     match object.filter(|_| !ctrl.opened) {
@@ -116,9 +118,10 @@ pub fn lineage(ctrl: &ClusterRecord) -> u64 {
     }
 }
 
-/// Replaces a source that can't be read, after the restore was committed: by the newest snapshot of the same
-/// incarnation (S12). If an operator may have named the source, newer ones were rejected and are left out. Such a one,
-/// or a foreign one, is chosen only if an operator adopted it after the commit. The keys are those of the next ones.
+/// Chooses a fallback for a committed source that can't be read: the newest snapshot of the same incarnation (S12).
+///
+/// If an operator may have named the source, newer snapshots count as rejected. A rejected or foreign snapshot is
+/// chosen only if it was adopted after the commit. Also returns the manifest keys of further fallbacks.
 pub fn next_older<'a>(
     ctrl: &ClusterRecord,
     old: &RestoreSource,
@@ -137,8 +140,8 @@ pub fn next_older<'a>(
     Some((next, keys(rest)))
 }
 
-/// Whether the committed source is known to have been chosen as the newest one. An operator may have named it if a
-/// released agent committed it, or if it was already the source of the predecessor.
+/// Whether the committed source is known to have been chosen as the newest one. An operator may have named it if an
+/// older agent committed it, or if it was already the source of the predecessor.
 pub(crate) fn was_newest(ctrl: &ClusterRecord) -> bool {
     ctrl.predecessor().is_some_and(|it| !it.is_named && it.inc == lineage(ctrl))
 }
@@ -243,9 +246,10 @@ pub fn restore_again(source: &RestoreSource, highest_seen: u64) -> RestoreSource
     RestoreSource { bump: bump(source.revision, highest), ..source.clone() }
 }
 
-/// The recorded members whose data a snapshot of the present incarnation does not hold. Empty for a salvage:
-/// no other member was compared with it, and etcd's periodic check raises its alarm for any member that
-/// differs from the leader.
+/// For a snapshot of the present incarnation, the recorded members other than the one it was taken from.
+///
+/// Empty for a salvage: no other member was compared with it, and etcd's periodic check raises its alarm for any member
+/// that differs from the leader.
 pub fn other_members(ctrl: &ClusterRecord, manifest: &Manifest) -> Vec<MemberId> {
     let compared = manifest.inc == ctrl.inc && manifest.reason != SnapshotTrigger::Salvage;
     let known = manifest.member.filter(|_| compared);

@@ -1,5 +1,4 @@
-//! Decides whether an operator stopped etcd's unit, by what systemd reports about the unit and those that it
-//! needs.
+//! Decides whether an operator stopped etcd's unit, by what systemd reports about the unit and its dependencies.
 //!
 //! The agent asks at two times: while the unit ends (`ExecStopPost`), and at each later observation. In doubt
 //! the answer is "an operator", because people notice an etcd that stays down, but perhaps not one that
@@ -8,7 +7,7 @@
 use crate::time::Span;
 use alloc::vec::Vec;
 
-/// How much earlier than etcd a required unit may end and still be the reason.
+/// How long before etcd a dependency may exit and still count as the cause of etcd's stop.
 const SAME_TIME: Span = Span::seconds(2);
 
 /// What systemd reports about a unit that ends or has ended. The rules were measured with systemd 252.
@@ -24,7 +23,7 @@ pub struct UnitExit {
     pub conditions_held: bool,
     /// An agent had recorded that it would stop this run.
     pub by_agent: bool,
-    /// The units that it needs to run; `None` if unknown.
+    /// The unit's dependencies; `None` if unknown.
     pub required_units: Option<Vec<RequiredUnit>>,
 }
 
@@ -52,7 +51,7 @@ pub enum UnitResult {
     Failure,
 }
 
-/// A unit that etcd's unit needs.
+/// A dependency of etcd's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequiredUnit {
     /// It ended without a failure.
@@ -61,7 +60,7 @@ pub struct RequiredUnit {
     pub has_failed: bool,
     /// It ended after etcd's unit had started.
     pub ended_since: bool,
-    /// How long before etcd's unit it ended; nothing if it ended later.
+    /// How long before etcd's unit this dependency exited; zero if it exited later.
     pub ended_before: Span,
     /// etcd's unit names it in `BindsTo=`.
     pub is_bound: bool,
@@ -70,16 +69,15 @@ pub struct RequiredUnit {
 }
 
 impl RequiredUnit {
-    /// Whether systemd stopped etcd's unit because of this one. The job then looks like an operator's. If
-    /// both units need each other, this one also ends when an operator stops etcd, so only a failure of it
-    /// counts.
+    /// Whether systemd stopped etcd's unit because of this dependency. The job then looks like an operator's. If both
+    /// units need each other, this one also ends when an operator stops etcd, so only its failure counts.
     fn stopped_etcd(&self) -> bool {
         self.could_stop_etcd() && (self.has_failed || self.is_inactive && !self.is_mutual)
     }
 
-    /// Whether its end came when it could be the reason. systemd ends etcd with a unit in `BindsTo=`, though only after
-    /// all that depends on etcd. Another unit, such as one that prepares a disk, may end while etcd goes on; only a stop
-    /// of that unit ends both, at the same time.
+    /// Whether this dependency's exit could have stopped etcd. When a unit in `BindsTo=` exits, systemd stops etcd, but
+    /// only after etcd's own dependents. Any other dependency, such as one that prepares a disk, may exit while etcd
+    /// keeps running; only an explicit stop of it stops both, at the same time.
     fn could_stop_etcd(&self) -> bool {
         self.ended_since && (self.is_bound || self.ended_before < SAME_TIME)
     }
@@ -89,10 +87,10 @@ impl UnitExit {
     /// Whether an operator stopped the unit, so that it must stay stopped.
     pub fn is_operator_stop(&self) -> bool {
         let asked = match (self.job, self.result) {
-            // a unit that ended by itself also gets a stop job, if a unit that it needs ends because of that
+            // a unit that exited by itself also gets a stop job, if its exit stops one of its dependencies
             (UnitJob::Stop, UnitResult::Success | UnitResult::Timeout) => true,
-            // It had ended by itself, and was stopped before systemd started it again. Then no `ExecStopPost`
-            // runs. If systemd gives up a unit, that one is failed and not inactive.
+            // The unit exited by itself and was stopped before its automatic restart, so no `ExecStopPost` runs. If
+            // systemd had given up restarting it, the unit would be failed, not inactive.
             (UnitJob::None, UnitResult::Failure | UnitResult::Timeout) => {
                 self.is_inactive && self.conditions_held
             }

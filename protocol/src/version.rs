@@ -35,7 +35,8 @@ pub struct InstalledVersions {
 }
 
 impl InstalledVersions {
-    /// Why these programs can't restore a snapshot that needs `min_etcd`. One of an unknown version is tried.
+    /// Why these programs can't restore a snapshot that needs `min_etcd`. A program of unknown version is assumed to
+    /// work.
     pub fn too_old_for(self, min_etcd: Option<EtcdVersion>) -> Option<String> {
         let older = |program: &str, found: Option<EtcdVersion>, needed: Option<EtcdVersion>| {
             let (found, needed) = found.zip(needed).filter(|(found, needed)| found < needed)?;

@@ -1,9 +1,8 @@
 //! A vote: the object in which an agent reports the health of its member. The other agents read it from the
 //! bucket (`docs/protocol.md#failure-detection`).
 //!
-//! A vote may cause an attempt to restore the cluster, but it proves nothing. It has a number instead of a
-//! time. The reader decides whether it is fresh, so a wrong clock or a late write can't make an old vote look
-//! new.
+//! A vote may cause an attempt to restore the cluster, but it proves nothing. It has a sequence number instead of a
+//! timestamp. The reader decides whether it is fresh, so a wrong clock or a late write can't make an old vote look new.
 
 use crate::{
     cluster::{Instance, Nonce, SeatId},
@@ -22,7 +21,7 @@ pub struct Vote {
     pub instance: Instance,
     /// The agent's process.
     pub nonce: Nonce,
-    /// Rises with each vote of this process.
+    /// The sequence number, which increases with each vote of this process.
     pub seq: u64,
     /// The incarnation that the vote is about.
     pub inc: u64,
@@ -39,8 +38,7 @@ pub struct Vote {
     pub doubt: Option<Doubt>,
     /// A setting of the node that overrides how the agent would start etcd. No restore uses such a node.
     pub conflict: Option<String>,
-    /// How much disk space the node's last task lacked, with figures. Other agents show this, and wait for
-    /// it.
+    /// How much disk space the node's last task lacked, with figures. Other agents show this, and wait for the node.
     pub full: Option<String>,
     /// The versions of the node's etcd and etcdutl.
     pub versions: InstalledVersions,
@@ -48,13 +46,13 @@ pub struct Vote {
     pub etcd_error: Option<String>,
     /// Whether the agent finds the lock table after it was moved. Those of the first release do not.
     pub follows_lock: bool,
-    /// The last raft index that the member applied, while its seat is being refilled; 0 if it does not answer.
+    /// The last raft index that the member applied, while its seat is getting a new member; 0 if it does not answer.
     /// Nothing else shows that a learner is in contact with etcd's leader, because it serves no linearizable read.
     pub learner_applied: Option<u64>,
-    /// Set if all has been well for long enough that this agent would go to the slow pace, or is there: the longest
-    /// time between two reads of the lock table that its settings allow.
+    /// Set if this agent is at the slow pace, or the cluster has been healthy long enough for it. The value is the
+    /// longest poll interval of the lock table that the agent's settings allow.
     pub calm: Option<Span>,
-    /// The member has failed, and nothing on its machine speaks against an early attempt
+    /// The member has failed, and nothing on its machine rules out an early attempt
     /// (`docs/protocol.md#early-attempts`).
     pub allows_early: bool,
 }
@@ -76,7 +74,7 @@ pub enum Health {
     NeverRan,
     /// The volume with its data is not mounted.
     Unmounted,
-    /// It could not be found out.
+    /// The member's health could not be determined.
     Unknown,
 }
 

@@ -1,7 +1,7 @@
 //! Checks which cluster an empty member would join, on a node without a seat (docs/protocol.md#membership).
 //!
 //! etcd takes the id that the first peer to answer lists for its URL. That peer may be an unfenced member of an ended
-//! incarnation, and the two could be a quorum of it.
+//! incarnation, and together they could form a quorum of that incarnation.
 
 use super::{StartDecision, StoredCluster};
 use crate::{

@@ -10,7 +10,7 @@ use crate::{
 };
 use alloc::{boxed::Box, format, vec, vec::Vec};
 
-/// How the names of the writes that [`record_diverged`] makes begin.
+/// The common prefix of the names of the writes that [`record_diverged`] makes.
 pub(crate) const RECORD_DIVERGED: &str = "diverged";
 
 /// A write to a seat's row that changes only an added attribute.
@@ -37,7 +37,8 @@ pub(crate) fn record_origin(
     (to_seat("origin", seat_id, records, guard), Field::Origin(origin).change())
 }
 
-/// Records diverged data, or removes that record. It fails after a commit, which could not have seen it.
+/// Records diverged data, or removes that record. Fails if a restore was committed since the read, because that commit
+/// did not take this data into account.
 pub(crate) fn record_diverged(
     ctrl: &ClusterRecord,
     seat_id: SeatId,

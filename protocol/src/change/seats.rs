@@ -60,7 +60,7 @@ pub fn claim(
     slot_change("claim", seat_id, before, guard, after)
 }
 
-/// Empties the record of a number that has no seat, so that the next seat with this number inherits nothing.
+/// Empties the record of an unused seat number, so that the next seat with this number inherits nothing.
 pub(crate) fn vacate(ctrl: &ClusterRecord, seat_id: SeatId, before: &SeatRecord) -> Change {
     assert!(ctrl.seat(seat_id).is_none(), "the record of a seat is never emptied");
     let after =
@@ -136,7 +136,7 @@ fn unfenced(ctrl: &ClusterRecord) -> Guard {
     ])
 }
 
-/// The same write for a member that has already run. It must never be started as a new one.
+/// Relabels a `first_start` write for a member that has already run and must never be started as a new one.
 pub fn of_running_member(first_start: Change) -> Change {
     Change { name: "adopted", ..first_start }
 }
@@ -185,7 +185,8 @@ pub fn restate_ran(seat_id: SeatId, before: &SeatRecord, ran: MemberHost) -> Cha
     slot_change("states its member", seat_id, before, guard, after)
 }
 
-/// Every fence record. Only the first one of an attempt is kept, so that what a leader counted can't change.
+/// The write for any kind of fence record. Only a seat's first fence in an attempt is kept, so that what a leader
+/// counted can't change.
 fn fence_change(seat_id: SeatId, before: &SeatRecord, witness: Guard, fence: Fence) -> Change {
     let first =
         Guard::Any(vec![Guard::Absent("fence"), Guard::Below("fence.attempt", fence.attempt)]);
@@ -193,16 +194,16 @@ fn fence_change(seat_id: SeatId, before: &SeatRecord, witness: Guard, fence: Fen
     slot_change("fence", seat_id, before, Guard::All(vec![first, witness]), after)
 }
 
-/// Evidence C and D: written by the machine that ran the member, whether it owns the seat or not.
+/// A `consent` or `data-lost` fence, written by the machine that ran the member, whether it owns the seat or not.
 pub fn fence_own(seat_id: SeatId, before: &SeatRecord, fence: Fence) -> Change {
     let mut witness = vec![number("ran.inc", fence.inc), text("ran.instance", &fence.instance.0)];
-    // The write may arrive after the member was replaced, and must not stand for the next one.
+    // The write may arrive after the member was replaced, and must not count for the new member.
     let member = before.ran.as_ref().map(|ran| alloc::format!("{}", ran.member_id));
     witness.extend(member.map(|id| text("ran.member_id", &id)));
     fence_change(seat_id, before, Guard::All(witness), fence)
 }
 
-/// Evidence N: written by the owner of a seat that never ran this incarnation.
+/// A `never-ran` fence, written by the owner of a seat that never ran this incarnation.
 pub fn fence_never_ran(seat_id: SeatId, before: &SeatRecord, me: &Owner, fence: Fence) -> Change {
     let mut guards = as_owner(before, me);
     if !mutant::is(Mutant::StrangerNeverRan) {
@@ -211,8 +212,8 @@ pub fn fence_never_ran(seat_id: SeatId, before: &SeatRecord, me: &Owner, fence: 
     fence_change(seat_id, before, Guard::All(guards), fence)
 }
 
-/// Evidence O: the leader turns an attestation into a fence record. The attested machine must be the one that
-/// may still start the member. `log`: what an earlier attempt read of its log.
+/// An `attested` fence: the leader turns an attestation into a fence record. The attested machine must be the one that
+/// may still start the member. `log`: what an earlier attempt read of the member's log.
 pub fn fence_attested(
     seat_id: SeatId,
     before: &SeatRecord,
@@ -262,7 +263,7 @@ pub fn attest(seat_id: SeatId, before: &SeatRecord, attest: Attestation) -> Chan
     )
 }
 
-/// Records how far the seat's restore is.
+/// Records the progress of the seat's restore.
 pub fn report(seat_id: SeatId, before: &SeatRecord, me: &Owner, restored: RestoreReport) -> Change {
     let after = SeatRecord { restore: Some(restored), ..before.clone() };
     slot_change("report", seat_id, before, Guard::All(as_owner(before, me)), after)
@@ -296,7 +297,7 @@ pub fn record_stop(
     slot_change(name, seat_id, before, Guard::All(witness), after)
 }
 
-/// Records how far the member's log has reached. Only the machine that runs the member may write this.
+/// Records a raft index that the member has on disk. Only the machine that runs the member may write this.
 pub fn record_progress(
     seat_id: SeatId,
     before: &SeatRecord,

@@ -1,8 +1,8 @@
 //! Judges what etcd's members answer when they are asked directly.
 //!
 //! Votes say nothing about a member whose agent is down, and an address may belong to another etcd by now. An answer
-//! with the recorded cluster id and member id proves that the member runs. Silence proves nothing, so answers only
-//! refuse commands and correct reports; they never permit anything.
+//! with the recorded cluster id and member id proves that the member runs. Silence proves nothing, so answers serve
+//! only to refuse commands and correct reports; they never permit anything.
 
 use crate::{
     cluster::{ClusterId, MemberId, Seat},
@@ -24,7 +24,7 @@ pub const TWO_CLUSTERS: &str = "TWO_CLUSTERS";
 pub struct SeenCluster {
     /// Its id.
     pub id: ClusterId,
-    /// The names at whose addresses it answered.
+    /// The names of the seats at whose addresses the cluster answered.
     pub names: Vec<String>,
     /// It served a linearizable read.
     pub has_quorum: bool,
@@ -76,7 +76,7 @@ pub fn own_member(state: &PersistentState) -> Option<MemberId> {
     Some(ran.member_id)
 }
 
-/// The cluster id in the log of that member.
+/// The cluster id in the log of `own_member`.
 pub fn own_cluster(state: &PersistentState, data: &MemberData) -> Option<ClusterId> {
     let (cluster_id, member_id) = data.log.owner()?;
     (own_member(state) == Some(member_id)).then_some(cluster_id)
@@ -93,12 +93,12 @@ pub fn attests(command: &Command) -> bool {
     )
 }
 
-/// Whether the votes leave open what runs on some seat.
+/// Whether the members must be probed, because some member lacks a fresh, healthy vote.
 pub fn are_needed(status: &ClusterStatus) -> bool {
     status.opened && status.members.iter().any(|it| !it.fresh || it.vote != Some(Health::Healthy))
 }
 
-/// One round of questions to the recorded seats.
+/// One round of probes of the recorded seats.
 #[derive(Clone, Debug)]
 pub struct Probes {
     ctrl: ClusterRecord,
@@ -124,7 +124,7 @@ impl Probes {
         targets
     }
 
-    /// Adds the answer at a URL of this name.
+    /// Adds the status that a client URL of the seat `name` returned.
     pub fn add(&mut self, name: String, status: EtcdStatus) {
         self.answers.push((name, status));
     }
@@ -171,7 +171,7 @@ impl Probes {
         if status.inc != self.ctrl.inc {
             return ProbeFindings::default();
         }
-        // A running agent knows better than an answer that is some seconds old.
+        // A running agent's vote takes precedence over a probe that is some seconds old.
         let silent = status.members.iter().zip(&outlook.members).filter(|(member, state)| {
             !member.fresh && matches!(state, MemberState::Unreachable | MemberState::Dead)
         });
@@ -201,14 +201,15 @@ impl Probes {
 pub struct ProbeFindings {
     /// The members that run although their agents are silent, and whether each is part of a quorum.
     pub running: Vec<(String, bool)>,
-    /// Only these members show that there is a quorum.
+    /// A member in `running` proves a quorum that the votes do not show.
     pub has_unreported_quorum: bool,
     /// Which clusters answer where, if more than one has a quorum.
     pub two_clusters: Option<String>,
 }
 
 impl ProbeFindings {
-    /// Whether the answers disprove that this member's machine is gone; `None`: the machines of all silent agents.
+    /// Whether the answers disprove that this member's machine is gone. With `None`, whether they do so for any silent
+    /// agent's machine.
     pub fn disproves_gone(&self, member: Option<&str>) -> bool {
         self.running.iter().any(|(name, _)| member.is_none_or(|it| it == name))
     }

@@ -42,7 +42,7 @@ pub(crate) struct RecordedOrigin {
     pub(crate) inc: u64,
     pub(crate) cluster_id: ClusterId,
     pub(crate) member_id: MemberId,
-    /// `None`: its log no longer showed the first request.
+    /// The digest of the first request in the member's log; `None` if the log no longer had it.
     pub(crate) digest: Option<Digest>,
     /// The index of the last forced removal in its log, or 0.
     pub(crate) forced: u64,
@@ -81,7 +81,7 @@ pub(crate) struct DivergedData {
     pub(crate) origin: Option<Digest>,
     pub(crate) members: Vec<MemberId>,
     pub(crate) revision: u64,
-    /// Known only while etcd is stopped.
+    /// The log's last index, known only while etcd is stopped.
     pub(crate) last_index: Option<u64>,
     pub(crate) has_quorum: bool,
 }

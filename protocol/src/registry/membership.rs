@@ -36,7 +36,7 @@ impl SeatRecord {
 }
 
 impl RestoreRequest {
-    /// Whether it comes from `restore --without`, so that the nodes that are left are enough.
+    /// Whether the request comes from `restore --without`, which accepts a restore on the remaining nodes alone.
     pub const fn accepts_fewer(&self) -> bool {
         !self.rollback && !self.scope.is_empty()
     }
@@ -67,7 +67,7 @@ impl ClusterRecord {
         self.op.as_ref().filter(|op| op.stage == Stage::Leaving).map(|op| op.seat_id)
     }
 
-    /// The record without a seat that has no voter.
+    /// The record with this seat removed. The seat must have no voter.
     pub(crate) fn without_seat(mut self, seat_id: SeatId) -> Self {
         self.seats.retain(|seat| seat.id != seat_id);
         self.outdated_urls.retain(|(of, _)| *of != seat_id);
@@ -78,7 +78,7 @@ impl ClusterRecord {
     /// The record with these voters, and without the seats of those that have left.
     ///
     /// A removed member may never learn of its removal. If an even number of voters remains, half of them and that
-    /// member are a quorum of the previous configuration, so this stays on record for fences to block.
+    /// member are a quorum of the previous configuration, so that configuration stays on record for fences to block.
     pub(crate) fn with_voters(&self, records: &Records, members: Vec<Member>) -> Self {
         if ids_of(&members) == ids_of(&self.members) {
             return Self { members, ..self.clone() };
@@ -95,7 +95,7 @@ impl ClusterRecord {
             self.seat(old.seat_id).is_none() || !records.is_attested(old.seat_id, self.inc)
         });
         if let Some(old) = left.first().filter(|_| after.members.len().is_multiple_of(2)) {
-            // A number without a seat, so that no fence stands for this member.
+            // Use an unused seat number, so that no fence covers this member.
             let mut numbers = [old.seat_id].into_iter().chain(seat_numbers());
             let free = numbers.find(|id| after.seat(*id).is_none() && !after.is_member(*id));
             let old = free.map(|seat_id| Member { seat_id, id: old.id });
@@ -106,7 +106,7 @@ impl ClusterRecord {
 }
 
 impl Records {
-    /// The seat that a machine has on its disk, unless that seat was removed or has gone to another machine's member.
+    /// The seat stored in a machine's durable state, unless it was removed or now belongs to another machine's member.
     pub fn seat_of(&self, machine: &Instance, state: &PersistentState) -> Option<&Seat> {
         let seat = self.ctrl.as_ref()?.seat(state.seat_id?)?;
         let SeatRecord { owner, ran, .. } = self.seat(seat.id);

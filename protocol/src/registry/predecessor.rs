@@ -11,19 +11,19 @@ use alloc::vec::Vec;
 /// The last incarnation before the present one that served clients.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Predecessor {
-    /// The incarnation whose commit recorded this. Released agents leave it in place when they commit.
+    /// The incarnation whose commit recorded this. Older agents leave it in place when they commit.
     pub of: u64,
-    /// Its number.
+    /// The predecessor's incarnation number.
     pub inc: u64,
-    /// Its id in etcd.
+    /// The predecessor's etcd cluster id.
     pub cluster_id: ClusterId,
     /// The members whose data the source holds, the best first.
     pub survivors: Vec<Survivor>,
-    /// The other seats that may still have data of it. No operator has given that data up.
+    /// The other seats that may still have the predecessor's data. No operator has given that data up.
     pub unsaved: Vec<SeatId>,
-    /// It ended with an intact quorum, by a rollback or a move.
+    /// The predecessor ended with an intact quorum, by a rollback or a move.
     pub was_intact: bool,
-    /// How many of its revisions the source lacks at least.
+    /// A lower bound on the number of the predecessor's revisions that the source lacks.
     pub loss: u64,
     /// An operator named the source.
     pub is_named: bool,
@@ -36,7 +36,7 @@ pub struct Survivor {
     pub seat_id: SeatId,
     /// The last entry that a salvage of it holds.
     pub last: EntryId,
-    /// It had its log, and not only its database.
+    /// The member had its log, and not only its database.
     pub has_log: bool,
 }
 

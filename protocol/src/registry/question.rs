@@ -36,8 +36,8 @@ impl Question {
 }
 
 impl ClusterRecord {
-    /// The question for which the attempt is parked. Released agents record none, and leave an earlier one in place,
-    /// so it counts only until another leader takes the lease.
+    /// The question for which the attempt is parked. Older agents record none, and leave an earlier one in place, so a
+    /// question counts only until another leader takes the lease.
     pub fn parked_question(&self) -> Option<&Question> {
         self.asked.as_deref().filter(|asked| {
             asked.approval.attempt == self.attempt
@@ -46,12 +46,12 @@ impl ClusterRecord {
         })
     }
 
-    /// The id of that question.
+    /// The id of the parked question.
     pub fn question(&self) -> Option<String> {
         self.parked_question().map(Question::id)
     }
 
-    /// The loss that it asks about, in revisions.
+    /// The loss that the parked question names, in revisions.
     pub fn asked_loss(&self) -> Option<u64> {
         Some(self.parked_question()?.proposal?.loss)
     }

@@ -15,17 +15,16 @@ use alloc::{string::String, vec::Vec};
 pub struct Saver {
     /// Its seat.
     pub member: SeatId,
-    /// A random text that changes with each turn. The other agents see by it that the saver works, without
-    /// comparing clocks.
+    /// A random value that changes with each claim or renewal. It shows the other agents that the saver is alive,
+    /// without comparing clocks.
     pub rvn: String,
     /// The chain of snapshots that it extends. Each new saver begins a new one, because the database files of
     /// two members have hardly a block in common.
     pub chain: String,
-    /// How often it renews its turn. If its saves take long, it does so less often.
+    /// The interval at which the saver renews its claim. It grows if saves take long.
     pub period: Span,
-    /// The seats that had the turn before and did not save since, in that order, each once. They get no turn
-    /// until some agent has saved. The saver's own seat is among them if an earlier process of it never
-    /// renewed its turn.
+    /// The earlier savers that have not saved since their claim, in order and without duplicates. They are skipped
+    /// until some agent has saved. Includes the saver's own seat if an earlier process there never renewed its claim.
     pub passed: Vec<SeatId>,
 }
 
@@ -38,11 +37,10 @@ pub struct Records {
     pub seats: Vec<(SeatId, SeatRecord)>,
     /// The agent that saves snapshots, if there has been one.
     pub save: Option<Saver>,
-    /// The record `save` exists, but this version can't read it. Then no agent saves at intervals; all else
-    /// works.
+    /// The record `save` exists, but this version can't read it. Then no agent saves periodically; all else works.
     pub save_unreadable: bool,
-    /// The state that the cluster record must have reached, judging by the plans and snapshots in the bucket.
-    /// It is read once, by an agent whose machine has no state of its own.
+    /// A lower bound on the cluster record's state, derived from the plans and snapshots in the bucket. It is read
+    /// once, by an agent whose machine has no state of its own.
     pub in_bucket: TableState,
     /// The records are one object in the bucket, so each write costs as much as a vote.
     pub is_one_object: bool,
@@ -55,7 +53,7 @@ impl Records {
         written.map_or(&UNWRITTEN, |(_, record)| record)
     }
 
-    /// The state that the cluster record must have reached, judging by the records of the seats.
+    /// A lower bound on the cluster record's state, derived from the seats' records.
     pub fn reached(&self) -> TableState {
         let of = |record: &SeatRecord| {
             let ran = record.ran.as_ref().map_or(0, MemberHost::shows_committed);
@@ -74,8 +72,8 @@ impl Records {
         self.seats.iter().filter_map(|(seat_id, record)| Some((*seat_id, record.salvage.as_ref()?)))
     }
 
-    /// Whether the machine that ran the seat's member of `inc`, or was to run it, is attested to be gone. A
-    /// machine that took the seat later is not concerned (evidence O).
+    /// Whether the machine that ran the seat's member of `inc`, or was to run it, is attested to be gone. The
+    /// attestation does not cover a machine that claimed the seat later.
     pub fn is_attested(&self, seat_id: SeatId, inc: u64) -> bool {
         let record = self.seat(seat_id);
         let Some(attest) = record.attest.as_ref().filter(|attest| attest.inc == inc) else {

@@ -54,7 +54,7 @@ pub fn parse_added<'a>(
 }
 
 impl WireChange {
-    /// The write with the addition of its effect.
+    /// Adds the attribute change of an `Addition::Field` to this write.
     #[must_use]
     pub fn with(mut self, addition: Option<&Addition>) -> Self {
         let Some(Addition::Field(field)) = addition else { return self };

@@ -215,7 +215,7 @@ impl<'a> Node<'a> {
             .ok_or_else(|| self.wrong("is not an id in lowercase hex digits without leading zeros"))
     }
 
-    /// Reads one of a closed list of names.
+    /// Reads the name of an enum variant.
     pub(super) fn named<T>(&self, parse: fn(&str) -> Option<T>) -> Result<T, WireError> {
         parse(self.str()?).ok_or_else(|| self.wrong("is a name that this version doesn't know"))
     }

@@ -1,6 +1,7 @@
-//! The writes that move a lock table, in their order (`docs/protocol.md#moving-the-lock-table`). After
-//! [`close`] anybody may make the rest, any number of times and however late. `op_id` returns a new id for each
-//! write.
+//! The writes that move a lock table, in their order (`docs/protocol.md#moving-the-lock-table`).
+//!
+//! After [`close`] the remaining writes are idempotent: any node may make them, however late. `op_id` returns a new id
+//! for each write.
 
 use super::{
     WireChange, WireError,
@@ -56,12 +57,12 @@ pub fn is_reserved(rows: &Rows) -> bool {
     rows.get(&row_name(Row::Ctrl)).is_some_and(|ctrl| ctrl.contains_key(RESERVED))
 }
 
-/// The same write, which a closed row refuses.
+/// Adds the condition that the row is not closed.
 pub fn unless_closed(change: WireChange) -> WireChange {
     WireChange { guard: Guard::All(vec![Guard::Absent(MOVED_TO), change.guard]), ..change }
 }
 
-/// 1. Marks the new table. Only this one is filled, and not that of a node with other settings.
+/// 1. Reserves the new table, so that a node with other settings can't fill a different one.
 pub fn reserve(op_id: impl Fn() -> String) -> WireChange {
     write(row_name(Row::Ctrl), Guard::Absent("op_id"), one(RESERVED, true), op_id())
 }

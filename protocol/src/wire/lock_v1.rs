@@ -17,8 +17,8 @@ const VERSION: u64 = 1;
 pub struct LockObject {
     /// The partition key: the cluster's uid, and the id of the last move.
     pub uid: String,
-    /// A random text that is new in each version. An ETag is a hash of the content, so a content that came
-    /// back would match the `If-Match` of a write that is long out of date.
+    /// A random text that is new in each version. An ETag is a hash of the content, so repeated content would match the
+    /// `If-Match` of a stale write (the ABA problem).
     pub version: String,
     /// The `op_id` of the latest writes, oldest first.
     pub applied: Vec<String>,

@@ -14,10 +14,10 @@ use crate::{
 use alloc::{format, string::String, vec::Vec};
 use serde::Serialize;
 
-/// Describes a full snapshot that a restore may choose by itself.
+/// The format version for a full snapshot that a restore may choose by itself.
 const VERSION: u64 = 1;
-/// Describes a snapshot that needs other data, or an operator who adopts it. Versions that don't know about
-/// this refuse the manifest, so they can't choose the snapshot.
+/// The format version for a snapshot that is incremental or must be adopted. Releases that don't know it refuse the
+/// manifest, so they can't choose the snapshot.
 const DEMANDING: u64 = 2;
 
 #[derive(Serialize)]

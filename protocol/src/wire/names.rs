@@ -103,9 +103,8 @@ impl Keys {
         attempt.parse().ok()
     }
 
-    /// The state that the lock table must have reached if an object with this key exists. A plan is written
-    /// during its attempt, a snapshot after its incarnation was committed. `None` if this is no key of a plan
-    /// or a manifest.
+    /// The lower bound on the lock table's state that an object with this key implies. A plan is written during its
+    /// attempt, a snapshot after its incarnation was committed. `None` if this is no key of a plan or a manifest.
     pub fn reached_by(key: &str) -> Option<TableState> {
         let inc = Manifest::inc_of(key)?;
         if let Some(attempt) = Self::attempt_of(key, inc) {

@@ -31,18 +31,18 @@ use serde::Serialize;
 
 const VERSION: u64 = 2;
 
-/// The first bytes of a trailer. The number in it rises with the version of the format.
+/// The magic bytes that begin a trailer. Their digit rises with the version of the format.
 const MARK: [u8; 8] = *b"RQPACK2\n";
 
-/// The bytes of a trailer.
+/// The length of a trailer in bytes.
 pub const PACK_TRAILER: usize = 56;
 
 /// The content of a trailer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct PackTrailer {
-    /// The bytes of the index, at most [`INDEX_MAX`].
+    /// The length of the index in bytes, at most [`INDEX_MAX`].
     pub index_len: u64,
-    /// The stored bytes of the blocks, so also the position of the index.
+    /// The stored length of the blocks in bytes, which is also the offset of the index.
     pub blocks_len: u64,
     /// The SHA-256 of the index.
     pub index_sha256: Digest,

@@ -102,7 +102,7 @@ pub(super) const fn in_attempt(at: &AttemptId) -> InAttemptV1 {
     InAttemptV1 { inc: at.inc, attempt: at.attempt }
 }
 
-/// Reads a list of at least one seat, each with another number.
+/// Reads a list of at least one seat, with distinct numbers.
 pub(super) fn read_seats(node: &Node<'_>) -> Result<Vec<Seat>, WireError> {
     let seats = node.list(|seat| {
         let at = seat.map()?;
@@ -117,7 +117,7 @@ pub(super) fn read_seats(node: &Node<'_>) -> Result<Vec<Seat>, WireError> {
     if seats.is_empty() { Err(node.wrong("holds no seat")) } else { Ok(seats) }
 }
 
-/// Reads a list of members, each with another seat. It may be empty.
+/// Reads a list of members, with distinct seats. It may be empty.
 pub(super) fn read_members(node: &Node<'_>) -> Result<Vec<Member>, WireError> {
     let members = node.list(|member| {
         let at = member.map()?;

@@ -6,7 +6,7 @@ use crate::registry::{Guard, Scalar, WriteOutcome};
 use alloc::string::String;
 use serde_json::{Map, Value};
 
-/// Whether `guard` holds for a stored row; `None` if the row does not exist.
+/// Whether `guard` holds for a stored row. `row` is `None` if the row does not exist.
 ///
 /// The rules are DynamoDB's. A row that does not exist has no attributes. A path through a missing attribute,
 /// or through one that is no map, leads to no attribute. A comparison with a missing attribute or with
