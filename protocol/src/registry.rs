@@ -356,13 +356,13 @@ pub struct Fence {
 /// terminated machine is attested in the cloud's name, or another machine takes the member over and consents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Evidence {
-    /// The machine that ran the member stopped it and wrote the fence marker (evidence C).
+    /// The machine that ran the member stopped it and wrote the fence marker.
     Consent,
-    /// Like `Consent`, but the member's data is lost (evidence D).
+    /// Like `Consent`, but the member's data is lost.
     DataLost,
-    /// The seat's owner states that the seat never ran this incarnation (evidence N).
+    /// The seat's owner states that the seat never ran this incarnation.
     NeverRan,
-    /// An operator or the cloud states that the machine is gone (evidence O).
+    /// An operator or the cloud states that the machine is gone.
     Attested,
 }
 
