@@ -17,7 +17,7 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
          - **During a save:** the survivor has just begun a regular save.\n\
          - **Long log, no page cache:** values have 20 kB, etcd's log still holds all of them, and all files are evicted \
          from the page cache every second, for the script too.\n\
-         - **3 of 3 lost:** without a survivor there is no [early attempt](../protocol.md#early-attempts).\n\n\
+         - **3 of 3 lost:** without a survivor there is no [early attempt](../protocol/detection.md#early-attempts).\n\n\
          The script begins at the moment of the failure. It downloads a snapshot on each machine, runs `etcdutl snapshot \
          restore` and starts etcd. It fences and compares nothing, and gives up a survivor's later writes. To keep most of \
          them, it must first run `etcdctl snapshot save` there and upload the file. The ratio is the agents' time \
@@ -62,26 +62,29 @@ fn cell(Spread { median, least, most, count, .. }: &Spread, digits: usize) -> St
 
 /// `all`: for each size in MB, what was measured through each member.
 pub(super) fn latency_part(all: &[(u64, Vec<latency::Latency>)]) -> Fallible<String> {
+    let mut paused = String::new();
     let mut rows = String::new();
     for (megabytes, members) in all {
         for latency::Latency { member, without, ratios } in members {
             let ratios = ratios.each_ref().map(|it| cell(it, 2)).join(" | ");
-            rows += &format!("| {megabytes} MB | {member} | {} | {ratios} |\n", cell(without, 1));
+            paused += &format!("| {megabytes} MB | {member} | {} |\n", cell(without, 1));
+            rows += &format!("| {megabytes} MB | {member} | {ratios} |\n");
         }
     }
     Ok(format!(
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          The 99th percentile of etcd's write latency, for two clients that each send a write every {} ms. A write that \
          fails counts as 1 s. The member that saves, its agent and the S3 server have half of the cores, in place of a \
-         machine of their own, and the bucket is in memory. Each of {} rounds has these periods of {} s or more. Ratios \
-         are to the first.\n\n\
+         machine of their own, and the bucket is in memory. Each of {} rounds has these periods of {} s or more.\n\n\
          - **Agents paused**, and **paused again** to show the noise.\n\
          - **Agents running**, between two saves.\n\
          - **Regular save:** the period ends when its manifest appears. Members are not compared for it.\n\
          - **Saves by hand:** one full snapshot after the other, each with HashKV.\n\
          - **Only read:** the agents are paused, and a client reads etcd's snapshots and discards them.\n\n\
-         | database | writes through | agents paused, ms | paused again | agents running | regular save | saves by hand | only read |\n\
-         |---|---|--:|--:|--:|--:|--:|--:|\n{rows}",
+         | database | writes through | agents paused, ms |\n|---|---|--:|\n{paused}\n\
+         The other periods, as multiples of that latency:\n\n\
+         | database | writes through | paused again | agents running | regular save | saves by hand | only read |\n\
+         |---|---|--:|--:|--:|--:|--:|\n{rows}",
         page::LATENCY,
         page::machine()?,
         latency::EVERY.as_millis(),
