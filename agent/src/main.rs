@@ -463,7 +463,7 @@ async fn proven_ports(
     match prove_conditions(settings, &ports).await {
         Ok(proven) => Ok((ports, proven)),
         Err(problem) if has_run(&*ports.machine).await => {
-            // the agent keeps its etcd running whatever the stores answer (docs/protocol.md#boot-rule), and
+            // the agent keeps its etcd running whatever the stores answer (docs/protocol/starting-etcd.md#boot-rule), and
             // does nothing else until it has tested them itself
             tracing::warn!(
                 cause = problem.cause,

@@ -1,4 +1,4 @@
-//! Decides whether etcd may start on this machine (`docs/protocol.md#boot-rule`).
+//! Decides whether etcd may start on this machine (`docs/protocol/starting-etcd.md#boot-rule`).
 //!
 //! This rule is shared by the coordinator and the gate of etcd's unit (`requorum reconfigure --gate`), so that both
 //! give the same answer. They pass the machine's local state and, if the lock table can be read, the cluster record.

@@ -1,5 +1,5 @@
 //! Makes every conditional write to the lock table: the new record and the conditions under which it may be
-//! written (`docs/protocol.md#conditional-writes`).
+//! written (`docs/protocol/records.md#conditional-writes`).
 //!
 //! A leader's write requires the fencing token (`lease.epoch`) and the version (`v`) that the leader read. An
 //! operator's command requires only the version. A write to a seat's record requires that the writer is

@@ -1,4 +1,4 @@
-//! Decides whether a node's data has left the cluster's history (`docs/protocol.md#diverged-data`). The coordinator,
+//! Decides whether a node's data has left the cluster's history (`docs/protocol/diverged-data.md#diverged-data`). The coordinator,
 //! the gate and `setup` ask the same rule.
 
 pub use crate::registry::added::Diverged;

@@ -478,7 +478,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn only_a_save_that_is_not_exported_extends_its_chain() {
+    fn an_exported_save_extends_its_chain_too() {
         let grown = Chain { base: 1000, packs: 0, bytes: 0 };
         let chain = ExtendedChain { name: "c", inc: 1, grown, database: 1000, outgrown: false };
         let save = SaveRequest {

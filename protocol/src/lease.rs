@@ -1,4 +1,4 @@
-//! Decides whether this agent holds the leader lease or may take it (`docs/protocol.md#leader-lease`). It
+//! Decides whether this agent holds the leader lease or may take it (`docs/protocol/records.md#leader-lease`). It
 //! uses only this machine's clock.
 //!
 //! An agent may take the lease after it read the same `rvn` (the random value of each renewal) for 25 seconds, without

@@ -20,7 +20,7 @@ pub const REVISION_MAX: u64 = 1 << 62;
 /// it.
 pub const REVISION_END: u64 = i64::MAX as u64 - 2 * BUMP_MIN;
 /// How many copies of a member's data etcd must refuse before the data counts as lost
-/// (`docs/protocol.md#when-data-counts-as-lost`) or as impossible to save.
+/// (`docs/protocol/fences.md#when-data-counts-as-lost`) or as impossible to save.
 pub const REFUSALS: u32 = 3;
 /// How many terms of a log a fence record contains at most, the newest ones.
 ///
@@ -83,7 +83,7 @@ pub const MANIFEST_BYTES: usize = (CHAIN_MAX + 2) * 1024;
 pub const PLAN_BYTES: usize = 1 << 20;
 
 /// How long a machine must have been on record before its absence from the cloud's API counts as evidence
-/// (`docs/protocol.md#cloud-evidence`).
+/// (`docs/protocol/fences.md#cloud-evidence`).
 pub const UNLISTED_AFTER: Span = Span::seconds(3600);
 /// How long every answer of the cloud's API must have omitted the machine.
 pub const UNLISTED_FOR: Span = Span::seconds(300);

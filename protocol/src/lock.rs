@@ -1,5 +1,5 @@
 //! Where a cluster's lock table is, and when it may be moved to the other store
-//! (`docs/protocol.md#moving-the-lock-table`).
+//! (`docs/protocol/lock-table.md#moving-the-lock-table`).
 
 use crate::{
     cluster::SeatId,

@@ -204,7 +204,7 @@ impl AlarmKind {
     }
 }
 
-/// What the cloud's API reports about a machine (`docs/protocol.md#cloud-evidence`).
+/// What the cloud's API reports about a machine (`docs/protocol/fences.md#cloud-evidence`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InstanceState {
     /// It was terminated and never runs again.
@@ -215,7 +215,7 @@ pub enum InstanceState {
     Unlisted,
 }
 
-/// What the data dir holds (`docs/protocol.md#when-data-counts-as-lost`).
+/// What the data dir holds (`docs/protocol/fences.md#when-data-counts-as-lost`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemberData {
     /// The id of its file system, such as `uuid:1b2c`. It tells an unmounted volume from an emptied one.
@@ -327,7 +327,7 @@ pub struct EntryId {
     pub index: u64,
 }
 
-/// What a fence record tells about the log of the stopped member (`docs/protocol.md#evidence`).
+/// What a fence record tells about the log of the stopped member (`docs/protocol/fences.md#evidence`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LogSummary {
     /// The term of the last entry.
@@ -524,7 +524,7 @@ pub struct AttemptId {
 }
 
 /// The machine that ran a seat's member. It is recorded before the member's first start
-/// (`docs/protocol.md#who-may-write-a-fence`).
+/// (`docs/protocol/fences.md#who-may-write-a-fence`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct MemberHost {
     /// The incarnation of the member.

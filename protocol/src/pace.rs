@@ -1,4 +1,4 @@
-//! How often the agents poll the stores (`docs/protocol.md#pace`). The cluster record names the pace, so that no agent
+//! How often the agents poll the stores (`docs/protocol/timing.md#pace`). The cluster record names the pace, so that no agent
 //! mistakes a slowly voting agent for a dead one.
 
 use crate::{limits::Timers, time::Span};

@@ -89,7 +89,7 @@ pub fn loss_text(loss: u64) -> String {
 }
 
 impl Plan {
-    /// A draft: the fields of a plan that the restored data depends on (`docs/protocol.md#preparing-a-restore`).
+    /// A draft: the fields of a plan that the restored data depends on (`docs/protocol/restoring.md#preparing-a-restore`).
     pub const fn draft(
         uid: String,
         inc: u64,

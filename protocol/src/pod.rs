@@ -1,5 +1,5 @@
 //! The decisions that only a static pod needs: how long the kubelet may take to replace the pod, and whether its gate
-//! may be removed (`docs/protocol.md#etcd-in-a-static-pod`).
+//! may be removed (`docs/protocol/starting-etcd.md#etcd-in-a-static-pod`).
 
 use crate::{
     boot::{self, StartDecision, StoredCluster},

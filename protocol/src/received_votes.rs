@@ -1,5 +1,5 @@
 //! Evaluates the votes that this agent read: is there a quorum, is it lost, or is that unknown
-//! (`docs/protocol.md#failure-detection`)?
+//! (`docs/protocol/detection.md#failure-detection`)?
 //!
 //! A missing vote does not prove that a member failed. Only votes that report a failure count, and only if
 //! they do so for a minute. A single fresh vote that proves a quorum outweighs all of them.
@@ -220,7 +220,7 @@ impl ReceivedVotes {
     }
 
     /// How long the vote of `seat_id` has been unchanged. An agent that wants to claim the seat asks this
-    /// (`docs/protocol.md#who-may-write-a-fence`). The time ends at the last read, because a newer vote may
+    /// (`docs/protocol/fences.md#who-may-write-a-fence`). The time ends at the last read, because a newer vote may
     /// exist that was not read yet. If the seat never voted, the time begins with the first read.
     /// It is zero if the last read of this vote failed (T5).
     pub fn unchanged_for(&self, seat_id: SeatId) -> Span {

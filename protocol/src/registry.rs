@@ -2,7 +2,7 @@
 //! `slot#1`, ...) and the record of the agent that saves snapshots (row `save`).
 //!
 //! The coordinator reads them as [`Records`] and asks for changes as [`Change`], which carries the new record
-//! and the condition under which it may be written (`docs/protocol.md#records`).
+//! and the condition under which it may be written (`docs/protocol/records.md#records`).
 
 pub mod added;
 pub mod adoption;
@@ -145,7 +145,7 @@ pub struct UnattendedMember {
     pub started: bool,
 }
 
-/// Which agent may lead, and for how long (`docs/protocol.md#leader-lease`).
+/// Which agent may lead, and for how long (`docs/protocol/records.md#leader-lease`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
     /// The seat of the leader.
@@ -178,7 +178,7 @@ pub struct RestoreRequest {
     pub attempt: Option<u64>,
 }
 
-/// The replacement or removal of one member (`docs/protocol.md#replacing-one-member`).
+/// The replacement or removal of one member (`docs/protocol/membership.md#replacing-one-member`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Operation {
     /// The seat that gets a new member.
@@ -315,7 +315,7 @@ pub struct Owner {
     /// Where the agent's member is; `None` if an earlier version wrote the record.
     pub location: Option<MemberLocation>,
     /// The client URL of the agent's member. Only agents that follow etcd's member list record it
-    /// (`docs/protocol.md#mixed-agents`).
+    /// (`docs/protocol/mixed-versions.md#mixed-agents`).
     pub client_url: Option<String>,
 }
 
@@ -352,7 +352,7 @@ pub struct Fence {
     pub database: Option<EntryId>,
 }
 
-/// The evidence in a fence record (`docs/protocol.md#evidence`). Evidence from the cloud appears as one of these: a
+/// The evidence in a fence record (`docs/protocol/fences.md#evidence`). Evidence from the cloud appears as one of these: a
 /// terminated machine is attested in the cloud's name, or another machine takes the member over and consents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Evidence {
@@ -508,7 +508,7 @@ impl ClusterRecord {
 
     /// Whether the attempt must stop if there is a quorum, or if a restart could bring one back. That is so
     /// if the incarnation serves clients and no operator asked for a rollback
-    /// (`docs/protocol.md#rollback`).
+    /// (`docs/protocol/attempts.md#rollback`).
     pub fn is_guarded(&self) -> bool {
         self.opened && !self.request.as_ref().is_some_and(|request| request.rollback)
     }

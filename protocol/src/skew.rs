@@ -1,5 +1,5 @@
 //! Reports that this machine's clock differs from that of the stores. No decision depends on clocks
-//! (`docs/protocol.md#clocks`), but certificates and credentials may seem to be expired.
+//! (`docs/protocol/timing.md#clocks`), but certificates and credentials may seem to be expired.
 
 use crate::reason::{Reason, ReasonCode};
 use alloc::{format, string::String};

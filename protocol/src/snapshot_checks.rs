@@ -1,5 +1,5 @@
 //! Decides whether a complete snapshot is doubtful. A doubtful one is kept, but no restore uses it until an
-//! operator adopts it (`docs/protocol.md#doubtful-snapshots`).
+//! operator adopts it (`docs/protocol/snapshots.md#doubtful-snapshots`).
 //!
 //! A digest proves that a file is what etcd sent, and not that etcd had the right data. A member whose keys were
 //! deleted by a faulty script, or whose data differs from the others', sends a valid file too. So the number of keys,

@@ -1,4 +1,4 @@
-//! Chooses the snapshot that a restore starts from (`docs/protocol.md#choosing-the-snapshot`).
+//! Chooses the snapshot that a restore starts from (`docs/protocol/snapshots.md#choosing-the-snapshot`).
 //!
 //! Within an incarnation, the snapshot with the highest revision contains everything that the others contain.
 //! If the log of a stopped member reaches further, its data is saved first, and that salvage is one more

@@ -1,5 +1,5 @@
 //! A vote: the object in which an agent reports the health of its member. The other agents read it from the
-//! bucket (`docs/protocol.md#failure-detection`).
+//! bucket (`docs/protocol/detection.md#failure-detection`).
 //!
 //! A vote may cause an attempt to restore the cluster, but it proves nothing. It has a sequence number instead of a
 //! timestamp. The reader decides whether it is fresh, so a wrong clock or a late write can't make an old vote look new.
@@ -53,7 +53,7 @@ pub struct Vote {
     /// longest poll interval of the lock table that the agent's settings allow.
     pub calm: Option<Span>,
     /// The member has failed, and nothing on its machine rules out an early attempt
-    /// (`docs/protocol.md#early-attempts`).
+    /// (`docs/protocol/detection.md#early-attempts`).
     pub allows_early: bool,
 }
 

@@ -1,5 +1,5 @@
 //! Reads CLOCK_BOOTTIME: Rust's `Instant` stops while a machine is suspended, and a lease holder must notice
-//! that it slept (docs/protocol.md#leader-lease).
+//! that it slept (docs/protocol/records.md#leader-lease).
 
 use crate::aws::time::StoreTime;
 use agent_ports::clock::Clock;

@@ -1,6 +1,6 @@
 //! The clock by which an agent measures durations.
 //!
-//! The clock is monotonic and keeps running while the machine is suspended (docs/protocol.md#clocks). Readings from
+//! The clock is monotonic and keeps running while the machine is suspended (docs/protocol/timing.md#clocks). Readings from
 //! different machines are not comparable. It is a port so that simulated machines can have simulated time.
 
 use protocol::time::Moment;

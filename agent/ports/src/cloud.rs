@@ -2,7 +2,7 @@
 //!
 //! An answer covers exactly the machines that were asked for. It only counts if the same call also shows the
 //! asking machine as running, which proves that account, region and credentials are the right ones
-//! (docs/protocol.md#cloud-evidence). Anything else is an error and proves nothing about any machine.
+//! (docs/protocol/fences.md#cloud-evidence). Anything else is an error and proves nothing about any machine.
 
 use async_trait::async_trait;
 use protocol::{cluster::Instance, observation::InstanceState};

@@ -2,7 +2,7 @@
 //!
 //! Only a linearizable read that succeeds in time proves that there is a quorum. `member_list` of the crate
 //! etcd-client is not linearizable, so the member list is read right after such a read on the same endpoint
-//! (docs/protocol.md#failure-detection). Alarms are read from `Status.errors`: the requests for alarms and
+//! (docs/protocol/detection.md#failure-detection). Alarms are read from `Status.errors`: the requests for alarms and
 //! for the state of authentication are Raft proposals, so agents never send them regularly.
 
 use crate::{chunk_source::ChunkSource, keys::LiveKeys};

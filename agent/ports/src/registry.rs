@@ -1,5 +1,5 @@
 //! The lock table. Each cluster has several rows in it, and they are changed by conditional writes
-//! (docs/protocol.md#conditional-writes).
+//! (docs/protocol/records.md#conditional-writes).
 //!
 //! Reads are consistent (DynamoDB: `ConsistentRead`). A write is applied at most once, and only if its guard
 //! and all its checks hold at that moment. Of racing writes with the same guard exactly one is applied. Each

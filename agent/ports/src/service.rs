@@ -1,7 +1,7 @@
 //! Starts and stops the etcd process of this machine, and finds out whether it runs.
 //!
 //! etcd keeps running when the agent ends, and the next agent takes over the running process. `Stopped` is
-//! only returned if it is proven (docs/protocol.md#evidence): no process uses this data directory or peer
+//! only returned if it is proven (docs/protocol/fences.md#evidence): no process uses this data directory or peer
 //! address, the lock on `member/snap/db` is free and the peer port is closed. Otherwise the state is
 //! `Unknown`.
 

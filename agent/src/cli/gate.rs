@@ -3,7 +3,7 @@
 //! stop it reports with `--stopped`.
 //!
 //! The decision is based on this machine's data and stored state, the agent's permit and, if it answers, the lock
-//! table. It waits for no other machine and no running agent (`docs/protocol.md#boot-rule`).
+//! table. It waits for no other machine and no running agent (`docs/protocol/starting-etcd.md#boot-rule`).
 //! [`protocol::boot`] decides.
 
 use super::{Context, restarting};

@@ -1,5 +1,5 @@
 //! `repair-table`: brings the lock table up to date after it was restored from an older copy
-//! (`docs/protocol.md#lost-lock-table`), and rewrites an undecodable row `save`.
+//! (`docs/protocol/lock-table.md#lost-lock-table`), and rewrites an undecodable row `save`.
 //!
 //! It collects the table's records, this machine's stored state, the votes, the plans in the bucket, and
 //! etcd's answer. [`protocol::repair`] decides from them what to write, or refuses. Agents may run meanwhile:

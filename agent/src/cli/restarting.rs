@@ -1,5 +1,5 @@
 //! Handles an operator's stop and start of etcd's unit if a start may mean a restore
-//! (`REQUORUM_RESTART_MEANS=restore`, see `docs/protocol.md#operator-stops`).
+//! (`REQUORUM_RESTART_MEANS=restore`, see `docs/protocol/starting-etcd.md#operator-stops`).
 //!
 //! [`gate`](super::gate) calls it. [`protocol::restart`] decides what a start means, and [`StoppedNode`] writes
 //! what it demands. This file limits how long that may take.

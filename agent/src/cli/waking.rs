@@ -1,5 +1,5 @@
 //! Brings the agents to the fast pace for a command that depends on their votes and runs without an agent
-//! (docs/protocol.md#pace).
+//! (docs/protocol/timing.md#pace).
 
 use super::Context;
 use crate::{

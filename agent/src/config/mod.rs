@@ -238,7 +238,7 @@ fn initial_cluster(env: &Environment) -> Result<String, Problem> {
 }
 
 /// Reads the settings for the gate of etcd's unit. If the settings are wrong, it reads only those that the
-/// gate needs, so that a misspelt name does not keep etcd down (`docs/protocol.md#boot-rule`).
+/// gate needs, so that a misspelt name does not keep etcd down (`docs/protocol/starting-etcd.md#boot-rule`).
 ///
 /// # Errors
 /// Those of the settings that the gate needs: which member this is, and where its data and its records are.

@@ -1,4 +1,4 @@
-//! Checks which cluster an empty member would join, on a node without a seat (docs/protocol.md#membership).
+//! Checks which cluster an empty member would join, on a node without a seat (docs/protocol/membership.md#membership).
 //!
 //! etcd takes the id that the first peer to answer lists for its URL. That peer may be an unfenced member of an ended
 //! incarnation, and together they could form a quorum of that incarnation.

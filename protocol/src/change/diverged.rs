@@ -1,4 +1,4 @@
-//! Makes the conditional writes about diverged data (`docs/protocol.md#diverged-data`).
+//! Makes the conditional writes about diverged data (`docs/protocol/diverged-data.md#diverged-data`).
 
 use super::{number, text};
 use crate::{

@@ -1,5 +1,5 @@
 //! Makes the conditional writes to a seat's record. Their conditions decide who may write what
-//! (`docs/protocol.md#who-may-write-a-fence`).
+//! (`docs/protocol/fences.md#who-may-write-a-fence`).
 
 use super::{number, text};
 use crate::{

@@ -1,4 +1,4 @@
-//! Follows members whose peer URLs change (docs/protocol.md#changed-addresses).
+//! Follows members whose peer URLs change (docs/protocol/membership.md#changed-addresses).
 //!
 //! In: etcd's member list, and the URL from its settings that each agent records when it claims its seat. While etcd
 //! has a quorum, its list is authoritative. Without a quorum etcd can't change a URL, so the next plan uses the

@@ -184,7 +184,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether a fence marker forbids this machine to run data of incarnation `inc`
-    /// (docs/protocol.md#boot-rule, rule 1).
+    /// (docs/protocol/starting-etcd.md#boot-rule, rule 1).
     pub(crate) fn is_forbidden(&self, inc: u64) -> bool {
         if mutant::is(Mutant::BootIgnoresMarker) {
             return false;

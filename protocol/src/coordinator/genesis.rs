@@ -1,5 +1,5 @@
 //! Creates a cluster's first records, or adopts a running cluster, and finds the cluster that this agent
-//! belongs to (docs/protocol.md#founding-and-adopting).
+//! belongs to (docs/protocol/founding.md#founding-and-adopting).
 //!
 //! An agent writes the cluster record under a new id, then `cluster.json` if there is none. That second write
 //! decides: if another agent was faster, nobody reads this record. Then the agents claim their seats, and a

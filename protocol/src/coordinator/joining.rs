@@ -1,4 +1,4 @@
-//! Makes a node without a seat a member (docs/protocol.md#joining-and-leaving): by `requorum join`, or with
+//! Makes a node without a seat a member (docs/protocol/membership.md#joining-and-leaving): by `requorum join`, or with
 //! `REQUORUM_JOIN=automatic`.
 //!
 //! A join only gives the node a seat, a new one or that of a machine that is gone. The leader then adds a member for

@@ -1,4 +1,4 @@
-//! Takes, renews and releases the leader lease (docs/protocol.md#leader-lease), and decides what the leader
+//! Takes, renews and releases the leader lease (docs/protocol/records.md#leader-lease), and decides what the leader
 //! does in each phase.
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Detects a lock table that was restored from an older backup (docs/protocol.md#lost-lock-table).
+//! Detects a lock table that was restored from an older backup (docs/protocol/lock-table.md#lost-lock-table).
 //!
 //! Such a table names an incarnation or attempt that has ended. An agent that followed it would restore old
 //! data while the present cluster runs. In: this machine's disk, the seats' records, the votes and, for a new

@@ -1,4 +1,4 @@
-//! Sets how often this agent polls the stores, and records the cluster's pace (docs/protocol.md#pace).
+//! Sets how often this agent polls the stores, and records the cluster's pace (docs/protocol/timing.md#pace).
 //!
 //! In: the latest view, however old. Out: the periods of the regular reads, and writes of the pace. An agent polls
 //! slowly only while the recorded pace is slow and it sees no problem itself. So it speeds up at the first sign of

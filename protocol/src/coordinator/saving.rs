@@ -1,5 +1,5 @@
 //! Saves snapshots: regularly, for an operator, and at once if etcd seems to have lost its quorum
-//! (docs/protocol.md#saving-snapshots).
+//! (docs/protocol/snapshots.md#saving-snapshots).
 //!
 //! In: the record `save`, the votes, and the state of this machine's member. Out: a claim to
 //! save next, or a save.

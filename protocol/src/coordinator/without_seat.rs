@@ -1,4 +1,4 @@
-//! What a node does if its `ETCD_NAME` matches no seat (docs/protocol.md#membership): it stops a member that was
+//! What a node does if its `ETCD_NAME` matches no seat (docs/protocol/membership.md#membership): it stops a member that was
 //! removed, adds a seat for one that was added with `etcdctl`, or renames its seat. `joining` makes it a new member.
 
 use crate::{

@@ -59,7 +59,7 @@ pub(crate) enum Cause {
     Forced,
 }
 
-/// The record of a node whose data has diverged (`docs/protocol.md#diverged-data`).
+/// The record of a node whose data has diverged (`docs/protocol/diverged-data.md#diverged-data`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Diverged {
     /// Stays the same while the data holds the same history. A confirmation names it.

@@ -20,7 +20,7 @@ pub enum Row {
 /// of a seat, for example, cannot overwrite a newer fence record.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Change {
-    /// What it does, such as `commit` (`docs/protocol.md#conditional-writes`).
+    /// What it does, such as `commit` (`docs/protocol/records.md#conditional-writes`).
     pub name: &'static str,
     /// The condition on the row that is written.
     pub guard: Guard,

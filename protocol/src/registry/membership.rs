@@ -1,4 +1,4 @@
-//! How the records follow members and machines that come and go (`docs/protocol.md#membership`).
+//! How the records follow members and machines that come and go (`docs/protocol/membership.md#membership`).
 
 use super::{ClusterRecord, Records, RestoreRequest, SeatRecord, Stage};
 use crate::{

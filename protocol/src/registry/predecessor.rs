@@ -1,5 +1,5 @@
 //! What a commit records about the last incarnation that served clients. If the source turns out to be unreadable,
-//! the next attempt chooses again from these facts (`docs/protocol.md#after-the-commit`).
+//! the next attempt chooses again from these facts (`docs/protocol/snapshots.md#after-the-commit`).
 
 use super::ClusterRecord;
 use crate::{

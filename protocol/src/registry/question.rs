@@ -1,5 +1,5 @@
 //! The question that an attempt asks an operator. It is part of the cluster record, so every node shows the same
-//! one, and an approval answers exactly that (`docs/protocol.md#approvals`).
+//! one, and an approval answers exactly that (`docs/protocol/attempts.md#approvals`).
 
 use super::{Approval, ClusterRecord, WaitingFor};
 use crate::cluster::Digest;

@@ -10,7 +10,7 @@ use crate::{
 use alloc::{string::String, vec::Vec};
 
 /// The agent that saves snapshots for the whole cluster. It has a record of its own, so that saving and
-/// decisions don't interfere (`docs/protocol.md#saving-snapshots`).
+/// decisions don't interfere (`docs/protocol/snapshots.md#saving-snapshots`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Saver {
     /// Its seat.

@@ -1,4 +1,4 @@
-//! The writes that move a lock table, in their order (`docs/protocol.md#moving-the-lock-table`).
+//! The writes that move a lock table, in their order (`docs/protocol/lock-table.md#moving-the-lock-table`).
 //!
 //! After [`close`] the remaining writes are idempotent: any node may make them, however late. `op_id` returns a new id
 //! for each write.

@@ -1,5 +1,5 @@
 //! The format of the lock table in the bucket, version 1: `<prefix>/requorum/<partition>/lock.json`. It holds
-//! all rows of a cluster, with the same attributes as in DynamoDB (`docs/protocol.md#the-lock-table-in-the-bucket`).
+//! all rows of a cluster, with the same attributes as in DynamoDB (`docs/protocol/lock-table.md#the-lock-table-in-the-bucket`).
 
 use super::{
     InMemoryTable, WireError,

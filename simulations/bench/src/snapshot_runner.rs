@@ -39,7 +39,7 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// What a restore adds to the revision (`docs/protocol.md#new-incarnation`).
+/// What a restore adds to the revision (`docs/protocol/restoring.md#new-incarnation`).
 pub(super) const BUMP: u64 = 1_000_000_000;
 /// The name and the peer URL of the seat.
 pub(super) const SEAT: (&str, &str) = ("s0", "http://127.0.0.1:1");

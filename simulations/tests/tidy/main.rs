@@ -184,7 +184,7 @@ fn the_map_names_files_that_exist() {
 /// The anchors that GitHub makes of a page's headings.
 fn anchors(page: &str) -> Vec<String> {
     let mut code = false;
-    let mut found = Vec::new();
+    let mut found = Vec::from_iter(references(page, "<a id=\"").map(ToOwned::to_owned));
     for line in page.lines() {
         code ^= line.starts_with("```");
         let Some(heading) = line.strip_prefix('#').filter(|_| !code) else { continue };
@@ -223,7 +223,15 @@ fn references_from_code_lead_to_a_heading() {
 /// The documents, each with its path below the root.
 fn pages() -> Vec<(String, String)> {
     let mut pages = Vec::new();
-    for folder in ["", "docs/", "docs/guides/", "docs/reference/", "docs/internals/", "deploy/"] {
+    for folder in [
+        "",
+        "docs/",
+        "docs/guides/",
+        "docs/protocol/",
+        "docs/reference/",
+        "docs/internals/",
+        "deploy/",
+    ] {
         for entry in fs::read_dir(root().join(folder)).expect("a folder can be listed") {
             let name = entry.expect("an entry can be read").file_name();
             let name = format!("{folder}{}", name.to_string_lossy());
@@ -255,10 +263,17 @@ fn links_between_pages_lead_somewhere() {
     all_hold("mend the link", &lost);
 }
 
-/// `docs/protocol.md` cites walkthroughs as `topic/name`, and puts nothing else of that form in backticks.
+#[test]
+fn released_links_lead_somewhere() {
+    let lost = include_str!("released-links.txt").lines().filter(|it| leads_nowhere(&root(), it));
+    all_hold("keep the heading, or forward it", &Vec::from_iter(lost.map(ToOwned::to_owned)));
+}
+
+/// The specification cites walkthroughs as `topic/name`, and puts nothing else of that form in backticks.
 #[test]
 fn cited_walkthroughs_exist() {
-    let page = fs::read_to_string(root().join("docs/protocol.md")).expect("the page is there");
+    let pages = pages().into_iter().filter(|(name, _)| name.starts_with("docs/protocol"));
+    let page = String::from_iter(pages.map(|(_, text)| text));
     let plain =
         |part: &str| !part.is_empty() && part.chars().all(|c| c.is_ascii_lowercase() || c == '-');
     let cited = page.split('`').filter(|word| {

@@ -1,7 +1,7 @@
 //! Parses a DescribeInstances answer into the state of each instance that was asked about.
 //!
 //! The answer must be complete, and list only these, each once. Otherwise half an answer, or one to
-//! another question, could be taken as proof that a machine is gone (docs/protocol.md#cloud-evidence).
+//! another question, could be taken as proof that a machine is gone (docs/protocol/fences.md#cloud-evidence).
 
 use protocol::observation::InstanceState;
 use serde::Deserialize;

@@ -2,7 +2,7 @@
 //! other rows must meet conditions too. Reads by consistent `Query` calls.
 //!
 //! A refused write may have been applied by an earlier try of the same call whose answer was lost. Then the
-//! row carries the write's `op_id`, and the write counts as applied (docs/protocol.md#conditional-writes).
+//! row carries the write's `op_id`, and the write counts as applied (docs/protocol/records.md#conditional-writes).
 
 pub mod attributes;
 pub mod expressions;

@@ -4,7 +4,7 @@
 //! [`memory_file`] stores the fence marker and other memory, [`swap`] exchanges members, [`log_dir`] finds
 //! the log, and [`log`](crate::wal::log) reads it. Even a read of the data dir writes a probe file
 //! and, if the place of the log changed, `.requorum/log.json`. Data counts as missing only if its place could
-//! be searched, because the member may lose its seat for that (docs/protocol.md#when-data-counts-as-lost).
+//! be searched, because the member may lose its seat for that (docs/protocol/fences.md#when-data-counts-as-lost).
 
 pub(crate) mod memory_file;
 pub(crate) mod volumes;

@@ -1,5 +1,5 @@
 //! The first process of etcd's container. It runs etcd as its child whenever that is allowed
-//! (docs/protocol.md#etcd-in-a-static-pod).
+//! (docs/protocol/starting-etcd.md#etcd-in-a-static-pod).
 //!
 //! A start is allowed by the agent's permit, by the agent's answer, or by [`protocol::boot`] and the files of this
 //! machine. The gate reads those files for the last time while it holds the start lock, and etcd inherits the lock.

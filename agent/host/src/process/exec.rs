@@ -2,7 +2,7 @@
 //! has stopped. Implements the port [`Service`].
 //!
 //! etcd runs in its own process group and continues when the agent ends. PDEATHSIG is not used, because etcd
-//! must never depend on the agent (docs/protocol.md#etcd-without-systemd). etcd counts as stopped only if no
+//! must never depend on the agent (docs/protocol/starting-etcd.md#etcd-without-systemd). etcd counts as stopped only if no
 //! process has this data dir or peer address, the start lock is free, etcd's own lock on `member/snap/db` is
 //! free, and the peer port is closed.
 //!

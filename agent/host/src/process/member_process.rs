@@ -1,6 +1,6 @@
 //! Finds out whether this machine's member runs, whoever started it.
 //!
-//! It counts as stopped only if all signs agree (docs/protocol.md#etcd-without-systemd): no process has this
+//! It counts as stopped only if all signs agree (docs/protocol/starting-etcd.md#etcd-without-systemd): no process has this
 //! data dir or peer address, the locks are free, and the peer port is closed. Every kind of service uses
 //! this module, so that they can't disagree.
 

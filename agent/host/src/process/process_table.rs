@@ -3,7 +3,7 @@
 //!
 //! A pid is reused, but pid and start time together identify a process during a boot. If something of a
 //! process can't be read, it is unclear, never absent: that no etcd runs on this data dir is half of the
-//! proof that a member is stopped (docs/protocol.md#etcd-without-systemd).
+//! proof that a member is stopped (docs/protocol/starting-etcd.md#etcd-without-systemd).
 
 use super::{
     etcd_settings::{EtcdSettings, quota, resolved},

@@ -1,5 +1,5 @@
 //! Interprets a member's log: which member and cluster it belongs to, how far it goes, and who may vote. The
-//! result is a [`LogSummary`], the evidence for a fence (docs/protocol.md#evidence). It reads the records of
+//! result is a [`LogSummary`], the evidence for a fence (docs/protocol/fences.md#evidence). It reads the records of
 //! [`wal`](super) and the header of the newest snapshot in `snap/*.snap`, and writes nothing. Memory is
 //! bounded by the number of membership changes and one record.
 //!

@@ -1,6 +1,6 @@
 //! Reads the files of etcd's write-ahead log, and never writes them. Returns each record's kind and bytes in
 //! order, after checking the checksum; [`log`](self::log) interprets them. etcd has no tool that reads a log
-//! without repairing it, and the log of a fenced member is evidence (docs/protocol.md#evidence).
+//! without repairing it, and the log of a fenced member is evidence (docs/protocol/fences.md#evidence).
 //!
 //! The format is the same from 3.0 to 3.7 ([SRC] etcd server/storage/wal: encoder.go, decoder.go, wal.go).
 //! Files are named `<seq:016x>-<index:016x>.wal`, with consecutive `seq`. They consist of frames: 8 bytes

@@ -1,5 +1,5 @@
 //! `restore --new-cluster`: begins a cluster with the data of another one, or of a snapshot file
-//! (docs/protocol.md#a-new-cluster-from-a-snapshot).
+//! (docs/protocol/founding.md#a-new-cluster-from-a-snapshot).
 //!
 //! It stores the snapshot, the plan and the cluster record under a fresh uid, and then creates `cluster.json`. Only
 //! that write decides, so the command may be interrupted, or run on several hosts at once. The agents do the rest.

@@ -1,4 +1,4 @@
-//! Remembers signs that the lock table was restored from an older backup (docs/protocol.md#lost-lock-table).
+//! Remembers signs that the lock table was restored from an older backup (docs/protocol/lock-table.md#lost-lock-table).
 
 use crate::{
     observation::TableState,

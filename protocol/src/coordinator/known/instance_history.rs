@@ -1,5 +1,5 @@
 //! Keeps the cloud's answers about machines, and decides which machines are gone
-//! (docs/protocol.md#cloud-evidence).
+//! (docs/protocol/fences.md#cloud-evidence).
 //!
 //! A terminated machine never runs again. A machine that the cloud does not list may still run: the EC2 API
 //! is eventually consistent, and AWS says that "not found" does not mean "gone".

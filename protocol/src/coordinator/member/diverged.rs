@@ -1,4 +1,4 @@
-//! What an agent does if the data on its machine has diverged (docs/protocol.md#diverged-data). It records that, and
+//! What an agent does if the data on its machine has diverged (docs/protocol/diverged-data.md#diverged-data). It records that, and
 //! does not start, count or move the data. Once an operator has chosen, it stops etcd and saves the data.
 
 use crate::{

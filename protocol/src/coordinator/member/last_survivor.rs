@@ -1,5 +1,5 @@
 //! Decides whether the agents may accept a member started with `--force-new-cluster` without asking an operator
-//! (docs/protocol.md#diverged-data).
+//! (docs/protocol/diverged-data.md#diverged-data).
 
 use crate::{
     cluster::{Member, SeatId},

@@ -1,5 +1,5 @@
 //! Records that an operator stopped this machine's etcd, and notices when that stop ends
-//! (docs/protocol.md#operator-stops).
+//! (docs/protocol/starting-etcd.md#operator-stops).
 //!
 //! In: observations of this machine, and the seats' records. Out: writes of the seat's record. Whoever starts
 //! etcd next reads there whether operators have stopped all members (`restart`).

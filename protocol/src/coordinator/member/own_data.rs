@@ -1,5 +1,5 @@
 //! Decides what this machine's data dir means for the member of its seat
-//! (docs/protocol.md#when-data-counts-as-lost).
+//! (docs/protocol/fences.md#when-data-counts-as-lost).
 //!
 //! In: the observation of this machine, the seat's record, and whether etcd opened the data. Out: a
 //! [`DataState`], and the steps that find it out.

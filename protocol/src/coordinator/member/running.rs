@@ -1,4 +1,4 @@
-//! Starts this machine's etcd, and opens it to clients (docs/protocol.md#boot-rule, rules 2 to 4).
+//! Starts this machine's etcd, and opens it to clients (docs/protocol/starting-etcd.md#boot-rule, rules 2 to 4).
 //!
 //! Only the machine that `ran` names starts the member: with data of the present incarnation, without a fence
 //! marker against it, and with its own copy of `ran` on disk. etcd starts in quarantine unless the disk says

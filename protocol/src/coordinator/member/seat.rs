@@ -1,7 +1,7 @@
 //! Claims the agent's seat, and enforces the fences that apply to this machine in every phase.
 //!
 //! The order of the steps matters: first what must not run (retire, stop), then what may run again (remove a
-//! fence marker), then the steps of the phase (docs/protocol.md#boot-rule).
+//! fence marker), then the steps of the phase (docs/protocol/starting-etcd.md#boot-rule).
 
 use crate::{
     change,

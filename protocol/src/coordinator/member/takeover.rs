@@ -1,4 +1,4 @@
-//! Handles a seat whose machine is gone for good according to the cloud (docs/protocol.md#cloud-evidence).
+//! Handles a seat whose machine is gone for good according to the cloud (docs/protocol/fences.md#cloud-evidence).
 //!
 //! The seat's new machine writes one of two records. If it has the old machine's volume, it takes the member
 //! over with its data. If it has no data, it attests that the old machine is gone, as an operator could.

@@ -1,4 +1,4 @@
-//! Builds this agent's vote, the report on its own member (docs/protocol.md#failure-detection). Other agents
+//! Builds this agent's vote, the report on its own member (docs/protocol/detection.md#failure-detection). Other agents
 //! take it as a hint, never as a proof.
 
 use crate::{

@@ -1,4 +1,4 @@
-//! What an agent does while it can't use the lock table or the bucket (docs/protocol.md#boot-rule, rule 2).
+//! What an agent does while it can't use the lock table or the bucket (docs/protocol/starting-etcd.md#boot-rule, rule 2).
 //!
 //! etcd never depends on the stores. Without them the agent still enforces fence markers, and after `timers.alone` it
 //! starts a member that this machine's own record allows. That delay only makes stale reads from a minority rarer; the

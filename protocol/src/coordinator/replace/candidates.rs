@@ -1,5 +1,5 @@
 //! Chooses the seat that gets a new member next, and decides whether that is safe now
-//! (docs/protocol.md#replacing-one-member).
+//! (docs/protocol/membership.md#replacing-one-member).
 //!
 //! In: votes, records and etcd's own member list. An operator may also choose the seat
 //! with `requorum replace`.

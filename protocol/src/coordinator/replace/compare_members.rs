@@ -1,4 +1,4 @@
-//! Makes the cluster record follow etcd's member list (docs/protocol.md#membership).
+//! Makes the cluster record follow etcd's member list (docs/protocol/membership.md#membership).
 //!
 //! In: the list, from a linearizable read. Out: the updated voters and seats; a removed member loses its seat.
 //!

@@ -1,4 +1,4 @@
-//! Takes a member and its seat out of the cluster for `requorum remove` (docs/protocol.md#joining-and-leaving).
+//! Takes a member and its seat out of the cluster for `requorum remove` (docs/protocol/membership.md#joining-and-leaving).
 
 use crate::{
     change,

@@ -1,4 +1,4 @@
-//! Replaces one member at a time while etcd has a quorum (docs/protocol.md#replacing-one-member).
+//! Replaces one member at a time while etcd has a quorum (docs/protocol/membership.md#replacing-one-member).
 //!
 //! The leader removes the old member, adds a learner and promotes it, which works in every etcd from 3.5.10
 //! on. `ctrl.op` keeps the stage of the one replacement that may run. The leader writes a stage before it

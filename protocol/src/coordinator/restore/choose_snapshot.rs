@@ -1,4 +1,4 @@
-//! The end of the phase FENCING (docs/protocol.md#choosing-the-snapshot): chooses and tests a snapshot,
+//! The end of the phase FENCING (docs/protocol/snapshots.md#choosing-the-snapshot): chooses and tests a snapshot,
 //! asks an operator if necessary, writes the plan, and commits the restore. Every step before the
 //! commit may be repeated.
 
@@ -104,7 +104,7 @@ impl ClusterView<'_> {
     }
 
     /// Manifest keys in votes, salvages and the request. The bucket's LIST may not show them yet
-    /// (docs/protocol.md#conditional-writes).
+    /// (docs/protocol/records.md#conditional-writes).
     pub(crate) fn pointers(&self) -> Vec<String> {
         let salvages = self.records.salvages().map(|(_, salvage)| salvage);
         let named = self.ctrl.request.as_ref().and_then(|request| request.source.clone());

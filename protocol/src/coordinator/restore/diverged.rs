@@ -1,4 +1,4 @@
-//! The choice between the cluster's history and diverged data (docs/protocol.md#diverged-data). Either one is a
+//! The choice between the cluster's history and diverged data (docs/protocol/diverged-data.md#diverged-data). Either one is a
 //! rollback, which saves both histories before its commit (S29).
 
 use crate::{

@@ -1,4 +1,4 @@
-//! Confirms the loss of the quorum early if waiting can't help (docs/protocol.md#early-attempts).
+//! Confirms the loss of the quorum early if waiting can't help (docs/protocol/detection.md#early-attempts).
 //!
 //! Each agent's vote says whether its machine shows a reason to wait, and the leader needs all voters to allow an early
 //! attempt. This affects only when the attempt begins; it fences and commits like any other.

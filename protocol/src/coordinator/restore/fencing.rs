@@ -84,7 +84,7 @@ impl ClusterView<'_> {
     }
 
     /// Only the machine that ran the member may fence it. If nobody ran it, the owner of the seat may
-    /// (docs/protocol.md#who-may-write-a-fence).
+    /// (docs/protocol/fences.md#who-may-write-a-fence).
     fn may_fence_seat(&self) -> bool {
         let unrun = self.nobody_ran() || mutant::is(Mutant::StrangerNeverRan);
         self.ran_here() || (self.owner().is_some() && unrun)
@@ -292,7 +292,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether etcd refused so many copies of the data that it counts as lost
-    /// (docs/protocol.md#when-data-counts-as-lost).
+    /// (docs/protocol/fences.md#when-data-counts-as-lost).
     pub(crate) fn copies_are_refused(&self) -> bool {
         self.copies().refused >= REFUSALS
     }

@@ -1,4 +1,4 @@
-//! Prepares a restore while the loss of the quorum is confirmed (docs/protocol.md#preparing-a-restore).
+//! Prepares a restore while the loss of the quorum is confirmed (docs/protocol/restoring.md#preparing-a-restore).
 //!
 //! Survivors save their whole log, one agent records a draft, and each agent restores that beside its old data. None of
 //! this decides anything: a prepared member is used only if the plan on record has the same draft. Whatever fails here

@@ -1,4 +1,4 @@
-//! The phases COMMITTED to OPEN (docs/protocol.md#new-incarnation): each agent restores the plan's snapshot
+//! The phases COMMITTED to OPEN (docs/protocol/restoring.md#new-incarnation): each agent restores the plan's snapshot
 //! beside its old data, puts it in place and starts etcd in quarantine. The leader compares the members and
 //! lets clients in. If all members were prepared, it compares them before their start, and none needs a quarantine.
 //!

@@ -1,5 +1,5 @@
 //! Saves the data of a stopped member if its log ends later than any snapshot
-//! (docs/protocol.md#choosing-the-snapshot, S12).
+//! (docs/protocol/snapshots.md#choosing-the-snapshot, S12).
 //!
 //! The agent saves a snapshot from a copy of the data, and the leader waits for it. Both use `best_survivor`,
 //! so they agree on the member. The agent may begin before all fences are written, because it always saves

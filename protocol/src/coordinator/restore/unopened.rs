@@ -1,4 +1,4 @@
-//! Retries or replaces a restore that is committed but not yet open to clients (docs/protocol.md#after-the-commit).
+//! Retries or replaces a restore that is committed but not yet open to clients (docs/protocol/snapshots.md#after-the-commit).
 //!
 //! Only a commit changes the source. So either case needs an attempt against the unopened incarnation: it fences the
 //! members that have started, and chooses the snapshot as the first attempt did.

@@ -1,4 +1,4 @@
-//! Excludes a node from a restore if its etcd is too old for the snapshot (docs/protocol.md#versions-of-etcd).
+//! Excludes a node from a restore if its etcd is too old for the snapshot (docs/protocol/mixed-versions.md#versions-of-etcd).
 //!
 //! In: the versions in the votes, and the version that the manifest or the tested file names. A restore after a lost
 //! quorum goes on without such nodes. A rollback does not begin, because it would end members that serve clients.

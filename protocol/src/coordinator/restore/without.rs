@@ -1,5 +1,5 @@
 //! `requorum restore --without`: attests machines that are gone, and restores the cluster on the others
-//! (docs/protocol.md#restoring-on-fewer-nodes).
+//! (docs/protocol/attempts.md#restoring-on-fewer-nodes).
 //!
 //! Everything is checked before the first write. The attestations come first, and the request last.
 

@@ -326,7 +326,7 @@ fn missing_evidence(machine: &Machine, fence: &Fence) -> Option<String> {
     runs.then(|| format!("{} still runs etcd", machine.name))
 }
 
-/// Whether the boot rule lets a member of `inc` start here without the stores (`docs/protocol.md#boot-rule`).
+/// Whether the boot rule lets a member of `inc` start here without the stores (`docs/protocol/starting-etcd.md#boot-rule`).
 fn may_start(machine: &Machine, inc: u64) -> bool {
     let memory = machine.memory();
     memory.ran.as_ref().is_some_and(|ran| ran.inc == inc)

@@ -79,7 +79,7 @@ pub(crate) struct Scenario {
     /// Isolated etcds reach each other again as soon as an attempt begins.
     pub(crate) reconnects: bool,
     /// Once the attempt begins, this machine's agent is the only one left. The other two members reach each
-    /// other again and serve clients, so it must not restore (`docs/protocol.md#evidence`).
+    /// other again and serve clients, so it must not restore (`docs/protocol/fences.md#evidence`).
     pub(crate) only_agent: Option<usize>,
     /// Once an attempt begins, the other agents' writes to the table arrive late. So the leader reads their
     /// votes, but only its own fence.

@@ -1,4 +1,4 @@
-//! A drill of an early attempt (docs/protocol.md#early-attempts).
+//! A drill of an early attempt (docs/protocol/detection.md#early-attempts).
 //!
 //! The agents have their default timers: with the short ones, a delay of two seconds turns an early attempt into an
 //! ordinary one. The drill checks the leader's reason and measures no time.

@@ -60,7 +60,7 @@ impl Sim {
         }
     }
 
-    /// Data can be compared only with a member whose origin is on record (`docs/protocol.md#diverged-data`).
+    /// Data can be compared only with a member whose origin is on record (`docs/protocol/diverged-data.md#diverged-data`).
     fn can_be_changed(&self, machine: usize) -> bool {
         let here = &self.machines[machine];
         let records = self.records();

@@ -424,7 +424,7 @@ impl Machine {
     }
 
     /// The incarnation that this machine may start without the stores, if there is one. This states the boot
-    /// rule a second time, without the code under test (`docs/protocol.md#boot-rule`).
+    /// rule a second time, without the code under test (`docs/protocol/starting-etcd.md#boot-rule`).
     pub fn starts_without_stores(&self) -> Option<u64> {
         let (dir, memory) = (self.dir(), self.memory());
         let (ran, state) = (memory.ran.as_ref()?, dir.member.as_ref()?);

@@ -1,4 +1,4 @@
-//! The lock table as one object in the bucket (docs/protocol.md#the-lock-table-in-the-bucket).
+//! The lock table as one object in the bucket (docs/protocol/lock-table.md#the-lock-table-in-the-bucket).
 //!
 //! A write reads the object, tests its conditions on it, and replaces it with `If-Match`. If somebody else was
 //! faster, it begins again.

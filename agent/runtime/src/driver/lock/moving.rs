@@ -1,4 +1,4 @@
-//! Makes the writes that move a lock table (docs/protocol.md#moving-the-lock-table).
+//! Makes the writes that move a lock table (docs/protocol/lock-table.md#moving-the-lock-table).
 
 use agent_ports::{
     object_store::StoreError,

@@ -1,6 +1,6 @@
 //! Writes the manifest of a snapshot whose data is in the bucket.
 //!
-//! The manifest is written last, and a snapshot exists only once it has one (docs/protocol.md#saving-snapshots).
+//! The manifest is written last, and a snapshot exists only once it has one (docs/protocol/snapshots.md#saving-snapshots).
 //! A failed save may leave data without a manifest, but never a manifest without its data.
 
 use super::{SnapshotStore, content::SnapshotFacts, upload::StoredData};

@@ -1,6 +1,6 @@
 //! Verifies snapshots, and restores them beside the member.
 //!
-//! A draft is restored before its plan is committed (docs/protocol.md#preparing-a-restore). That may turn out
+//! A draft is restored before its plan is committed (docs/protocol/restoring.md#preparing-a-restore). That may turn out
 //! to be unnecessary, so it never uses the last tenth of the volume.
 
 use super::{SnapshotStore, failure::DataResult, space};

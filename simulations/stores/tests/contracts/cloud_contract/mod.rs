@@ -1,4 +1,4 @@
-//! Checks which answers of EC2 prove that a machine was terminated (`docs/protocol.md#cloud-evidence`).
+//! Checks which answers of EC2 prove that a machine was terminated (`docs/protocol/fences.md#cloud-evidence`).
 //!
 //! A server on loopback sends incomplete, contradictory and wrong answers. Most contain `terminated`, and
 //! none may count. moto, an independent implementation, shows what EC2 answers.
