@@ -1,4 +1,4 @@
-//! Decides what an attempt must ask an operator, and takes the answer (docs/protocol.md#approvals).
+//! Decides what an attempt must ask an operator, and takes the answer (docs/protocol/attempts.md#approvals).
 
 use crate::{
     change,
@@ -152,7 +152,7 @@ impl ClusterView<'_> {
         let why = format!("a snapshot at revision {} is doubtful ({doubt})", doubtful.revision);
         if self.is_rollback() && doubtful.revision <= restored.revision {
             let otherwise = "run `requorum abort`, compare the members with `etcdctl endpoint hashkv --cluster`, \
-                             and run `requorum replace NAME` for the one that differs";
+                             and keep a correct one if `requorum status` offers that, or else replace the wrong one";
             return self.propose(proposal, ApprovalReason::Doubt, &why, otherwise);
         }
         let otherwise = format!(

@@ -379,7 +379,7 @@ async fn rollback_of_differing_members() -> Cluster {
     cluster.healed(1).await.expect("all members serve");
     succeeds(&cluster, &["restore", "--rollback", "--because", "a test"]).await;
     let asks =
-        async |it: &Cluster| it.explain().await.contains("`requorum replace NAME`").then_some(());
+        async |it: &Cluster| it.explain().await.contains("compare the members").then_some(());
     cluster.until("the restore asks", asks).await.expect("it does");
     cluster
 }
@@ -406,11 +406,23 @@ async fn an_undo_brings_back_the_data_of_a_member_that_differs_from_the_restored
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replacing_the_member_that_differs_ends_the_doubt() {
+async fn the_majority_can_be_kept_instead_of_a_member_that_differs() {
     let cluster = rollback_of_differing_members().await;
     must(&cluster.hosts[0], &["abort"]).await;
-    cluster.healed(1).await.expect("all members serve");
-    succeeds(&cluster, &["replace", &cluster.hosts[2].name, "--wait"]).await;
+    // Which of the two commands applies depends on whether the last member has saved its higher revision.
+    let is_repaired = async |it: &Cluster| {
+        let [first, _, last] = &it.hosts[..] else { return None };
+        let (_, text) = run(first, &["status"]).await;
+        if text.contains("--keep") {
+            run(first, &["restore", "--keep", &first.name, "--because", "a test"]).await;
+        }
+        let found = connect(&last.client_url).await.ok()?.get("/majority", None).await.ok()?;
+        if found.count() == 0 {
+            run(first, &["replace", &last.name]).await;
+        }
+        (text.starts_with("HEALTHY") && found.count() == 1).then_some(())
+    };
+    cluster.until("all members have the majority's data", is_repaired).await.expect("they do");
     let (code, saved) = run(&cluster.hosts[0], &["save"]).await;
     assert!(code == 0 && !saved.contains("doubtful"), "{saved}");
     assert_eq!(keys(&cluster).await, ["/majority", "/old"]);
