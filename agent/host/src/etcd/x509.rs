@@ -14,13 +14,18 @@ use x509_cert::{
             db::{rfc4519, rfc5280 as oid},
         },
     },
-    ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, SubjectAltName, name::GeneralName},
+    ext::pkix::{
+        BasicConstraints, CertificatePolicies, ExtendedKeyUsage, KeyUsage, PolicyConstraints,
+        SubjectAltName, name::GeneralName,
+    },
 };
 
 /// An extended key usage, and openssl's name for it.
 type Purpose = (ObjectIdentifier, &'static str);
 pub(super) const SERVER: Purpose = (oid::ID_KP_SERVER_AUTH, "serverAuth");
 pub(super) const CLIENT: Purpose = (oid::ID_KP_CLIENT_AUTH, "clientAuth");
+
+const ANY_POLICY: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.32.0");
 
 /// Extensions that may be critical.
 const KNOWN: [ObjectIdentifier; 7] = [
@@ -113,6 +118,41 @@ impl X509 {
             return Err(self.flaw("is used as a CA, but lacks keyCertSign in its keyUsage"));
         }
         Ok(())
+    }
+
+    /// Checks `requireExplicitPolicy`, which Go enforces even if it is not critical (RFC 5280, 6.1). `self` is the server's
+    /// certificate, and `intermediates` begin with its issuer.
+    pub(super) fn check_policies(&self, intermediates: &[Self]) -> Result<(), String> {
+        let chain = Vec::from_iter(std::iter::once(self).chain(intermediates));
+        for (below, certificate) in chain.iter().enumerate() {
+            let constraints = certificate.extension::<PolicyConstraints>()?;
+            let skipped = constraints.and_then(|it| it.require_explicit_policy);
+            if skipped.is_some_and(|skipped| skipped as usize <= below)
+                && !Self::share_a_policy(&chain)?
+            {
+                return Err(certificate
+                    .flaw("has requireExplicitPolicy, but the chain has no common policy"));
+            }
+        }
+        Ok(())
+    }
+
+    fn share_a_policy(chain: &[&Self]) -> Result<bool, String> {
+        let mut lists = Vec::new();
+        for certificate in chain {
+            let mut extensions = certificate.0.tbs_certificate.extensions.iter().flatten();
+            if extensions.any(|it| {
+                [oid::ID_CE_POLICY_MAPPINGS, oid::ID_CE_INHIBIT_ANY_POLICY].contains(&it.extn_id)
+            }) {
+                return Err(certificate.flaw("has policyMappings or inhibitAnyPolicy, which are not supported with requireExplicitPolicy"));
+            }
+            let policies =
+                certificate.extension::<CertificatePolicies>()?.into_iter().flat_map(|it| it.0);
+            lists.push(Vec::from_iter(policies.map(|it| it.policy_identifier)));
+        }
+        let is_in_all =
+            |policy| lists.iter().all(|it| it.contains(policy) || it.contains(&ANY_POLICY));
+        Ok(lists.iter().flatten().any(is_in_all))
     }
 
     pub(super) fn is_signed_by(

@@ -1,8 +1,8 @@
 //! Verifies a member's certificate as etcdctl does ([SRC] Go crypto/x509 `Verify`).
 //!
-//! webpki builds the chain and checks signatures and names, but differs from Go in two ways. It refuses a server
-//! certificate with CA:TRUE, which `openssl req -x509` sets by default. And it ignores the dates, usages and basic
-//! constraints of a trusted CA.
+//! webpki builds the chain and checks signatures and names, but differs from Go in three ways. It refuses a server
+//! certificate with CA:TRUE, which `openssl req -x509` sets by default. It ignores the dates, usages and basic
+//! constraints of a trusted CA. And it ignores policy constraints that are not critical.
 
 use crate::etcd::x509::{SERVER, X509};
 use rustls::{
@@ -47,12 +47,13 @@ impl Verifier {
             let Ok(anchor) = anchor_from_trusted_cert(ca) else { continue };
             let (anchors, rejected) = ([anchor], Cell::new(None));
             let check = |path: &VerifiedPath<'_>| {
-                let issuers =
-                    path.intermediate_certificates().map(webpki::Cert::der).chain([ca.clone()]);
-                let checked = issuers
-                    .enumerate()
-                    .try_for_each(|(below, der)| X509::parse(&der)?.check_issuer(below, now));
-                checked.map_err(|why| {
+                check_chain(
+                    &fields,
+                    path.intermediate_certificates().map(webpki::Cert::der),
+                    ca,
+                    now,
+                )
+                .map_err(|why| {
                     rejected.set(Some(why));
                     webpki::Error::UnknownIssuer
                 })
@@ -72,8 +73,11 @@ impl Verifier {
                 // Without intermediates and name constraints there is only one signature to check.
                 Err(error @ webpki::Error::CaUsedAsEndEntity) => {
                     flaw.get_or_insert_with(|| describe(&error));
-                    let ca = X509::parse(ca).ok().filter(|_| anchors[0].name_constraints.is_none());
-                    ca.filter(|ca| fields.is_signed_by(ca, all)).map(|ca| ca.check_issuer(0, now))
+                    let issuer =
+                        X509::parse(ca).ok().filter(|_| anchors[0].name_constraints.is_none());
+                    issuer
+                        .filter(|it| fields.is_signed_by(it, all))
+                        .map(|_| check_chain(&fields, [], ca, now))
                 }
                 Err(error) => Some(Err(describe(&error))),
             };
@@ -85,6 +89,20 @@ impl Verifier {
         }
         Err(flaw.unwrap_or_else(|| "it is not signed by a CA in that file".into()))
     }
+}
+
+/// Checks what webpki leaves out.
+fn check_chain<'a>(
+    server: &X509,
+    intermediates: impl IntoIterator<Item = CertificateDer<'a>>,
+    ca: &[u8],
+    now: UnixTime,
+) -> Result<(), String> {
+    let mut issuers =
+        intermediates.into_iter().map(|der| X509::parse(&der)).collect::<Result<Vec<_>, _>>()?;
+    server.check_policies(&issuers)?;
+    issuers.push(X509::parse(ca)?);
+    issuers.iter().enumerate().try_for_each(|(below, issuer)| issuer.check_issuer(below, now))
 }
 
 #[allow(clippy::wildcard_enum_match_arm, reason = "rare errors keep webpki's name")]

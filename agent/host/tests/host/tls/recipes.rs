@@ -12,7 +12,8 @@ use std::{path::Path, process::Command};
 /// Shell functions for recipes. `sign NAME ISSUER [EXTENSION...]` writes NAME.pem for NAME.key.
 /// etcd presents server.pem and trusts clients.pem. Its clients present client.pem and trust ca.pem.
 const FUNCTIONS: &str = r#"
-SAN=subjectAltName=IP:127.0.0.1 CA=basicConstraints=critical,CA:TRUE days=2 options=
+SAN=subjectAltName=IP:127.0.0.1 CA=basicConstraints=critical,CA:TRUE days=2 options= policy=
+EXPLICIT=policyConstraints=requireExplicitPolicy
 rsa() { openssl genrsa -out $1.key ${3:-} $2; }
 ec() { openssl ecparam -genkey -name $2 -out $1.key; }
 ed() { openssl genpkey -algorithm ed25519 -out $1.key; }
@@ -26,7 +27,7 @@ sign() {
 }
 expired() (days=0; sign "$@")
 trust_server() { cp server.pem ca.pem; }
-through() { sign middle ca "$@"; sign server middle $SAN; cat middle.pem >>server.pem; }
+through() { sign middle ca "$@"; sign server middle $SAN $policy; cat middle.pem >>server.pem; }
 "#;
 /// The files that each recipe starts from.
 const USUAL: &str = "
@@ -123,6 +124,9 @@ async fn what_etcdctl_accepts_works() {
             "rsa ca 2048; options=-sha512; sign ca ca $CA; ec server secp384r1; sign server ca $SAN",
             "ed ca; ed server; sign ca ca $CA; sign server ca $SAN",
             "through $CA,pathlen:0 keyUsage=keyCertSign",
+            "through $CA $EXPLICIT:2",
+            "policy=certificatePolicies=1.2.3.4; through $CA $EXPLICIT:0 $policy",
+            "policy=certificatePolicies=1.2.3.4; through $CA $EXPLICIT:0 certificatePolicies=anyPolicy",
             "through $CA; cp middle.pem ca.pem",
             "expired ca ca $CA; cat clients.pem usual/ca.pem >>ca.pem",
             "options='-set_serial 0x112233445566778899001122334455667788990011223344'; sign ca ca $CA",
@@ -163,6 +167,14 @@ async fn what_etcdctl_refuses_is_refused() {
         ("sign ca ca $CA extendedKeyUsage=clientAuth", "ca.pem", "serverAuth"),
         ("sign ca ca $CA 1.2.3.4=critical,DER:0500", "ca.pem", "critical"),
         ("sign ca ca $CA,pathlen:0; through $CA", "ca.pem", "pathlen"),
+        ("through $CA $EXPLICIT:0", "CN=middle", "requireExplicitPolicy"),
+        ("through $CA $EXPLICIT:1", "CN=middle", "requireExplicitPolicy"),
+        (
+            "policy=certificatePolicies=1.2.3.4; through $CA $EXPLICIT:0 $policy.4",
+            "CN=middle",
+            "requireExplicitPolicy",
+        ),
+        ("through $CA policyConstraints=critical,requireExplicitPolicy:0", "ca.pem", "ritical"),
         ("through $CA keyUsage=digitalSignature", "CN=middle", "keyCertSign"),
         (
             "sign ca ca $CA 'nameConstraints=permitted;IP:10.0.0.0/255.0.0.0'",
