@@ -12,7 +12,7 @@ use crate::{
     process::etcd_settings::variable,
 };
 use protocol::version::EtcdVersion;
-use saphyr::{Scalar, Yaml};
+use saphyr::{Mapping, Scalar, ScalarStyle, Yaml};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 
@@ -20,6 +20,8 @@ const CONTAINER: &str = "/spec/containers/0";
 const STARTUP_PROBE: &str = "/spec/containers/0/startupProbe/httpGet/path";
 const GATE_VOLUMES: [&str; 4] =
     ["requorum-state", "requorum-tools", "requorum-run", "requorum-machine-id"];
+/// The values of a flag that Go reads as false.
+const GO_FALSE: [&str; 6] = ["false", "False", "FALSE", "f", "F", "0"];
 /// The startup probe that version 0.3.0 wrote, whatever it had been.
 const FORMER_PROBE: &str = "/readyz?requorum";
 
@@ -27,7 +29,7 @@ const FORMER_PROBE: &str = "/readyz?requorum";
 #[derive(Clone, Debug)]
 pub(super) struct Manifest {
     text: String,
-    /// All its scalars are strings.
+    /// All its scalars are strings or null.
     pod: Value,
     /// The container's `command` and `args`.
     words: Vec<String>,
@@ -38,7 +40,7 @@ pub(super) struct Manifest {
 impl Manifest {
     /// The error says what is wrong with the file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let pod = to_json(&Yaml::Mapping(root(text)?));
+        let pod = to_json(&document(text)?);
         let list = |key: &str| items(&pod, &format!("{CONTAINER}/{key}"));
         let words = list("command").iter().chain(list("args")).filter_map(Value::as_str);
         let words = Vec::from_iter(words.map(ToOwned::to_owned));
@@ -127,10 +129,13 @@ impl Manifest {
         let is_in_place =
             |dir: &str| self.on_host(dir).is_some_and(|on_host| on_host == Path::new(dir));
         let mut refused = ["config-file", "wal-dir", "force-new-cluster"].into_iter();
-        if let Some(flag) = refused.find(|flag| self.setting(flag).is_some_and(|it| it != "false"))
+        if let Some(flag) =
+            refused.find(|flag| self.setting(flag).is_some_and(|it| !GO_FALSE.contains(&it)))
         {
             Some(format!("etcd has --{flag}, which is not supported in a static pod"))
-        } else if user.is_some_and(|user| user != "0") {
+        } else if user
+            .is_some_and(|user| !user.trim_start_matches("0x").chars().all(|it| it == '0'))
+        {
             Some("etcd does not run as root, so the gate could not read the agent's state".into())
         } else if self.value("/spec/hostNetwork") != Some("true") {
             Some("the pod does not use the host's network".into())
@@ -180,7 +185,7 @@ impl Manifest {
     pub(super) fn without_gate(&self, original: Option<&Self>) -> Result<String, String> {
         let plain = self.rewritten(None)?;
         let Some(original) = original else { return Ok(plain) };
-        let mut pod = written(Yaml::Mapping(root(&plain)?));
+        let mut pod = written(document(&plain)?);
         if self.value(STARTUP_PROBE) == Some(FORMER_PROBE)
             && self.image() == original.image()
             && let Some(path) = original.value(STARTUP_PROBE)
@@ -193,7 +198,7 @@ impl Manifest {
 
     /// The manifest with this gate, or with none. It has no comments.
     pub(super) fn rewritten(&self, gate: Option<&GateFiles>) -> Result<String, String> {
-        let mut pod = written(Yaml::Mapping(root(&self.text)?));
+        let mut pod = written(document(&self.text)?);
         if let Some(Yaml::Sequence(words)) = node(&mut pod, &format!("{CONTAINER}/command")) {
             let is_flag =
                 |word: &Yaml<'_>| to_json(word).as_str().is_some_and(|it| it.starts_with('-'));
@@ -267,7 +272,43 @@ fn add<'text>(root: &mut Yaml<'text>, path: &str, value: Yaml<'text>) -> Option<
     Some(())
 }
 
+fn document(text: &str) -> Result<Yaml<'_>, String> {
+    root(text).map(|pairs| merged(Yaml::Mapping(pairs)))
+}
+
+/// Resolves `<<` as the kubelet's parser does: it overrides earlier keys, and the first of several sources wins.
+fn merged(node: Yaml<'_>) -> Yaml<'_> {
+    if let Yaml::Sequence(all) = node {
+        return Yaml::Sequence(all.into_iter().map(merged).collect());
+    }
+    let Yaml::Mapping(pairs) = node else { return node };
+    let mut all = Mapping::new();
+    for (key, value) in pairs {
+        match (plain(&key), merged(value)) {
+            (Some("<<"), Yaml::Mapping(source)) => all.extend(source),
+            (Some("<<"), Yaml::Sequence(sources)) => {
+                all.extend(sources.into_iter().rev().filter_map(Yaml::into_mapping).flatten());
+            }
+            (_, value) => drop(all.insert(key, value)),
+        }
+    }
+    Yaml::Mapping(all)
+}
+
+/// The text of a scalar without quotes.
+fn plain<'a>(node: &'a Yaml<'_>) -> Option<&'a str> {
+    if let Yaml::Representation(text, ScalarStyle::Plain, _) = node { Some(text) } else { None }
+}
+
+/// The kubelet reads YAML 1.1, which has many spellings of true and null.
 fn to_json(node: &Yaml<'_>) -> Value {
+    match plain(node) {
+        Some("True" | "TRUE" | "y" | "Y" | "yes" | "Yes" | "YES" | "on" | "On" | "ON") => {
+            return "true".into();
+        }
+        Some("" | "~" | "null" | "Null" | "NULL") => return Value::Null,
+        Some(_) | None => {}
+    }
     if let Yaml::Mapping(pairs) = node {
         let name = |key| to_json(key).as_str().unwrap_or_default().to_owned();
         return pairs.iter().map(|(key, value)| (name(key), to_json(value))).collect();
@@ -361,6 +402,24 @@ mod tests {
             let repaired = parsed(&broken.rewritten(Some(&files())).expect("rewritten"));
             assert!(repaired.has_gate(&files()));
             assert_eq!(repaired.setting("log-outputs"), Some("/var/log/etcd"));
+        }
+    }
+
+    #[test]
+    fn other_spellings_mean_what_they_do_to_the_kubelet() {
+        for (old, new) in [
+            ("hostNetwork: true", "hostNetwork: TRUE"),
+            ("hostNetwork: true", "hostNetwork: yes"),
+            ("hostNetwork: true", "<<: [{hostNetwork: on}, {hostNetwork: off}]"),
+            ("hostNetwork: true", "<<: {hostNetwork: false}\n  hostNetwork: true"),
+            ("  securityContext:\n", "  securityContext:\n    runAsUser: null\n"),
+            ("  securityContext:\n", "  securityContext:\n    runAsUser: 0x0\n"),
+            ("    - etcd\n", "    - etcd\n    - --force-new-cluster=False\n"),
+        ] {
+            let plain = parsed(&KUBEADM.replace(old, new));
+            let gated = parsed(&plain.rewritten(Some(&files())).expect("rewritten"));
+            assert_eq!((plain.unfit(), gated.unfit()), (None, None), "{new}");
+            assert_eq!(gated.without_gate(Some(&plain)), Ok(plain.text));
         }
     }
 
