@@ -4,6 +4,8 @@
 //! of a damaged file. It also walks through a large bucket. It writes only into copies: versions, the state of a
 //! downgrade, and leaves without some of their elements. Layout: bbolt `internal/common`, page.go, meta.go, inode.go.
 
+mod page_counts;
+
 use protocol::{
     cluster::MemberId,
     observation::{EntryId, MemberDatabase},
@@ -111,6 +113,8 @@ struct Meta {
     page: usize,
     /// The root page of the tree of buckets.
     root: u64,
+    /// The page that lists the free pages.
+    freelist: u64,
     /// Number of pages in use, counted from the first one.
     pages: u64,
     transaction: u64,
@@ -126,6 +130,7 @@ impl Meta {
         (number(meta, 0) == MAGIC && is_checksum_right && is_size_valid).then(|| Self {
             page,
             root: long(meta, 16),
+            freelist: long(meta, 32),
             pages: long(meta, 40),
             transaction: long(meta, 48),
         })
@@ -555,7 +560,7 @@ pub(crate) fn long(bytes: &[u8], at: usize) -> u64 {
 pub(super) mod tests {
     use super::*;
 
-    const PAGE: usize = 512;
+    pub(super) const PAGE: usize = 512;
 
     /// A leaf page with these elements: flags, key, value.
     fn leaf(id: u64, elements: &[(u32, &[u8], &[u8])]) -> Vec<u8> {
@@ -588,7 +593,7 @@ pub(super) mod tests {
         for number in [MAGIC, 2, PAGE as u32, 0] {
             meta.extend(number.to_le_bytes());
         }
-        for number in [2_u64, 0, 0, 4, 1] {
+        for number in [2, 0, u64::MAX, 4, 1] {
             meta.extend(number.to_le_bytes());
         }
         meta.extend(fnv1a(&meta[HEADER..]).to_le_bytes());

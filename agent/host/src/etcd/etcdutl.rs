@@ -159,7 +159,12 @@ impl Snapshots for Etcdutl {
 
     async fn inspect(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError> {
         let path = file.to_owned();
-        let trailer = blocking(move || check_trailer(&path)).await?;
+        let checked = blocking(move || {
+            let trailer = check_trailer(&path)?;
+            // Without a valid meta page etcdutl refuses the file at once.
+            Database::open(&path).map_or(Ok(()), |it| it.check_page_counts()).map(|()| trailer)
+        });
+        let trailer = checked.await?;
         let arguments = ["snapshot", "status", "-w", "json"].map(OsStr::new);
         let out = self.etcdutl(arguments.into_iter().chain([file.as_os_str()])).await?;
         if !out.status.success() {
