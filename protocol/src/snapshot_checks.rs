@@ -101,7 +101,7 @@ pub fn doubt_with_peers(
         PeerFinding::Asked => {
             let known = unsound_member(new.inc, around.before, around.adopted);
             known.is_some_and(|it| it.doubt == Some(Doubt::Differs))
-                && around.mine.is_some_and(|mine| !around.peers.contains(&mine))
+                && around.mine.is_none_or(|mine| !around.peers.contains(&mine))
         }
         PeerFinding::Below => true,
     };
@@ -433,6 +433,8 @@ mod tests {
         assert_eq!(found(&before, &[MemberContent { compact: 4, ..mine }]), Some(Doubt::Differs));
         assert_eq!(found(&before, &[mine]), None);
         assert_eq!(found(&[], &[]), None);
+        let without_hash = doubt_with_peers(&at(9, None), &around(&before), PeerFinding::Asked);
+        assert_eq!(without_hash, Some(Doubt::Differs));
     }
 
     #[test]
