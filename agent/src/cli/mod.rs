@@ -7,6 +7,7 @@
 
 pub mod etcdadm;
 mod added_flags;
+mod help;
 mod confirm;
 mod cost;
 mod direct;
@@ -62,7 +63,7 @@ use std::{path::PathBuf, sync::Arc};
 #[command(
     name = "requorum",
     version = concat!(env!("CARGO_PKG_VERSION"), " (", env!("REQUORUM_COMMIT"), ")"),
-    after_help = "Settings come from flags, the environment and files such as /etc/requorum/environment.\n--help lists the flags, docs/reference/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 invalid usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference/cli.md explains them."
+    after_help = "Flags override the environment, which overrides files such as /etc/requorum/environment.\n--help lists the flags, docs/reference/configuration.md all settings.\n\nExit codes: 0 done, 1 failed, 2 invalid usage or setting, 10 no snapshot, 11 held by another agent, 12 refused,\n13 paused, 14 not everything was deleted, 15 store unreachable, 16 store ignores conditions, 17 belongs to another\ncluster, 18 no agent, 20 degraded, 21 no quorum, 22 warnings, 23 not everything was checked, 24 an agent can't work\nhere, 255 fenced. Any other code is a failure. docs/reference/cli.md explains them."
 )]
 pub struct Cli {
     /// The verb.
@@ -90,7 +91,7 @@ const ADDED_FLAGS: &[added_flags::Addition] = &[
 
 /// The definition of the whole command line: [`Cli`] and the added flags.
 pub fn command() -> clap::Command {
-    added_flags::add(Cli::command(), ADDED_FLAGS)
+    help::arrange(added_flags::add(Cli::command(), ADDED_FLAGS))
 }
 
 /// How log lines are written.
@@ -238,9 +239,6 @@ pub enum Verb {
         to: LockKind,
     },
     /// Find etcd's unit, then show and write its gate and this node's settings; restarts nothing
-    #[command(
-        after_help = "Settings such as --snapshots and --table are added to /etc/requorum/environment:\n  requorum setup --snapshots s3://BUCKET/PREFIX --region eu-central-1"
-    )]
     Setup(setup::SetupFlags),
     /// Check that this node is ready for the agent, and show how to fix problems; writes only test objects
     Doctor,

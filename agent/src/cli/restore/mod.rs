@@ -33,8 +33,8 @@ use protocol::{manifest::Manifest, source};
 /// What to restore.
 #[derive(Debug, Args)]
 pub struct RestoreFlags {
-    /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, a key, or ./FILE. With
-    /// --new-cluster: another cluster's s3://BUCKET/PREFIX, or a snapshot file, local or in S3
+    /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, a key, ./FILE, or - for
+    /// standard input. With --new-cluster: another cluster's s3://BUCKET/PREFIX, or a snapshot file, local or in S3
     #[arg(long, value_name = "SNAPSHOT")]
     pub from: Option<String>,
     /// Restore even if etcd has a quorum; writes since the snapshot are lost
