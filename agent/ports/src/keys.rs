@@ -4,6 +4,7 @@
 //! and values are bytes.
 
 use async_trait::async_trait;
+use protocol::cluster::ClusterId;
 use std::ops::{Range, RangeInclusive};
 
 /// The most writes in one transaction that etcd accepts by default (`--max-txn-ops`).
@@ -110,4 +111,8 @@ pub trait KeyHistory: Send + Sync {
 pub trait LiveKeys: KeyHistory {
     /// Applies all writes in one transaction, or none. Returns whether they were applied.
     async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError>;
+    /// The id of the cluster, from a linearizable read of these keys. It needs no other permission. `None`: not supported.
+    async fn cluster_id(&self, _keys: &KeySelection) -> Result<Option<ClusterId>, KeysError> {
+        Ok(None)
+    }
 }

@@ -8,6 +8,7 @@
 pub mod etcdadm;
 mod added_flags;
 mod help;
+mod times;
 mod confirm;
 mod cost;
 mod direct;

@@ -94,7 +94,7 @@ pub(super) fn restored_text(done: &RestoredKeysDocument) -> String {
         return "dry run, nothing was changed".into();
     }
     let mut parts = vec![format!("wrote {}", count(done.written))];
-    let changed = done.keys.len() - done.written;
+    let changed = done.skipped.get("changed-meanwhile").copied().unwrap_or(0);
     parts.extend(
         (changed > 0).then(|| format!("{} changed meanwhile, and stayed so", count(changed))),
     );

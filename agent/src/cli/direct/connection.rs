@@ -9,6 +9,7 @@ use crate::{
     exit::{Code, Problem},
     ports::etcd::MemberEndpoint,
 };
+use agent_ports::keys::{KeySelection, LiveKeys};
 use futures_util::future::join_all;
 use protocol::{
     cluster::{ClusterId, Seat},
@@ -18,7 +19,7 @@ use protocol::{
     },
     registry::ClusterRecord,
 };
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 
 /// How long a command waits for the cluster record. These commands must also work while the stores are down.
@@ -62,13 +63,58 @@ impl Probed {
     fn is_foreign(&self, known: Option<ClusterId>) -> bool {
         self.status().is_some_and(|status| !probes::belongs(known, status.cluster_id))
     }
+}
 
-    /// Fails unless the same cluster still answers. A client reconnects silently, for example after a restore.
-    pub(in crate::cli) async fn check_again(&self, context: &Context<'_>) -> Result<(), Problem> {
-        let status = expect_status(context.etcd.probe(&self.endpoint()).await, &self.client_url)?;
-        let seen = probes::clusters([(&self.name, &status)]);
-        refuse_foreign(self.status().map(|it| it.cluster_id), &seen)
+/// The keys of a member of this cluster.
+#[derive(Clone)]
+pub(in crate::cli) struct KeyConnection {
+    pub(in crate::cli) keys: Arc<dyn LiveKeys>,
+    member: Probed,
+    cluster_id: Option<ClusterId>,
+}
+
+impl KeyConnection {
+    async fn open(
+        context: &Context<'_>,
+        member: &Probed,
+        selection: &KeySelection,
+        known: Option<ClusterId>,
+    ) -> Result<Self, Problem> {
+        let keys = context.etcd.keys(&member.endpoint()).await;
+        let keys = keys.map_err(|why| unreadable_keys(member, why))?.into();
+        let opened = Self { keys, member: member.clone(), cluster_id: known };
+        Ok(Self { cluster_id: Some(opened.check(context, selection).await?), ..opened })
     }
+
+    /// Returns the id of the cluster that answers, and fails if it has changed. A client reconnects silently, for example
+    /// after a restore.
+    pub(in crate::cli) async fn check(
+        &self,
+        context: &Context<'_>,
+        selection: &KeySelection,
+    ) -> Result<ClusterId, Problem> {
+        let Self { member, keys, .. } = self;
+        let found =
+            match keys.cluster_id(selection).await.map_err(|why| unreadable_keys(member, why))? {
+                Some(found) => found,
+                None => {
+                    expect_status(context.etcd.probe(&member.endpoint()).await, &member.client_url)?
+                        .cluster_id
+                }
+            };
+        if probes::belongs(self.cluster_id, found) {
+            return Ok(found);
+        }
+        Err(foreign(&format!("{} answers for cluster {found}", member.name)))
+    }
+}
+
+fn unreadable_keys(member: &Probed, why: impl std::fmt::Display) -> Problem {
+    Problem::new(Code::Failed, format!("the keys can't be read on {}", member.name))
+        .because(why.to_string())
+        .next(
+            "if etcd refuses access, check the certificate, ETCDCTL_USER and its permissions; otherwise run `requorum check`",
+        )
 }
 
 fn addresses(seat: &Seat) -> [String; 3] {
@@ -151,6 +197,28 @@ impl Members {
         Ok(serving)
     }
 
+    /// Connects to a member that has a quorum; `None` if there is none. etcd may refuse its status to a user who can
+    /// read the selected keys, so members that refuse it are tried too.
+    pub(in crate::cli) async fn connect(
+        &self,
+        context: &Context<'_>,
+        selection: &KeySelection,
+    ) -> Result<Option<KeyConnection>, Problem> {
+        let mut refusing = Vec::from_iter(self.all.iter().filter(|it| {
+            matches!(it.answer, ProbeResult::Refused { quorum: None | Some(true), .. })
+        }));
+        refusing.sort_by_key(|it| !context.settings().is_ok_and(|own| own.name == it.name));
+        let serving = self.serving(context);
+        let mut first_error = None;
+        for member in serving.iter().flatten().chain(&refusing) {
+            match KeyConnection::open(context, member, selection, self.cluster_id).await {
+                Ok(connection) => return Ok(Some(connection)),
+                Err(problem) => first_error = first_error.or(Some(problem)),
+            }
+        }
+        serving.err().or(first_error).map_or(Ok(None), Err)
+    }
+
     pub(in crate::cli) fn clusters(&self) -> Vec<SeenCluster> {
         probes::clusters(self.all.iter().filter_map(|it| Some((&it.name, it.status()?))))
     }
@@ -189,10 +257,13 @@ pub(in crate::cli) fn refuse_foreign(
     known: Option<ClusterId>,
     seen: &[SeenCluster],
 ) -> Result<(), Problem> {
-    let Some(conflict) = probes::conflict(known, seen) else { return Ok(()) };
-    Err(Problem::new(Code::Foreign, "another etcd cluster answers at a member's address")
-        .because(conflict)
-        .next("requorum status; see docs/reference/reason-codes.md#two_clusters"))
+    probes::conflict(known, seen).map_or(Ok(()), |conflict| Err(foreign(&conflict)))
+}
+
+fn foreign(why: &str) -> Problem {
+    Problem::new(Code::Foreign, "another etcd cluster answers at a member's address")
+        .because(why)
+        .next("requorum status; see docs/reference/reason-codes.md#two_clusters")
 }
 
 async fn stored_state(context: &Context<'_>) -> PersistentState {

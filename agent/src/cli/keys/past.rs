@@ -6,8 +6,9 @@
 use crate::{
     cli::{
         Context,
-        direct::connection::{Members, Probed},
+        direct::connection::{KeyConnection, Members},
         snapshot::SnapshotCatalog,
+        times,
         without_agent::failed,
     },
     config::{is_workstation, snapshots::seconds},
@@ -26,7 +27,6 @@ use protocol::{
     snapshot_checks::holds_the_past,
 };
 use std::{cmp::Reverse, ops::RangeInclusive, sync::Arc};
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::sync::OnceCell;
 
 /// How many snapshots are tried for one revision if they can't be read.
@@ -41,13 +41,8 @@ pub enum Time {
     At(u64),
 }
 
-pub(in crate::cli) fn time(text: &str) -> Result<Time, &'static str> {
-    let date =
-        text.trim().to_uppercase().replace(" UTC", "Z").replacen(' ', "T", 1).replace(' ', "");
-    let date = OffsetDateTime::parse(&date, &Rfc3339).ok();
-    let at = date.and_then(|date| u64::try_from(date.unix_timestamp()).ok());
-    let time = at.map(Time::At).or_else(|| seconds(text).map(Time::Ago));
-    time.ok_or("expected an age such as 2h, or a time with seconds and a zone, such as 2026-01-31T12:00:00Z")
+pub(in crate::cli) fn time(text: &str) -> Result<Time, String> {
+    seconds(text).map_or_else(|| times::past(text).map(Time::At), |age| Ok(Time::Ago(age)))
 }
 
 /// Which past state is meant.
@@ -118,7 +113,7 @@ struct Listed {
 pub(in crate::cli) struct Sources<'a> {
     pub(super) context: &'a Context<'a>,
     pub(super) keys: KeySelection,
-    live: Result<(Probed, Arc<dyn LiveKeys>), Problem>,
+    live: Result<KeyConnection, Problem>,
     bucket: OnceCell<(SnapshotCatalog, Vec<Listed>)>,
 }
 
@@ -130,7 +125,7 @@ impl<'a> Sources<'a> {
         context.settings()?;
         let live = match is_workstation(&context.values) {
             true => Err(no_etcd()),
-            false => connect(context).await,
+            false => connect(context, &keys).await,
         };
         Ok(Self { context, keys, live, bucket: OnceCell::new() })
     }
@@ -142,12 +137,12 @@ impl<'a> Sources<'a> {
     }
 
     pub(super) fn live(&self) -> Result<Arc<dyn LiveKeys>, Problem> {
-        Ok(self.live.clone()?.1)
+        Ok(self.live.clone()?.keys)
     }
 
     /// Fails unless the cluster that was read still answers.
     pub(super) async fn check_again(&self) -> Result<(), Problem> {
-        self.live.clone()?.0.check_again(self.context).await
+        self.live.clone()?.check(self.context, &self.keys).await.map(drop)
     }
 
     /// The present state of the running etcd.
@@ -181,7 +176,11 @@ impl<'a> Sources<'a> {
         let Some(name) = &flags.from else {
             let revision = self.revision(flags).await?;
             let found = self.holding(revision..=revision).await?;
-            return found.map_err(|nearest| unavailable("no source has", revision, &nearest));
+            return found.map_err(|nearest| match &self.live {
+                // etcd may have the revision, but refuses this user
+                Err(refusal) if refusal.code == Code::Failed => refusal.clone(),
+                _ => unavailable("no source has", revision, &nearest),
+            });
         };
         let past = self.download(self.catalog().await?.find(Some(name)).await?).await?;
         let (revision, first) = (flags.revision.unwrap_or(past.revision), *past.revisions.start());
@@ -334,11 +333,8 @@ impl<'a> Sources<'a> {
 }
 
 /// Connects to a member that has a quorum, if possible to this node's.
-async fn connect(context: &Context<'_>) -> Result<(Probed, Arc<dyn LiveKeys>), Problem> {
-    let members = Members::find(context).await?;
-    let member = members.serving(context)?.ok_or_else(no_etcd)?;
-    let keys = context.etcd.keys(&member.endpoint()).await.map_err(|why| no_etcd().because(why))?;
-    Ok((member.clone(), keys.into()))
+async fn connect(context: &Context<'_>, keys: &KeySelection) -> Result<KeyConnection, Problem> {
+    Members::find(context).await?.connect(context, keys).await?.ok_or_else(no_etcd)
 }
 
 fn no_etcd() -> Problem {
@@ -358,26 +354,4 @@ fn unavailable(source: &str, revision: u64, nearest: &Nearest) -> Problem {
             side(nearest.above)
         ))
         .next("name one of these with --revision")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_time_is_an_age_or_has_a_zone() {
-        for text in [
-            "2026-01-31T12:00:00Z",
-            "2026-01-31t12:00:00.5z",
-            "2026-01-31 13:00:00+01:00",
-            "2026-01-31 13:00:00 +01:00",
-            "2026-01-31 12:00:00 UTC",
-        ] {
-            assert_eq!(time(text), Ok(Time::At(1_769_860_800)), "{text}");
-        }
-        assert_eq!(time("1h30m"), Ok(Time::Ago(5400)));
-        assert!(
-            ["2026-01-31T12:00:00", "12:00", "yesterday", ""].iter().all(|it| time(it).is_err())
-        );
-    }
 }

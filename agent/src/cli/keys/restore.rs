@@ -81,6 +81,7 @@ pub(super) async fn run(
         ..KeyDocument::new(then, None)
     }));
     render::key_plan(&document, context.output);
+    let mut writer = Writer { live: &*live, written: 0, too_large: Vec::new() };
     if !flags.dry_run && !plan.is_empty() {
         if !flags.yes {
             confirm("write these keys?", "nothing was written", context.output).await?;
@@ -94,17 +95,20 @@ pub(super) async fn run(
             render::notice(&warning, context.output);
             document.warnings.push(warning);
         }
-        document.written = write(&*live, &past, &plan).await.map_err(|problem| {
+        writer.write(&past, &plan).await.map_err(|problem| {
             let next = "some keys may be written: fix the cause, and run the same command again";
             Problem { code: Code::PartlyWritten, ..problem }.next(next)
         })?;
-        (document.written..plan.len()).for_each(|_| document.skip("changed-meanwhile"));
+        document.written = writer.written;
+        writer.too_large.iter().for_each(|_| document.skip("too-large"));
+        (writer.written + writer.too_large.len()..plan.len())
+            .for_each(|_| document.skip("changed-meanwhile"));
     }
     render::restored_keys(
         &RestoredKeysDocument { dry_run: flags.dry_run, ..document },
         context.output,
     );
-    Ok(())
+    writer.finish(past.revision)
 }
 
 /// Leaves out the objects that would do harm, and puts namespaces first and owned objects last. The garbage collector
@@ -220,42 +224,60 @@ async fn record(
     recorded.await.map_err(|why| unrecorded(why.to_string()))
 }
 
-/// Returns how many keys were written.
-async fn write(live: &dyn LiveKeys, past: &Past, plan: &[Planned]) -> Result<usize, Problem> {
-    let read = async |(stored, over): &Planned| {
-        let value = past.value(stored).await?;
-        Ok::<_, Problem>(KeyWrite { key: stored.key.clone(), value, over: *over })
-    };
-    let mut writes = stream::iter(plan).map(read).buffered(READS_AT_ONCE);
-    let (mut batch, mut bytes, mut written) = (Vec::new(), 0, 0);
-    while let Some(next) = writes.next().await.transpose()? {
-        let size = 2 * next.key.len() + next.value.len();
-        if batch.len() == WRITES_MAX || bytes + size > BYTES_MAX {
-            written += write_batch(live, &std::mem::take(&mut batch)).await?;
-            bytes = 0;
-        }
-        bytes += size;
-        batch.push(next);
-    }
-    Ok(written + write_batch(live, &batch).await?)
+struct Writer<'a> {
+    live: &'a dyn LiveKeys,
+    written: usize,
+    /// Keys whose values fit into a plain put, at most.
+    too_large: Vec<String>,
 }
 
-/// Halves a transaction if one of its keys has changed, or if this etcd has lower limits.
-async fn write_batch(live: &dyn LiveKeys, batch: &[KeyWrite]) -> Result<usize, Problem> {
-    let (mut open, mut written) = (vec![batch], 0);
-    while let Some(part) = open.pop().filter(|part| !part.is_empty()) {
-        match live.write(part).await {
-            Ok(true) => written += part.len(),
-            Ok(false) | Err(KeysError::TooLarge(_)) if part.len() > 1 => {
-                let (first, second) = part.split_at(part.len() / 2);
-                open.extend([second, first]);
+impl Writer<'_> {
+    async fn write(&mut self, past: &Past, plan: &[Planned]) -> Result<(), Problem> {
+        let read = async |(stored, over): &Planned| {
+            let value = past.value(stored).await?;
+            Ok::<_, Problem>(KeyWrite { key: stored.key.clone(), value, over: *over })
+        };
+        let mut writes = stream::iter(plan).map(read).buffered(READS_AT_ONCE);
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while let Some(next) = writes.next().await.transpose()? {
+            let size = 2 * next.key.len() + next.value.len();
+            if batch.len() == WRITES_MAX || bytes + size > BYTES_MAX {
+                self.write_batch(&std::mem::take(&mut batch)).await?;
+                bytes = 0;
             }
-            Ok(false) => {}
-            Err(error) => {
-                let sentence = format!("writing stopped at {}", escaped(&part[0].key));
-                return Err(Problem { sentence, ..problem(error) });
+            bytes += size;
+            batch.push(next);
+        }
+        self.write_batch(&batch).await
+    }
+
+    /// Halves a transaction if one of its keys has changed, or if this etcd has lower limits.
+    async fn write_batch(&mut self, batch: &[KeyWrite]) -> Result<(), Problem> {
+        let mut open = vec![batch];
+        while let Some(part) = open.pop().filter(|part| !part.is_empty()) {
+            match self.live.write(part).await {
+                Ok(true) => self.written += part.len(),
+                Ok(false) | Err(KeysError::TooLarge(_)) if part.len() > 1 => {
+                    let (first, second) = part.split_at(part.len() / 2);
+                    open.extend([second, first]);
+                }
+                Ok(false) => {}
+                Err(KeysError::TooLarge(_)) => self.too_large.push(escaped(&part[0].key)),
+                Err(error) => {
+                    let sentence = format!("writing stopped at {}", escaped(&part[0].key));
+                    return Err(Problem { sentence, ..problem(error) });
+                }
             }
         }
+        Ok(())
     }
-    Ok(written)
+
+    fn finish(self, revision: u64) -> Result<(), Problem> {
+        if self.too_large.is_empty() {
+            return Ok(());
+        }
+        Err(Problem::new(Code::PartlyWritten, "some values were too large to write")
+.because(format!("etcd's --max-request-bytes does not allow a conditional write of {}", self.too_large.join(", ")))
+.next(format!("raise that limit, or pipe `requorum keys get KEY --revision {revision}` into `etcdctl put KEY`, which has no condition")))
+    }
 }

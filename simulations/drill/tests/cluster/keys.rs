@@ -1,5 +1,6 @@
 //! Tests `keys` and `restore --revision` against what a real etcd returned at those revisions.
 
+mod limits;
 mod other_clusters;
 
 use crate::cluster::{self, etcd_dir, program, run};

@@ -1,6 +1,6 @@
 //! Reads past states from a running member, and writes keys back.
 
-use super::errors::{SLOW, at, late};
+use super::errors::{SLOW, at, is_denied, late};
 use agent_ports::{
     errors::chain,
     etcd::MemberEndpoint,
@@ -11,6 +11,7 @@ use etcd_client::{
     Client, Compare, CompareOp, Error, EventType, GetOptions, GetResponse, KeyValue, KvClient, Txn,
     TxnOp, WatchClient, WatchOptions,
 };
+use protocol::cluster::ClusterId;
 use std::{ops::RangeInclusive, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -81,6 +82,11 @@ impl MemberKeys {
 
 /// The first key of a selection and the first one after it, as etcd names a range. A zero byte is its word for no limit.
 fn range(keys: &KeySelection) -> (Vec<u8>, Vec<u8>) {
+    // The user may be allowed this one key, and no longer one.
+    let next = [&keys.prefix[..], &[0]].concat();
+    if !keys.prefix.is_empty() && keys.argument == keys.prefix && !keys.has(&next) {
+        return (keys.prefix.clone(), next);
+    }
     let mut end = keys.prefix.clone();
     while end.pop_if(|last| *last == u8::MAX).is_some() {}
     match end.last_mut() {
@@ -93,7 +99,7 @@ fn range(keys: &KeySelection) -> (Vec<u8>, Vec<u8>) {
 /// etcd refuses a request above its limits, and gRPC one far above. A full database has gRPC's code too.
 fn is_too_large(status: &Status) -> bool {
     let is_exhausted = status.code() == Code::ResourceExhausted;
-    status.code() == Code::InvalidArgument
+    (status.code() == Code::InvalidArgument && !is_denied(status))
         || (is_exhausted && status.message().contains("larger than max"))
 }
 
@@ -189,6 +195,11 @@ impl KeyHistory for MemberKeys {
 
 #[async_trait]
 impl LiveKeys for MemberKeys {
+    async fn cluster_id(&self, keys: &KeySelection) -> Result<Option<ClusterId>, KeysError> {
+        let answer = self.get(&range(keys).0, GetOptions::new().with_count_only()).await?;
+        Ok(answer.header().map(|it| ClusterId(it.cluster_id())))
+    }
+
     async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError> {
         let is_unchanged = |it: &KeyWrite| {
             Compare::mod_revision(&*it.key, CompareOp::Equal, it.over.cast_signed())
