@@ -1,5 +1,8 @@
 //! Counts the requests to the stores by their price class.
 
+#[cfg(feature = "aws")]
+mod interceptor;
+
 use serde::{Deserialize, Serialize};
 use std::{
     collections::BTreeMap,

@@ -12,7 +12,6 @@ pub mod errors;
 pub mod ec2_answers;
 pub mod ec2;
 pub mod time;
-mod counting;
 pub(crate) mod credentials;
 pub mod proxy;
 
@@ -210,7 +209,7 @@ fn s3(sdk: &SdkConfig, settings: &AwsOverrides, time: &StoreTime) -> aws_sdk_s3:
     let mut config = aws_sdk_s3::config::Builder::from(sdk)
         .force_path_style(settings.s3.path_style.unwrap_or(own_endpoint))
         .interceptor(time.clone())
-        .interceptor(counting::Counting(settings.requests.clone()));
+        .interceptor(settings.requests.clone());
     if let Some(region) = &settings.s3.region {
         config = config.region(Region::new(region.clone()));
     }
@@ -234,7 +233,7 @@ fn dynamodb(
 ) -> aws_sdk_dynamodb::Client {
     let mut config = aws_sdk_dynamodb::config::Builder::from(sdk)
         .interceptor(time.clone())
-        .interceptor(counting::Counting(settings.requests.clone()));
+        .interceptor(settings.requests.clone());
     if let Some(url) = &settings.dynamodb_endpoint {
         config = config.endpoint_url(url);
     }

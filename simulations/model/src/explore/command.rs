@@ -44,8 +44,11 @@ struct Cli {
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u8).range(3..=5))]
     members: u8,
     /// Accepted and ignored: every sub-model runs with its own faults.
-    #[arg(long = "faults", hide = true, value_parser = ["all"])]
+    #[arg(long = "faults", hide = true, value_parser = ["all", "crash"])]
     _faults: Option<String>,
+    /// Accepted and ignored.
+    #[arg(long = "unreduced", hide = true)]
+    _unreduced: bool,
     /// Explore only this sub-model.
     #[arg(long)]
     model: Option<String>,

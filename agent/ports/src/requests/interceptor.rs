@@ -1,6 +1,6 @@
 //! Counts each request that a client of S3 or DynamoDB sends. A repeated request counts again, as on the bill.
 
-use agent_ports::requests::{RequestCounter, RequestKind};
+use super::{RequestCounter, RequestKind};
 use aws_smithy_runtime_api::{
     box_error::BoxError,
     client::{
@@ -11,10 +11,7 @@ use aws_smithy_runtime_api::{
 };
 use aws_smithy_types::config_bag::ConfigBag;
 
-#[derive(Debug)]
-pub(super) struct Counting(pub(super) RequestCounter);
-
-impl Intercept for Counting {
+impl Intercept for RequestCounter {
     fn name(&self) -> &'static str {
         "RequestCounter"
     }
@@ -26,7 +23,7 @@ impl Intercept for Counting {
         config: &mut ConfigBag,
     ) -> Result<(), BoxError> {
         if let Some(kind) = config.load::<Metadata>().and_then(kind_of) {
-            self.0.add(kind);
+            self.add(kind);
         }
         Ok(())
     }
