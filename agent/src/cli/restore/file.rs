@@ -26,8 +26,9 @@ pub(super) struct LocalFile {
 fn is_path(from: &str) -> bool {
     let is_name =
         from.starts_with("inc/") || !matches!(SnapshotName::parse(from), SnapshotName::Key(_));
-    ["/", "./", "../"].iter().any(|start| from.starts_with(start))
-        || (!is_name && Path::new(from).is_file())
+    from == "-"
+        || ["/", "./", "../", "~/"].iter().any(|start| from.starts_with(start))
+        || (!is_name && Path::new(from).metadata().is_ok_and(|it| !it.is_dir()))
 }
 
 impl LocalFile {

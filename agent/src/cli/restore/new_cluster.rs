@@ -23,7 +23,7 @@ use crate::{
 };
 use protocol::{
     change,
-    cluster::{ClusterId, Seat, SeatId},
+    cluster::{ClusterId, Digest, Seat, SeatId},
     effect::{DataEffect, Effect, NewCluster, TableEffect},
     event::{Failure, FailureKind, Outcome},
     manifest::{Manifest, SnapshotTrigger},
@@ -53,7 +53,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
     let settings = context.settings()?;
     let executor = context.executor(node_config_with_keys(settings)?).await?;
     if let Some(uid) = discover(&executor).await? {
-        return follow(context, &executor, flags, uid).await;
+        return follow(context, &executor, flags, uid, None).await;
     }
     check_node(context, &executor, None).await?;
     read_cluster_record(&executor, "none".into()).await?; // the lock table may be lost too
@@ -76,7 +76,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
     } else {
         let (own, first) = found(context, &executor, flags, &imported, highest).await?;
         if own != first {
-            return follow(context, &executor, flags, first).await;
+            return follow(context, &executor, flags, first, Some(imported.sha256)).await;
         }
         format!(
             "a new cluster of {members} begins with revision {revision}; start the agent on each node"
@@ -317,12 +317,14 @@ async fn found(
     Ok((uid, first))
 }
 
-/// Succeeds if the cluster under this prefix was begun with the same source and members.
+/// Succeeds if the cluster under this prefix was begun with the same source and members. `digest`: of the source, if
+/// it was read already. A pipe can't be read twice.
 async fn follow(
     context: &Context<'_>,
     executor: &Executor,
     flags: &RestoreFlags,
     uid: String,
+    digest: Option<Digest>,
 ) -> Result<(), Problem> {
     let settings = context.settings()?;
     let taken = |why: &str| {
@@ -349,8 +351,12 @@ async fn follow(
     // A source that is still saved to has another latest snapshot by now. A local path says nothing about the file.
     let is_same_name = first.is_some_and(|it| it == origin(flags) && it.from.starts_with("s3://"));
     let pinned = plan.source.object.as_ref().map(|object| object.sha256);
-    if !is_same_name && Some(read_source(context, executor, flags).await?.imported.sha256) != pinned
-    {
+    let digest = match digest {
+        _ if is_same_name => pinned,
+        Some(_) => digest,
+        None => Some(read_source(context, executor, flags).await?.imported.sha256),
+    };
+    if digest != pinned {
         return Err(taken(&format!("it begins with another snapshot: {}", plan.because)));
     }
     if executor.ports.machine.data().await.log.owner().is_none_or(|(id, _)| id != plan.cluster_id())

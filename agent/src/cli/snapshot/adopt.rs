@@ -248,9 +248,14 @@ async fn adopt_foreign(
     render::notice(&format!("downloading and checking {from}"), context.output);
     let snapshots = &catalog.executor.snapshots;
     let found = snapshots.download_foreign(from).await;
-    let found = found.map_err(|failure| not_copied(failure, from, false))?;
-    refuse_own(catalog, inc, &found).await?;
-    let copied = snapshots.copy_foreign(&catalog.uid, inc, &found).await;
+    let mut found = found.map_err(|failure| not_copied(failure, from, false))?;
+    let copied = match snapshots.unpack_foreign(&mut found).await {
+        Ok(()) => {
+            refuse_own(catalog, inc, &found).await?;
+            snapshots.copy_foreign(&catalog.uid, inc, &found).await
+        }
+        Err(failure) => Err(failure),
+    };
     if copied.as_ref().is_err_and(|failure| failure.kind == FailureKind::Bad) {
         snapshots.allow_replacing(&catalog.uid, &found).await; // the file is not a snapshot, so nobody needs it
     }

@@ -4,25 +4,12 @@
 //! A snapshot that was taken over etcd's API ends with its own digest. A copy of `member/snap/db` does not,
 //! so the digest is appended: agents restore no file without one.
 
-use super::{SnapshotStore, space, temporary_file::TemporaryFile, upload::StoredData};
+use super::{
+    SnapshotStore, space, temporary_file::TemporaryFile, unpack::packer, upload::StoredData,
+};
 use crate::driver::failures::{bad, disk_failed, store_failed};
 use protocol::{cluster::Digest, event::Failure, version::EtcdVersion, wire::Keys};
-use std::{
-    fs::File,
-    io::{Read as _, Write as _},
-    path::Path,
-};
-
-/// Compression and archive formats, each with the offset of its magic bytes. A database has zeros there.
-const PACKERS: [(&str, usize, &[u8]); 7] = [
-    ("gzip", 0, b"\x1f\x8b"),
-    ("zstd", 0, b"\x28\xb5\x2f\xfd"),
-    ("xz", 0, b"\xfd7zXZ"),
-    ("bzip2", 0, b"BZh"),
-    ("lz4", 0, b"\x04\x22\x4d\x18"),
-    ("zip", 0, b"PK\x03\x04"),
-    ("tar", 257, b"ustar"),
-];
+use std::{fs::File, io::Write as _, path::Path};
 
 /// A downloaded file.
 pub struct ForeignFile {
@@ -32,7 +19,7 @@ pub struct ForeignFile {
     etag: String,
     /// Digest of the whole file.
     pub sha256: Digest,
-    /// The format, if the file is compressed or an archive. Such a file can't be adopted.
+    /// The format, if the file is compressed or an archive. Such a file must be unpacked first.
     pub packer: Option<&'static str>,
 }
 
@@ -66,8 +53,20 @@ impl SnapshotStore {
         let work = self.begin_work("downloads the file", tail.size);
         let found = self.download_to(key, &file.0, &work, 0).await?;
         let sha256 = found.ok_or_else(absent)?.sha256;
-        let packer = packer(&file.0).map_err(|error| disk_failed(&error, "reading the file"))?;
+        let packer = File::open(&file.0).and_then(|it| packer(&it));
+        let packer = packer.map_err(|error| disk_failed(&error, "reading the file"))?;
         Ok(ForeignFile { file, key: key.to_owned(), etag: tail.etag, sha256, packer })
+    }
+
+    /// Replaces a packed file by the database in it.
+    pub async fn unpack_foreign(&self, found: &mut ForeignFile) -> Result<(), Failure> {
+        if found.packer.is_some() {
+            let (file, _) = self.unpacked(found.path()).await?;
+            found.sha256 = self.hash_file(&file.0).await?.sha256;
+            found.file = file;
+            found.packer = None;
+        }
+        Ok(())
     }
 
     /// Checks the file with etcd's tools and stores a copy of it.
@@ -113,13 +112,6 @@ impl SnapshotStore {
 
 pub(super) const NO_REVISION: &str =
     "etcd's tools find no revision in the file, so it is not an etcd database";
-
-pub(super) fn packer(file: &Path) -> std::io::Result<Option<&'static str>> {
-    let mut head = Vec::new();
-    File::open(file)?.take(512).read_to_end(&mut head)?;
-    let has = |at: usize, magic| head.get(at..).is_some_and(|it| it.starts_with(magic));
-    Ok(PACKERS.into_iter().find(|(_, at, magic)| has(*at, magic)).map(|(name, ..)| name))
-}
 
 pub(super) fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {
     File::options().append(true).open(file)?.write_all(&sha256.0)

@@ -6,6 +6,7 @@ mod salvage;
 mod old_member;
 pub(super) mod foreign_file;
 pub(super) mod import;
+mod unpack;
 pub(super) mod upload;
 mod content;
 pub(super) mod publish;

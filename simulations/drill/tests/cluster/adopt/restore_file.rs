@@ -3,12 +3,30 @@
 use crate::cluster::{self, etcd_dir, exits, get, put};
 use serde_json::Value;
 use sim_drill::host::Host;
-use std::process::Command;
+use std::{path::Path, process::Command};
 
 /// The lines of `snapshot ls` and `explain` about adopted snapshots.
 async fn adoptions(host: &Host) -> usize {
     let shown = exits(host, "snapshot ls --all", 0).await + &exits(host, "explain", 0).await;
     shown.lines().filter(|line| line.contains("adopted")).count()
+}
+
+/// `dir` has the snapshot `saved.db`.
+async fn packed_files_are_read_from_a_shell(host: &Host, dir: &Path) {
+    for line in [
+        "tar czf 'a b.tgz' saved.db; restore --from 'a b.tgz'",
+        "restore --from=~/saved.db",
+        "restore --from <(gzip -c saved.db)",
+        "tar cz saved.db | restore --from -",
+        "restore --from /dev/stdin <saved.db",
+    ] {
+        let script = format!(r#"restore() {{ "$0" restore --rollback --dry-run "$@"; }}; {line}"#);
+        let mut bash = tokio::process::Command::new("bash");
+        bash.args(["-ec", &script]).arg(cluster::program()).current_dir(dir);
+        bash.env_clear().envs(host.env()).env("HOME", dir).env("AWS_EC2_METADATA_DISABLED", "true");
+        let output = bash.output().await.expect("bash runs");
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,6 +61,7 @@ async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
         let said = exits(host, &format!("restore --because test --from {flags}"), code).await;
         assert!(said.contains(text), "{flags}: {said}");
     }
+    packed_files_are_read_from_a_shell(host, cluster.dir()).await;
     assert_eq!(adoptions(host).await, 0);
     exits(host, &format!("restore --rollback --from {file} --because test --wait --timeout 2m"), 0)
         .await;
