@@ -460,10 +460,13 @@ async fn a_running_member_leaves_a_majority_that_was_restored_with_its_ids() {
 async fn an_undo_on_a_node_with_a_third_history_brings_that_back() {
     let mut cluster = cluster::cluster().await;
     cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
-    for key in ["/kept", "/third"] {
+    // A write may be repeated. The third history stays ahead, so that no revision counts as lost.
+    for (key, writes) in [("/kept", 1), ("/third", 10)] {
         cluster.hosts.swap(0, 1);
         force(&mut cluster).await;
-        put(&cluster, 0, key).await;
+        for _ in 0..writes {
+            put(&cluster, 0, key).await;
+        }
         cluster.hosts[0].kill_etcd().expect("it ends");
     }
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
