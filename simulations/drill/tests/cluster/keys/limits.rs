@@ -1,13 +1,14 @@
 //! Tests `keys` at etcd's limits: a user who may read few keys, and a value of the largest size.
 
-use super::{client, read};
+use super::read;
 use crate::cluster::{self, exits};
 use etcd_client::{DeleteOptions, Permission};
+use sim_drill::verdict::connect_patiently;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_needs_permission_only_for_the_selected_keys() {
     let mut cluster = cluster::cluster().await;
-    let mut etcd = client(&cluster).await;
+    let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     for key in ["/app/a", "/one", "/other"] {
         etcd.put(key, "old", None).await.expect("written");
     }
@@ -38,9 +39,10 @@ async fn a_user_needs_permission_only_for_the_selected_keys() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_value_that_is_too_large_does_not_stop_later_keys() {
     let cluster = cluster::cluster().await;
-    let mut etcd = client(&cluster).await;
+    let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     let mut value = vec![0; 1536 << 10];
-    while etcd.put("/b", &*value, None).await.is_err() {
+    while let Err(why) = etcd.put("/b", &*value, None).await {
+        assert!(why.to_string().contains("too large"), "{why}");
         value.pop();
     }
     for key in ["/a", "/c"] {
