@@ -165,7 +165,14 @@ impl Sim {
         if let Some(Seat { name, .. }) = unused.filter(|_| waited && self.options.has_turnover()) {
             self.send_command(Command::Remove { name, because: because() });
         }
-        if lost && waited && self.seats() != self.policy.seats {
+        // A successor with another seat's volume can't join, so its own seat stays without a machine.
+        let is_stranded = |at: usize| {
+            !self.machines[at].terminated && !self.has_seat(at) && self.holds_a_voter(at)
+        };
+        if lost
+            && waited
+            && (self.seats() != self.policy.seats || (0..self.machines.len()).any(is_stranded))
+        {
             self.restore_without_the_gone();
         }
     }
