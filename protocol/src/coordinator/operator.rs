@@ -13,6 +13,7 @@ use crate::{
         state::Coordinator,
         turn::Output,
     },
+    divergence::named_node,
     effect::{DataEffect, Effect, Lane, TableEffect},
     event::Command,
     extension::Addition,
@@ -216,7 +217,8 @@ impl ClusterView<'_> {
             let seats = self.ctrl.seats.iter().filter(|seat| only.is_none_or(|id| id == seat.id));
             Vec::from_iter(seats.filter_map(|seat| Some(self.diverged_at(seat.id)?.id.clone())))
         };
-        let mut shown = Confirmation { inc: self.ctrl.inc, proposal: None, diverged: Vec::new() };
+        let mut shown =
+            Confirmation { inc: self.ctrl.inc, proposal: None, diverged: Vec::new(), kept: None };
         if let Command::Replace { seat_id, .. } = command {
             self.diverged_at(*seat_id)?;
             shown.diverged = ids(Some(*seat_id));
@@ -226,6 +228,7 @@ impl ClusterView<'_> {
         } else if matches!(command, Command::Restore(request) if self.ctrl.opened || self.is_choice(request))
         {
             shown.diverged = ids(None);
+            shown.kept = after.named_source().and_then(|it| named_node(it)).map(Into::into);
         } else {
             return None;
         }

@@ -34,6 +34,8 @@ pub(crate) struct Confirmation {
     pub(crate) proposal: Option<Proposal>,
     /// The ids of the [`Diverged`] records whose data may be set aside.
     pub(crate) diverged: Vec<String>,
+    /// The node that `restore --keep` named.
+    pub(crate) kept: Option<String>,
 }
 
 /// The history that a seat's member had while it was part of the quorum.

@@ -75,7 +75,7 @@ impl WireChange {
 
 fn confirmation(it: &Confirmation) -> Value {
     let proposal = it.proposal.map(|it| json!({ "revision": it.revision, "loss": it.loss }));
-    json!({ "inc": it.inc, "proposal": proposal, "diverged": it.diverged })
+    json!({ "inc": it.inc, "proposal": proposal, "diverged": it.diverged, "kept": it.kept })
 }
 
 fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
@@ -87,6 +87,7 @@ fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
             Ok(Proposal { revision: at.get("revision").number()?, loss: at.get("loss").number()? })
         })?,
         diverged: at.get("diverged").list(Node::text)?,
+        kept: at.get("kept").optional(Node::text)?,
     })
 }
 
@@ -192,11 +193,13 @@ mod tests {
 
     #[test]
     fn confirmations_keep_their_stored_format() {
-        let mut it = Confirmation { inc: 3, proposal: None, diverged: Vec::new() };
+        let mut it = Confirmation { inc: 3, proposal: None, diverged: Vec::new(), kept: None };
         check("confirmed_minimal", Field::Confirmed(Some(it.clone())));
         it.proposal = Some(Proposal { revision: 54, loss: 5 });
         it.diverged.push("d-1".into());
-        check("confirmed_full", Field::Confirmed(Some(it)));
+        check("confirmed_full", Field::Confirmed(Some(it.clone())));
+        it.kept = Some("b".into());
+        check("confirmed_kept", Field::Confirmed(Some(it)));
     }
 
     #[test]

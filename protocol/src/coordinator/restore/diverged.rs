@@ -5,7 +5,7 @@ use crate::{
     change,
     cluster::{Seat, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    divergence::{HAS_DIVERGED, named_node},
+    divergence::{DIVERGED, HAS_DIVERGED, named_node},
     effect::TableEffect,
     reason::{Reason, ReasonCode},
     registry::{
@@ -208,9 +208,22 @@ impl<'a> ClusterView<'a> {
         )
     }
 
+    /// The kept node, if its etcd was started by hand after its snapshot was named, and it has saved a later one.
+    fn kept_node_with_later_data(&self) -> Option<&'a str> {
+        let confirmed = self.added().confirmed.as_ref().filter(|it| it.inc == self.ctrl.inc)?;
+        let name = confirmed.kept.as_deref()?;
+        let catalogue = self.catalogue().ok()?;
+        let named = catalogue.iter().find(|it| Some(&it.key()) == self.ctrl.named_source())?;
+        let all = self.diverged_seats().map(|(_, it)| it);
+        let latest = self.kept_data(name)?.latest_state(all, catalogue)?;
+        let is_later = latest.last_entry() > named.last_entry() || latest.revision > named.revision;
+        // An older agent may have recorded another request, without a new confirmation.
+        (is_later && named.etcd_version == DIVERGED).then_some(name)
+    }
+
     /// Turns the request into one for an adopted snapshot.
     fn name_kept_snapshot(&self) -> Option<Step> {
-        let name = self.kept_node()?;
+        let name = self.kept_node().or_else(|| self.kept_node_with_later_data())?;
         let catalogue = match self.catalogue() {
             Ok(catalogue) => catalogue,
             Err(step) => return Some(step),
