@@ -142,11 +142,13 @@ impl<'a> SeatHistory<'a> {
         let is_noted = data.incarnation.as_ref().is_some_and(|noted| {
             // That file remains when the data is replaced. A member that was installed here and never started has no
             // request in its log, so a request shows that the file is stale.
-            let is_unopened =
-                ctrl.predecessor().is_some_and(|it| (it.inc + 1..ctrl.inc).contains(&noted.inc));
             let is_unstarted =
-                ran_here && is_unopened && noted.inc > ran.inc && data.is_on(&ran.fs);
-            let is_outdated = is_unstarted && found.origin.digest().is_some();
+                ran_here && (ran.inc + 1..ctrl.inc).contains(&noted.inc) && data.is_on(&ran.fs);
+            // Another machine may have run its own member on this volume.
+            let is_recorded = ctrl
+                .predecessor()
+                .is_some_and(|it| it.inc == noted.inc && it.cluster_id == found.cluster_id);
+            let is_outdated = is_unstarted && !is_recorded && found.origin.digest().is_some();
             noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none()) && !is_outdated
         });
         // An empty cluster may come from etcd's package on a new machine, or from a founding that was given up.
