@@ -118,6 +118,8 @@ impl Coordinator {
         let lane = Lane::Observe;
         self.lanes.begin(&Effect::Table(TableEffect::ReadRecords));
         self.take_outcome(NOW, Lane::LockTable, NOW, table);
+        // Time stands still, so the turn's timers alone decide whether a seat was claimed long enough ago.
+        self.known.since.owner.values_mut().for_each(|(_, since)| *since = Moment(0));
         self.lanes.begin(&Effect::Observe { check_at: None });
         self.handle(NOW, Event::Done { lane, asked: NOW, outcome: Outcome::Observed(observation) })
     }
