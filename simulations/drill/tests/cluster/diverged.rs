@@ -379,7 +379,7 @@ async fn rollback_of_differing_members() -> Cluster {
     cluster.healed(1).await.expect("all members serve");
     succeeds(&cluster, &["restore", "--rollback", "--because", "a test"]).await;
     let asks =
-        async |it: &Cluster| it.explain().await.contains("compare the members").then_some(());
+        async |it: &Cluster| it.explain().await.contains("is doubtful (differs)").then_some(());
     cluster.until("the restore asks", asks).await.expect("it does");
     cluster
 }
