@@ -90,7 +90,8 @@ pub enum PeerFinding {
     Below,
 }
 
-/// Like [`doubt`], with the differences that hashes can't show. A known difference lasts until a peer's hash matches.
+/// Like [`doubt`], with the differences that hashes can't show. A comparison without a matching hash does not end a
+/// known difference.
 pub fn doubt_with_peers(
     new: &Manifest,
     around: &SnapshotContext<'_>,
