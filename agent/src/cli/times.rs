@@ -51,7 +51,7 @@ fn parse(text: &str, local: &TimeZone) -> Result<Timestamp, String> {
     };
     fields.year().ok_or("the time has no year: write it as 2026-01-31T12:00:00Z")?;
     let civil = fields.to_datetime().map_err(|why| why.to_string())?;
-    // An offset that is joined to the time comes before a name.
+    // In `13:00:00+01:00 CET`, the offset takes precedence over the name.
     rest.parse().or_else(|_| in_zone(civil, &zone.to_uppercase(), local))
 }
 

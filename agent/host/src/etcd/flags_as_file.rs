@@ -9,6 +9,9 @@
 
 use serde_json::{Map, Value, json};
 
+/// The values of a flag that Go reads as false.
+pub(crate) const GO_FALSE: [&str; 6] = ["false", "False", "FALSE", "f", "F", "0"];
+
 /// How the file has a value. From the fields of `Config` ([SRC] server/embed/config.go of 3.5.30, 3.6.14 and 3.7.1).
 #[derive(Clone, Copy)]
 enum Kind {
@@ -214,7 +217,7 @@ fn value(kind: Kind, given: Option<&str>) -> Option<Value> {
         (Kind::Switch, None) => json!(true),
         // [SRC] Go strconv.ParseBool
         (Kind::Switch, Some("1" | "t" | "T" | "true" | "TRUE" | "True")) => json!(true),
-        (Kind::Switch, Some("0" | "f" | "F" | "false" | "FALSE" | "False")) => json!(false),
+        (Kind::Switch, Some(text)) if GO_FALSE.contains(&text) => json!(false),
         (Kind::Switch, Some(_)) => return None,
         (_, None) => return None,
         (Kind::Text, Some(text)) => json!(text),

@@ -7,7 +7,7 @@ use super::{
     probes::{marked, unmarked},
 };
 use crate::{
-    etcd::flags::flags,
+    etcd::{flags::flags, flags_as_file::GO_FALSE},
     etcd_file::{dump, root, string, word, written},
     process::etcd_settings::variable,
 };
@@ -20,8 +20,6 @@ const CONTAINER: &str = "/spec/containers/0";
 const STARTUP_PROBE: &str = "/spec/containers/0/startupProbe/httpGet/path";
 const GATE_VOLUMES: [&str; 4] =
     ["requorum-state", "requorum-tools", "requorum-run", "requorum-machine-id"];
-/// The values of a flag that Go reads as false.
-const GO_FALSE: [&str; 6] = ["false", "False", "FALSE", "f", "F", "0"];
 /// The startup probe that version 0.3.0 wrote, whatever it had been.
 const FORMER_PROBE: &str = "/readyz?requorum";
 

@@ -355,3 +355,15 @@ fn unavailable(source: &str, revision: u64, nearest: &Nearest) -> Problem {
         ))
         .next("name one of these with --revision")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_is_an_age_or_has_a_zone() {
+        assert_eq!(time("1h30m"), Ok(Time::Ago(5400)));
+        assert_eq!(time("2026-01-31 12:00:00 UTC"), Ok(Time::At(1_769_860_800)));
+        assert!(time("12:00").is_err());
+    }
+}

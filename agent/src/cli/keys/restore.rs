@@ -227,7 +227,7 @@ async fn record(
 struct Writer<'a> {
     live: &'a dyn LiveKeys,
     written: usize,
-    /// Keys whose values fit into a plain put, at most.
+    /// The keys whose conditional write etcd has refused as too large.
     too_large: Vec<String>,
 }
 
@@ -277,7 +277,7 @@ impl Writer<'_> {
             return Ok(());
         }
         Err(Problem::new(Code::PartlyWritten, "some values were too large to write")
-.because(format!("etcd's --max-request-bytes does not allow a conditional write of {}", self.too_large.join(", ")))
-.next(format!("raise that limit, or pipe `requorum keys get KEY --revision {revision}` into `etcdctl put KEY`, which has no condition")))
+            .because(format!("etcd's --max-request-bytes does not allow a conditional write of {}", self.too_large.join(", ")))
+            .next(format!("raise that limit, or pipe `requorum keys get KEY --revision {revision}` into `etcdctl put KEY`, which has no condition")))
     }
 }

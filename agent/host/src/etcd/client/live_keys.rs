@@ -82,7 +82,7 @@ impl MemberKeys {
 
 /// The first key of a selection and the first one after it, as etcd names a range. A zero byte is its word for no limit.
 fn range(keys: &KeySelection) -> (Vec<u8>, Vec<u8>) {
-    // The user may be allowed this one key, and no longer one.
+    // A single key is not read as a prefix, for which the user may lack permission.
     let next = [&keys.prefix[..], &[0]].concat();
     if !keys.prefix.is_empty() && keys.argument == keys.prefix && !keys.has(&next) {
         return (keys.prefix.clone(), next);
