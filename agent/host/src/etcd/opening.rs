@@ -12,7 +12,7 @@ use super::{
     salvage::StoppedMember,
     tools::{blocking, reported_version},
 };
-use crate::etcd::scratch_member::{REMOVED, ScratchDir, ScratchError, ScratchMember, clear};
+use crate::etcd::scratch_member::{ScratchDir, ScratchError, ScratchMember, clear};
 use agent_ports::snapshots::SnapshotError;
 use std::path::Path;
 
@@ -20,9 +20,6 @@ use std::path::Path;
 pub(super) const PREFIX: &str = "opened-";
 const DATA_NAME: &str = "a copy of this member";
 
-/// Messages by which etcd refuses data that is intact because the member has no vote, so it can't become a
-/// cluster of its own, or because a peer says so.
-const NOT_A_VOTER: [&str; 3] = [REMOVED, "removed all voters", "removed all nodes"];
 /// Messages by which etcd refuses data of another version ([SRC] etcd 3.5 membership/downgrade.go; 3.6 and 3.7
 /// etcdserver/version/downgrade.go, storage/util.go, storage/schema/schema.go). The last one is
 /// `version "3.8" is not supported`, as JSON.
@@ -41,14 +38,12 @@ pub(crate) async fn check_starts(
     member.copy_to(copy.path()).await?;
     let (why, names_damage) = match starts(etcd_dir, &copy, &["--force-new-cluster"]).await {
         Ok(()) => return Ok(()),
+        Err(error) if error.is_for_lack_of_a_vote() => return Ok(()),
         Err(ScratchError::Refused { why, names_damage }) => (why, names_damage),
         Err(ScratchError::Other(full @ SnapshotError::NoSpace(_))) => return Err(full),
         Err(ScratchError::Other(error)) => return Err(SnapshotError::Failed(error.to_string())),
     };
     let has_any = |words: &[&str]| words.iter().any(|word| why.contains(word));
-    if has_any(&NOT_A_VOTER) {
-        return Ok(());
-    }
     let installed = reported_version(&etcd_dir.join("etcd"), "--version").await?;
     let database = member.snap.join("db");
     // if the database can't be read, its version is no reason to refuse it

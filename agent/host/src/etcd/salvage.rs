@@ -4,7 +4,7 @@
 //! database is the snapshot. The snapshot is not read over etcd's API, which needs a login if etcd has users.
 //! etcd would drop entries that the log does not show as committed, so the copy's log is changed first: all
 //! its entries become committed. The member itself is never opened for writing (S16), and the copy never
-//! becomes a cluster: it has the old identity.
+//! becomes a cluster: it has the old identity, unless etcd refuses that because the member has no vote.
 //!
 //! Alone, etcd raises the versions in the database to its own. They are put back: in the middle of an upgrade the
 //! other nodes still have an older etcd, which refuses a newer version.
@@ -15,11 +15,14 @@ use super::{
     tools::{self, blocking},
 };
 use crate::{
-    etcd::scratch_member::{ScratchDir, ScratchMember, clear},
-    wal::{log, rewrite, thin_copy},
+    etcd::scratch_member::{ScratchDir, ScratchError, ScratchMember, clear},
+    wal::{
+        log::{self, LogOwner},
+        rewrite, thin_copy,
+    },
 };
 use agent_ports::snapshots::{SalvagedData, SnapshotError};
-use protocol::cluster::{ClusterId, Digest};
+use protocol::cluster::{ClusterId, Digest, MemberId};
 use sha2::{Digest as _, Sha256};
 use std::{
     fs::{self, File},
@@ -51,12 +54,29 @@ pub(crate) async fn salvage(
 ) -> Result<SalvagedData, SnapshotError> {
     let leftovers = scratch.to_owned();
     blocking(move || clear(&leftovers, PREFIX)).await?;
+    let mut salvaged = salvage_as(None, etcd_dir, member, scratch, file).await;
+    if salvaged.as_ref().is_err_and(ScratchError::is_for_lack_of_a_vote) {
+        // etcd makes a member that it does not know the only voter.
+        let member_id = MemberId(uuid::Uuid::new_v4().as_u64_pair().0);
+        salvaged = salvage_as(Some(member_id), etcd_dir, member, scratch, file).await;
+    }
+    Ok(salvaged?)
+}
+
+/// `id`: the member id of the copy, if it is not to be that of the original.
+async fn salvage_as(
+    id: Option<MemberId>,
+    etcd_dir: &Path,
+    member: &StoppedMember,
+    scratch: &Path,
+    file: &Path,
+) -> Result<SalvagedData, ScratchError> {
     let copy = ScratchDir::make(scratch, PREFIX)?;
     member.copy_snap_to(copy.path()).await?;
     let (log, copied) = (member.log.clone(), copy.path().join("member"));
     let wal = copied.join("wal");
     fs::create_dir_all(&wal).map_err(|why| tools::io_error(&wal.display(), &why))?;
-    let (salvaged, versions) = blocking(move || copy_committed(&log, &copied)).await?;
+    let (salvaged, versions) = blocking(move || copy_committed(id, &log, &copied)).await?;
     let data_name = "a copy of this member";
     let mut etcd = ScratchMember::start(etcd_dir, &copy, copy.path(), data_name, &FLAGS)?;
     etcd.answers().await?; // or requires a user: it has applied the log by then
@@ -73,13 +93,19 @@ pub(crate) async fn salvage(
 
 /// Copies a log to the copy `member` of its database, and makes all entries committed. Also returns the versions in
 /// that database.
-fn copy_committed(log: &Path, member: &Path) -> io::Result<(SalvagedData, Versions)> {
+fn copy_committed(
+    id: Option<MemberId>,
+    log: &Path,
+    member: &Path,
+) -> io::Result<(SalvagedData, Versions)> {
     let read = |database: Database| Ok((database.last_entry()?, database.versions()?));
     // if the database can't be read, etcd reports what is wrong with it
     let (applied, versions) =
         Database::open(&member.join("snap/db")).and_then(read).unwrap_or_default();
     let applied = applied.map_or(0, |entry| entry.index);
-    thin_copy::copy(log, &member.join("wal"), applied)?;
+    let owner = id.map(|member_id| log::head_in(log).map(|head| LogOwner { member_id, ..head }));
+    let owner = owner.transpose().map_err(io::Error::other)?;
+    thin_copy::copy_as(owner, log, &member.join("wal"), applied)?;
     let log = log::summary(member).map_err(io::Error::other)?;
     let committed = log.commit.max(applied) >= log.last_index;
     // Older etcd also drops entries that the database has applied, which may include this member's promotion.

@@ -30,7 +30,7 @@ pub(crate) const PEER_URL: &str = "http://127.0.0.1:0";
 /// uses the proxy for all of them but those on loopback.
 const NO_ROUTE: &str = "http://127.0.0.1:0";
 /// etcd exits with this warning if a peer has removed it, as a forced member has. Other errors follow from that.
-pub(crate) const REMOVED: &str = "the member has been permanently removed";
+const REMOVED: &str = "the member has been permanently removed";
 /// Its client socket, relative to its directory: an absolute path could be too long for a socket.
 const ENDPOINT: &str = "unix://s.sock:0";
 /// How long it may take to answer: it indexes all keys first (about 4 µs each).
@@ -109,6 +109,14 @@ pub(crate) enum ScratchError {
     Refused { why: String, names_damage: bool },
     #[error(transparent)]
     Other(#[from] SnapshotError),
+}
+
+impl ScratchError {
+    /// Whether etcd refuses intact data because its member is a learner or was removed, or because a peer says so.
+    pub(crate) fn is_for_lack_of_a_vote(&self) -> bool {
+        let messages = [REMOVED, "removed all voters", "removed all nodes"];
+        matches!(self, Self::Refused { why, .. } if messages.iter().any(|it| why.contains(it)))
+    }
 }
 
 impl From<ScratchError> for SnapshotError {

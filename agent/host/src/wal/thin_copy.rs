@@ -6,7 +6,7 @@
 
 use super::{
     Flow, WalError, WalFile, WalRecordKind,
-    log::WalEntry,
+    log::{LogOwner, WalEntry},
     protobuf::{Fields, Value},
     rewrite::Writer,
 };
@@ -19,6 +19,16 @@ use std::{io, path::Path};
 /// # Errors
 /// The log is damaged, can't be read, or was written to meanwhile; or the copy can't be written.
 pub fn copy(from: &Path, to: &Path, applied: u64) -> io::Result<()> {
+    copy_as(None, from, to, applied)
+}
+
+/// Like [`copy`], but the copy belongs to `owner` if that is given.
+pub(crate) fn copy_as(
+    owner: Option<LogOwner>,
+    from: &Path,
+    to: &Path,
+    applied: u64,
+) -> io::Result<()> {
     let before = wal::listing(from).map_err(io::Error::other)?;
     let files = wal::files(from).map_err(io::Error::other)?;
     let mut copy = LogCopy { dir: to, open: None };
@@ -28,7 +38,8 @@ pub fn copy(from: &Path, to: &Path, applied: u64) -> io::Result<()> {
         let skipped =
             entry.filter(|it| it.at.index <= applied && it.request().is_some_and(is_write));
         let emptied = skipped.map(|entry| entry.at.encode_empty());
-        written = copy.add(file, kind, emptied.as_deref().unwrap_or(data));
+        let renamed = owner.filter(|_| kind == WalRecordKind::Metadata).map(LogOwner::encode);
+        written = copy.add(file, kind, emptied.or(renamed).as_deref().unwrap_or(data));
         Ok::<_, WalError>(if written.is_ok() { Flow::Continue } else { Flow::Stop })
     });
     written?;

@@ -319,6 +319,33 @@ async fn the_follower_with_the_longer_log_has_every_acknowledged_write() {
     assert_eq!(found.split_whitespace().collect::<Vec<_>>(), keys);
 }
 
+/// `replace` removes a member before its agent has saved its diverged data.
+#[tokio::test]
+async fn members_without_a_vote_are_salvaged() {
+    let mut cluster = Cluster::start(4, &["--strict-reconfig-check=false"]);
+    cluster.members[0].put("first", "1");
+    let learner = cluster.add_learner();
+    cluster.settle();
+    let ids = [1, 2].map(|at| format!("{:x}", cluster.members[at].id()));
+    // The first has its removal in its log. The second hears of it only from its peers.
+    retry_etcdctl(&cluster.members[0].client, &["member", "remove", &ids[0]]);
+    wait_for("the removed member to exit", || cluster.members[1].status().is_none().then_some(()));
+    cluster.members[0].ready();
+    cluster.members[2].kill();
+    retry_etcdctl(&cluster.members[0].client, &["member", "remove", &ids[1]]);
+    cluster.members[1].kill();
+    cluster.members[learner].kill();
+    for at in [1, 2, learner] {
+        let member = &cluster.members[at];
+        let last = log::summary(&member.member_dir()).expect("a log").last_entry();
+        let tools = Etcdutl::new(etcd_dir(), &member.dir);
+        let file = tools.scratch().join("salvaged.db");
+        assert_eq!(tools.salvage(&file).await.expect(&member.name).last, last);
+        let dirs = Dirs::new();
+        assert_eq!(restored(&dirs, &file, &[]).await.get("first"), "1");
+    }
+}
+
 /// What a killed agent leaves of a salvage: a copy of the member, and an etcd that runs on it.
 fn unfinished_salvage(tools: &Etcdutl, member_dir: &Path) -> Member {
     let mut left = Member::on_copy(&tools.scratch(), "salvage-left", member_dir);
