@@ -31,6 +31,8 @@ const XZ_MEMORY_MAX: u64 = 128 << 20;
 const CHUNK: u64 = 128 << 10;
 /// How much may follow a database or an archive. bbolt allocates up to 16 MiB ahead.
 const PADDING_MAX: u64 = 64 << 20;
+/// The most bytes in the entries of tar archives.
+const ARCHIVE_MAX: u64 = 100 << 30;
 /// The beginning of the keys of Kubernetes.
 const KUBERNETES: &[u8] = b"/registry/";
 
@@ -60,7 +62,7 @@ fn declared_size(head: &[u8]) -> Option<u64> {
 /// has [`KUBERNETES`] in it.
 pub(super) fn unpack(from: &Path, to: &Path, room: u64) -> Result<bool, Failure> {
     let mut file = open(from).map_err(unreadable)?;
-    let mut search = Search { to, room, found: None, is_kubernetes: false };
+    let mut search = Search { to, room, archived: 0, found: None, is_kubernetes: false };
     match packer(&file) {
         Ok(Some("zip")) => search.in_zip(file)?,
         _ => search.in_stream(&mut file, None, 0)?,
@@ -90,9 +92,24 @@ fn next_chunk(from: &mut dyn Read) -> Result<Vec<u8>, Failure> {
     Ok(chunk)
 }
 
+/// Refuses an archived data directory, because acknowledged writes reach its database only after its log.
+fn refuse_log(name: &str) -> Result<(), Failure> {
+    let is_number = |text: &str| text.len() == 16 && u64::from_str_radix(text, 16).is_ok();
+    let numbers = name.rsplit('/').next().and_then(|it| it.strip_suffix(".wal")?.split_once('-'));
+    if !numbers.is_some_and(|(file, index)| is_number(file) && is_number(index)) {
+        return Ok(());
+    }
+    Err(bad(format!(
+        "the archive has etcd's log {name:?}, whose last writes may be missing from the database: unpack it, \
+         and pass member/snap/db if those writes may be lost"
+    )))
+}
+
 struct Search<'a> {
     to: &'a Path,
     room: u64,
+    /// The size of all entries of tar archives so far.
+    archived: u64,
     /// The name of the database that was written; empty outside an archive.
     found: Option<String>,
     is_kubernetes: bool,
@@ -139,15 +156,30 @@ impl Search<'_> {
         for entry in tar::Archive::new(&mut *from).entries().map_err(unreadable)? {
             let mut entry = entry.map_err(unreadable)?;
             let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+            self.check_entry(&name, entry.size())?;
             self.in_stream(&mut entry, Some(&name), depth + 1)?;
         }
         // A decoder compares its checksum only at the end.
         io::copy(&mut from.take(PADDING_MAX), &mut io::sink()).map(drop).map_err(unreadable)
     }
 
+    /// Counts an entry of a tar archive. Even one that is skipped must be decompressed.
+    fn check_entry(&mut self, name: &str, size: u64) -> Result<(), Failure> {
+        refuse_log(name)?;
+        self.archived = self.archived.saturating_add(size);
+        if self.archived > ARCHIVE_MAX {
+            let most = ARCHIVE_MAX >> 30;
+            return Err(bad(format!(
+                "the archive holds more than {most} GiB: unpack the database"
+            )));
+        }
+        Ok(())
+    }
+
     fn in_zip(&mut self, file: File) -> Result<(), Failure> {
         let invalid = |why| bad(format!("invalid zip file: {why}"));
         let mut archive = zip::ZipArchive::new(file).map_err(invalid)?;
+        archive.file_names().try_for_each(refuse_log)?;
         // RKE stores its cluster state beside the snapshot
         let entries = 0..archive.len();
         let size = |at: &usize| archive.by_index_raw(*at).map_or(0, |entry| entry.size());
@@ -266,7 +298,16 @@ mod tests {
         let packed = gzip(&tar(&[&plain]));
         let gigabyte_of_zeros = gzip(&vec![0; 1 << 20]).repeat(1024);
         let whole = plain.len();
-        let cases: [(&[u8], &str, usize); 9] = [
+        let beside = |name: &str, size: u64| {
+            let mut header = tar::Header::new_gnu();
+            header.set_path(name).expect("a short name");
+            header.set_size(size);
+            header.set_cksum();
+            [header.as_bytes(), &tar(&[&plain])[..]].concat()
+        };
+        let cases: [(&[u8], &str, usize); 11] = [
+            (&beside("member/wal/0000000000000001-00000000000000af.wal", 0), "etcd's log", 0),
+            (&beside("images", ARCHIVE_MAX + 1), "more than 100 GiB", 0),
             (b"", "no etcd database", 0),
             (&gigabyte_of_zeros, "no etcd database", 0),
             (&database(ROOM, b""), "larger than", 0),
