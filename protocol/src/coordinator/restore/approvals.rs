@@ -150,7 +150,10 @@ impl ClusterView<'_> {
         let doubtful = found.into_iter().find(|manifest| manifest.revision <= newest)?;
         let doubt = doubtful.doubt.map_or("", Doubt::name);
         let why = format!("a snapshot at revision {} is doubtful ({doubt})", doubtful.revision);
-        if self.is_rollback() && doubtful.revision <= restored.revision {
+        // Of members that differ, the one with the higher revision need not be right.
+        let is_in_dispute =
+            doubtful.doubt == Some(Doubt::Differs) || doubtful.revision <= restored.revision;
+        if self.is_rollback() && is_in_dispute {
             let otherwise = "run `requorum abort`, compare the members with `etcdctl endpoint hashkv --cluster`, \
                              and keep a correct one if `requorum status` offers that, or else replace the wrong one";
             return self.propose(proposal, ApprovalReason::Doubt, &why, otherwise);

@@ -408,7 +408,25 @@ async fn an_undo_brings_back_the_data_of_a_member_that_differs_from_the_restored
 #[tokio::test(flavor = "multi_thread")]
 async fn the_majority_can_be_kept_instead_of_a_member_that_differs() {
     let cluster = rollback_of_differing_members().await;
+    let advice = cluster.explain().await;
+    assert!(advice.contains("`etcdctl endpoint hashkv --cluster`"), "{advice}");
     must(&cluster.hosts[0], &["abort"]).await;
+    let is_last_different = async |it: &Cluster| {
+        let mut compare = Command::new(etcd_dir().join("etcdctl"));
+        compare.env("ETCDCTL_ENDPOINTS", &it.hosts[0].env()["ETCD_ADVERTISE_CLIENT_URLS"]);
+        let output = compare.args(["endpoint", "hashkv", "--cluster"]).output().ok()?;
+        let text = String::from_utf8(output.stdout).ok()?;
+        let hash_of = |host: &Host| {
+            let url = &host.env()["ETCD_ADVERTISE_CLIENT_URLS"];
+            text.lines().find(|it| it.starts_with(url.as_str()))?.split(", ").nth(1)
+        };
+        let hashes = it.hosts.iter().map(hash_of).collect::<Option<Vec<_>>>()?;
+        (hashes[0] == hashes[1] && hashes[1] != hashes[2]).then_some(())
+    };
+    cluster
+        .until("the hashes show which member differs", is_last_different)
+        .await
+        .expect("they do");
     // Which of the two commands applies depends on whether the last member has saved its higher revision.
     let is_repaired = async |it: &Cluster| {
         let [first, _, last] = &it.hosts[..] else { return None };
