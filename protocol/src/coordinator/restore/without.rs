@@ -36,7 +36,14 @@ impl ClusterView<'_> {
         }
         self.await_votes()?;
         let rest = self.check_rest(&gone, &request)?;
-        let is_open = |id: &&SeatId| !is_out(id) && !self.records.is_attested(**id, ctrl.inc);
+        // A node may have failed between its `join` and the claim of its seat. It has no member to fence.
+        let is_unclaimed = |id: SeatId| {
+            let starter = self.records.seat(id).starter(ctrl.inc);
+            starter.is_none() && !ctrl.is_member(id) && self.vote(id).is_none()
+        };
+        let is_open = |id: &&SeatId| {
+            !is_out(id) && !is_unclaimed(**id) && !self.records.is_attested(**id, ctrl.inc)
+        };
         let attest =
             |id: &SeatId| self.decide_attest(*id, request.by.clone(), request.because.clone());
         let attestations =
