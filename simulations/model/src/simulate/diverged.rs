@@ -186,7 +186,7 @@ impl Sim {
                         .to_owned(),
                 );
             }
-            RecordChange::Seat { seat_id, .. } if change.name == "diverged" => {
+            RecordChange::Seat { seat_id, .. } if change.name.starts_with("diverged") => {
                 let machines = (0..self.machines.len()).filter(|at| self.seat_of(*at) == *seat_id);
                 let held = Vec::from_iter(machines.map(|at| (at, self.branch_at(at))));
                 self.branches.seen.extend(held);
@@ -234,7 +234,7 @@ impl Sim {
         }
     }
 
-    /// A commit that keeps a branch has every acknowledged write that one of its confirmed members holds.
+    /// A commit that keeps a branch has every acknowledged write that one of its recorded members holds.
     fn check_choice(&mut self, recorded: &[(usize, usize)], new: &ClusterRecord) {
         let object = new.source.as_ref().and_then(|it| it.object.as_ref());
         let Some(content) = object.and_then(|it| self.bucket.contents.get(&it.sha256)) else {
@@ -248,6 +248,9 @@ impl Sim {
                 self.fail(
                     "S29: a restore is committed although diverged data awaits a choice".to_owned(),
                 );
+            } else if self.branches.seen.get(machine) != Some(&Some(*branch)) {
+                // It was put on a fenced machine whose agent has not looked since. It needs a choice of its own.
+                self.branches.all[*branch].confirmed.remove(machine);
             } else if kept != Some(*branch) {
                 self.history.count("diverged data not kept");
             } else if self.acked_at(*machine).iter().all(|it| keys.contains(it)) {

@@ -26,10 +26,11 @@ impl Sim {
     pub(super) fn lineage_of(&self, ctrl: &ClusterRecord) -> u64 {
         let pinned = ctrl.source.as_ref().and_then(|source| source.object.as_ref());
         let saved = pinned.filter(|_| !ctrl.opened).and_then(|pin| {
-            let mut all = self.history.manifests.iter().map(|(_, manifest)| manifest);
-            all.find(|manifest| manifest.sha256 == pin.sha256)
+            // A cluster that is rebuilt twice in the same way has the same digest in two incarnations.
+            let all = self.history.manifests.iter().map(|(_, manifest)| manifest);
+            all.filter(|it| it.sha256 == pin.sha256 && it.inc < ctrl.inc).map(|it| it.inc).max()
         });
-        saved.map_or(ctrl.inc, |manifest| manifest.inc)
+        saved.unwrap_or(ctrl.inc)
     }
 
     /// S13: a committed write that the first source had is not dropped while a survivor still has it, unless an

@@ -332,7 +332,7 @@ impl Sim {
     }
 
     /// Whether the machine that ran a seat's member has other data mounted in its place.
-    fn lacks_its_volume(&self, seat_id: SeatId, records: &Records) -> bool {
+    pub(super) fn lacks_its_volume(&self, seat_id: SeatId, records: &Records) -> bool {
         let Some(ran) = &records.seat(seat_id).ran else { return false };
         let mut dirs =
             self.machines.iter().filter(|it| it.instance == ran.instance).map(|it| it.dir());

@@ -162,6 +162,10 @@ impl Sim {
             ScheduledEvent::Answer { process, lane, .. } => {
                 *process != agent.process || *lane == Lane::Votes
             }
+            // The end of an earlier pause would cut the next one short.
+            ScheduledEvent::FollowUp(next) => {
+                !matches!(**next, FollowUp::ResumeAgent(at) if at == machine)
+            }
             _ => true,
         })
     }

@@ -165,9 +165,14 @@ impl Sim {
         if let Some(Seat { name, .. }) = unused.filter(|_| waited && self.options.has_turnover()) {
             self.send_command(Command::Remove { name, because: because() });
         }
-        // A successor with another seat's volume can't join, so its own seat stays without a machine.
+        // A successor with another seat's volume can't join, and a node that lacks its own takes part in no restore.
         let is_stranded = |at: usize| {
-            !self.machines[at].terminated && !self.has_seat(at) && self.holds_a_voter(at)
+            !self.machines[at].terminated
+                && if self.has_seat(at) {
+                    self.lacks_its_volume(self.seat_of(at), &records)
+                } else {
+                    self.holds_a_voter(at)
+                }
         };
         if lost
             && waited
