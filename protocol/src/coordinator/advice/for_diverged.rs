@@ -47,7 +47,11 @@ impl ClusterView<'_> {
     }
 
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
-        self.decide_replace_diverged(seat.id, String::new()).ok()?;
+        // An agent records its data before it may vote. Meanwhile a restore must not seem the only choice.
+        let awaits_vote = self.quorum_is_proven() && self.vote(seat.id).is_none();
+        if !awaits_vote {
+            self.decide_replace_diverged(seat.id, String::new()).ok()?;
+        }
         let name = &seat.name;
         let text = format!("keep the cluster that has quorum, and give {name} a new member");
         let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
