@@ -23,6 +23,10 @@ use crate::{
 use alloc::{borrow::Cow, boxed::Box, string::String};
 use core::fmt::Display;
 
+/// What to do if the data dir holds the voter of another seat, which no agent starts or moves.
+pub(super) const ANOTHERS_VOTER: &str = "the data dir holds the member of another seat, so the agent leaves it alone: \
+    mount this node's own volume, or if this is only a copy, move `member` out of the data dir";
+
 /// What a phase wants to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -160,6 +164,10 @@ impl<'a> ClusterView<'a> {
         } else {
             return None;
         };
+        // A replacement would remove this seat's voter, and then wait for the same step.
+        if self.ctrl.members.iter().any(|it| it.id == member_id && it.seat_id != self.seat_id) {
+            return Some(ANOTHERS_VOTER.into());
+        }
         Some(alloc::format!(
             "the data dir holds data {whose}, so the agent does not start etcd on it: mount the \
              right volume, or if the member was replaced by hand, run `requorum replace {}`",

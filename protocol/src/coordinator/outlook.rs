@@ -206,8 +206,13 @@ impl ClusterView<'_> {
         if op.any(|op| matches!(op.stage, Stage::Added | Stage::Promoting)) {
             return MemberState::Learning;
         }
+        // Each member is restarted to end its quarantine.
+        let restarts = vote.health == Health::Stopped && vote.etcd_error.is_none();
         let is_late = matches!(ctrl.phase, Phase::Open | Phase::Healing)
-            && (vote.quarantined || vote.inc < ctrl.inc || vote.health == Health::NeverRan);
+            && (vote.quarantined
+                || restarts
+                || vote.inc < ctrl.inc
+                || vote.health == Health::NeverRan);
         if ctrl.is_member(seat_id) && (!ctrl.opened || is_late) {
             return MemberState::Restoring;
         }

@@ -218,7 +218,7 @@ async fn refuse_own(
 fn not_copied(failure: Failure, from: &str, is_packed: bool) -> Problem {
     let is_bad = failure.kind == FailureKind::Bad;
     let next = if is_packed {
-        "unpack it, upload the result, and adopt that"
+        "unpack it, and upload and adopt a file written by `etcdctl snapshot save`"
     } else {
         "use a file written by `etcdctl snapshot save`"
     };
@@ -274,7 +274,7 @@ async fn adopt_foreign(
     }
     if inc == catalog.ctrl.inc {
         text = format!(
-            "{text}; to restore it now, run `requorum restore --from {key} --because TEXT`"
+            "{text}; to restore it now, run `requorum restore --from {key} --because TEXT`, with `--rollback` if the cluster has quorum"
         );
     }
     render::message(&text, context.output);

@@ -126,8 +126,8 @@ impl ClusterView<'_> {
             DataState::VolumeAway if self.held().is_some() && self.is_of_an_older_incarnation() => {
                 alloc::format!(
                     "the last restore put the member on another file system, and this one holds older data or \
-                     another cluster's: mount the volume used for that restore, or run `requorum replace {}` \
-                     to move this data aside",
+                     another cluster's: mount the volume used for that restore. If it is gone, mount an empty one, \
+                     or while the cluster has quorum run `requorum replace {}`",
                     self.core.me.name
                 )
             }

@@ -8,7 +8,7 @@ use super::candidates::Candidate;
 use crate::{
     boot, change,
     cluster::{Member, MemberId, Seat, SeatId},
-    coordinator::cluster_view::{ClusterView, Step},
+    coordinator::cluster_view::{ANOTHERS_VOTER, ClusterView, Step},
     effect::{
         Effect, EtcdEffect, ExpectedMember, Join, ListedMember, MachineEffect, StartEtcd,
         TableEffect,
@@ -455,11 +455,9 @@ impl ClusterView<'_> {
         let held = self.held();
         let voters = self.ctrl.members.iter().chain(self.ctrl.intent.iter().flatten());
         let mut elsewhere = voters.filter(|member| member.seat_id != self.seat_id);
-        let text = "the data dir holds the member of another seat, so the agent leaves it alone: \
-                    mount this node's own volume, or an empty one";
         elsewhere
             .any(|member| Some(member.id) == held)
-            .then(|| Step::Wait(Reason::new(ReasonCode::Foreign, text)))
+            .then(|| Step::Wait(Reason::new(ReasonCode::Foreign, ANOTHERS_VOTER)))
     }
 
     fn move_old_data_aside(&self) -> Option<Step> {
