@@ -4,7 +4,7 @@
 //! database is the snapshot. The snapshot is not read over etcd's API, which needs a login if etcd has users.
 //! etcd would drop entries that the log does not show as committed, so the copy's log is changed first: all
 //! its entries become committed. The member itself is never opened for writing (S16), and the copy never
-//! becomes a cluster: it has the old identity, unless etcd refuses that because the member has no vote.
+//! becomes a cluster: it has the old cluster id. The copy of a learner or a removed member gets a new member id.
 //!
 //! Alone, etcd raises the versions in the database to its own. They are put back: in the middle of an upgrade the
 //! other nodes still have an older etcd, which refuses a newer version.

@@ -408,8 +408,10 @@ async fn an_undo_brings_back_the_data_of_a_member_that_differs_from_the_restored
 #[tokio::test(flavor = "multi_thread")]
 async fn the_majority_can_be_kept_instead_of_a_member_that_differs() {
     let cluster = rollback_of_differing_members().await;
-    let advice = cluster.explain().await;
-    assert!(advice.contains("`etcdctl endpoint hashkv --cluster`"), "{advice}");
+    let advises = async |it: &Cluster| {
+        it.explain().await.contains("`etcdctl endpoint hashkv --cluster`").then_some(())
+    };
+    cluster.until("a comparison is advised", advises).await.expect("it is");
     must(&cluster.hosts[0], &["abort"]).await;
     let is_last_different = async |it: &Cluster| {
         let mut compare = Command::new(etcd_dir().join("etcdctl"));
@@ -420,8 +422,9 @@ async fn the_majority_can_be_kept_instead_of_a_member_that_differs() {
             let url = &host.env()["ETCD_ADVERTISE_CLIENT_URLS"];
             text.lines().find(|it| it.starts_with(url.as_str()))?.split(", ").nth(1)
         };
-        let hashes = it.hosts.iter().map(hash_of).collect::<Option<Vec<_>>>()?;
-        (hashes[0] == hashes[1] && hashes[1] != hashes[2]).then_some(())
+        // The last member stays stopped if the others count as diverged before it has started.
+        let hashes = Vec::from_iter(it.hosts.iter().map(hash_of));
+        (hashes[0]? == hashes[1]? && hashes[1] != hashes[2]).then_some(())
     };
     cluster
         .until("the hashes show which member differs", is_last_different)
