@@ -63,6 +63,14 @@ pub(crate) async fn exits(host: &Host, line: &str, expected: i32) -> String {
     text
 }
 
+/// Runs `keys get`, and returns its standard output alone: a slow run prints its progress to standard error.
+pub(crate) async fn value_at(host: &Host, key: &str, revision: i64) -> String {
+    let words = ["keys", "get", key, "--revision", &revision.to_string()];
+    let output = host.run(&words).await.expect("the program runs");
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
 /// Writes `key` through this host's etcd.
 pub(crate) async fn put(host: &Host, value: &str) {
     connect(&host.client_url).await.expect("etcd").put("key", value, None).await.expect("written");

@@ -157,7 +157,7 @@ async fn deleted_keys_come_back_and_others_stay() {
             .await
             .contains("deleted 302 keys under /app/")
     );
-    assert_eq!(ok(host, &format!("keys get /app/mode --revision {revision}")).await, "old\n\u{1b}");
+    assert_eq!(cluster::value_at(host, "/app/mode", revision).await, "old\n\u{1b}");
     let diff = ok(host, &format!("keys diff --prefix /app/m --revision {revision}")).await;
     assert!(diff.contains("changed  /app/mode") && !diff.contains("old"), "{diff}");
     let restore = format!("keys restore --prefix /app/ --revision {revision} --because oops");
@@ -228,10 +228,7 @@ async fn a_revision_that_no_source_has_is_not_replaced_by_another() {
         ok(host, "save").await;
         compact(&mut etcd, before + 1).await;
         ok(host, "save").await;
-        assert_eq!(
-            ok(host, &format!("keys get key --revision {before}")).await,
-            format!("round {round}")
-        );
+        assert_eq!(cluster::value_at(host, "key", before).await, format!("round {round}"));
     }
     for other in ["--without etcd2 --because x", "--new-cluster --from file"] {
         let line = format!("restore --revision {saved} {other}");

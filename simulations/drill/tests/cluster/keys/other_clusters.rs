@@ -1,7 +1,7 @@
 //! Tests commands where the records and settings mislead: members run without their agents, or another etcd answers
 //! at a member's address.
 
-use crate::cluster::{self, etcd_dir, exits, get, put, run};
+use crate::cluster::{self, etcd_dir, exits, get, put, run, value_at};
 use serde_json::{Value, json};
 use sim_drill::{
     cluster::Cluster,
@@ -143,7 +143,7 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
         put(reused, value).await;
     }
     for host in [first, reused] {
-        assert_eq!(exits(host, "keys get key --revision 2", 0).await, "ours");
+        assert_eq!(value_at(host, "key", 2).await, "ours");
         assert!(!exits(host, "check", 0).await.contains("etcd3"));
     }
     let restore = "keys restore --prefix key --revision 2 --overwrite --yes --because test";
@@ -156,7 +156,7 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
     // Only the other cluster is left.
     cluster.hosts[..2].iter_mut().try_for_each(Host::power_off).expect("they stop");
     let first = &mut cluster.hosts[0];
-    assert_eq!(exits(first, "keys get key --revision 2", 0).await, "ours");
+    assert_eq!(value_at(first, "key", 2).await, "ours");
     for line in [restore, "check", "cluster-is-healthy"] {
         exits(first, line, 21).await;
     }
