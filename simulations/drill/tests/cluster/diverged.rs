@@ -389,14 +389,15 @@ async fn an_undo_brings_back_the_data_of_a_member_that_differs_from_the_restored
     let cluster = rollback_of_differing_members().await;
     succeeds(&cluster, &["approve", "1"]).await;
     cluster.healed(2).await.expect("it is restored");
-    // The approved restore may take any member's data. Only that member has nothing to undo.
+    // The approved restore may take any member's data. That member has nothing to undo, unless the bucket has a
+    // higher revision of the one that differs.
     let mut codes = Vec::new();
     for host in &cluster.hosts {
         codes.push(run(host, &["restore", "--undo", "--dry-run"]).await.0);
     }
     let (source, other) = match codes[..] {
         [0, 0, 12] => (2, 0),
-        [12, 0, 0] | [0, 12, 0] => (0, 2),
+        [12, 0, 0] | [0, 12, 0] | [0, 0, 0] => (0, 2),
         _ => panic!("{codes:?}"),
     };
     let keys_of = |at| if at == 2 { vec!["/old"] } else { vec!["/majority", "/old"] };
