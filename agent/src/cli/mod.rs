@@ -455,7 +455,12 @@ pub async fn run_with(
         | Verb::Approve { .. }
         | Verb::Abort
         | Verb::Pause { .. }
-        | Verb::Resume => operator_commands::send_command(context, verb).await,
+        | Verb::Resume => {
+            let sent = operator_commands::send_command(context, verb);
+            let done =
+                "the command may have been recorded; `requorum history` shows whether it was";
+            interrupted::unless_interrupted(sent, done).await
+        }
     }?;
     let Some(wait) = wait else { return Ok(()) };
     wait.finish(context).await

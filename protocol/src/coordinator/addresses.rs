@@ -28,7 +28,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The new peer URL of the machine that ran the seat's member, if etcd does not know that URL.
-    fn new_url(&self, seat: &Seat) -> Option<&'a str> {
+    pub(crate) fn new_url(&self, seat: &Seat) -> Option<&'a str> {
         let (url, record) = (self.unknown_url(seat)?, self.records.seat(seat.id));
         (record.owner.as_ref()?.instance == record.ran.as_ref()?.instance).then_some(url)
     }
@@ -170,7 +170,7 @@ impl<'a> ClusterView<'a> {
         self.report_addresses().filter(|_| self.has_moved_beside_a_quorum())
     }
 
-    fn has_moved_beside_a_quorum(&self) -> bool {
+    pub(crate) fn has_moved_beside_a_quorum(&self) -> bool {
         self.ctrl.seats.iter().any(|seat| self.new_url(seat).is_some()) && self.quorum_is_proven()
     }
 

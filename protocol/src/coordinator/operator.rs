@@ -9,6 +9,7 @@ use crate::{
     coordinator::{
         cluster_view::{ClusterView, Step},
         known::commands::{CommandReply, CommandState, PendingCommand},
+        outlook::ClusterState,
         restore::unopened::ADOPT_AND_ROLL_BACK,
         state::Coordinator,
         turn::Output,
@@ -180,11 +181,7 @@ impl ClusterView<'_> {
             Command::Abort => match (&self.ctrl.op, self.refuse_abort()) {
                 (Some(op), _) => self.decide_cancel(op),
                 (None, Some(refusal)) => Err(refusal),
-                (None, None) => refuse(
-                    ReasonCode::AllWell,
-                    "there is nothing to abort: no restore attempt is open, and no \
-                     member is being replaced",
-                ),
+                (None, None) => Err(self.nothing_to_abort()),
             },
             Command::Adopt { sha256, inc, by, because, unix_time: said } => {
                 let now = self.ctrl.inc;
@@ -273,6 +270,27 @@ impl ClusterView<'_> {
             return "the restore attempt is aborted";
         }
         "the restore attempt is aborted, but no agent starts diverged data: `requorum status` shows the choices"
+    }
+
+    fn nothing_to_abort(&self) -> Reason {
+        let is_lost = self.cluster_state() == ClusterState::QuorumLost;
+        let code = if is_lost { ReasonCode::QuorumLost } else { ReasonCode::AllWell };
+        let text = "there is nothing to abort: no restore attempt is open, and no member is being replaced. To keep \
+                    the agents from beginning either, run `requorum pause --because TEXT`";
+        Reason::new(code, text)
+    }
+
+    /// Adds a hint to a refusal that may rest on the last votes of machines that have just failed.
+    pub(crate) fn unless_just_failed(&self, seats: &[SeatId], refusal: Reason) -> Reason {
+        if seats.iter().all(|seat_id| self.vote(*seat_id).is_none()) {
+            return refusal;
+        }
+        let text = alloc::format!(
+            "{}. A vote counts for {} s: if the failure is more recent, run this again after that time",
+            refusal.text,
+            self.timers().lin.0.div_ceil(1000)
+        );
+        Reason::new(refusal.code, text)
     }
 
     fn refuse_abort(&self) -> Option<Reason> {
@@ -452,7 +470,8 @@ impl ClusterView<'_> {
                 "{} still votes from machine {machine}, so that machine is not gone",
                 self.name(seat_id)
             );
-            return refuse(ReasonCode::SeatTaken, text);
+            let refusal = Reason::new(ReasonCode::SeatTaken, text);
+            return Err(self.unless_just_failed(&[seat_id], refusal));
         }
         if !self.is_silent(seat_id, machine) {
             if let Some(why) =

@@ -15,7 +15,7 @@ use crate::{
     received_votes::QuorumState,
     registry::{Phase, Stage},
     time::{Moment, Span},
-    vote::Health,
+    vote::{Health, Vote},
 };
 use alloc::{string::String, vec::Vec};
 
@@ -190,10 +190,13 @@ impl ClusterView<'_> {
         let fence = self.records.seat(seat_id).fence.as_ref();
         let is_fenced = fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt));
         let Some(vote) = self.vote(seat_id) else {
-            let unchanged = self.core.known.votes.unchanged_for(seat_id);
+            let (unchanged, timers) = (self.core.known.votes.unchanged_for(seat_id), self.timers());
+            // Agents may restart together, and each watches its seat for two vote periods before it votes.
+            let limit =
+                if self.core.observes { timers.vote + timers.vote.half() } else { timers.lin };
             return if self.records.is_attested(seat_id, ctrl.inc) || self.is_vacant(seat_id) {
                 MemberState::Dead
-            } else if unchanged > self.timers().vote + self.timers().vote.half() {
+            } else if unchanged >= limit {
                 MemberState::Unreachable
             } else {
                 MemberState::Unknown
@@ -202,8 +205,7 @@ impl ClusterView<'_> {
         if ctrl.phase == Phase::Fencing && is_fenced {
             return MemberState::Fenced;
         }
-        let mut op = ctrl.op.iter().filter(|op| op.seat_id == seat_id);
-        if op.any(|op| matches!(op.stage, Stage::Added | Stage::Promoting)) {
+        if self.is_new_member(vote) {
             return MemberState::Learning;
         }
         // Each member is restarted to end its quarantine.
@@ -224,6 +226,24 @@ impl ClusterView<'_> {
                 MemberState::Dead
             }
             Health::Unknown => MemberState::Unknown,
+        }
+    }
+
+    /// Whether a seat is on its way to a voter: from its `join` until its first vote after the promotion.
+    fn is_new_member(&self, vote: &Vote) -> bool {
+        let (ctrl, seat_id) = (self.ctrl, vote.seat_id);
+        let is_new = vote.health == Health::NeverRan && !ctrl.is_member(seat_id);
+        match ctrl.op.as_ref().filter(|op| op.seat_id == seat_id).map(|op| op.stage) {
+            Some(Stage::Added | Stage::Promoting) => true,
+            Some(Stage::Intent | Stage::Removed) => is_new,
+            Some(Stage::Leaving | Stage::CalledOff) => false,
+            None if is_new => {
+                self.quorum_is_proven() && self.candidates().any(|it| it.seat_id == seat_id)
+            }
+            None => {
+                let is_from_before = vote.learner_applied.is_some();
+                is_from_before && vote.health == Health::NoQuorum && ctrl.is_member(seat_id)
+            }
         }
     }
 

@@ -114,8 +114,12 @@ fn of_write(change: &Change, reason: &Reason) -> Option<(EventKind, String)> {
     })
 }
 
-/// What an operator asked for, with the reason; `None` if it is not worth an event.
-pub(super) fn of_command(command: &Command, status: &ClusterStatus) -> Option<(EventKind, String)> {
+/// What an operator asked for on `node`, with the reason; `None` if it is not worth an event.
+pub(super) fn of_command(
+    command: &Command,
+    node: &str,
+    status: &ClusterStatus,
+) -> Option<(EventKind, String)> {
     let name = |seat_id| {
         let mut members = status.members.iter();
         members.find(|member| member.seat_id == seat_id).map_or("a member", |member| &member.name)
@@ -140,7 +144,11 @@ pub(super) fn of_command(command: &Command, status: &ClusterStatus) -> Option<(E
         Command::RestoreWithout { names, request } => {
             format!("requests a restore without {}: {}", names.join(", "), request.because)
         }
-        Command::Join { because, .. } => format!("adds this node: {because}"),
+        Command::Join { replaces, because } => {
+            let old =
+                replaces.as_ref().map(|old| format!(" in place of {old}")).unwrap_or_default();
+            format!("requests that {node} joins{old}: {because}")
+        }
         Command::Remove { name, because } => format!("removes {name}: {because}"),
         Command::Approve { attempt } => format!("approves attempt {attempt}"),
         Command::ApproveQuestion { attempt, question } => {

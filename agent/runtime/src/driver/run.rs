@@ -330,7 +330,7 @@ impl Agent {
                 Some(OverviewSources { status, outlook, diverged, reports, own, pruned }.overview())
             }
             (Ok(_), None) => None,
-            (Err(why), _) => Some(OverviewDocument::unknown(why, &own)),
+            (Err(why), _) => Some(OverviewDocument::unknown(why, &own, self.observes)),
         };
         let members = status.as_ref().map_or(&[][..], |status| &status.members);
         let reports =
@@ -393,7 +393,8 @@ impl Agent {
             }
             AgentMessage::Command(command, by, reply) => {
                 let event = self.core.status(self.now()).ok().and_then(|status| {
-                    let event = self.event(&status, &by, events::of_command(&command, &status)?);
+                    let asked = events::of_command(&command, &self.identity.name, &status)?;
+                    let event = self.event(&status, &by, asked);
                     Some(HistoryEvent { code: Some(command.name().into()), ..event })
                 });
                 self.last_ticket += 1;

@@ -134,7 +134,7 @@ pub(crate) fn forecast(status: &ClusterStatus, outlook: &Outlook, now: u64) -> F
 
 impl OverviewDocument {
     /// The overview of a node that has not read the cluster's records.
-    pub(crate) fn unknown(why: &Reason, own: &NodeReport) -> Self {
+    pub(crate) fn unknown(why: &Reason, own: &NodeReport, observes: bool) -> Self {
         let mut reasons = own.reasons.clone();
         reasons.retain(|reason| reason.code != why.code.name() && !is_repeating(reason));
         reasons.insert(0, why.into());
@@ -142,7 +142,10 @@ impl OverviewDocument {
         if reasons.iter().any(|reason| reason.code == ReasonCode::StoreUnreachable.name()) {
             reasons.retain(|reason| reason.code != ReasonCode::StoresUnproven.name());
         }
-        let action = if why.code == ReasonCode::NoSeat {
+        let action = if observes {
+            "no agent answers on this node, so this node takes no snapshots and makes no repairs"
+                .into()
+        } else if why.code == ReasonCode::NoSeat {
             "until this node has a seat, its agent takes no snapshots and makes no repairs".into()
         } else {
             "this node's agent keeps retrying; until it succeeds, it takes no snapshots and makes no repairs".into()

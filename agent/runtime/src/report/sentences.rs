@@ -107,6 +107,7 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
         (MemberState::Stopped, _) => "stopped by an operator; its data is present",
         (MemberState::Fenced, _) if has_lost_data => "kept down for the restore; its data is lost",
         (MemberState::Fenced, _) => "its agent keeps etcd down for the restore",
+        (MemberState::Learning, Some(Health::NeverRan)) => "a new member that has not started yet",
         (MemberState::Learning, _) => "a new member that receives its data from the others",
         (MemberState::Restoring, _) => "it is set up from the snapshot",
         (MemberState::Unknown, None) => "no current report was read",
@@ -150,6 +151,11 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
             "restart etcd on all nodes",
             "with its data; nothing is restored if their logs show a quorum",
         ),
+        NextStep::Replace(name)
+            if status.members.iter().any(|it| it.name == *name && !it.member) =>
+        {
+            plain("replace", &format!("add {name} as a new, empty member"))
+        }
         NextStep::Replace(name) => {
             let action = format!("replace {name} with a new, empty member");
             timed("replace", &action, "unless its data comes back; the cluster keeps its data")

@@ -294,7 +294,12 @@ impl ClusterView<'_> {
     }
 
     /// A call of etcdctl on the node of a healthy member.
-    fn etcdctl(&self, code: ReasonCode, text: String, words: &[&str]) -> Option<OperatorAction> {
+    pub(super) fn etcdctl(
+        &self,
+        code: ReasonCode,
+        text: String,
+        words: &[&str],
+    ) -> Option<OperatorAction> {
         let seat = self.healthy_seat()?;
         let argv = [&["etcdctl"], words, &["--endpoints", &seat.client_url]].concat();
         Some(OperatorAction::new(code, text, &argv).on(&seat.name))

@@ -11,7 +11,12 @@ use crate::{
     registry::RestoreRequest,
     vote::{Health, Vote},
 };
-use alloc::{format, string::String, vec, vec::Vec};
+use alloc::{
+    format,
+    string::{String, ToString},
+    vec,
+    vec::Vec,
+};
 
 impl ClusterView<'_> {
     pub(super) fn member_actions(
@@ -36,10 +41,28 @@ impl ClusterView<'_> {
             );
             actions.extend(self.attest_action(seat, ReasonCode::MachineChanged, text));
         }
-        if self.diverged_at(seat.id).is_none() {
+        if let Some(choices) = self.for_moved_node(seat) {
+            actions.retain(|action| action.code != ReasonCode::Degraded);
+            actions.extend(choices);
+        } else if self.diverged_at(seat.id).is_none() {
             actions.extend(self.for_failed_member(seat, vote, reports));
         }
         actions
+    }
+
+    /// A new peer URL explains why the member fails, so neither `doctor` nor `replace` is needed.
+    fn for_moved_node(&self, seat: &Seat) -> Option<Vec<OperatorAction>> {
+        let (Seat { name, peer_url, .. }, code) = (seat, ReasonCode::SeatsDiffer);
+        let url = self.new_url(seat).filter(|_| self.quorum_is_proven())?;
+        let voter = self.ctrl.members.iter().find(|voter| voter.seat_id == seat.id)?;
+        let text = format!(
+            "the peer URL of {name} changed from {peer_url} to {url}; if that is intended, tell etcd"
+        );
+        let words = ["member", "update", &voter.id.to_string(), &format!("--peer-urls={url}")];
+        let update = self.etcdctl(code, text, &words);
+        let text = format!("or give {name} its old peer URL again in ETCD_INITIAL_CLUSTER");
+        let restart = OperatorAction::new(code, text, &["systemctl", "restart", "requorum"]);
+        Some(update.into_iter().chain([restart.once_fixed_on(name)]).collect())
     }
 
     fn for_silent_agent(&self, seat: &Seat) -> Vec<OperatorAction> {
@@ -66,11 +89,8 @@ impl ClusterView<'_> {
             format!("start the agent on {name}, after starting or replacing its machine if needed");
         let mut actions =
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
-        // `attest` is refused before `timers.lin` of silence; without an agent the command itself waits
-        let is_silent =
-            self.core.observes || self.core.known.votes.unchanged_for(seat.id) >= self.timers().lin;
         let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
-        if is_silent && (self.ctrl.is_member(seat.id) || is_awaited) {
+        if self.ctrl.is_member(seat.id) || is_awaited {
             actions.extend(self.attest_action(seat, code, format!("or continue without {name}")));
         }
         actions

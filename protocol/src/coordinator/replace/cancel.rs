@@ -105,14 +105,22 @@ impl ClusterView<'_> {
         listed.learner && seat.is_some_and(|seat| !listed.started || is_idle(seat.id))
     }
 
-    /// Why `op` keeps another change from beginning. It suggests `abort` only if that would be accepted.
+    /// Why `op` keeps another change from beginning. It suggests only a command that would end `op`.
     pub(crate) fn why_busy(&self, op: &Operation) -> String {
         let name = self.name(op.seat_id);
         let what =
             if op.stage == Stage::Leaving { "being removed" } else { "getting a new member" };
-        let otherwise = match self.decide_cancel(op) {
-            Ok(_) => ", or run `requorum abort`",
-            Err(_) => "; `requorum status` shows what it waits for",
+        let abort = || ", or run `requorum abort`".into();
+        let otherwise = match op.stage {
+            // After `abort`, a seat whose agent votes would get another learner at once.
+            Stage::Removed | Stage::Added if self.vote(op.seat_id).is_some() => {
+                alloc::format!(", or take {name} out with `requorum remove {name}`")
+            }
+            Stage::Removed | Stage::Added => abort(),
+            Stage::Promoting if self.is_overdue() => abort(),
+            Stage::Intent | Stage::Promoting | Stage::Leaving | Stage::CalledOff => {
+                String::from("; `requorum status` shows what it waits for")
+            }
         };
         alloc::format!(
             "{name} is {what}, and members are changed one at a time: wait until that is done{otherwise}"

@@ -67,7 +67,12 @@ impl ClusterView<'_> {
         let known = &self.core.known;
         let (asked, listed) = known.etcd.listed.as_ref()?;
         let (_, since) = known.since.version?;
-        let young = self.now.since(*asked) < self.timers().reconcile;
+        // `status` must stop asking for an `etcdctl` command soon after the operator has run it.
+        let awaits_operator = self.has_moved_beside_a_quorum()
+            || self.ctrl.drift.is_some()
+            || !self.ctrl.unattended.is_empty();
+        let period = if awaits_operator { self.timers().vote } else { self.timers().reconcile };
+        let young = self.now.since(*asked) < period;
         // etcd may have been forced since the last observation, and only the next one shows that.
         let is_split = listed.len() == 1 && self.ctrl.members.len() > 1;
         let is_observed = !is_split || self.observed_at >= *asked;

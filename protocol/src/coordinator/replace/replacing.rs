@@ -333,6 +333,10 @@ impl ClusterView<'_> {
                 "the record of the replacement names no learner",
             );
         };
+        let waits = |why: String| match self.is_overdue() {
+            true => Reason::new(ReasonCode::ReplaceWaits, why),
+            false => Reason::new(ReasonCode::Replacing, "waits until the learner reports progress"),
+        };
         // S18: etcd promotes a learner by the entries that it acknowledged, even if its
         // process has ended since.
         if !self.runs(op.seat_id) {
@@ -341,7 +345,7 @@ impl ClusterView<'_> {
                  not",
                 self.name(op.seat_id)
             );
-            return Step::wait(ReasonCode::ReplaceWaits, text);
+            return Some(Step::Wait(waits(text)));
         }
         // etcd also promotes a learner that has since been partitioned, until it lags by a tenth of the log.
         if self.would_be_missed(op.seat_id) {
@@ -353,15 +357,21 @@ impl ClusterView<'_> {
             // If clients write nothing, the learner needs another entry to show that it receives them.
             let last = self.core.known.etcd.empty_entry;
             if last.is_none_or(|at| self.now.since(at) >= self.timers().vote) {
-                return Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::ReplaceWaits, text);
+                return Some(Step::Do(EtcdEffect::CommitEmptyEntry.into(), waits(text)));
             }
-            return Step::wait(ReasonCode::ReplaceWaits, text);
+            return Some(Step::Wait(waits(text)));
         }
         Step::act(
             EtcdEffect::Promote(id),
             ReasonCode::Replacing,
             "promotes the learner as soon as it is in sync",
         )
+    }
+
+    /// Whether the present stage has lasted longer than a few rounds of votes take.
+    pub(crate) fn is_overdue(&self) -> bool {
+        let since = self.core.known.since.version;
+        since.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin.times(2))
     }
 
     /// The steps of the new member's machine: moves the old data aside, records `ran`,

@@ -70,7 +70,7 @@ impl ClusterView<'_> {
         if self.quorum_is_proven() {
             let text = "etcd has a quorum, so nothing has to be restored: to take a member out, run `requorum \
                         remove NAME`";
-            return Err(Reason::new(ReasonCode::QuorumAlive, text));
+            return Err(self.unless_just_failed(gone, Reason::new(ReasonCode::QuorumAlive, text)));
         }
         if let Some(Step::Wait(paused)) = self.paused() {
             return Err(paused);
@@ -95,7 +95,7 @@ impl ClusterView<'_> {
         }
         if self.ctrl.opened && self.is_restart_enough() {
             let text = "enough members have their data, so the agents start them again and restore nothing";
-            return Err(Reason::new(ReasonCode::Recoverable, text));
+            return Err(self.unless_just_failed(gone, Reason::new(ReasonCode::Recoverable, text)));
         }
         let rest = self.new_seats(None);
         if rest.is_empty() {

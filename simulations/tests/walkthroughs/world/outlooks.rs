@@ -1,7 +1,7 @@
 //! Prints what the agents would tell an operator.
 
 use super::World;
-use protocol::registry::RestoreRequest;
+use protocol::{coordinator::MemberState, registry::RestoreRequest};
 
 impl World {
     /// Handles `outlook`. All agents that reach the stores must have the same one; the earliest time counts.
@@ -21,6 +21,14 @@ impl World {
         let due = due.map(|due| format!(" in {} ms", due.0)).unwrap_or_default();
         let long = if outlooks[0].is_lost_long { ", for long" } else { "" };
         self.print("all", &format!("{}{due}{long}", texts[0]));
+    }
+
+    /// Whether any agent's outlook has a dead member.
+    pub(super) fn is_any_called_dead(&self) -> bool {
+        self.agents.iter().any(|agent| {
+            let outlook = agent.core.outlook(self.machines[agent.machine].moment(self.now));
+            outlook.is_ok_and(|it| it.members.contains(&MemberState::Dead))
+        })
     }
 
     /// Handles `preview restore` and `preview rollback`.

@@ -325,6 +325,7 @@ impl World {
                 ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
             }
             None if what == "protected" => self.is_protected(),
+            None if what == "called-dead" => self.is_any_called_dead(),
             None if what == "requested" => ctrl.request.is_some(),
             None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
@@ -398,6 +399,9 @@ impl World {
             }
             ["holds", condition] => assert!(self.holds(condition), "{condition}"),
             ["fails", condition] => assert!(!self.holds(condition), "{condition}"),
+            ["never", condition, "for", time] => {
+                assert!(!self.run(seconds(time), |world| world.holds(condition)), "{condition}");
+            }
             _ => panic!("no such expectation: {what:?}"),
         }
     }
