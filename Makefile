@@ -143,7 +143,7 @@ test-processes-short:
 	target/debug/drill snapshots
 	target/debug/drill prepared
 	target/debug/drill lock-moved
-	target/debug/drill random --seed 172110 --round 1
+	for round in 1 2; do target/debug/drill random --seed 172110 --round $$round || exit 1; done
 	target/debug/drill --lock s3 older-table:repaired
 	target/debug/drill --prometheus target/tools/prometheus operator
 

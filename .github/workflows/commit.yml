@@ -40,6 +40,9 @@ jobs:
         with:
           go-version: "1.26"
           cache-dependency-path: .ci/tools-*
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
       - run: apt-get update && apt-get install --yes iproute2 python3-venv
       - run: make test-system

@@ -30,6 +30,29 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: make drill-mixed-agents
 
+  slow-drills:
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [drill-kubeadm, test-members]
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # The drills' hosts need namespaces, cgroups and a /tmp that is not on an overlay.
+      options: --init --privileged --volume /tmp
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26"
+          cache-dependency-path: .ci/tools-*
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: git config --global --add safe.directory "$PWD"
+      - run: apt-get update && apt-get install --yes iproute2
+      - run: make ${{ matrix.target }}
+
   deny:
     runs-on: ubuntu-24.04
     steps:
