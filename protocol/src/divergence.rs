@@ -88,22 +88,53 @@ impl<'a> SeatHistory<'a> {
             revision: found.revision,
             last_index: data.last_index,
             has_quorum: found.serves_at.is_some(),
+            directory: None,
         };
         let unchanged = same.filter(|it| it.data == data);
         if unchanged.is_some_and(|it| it.inc < self.ctrl.inc && self.added.is_confirmed(it)) {
             return None;
         }
-        let version = stored.map_or(0, |it| it.version);
+        let saved = current.and(unchanged).and_then(|it| it.saved.clone());
+        Some(Diverged { saved, ..self.described(me, current, data) })
+    }
+
+    /// Describes the data in another directory of machine `me`. `status`: of the etcd at the member's address.
+    pub(crate) fn elsewhere(
+        &self,
+        me: &Instance,
+        directory: &str,
+        status: Option<&EtcdStatus>,
+    ) -> Option<Diverged> {
+        let ran = self.records.seat(self.seat_id).ran.as_ref()?;
+        let current = self.added.diverged(self.records, self.seat_id);
+        let current = current.filter(|it| it.data.directory.as_deref() == Some(directory));
+        let known = current.map(|it| (it.data.cluster_id, it.data.member_id, it.data.revision));
+        let (cluster_id, member_id, revision) = status
+            .map(|it| (it.cluster_id, it.member_id, it.revision))
+            .or(known)
+            .or_else(|| Some((self.ctrl.cluster_id?, ran.member_id, 0)))?;
+        let is_same_cluster = Some(cluster_id) == self.ctrl.cluster_id;
+        let data = DivergedData {
+            cause: if is_same_cluster { Cause::OtherLog } else { Cause::OtherCluster },
+            cluster_id,
+            member_id,
+            origin: None,
+            members: Vec::new(),
+            revision,
+            last_index: None,
+            has_quorum: status.is_some_and(|it| it.linearizable),
+            directory: Some(directory.into()),
+        };
+        Some(self.described(me, current, data))
+    }
+
+    /// The record of `data`, with the id of `current` if that describes the same history.
+    fn described(&self, me: &Instance, current: Option<&Diverged>, data: DivergedData) -> Diverged {
+        let version = self.added.diverged.get(&self.seat_id).map_or(0, |it| it.version);
         // A confirmation raises the version of the cluster record, so it can't match an id created later.
         let new_id = || format!("{}-{}-{version}", self.seat_id, self.ctrl.version);
-        Some(Diverged {
-            id: current.map_or_else(new_id, |it| it.id.clone()),
-            version,
-            inc: self.ctrl.inc,
-            instance: me.clone(),
-            saved: current.and(unchanged).and_then(|it| it.saved.clone()),
-            data,
-        })
+        let id = current.map_or_else(new_id, |it| it.id.clone());
+        Diverged { id, version, inc: self.ctrl.inc, instance: me.clone(), saved: None, data }
     }
 
     /// The origin on record for the member that ran on this seat last.
@@ -319,8 +350,8 @@ impl<'a> SeatHistory<'a> {
             .confirmed
             .as_ref()
             .is_some_and(|it| it.inc == ctrl.inc && !it.diverged.is_empty());
-        let is_done = ctrl.opened
-            && ctrl.seats.iter().all(|it| self.added.diverged(self.records, it.id).is_none());
+        let mut left = ctrl.seats.iter().filter_map(|it| self.added.diverged(self.records, it.id));
+        let is_done = ctrl.opened && !left.any(|it| self.added.is_confirmed(it));
         if was_named && is_done { Some(ctrl.inc) } else { Some(ctrl.predecessor()?.inc) }
     }
 
@@ -370,7 +401,9 @@ impl Diverged {
             Origin::Pending => self.data.origin.is_none() && self.data.revision == found.revision,
             Origin::Unknown => true,
         };
-        is_same_log && (self.data.cluster_id, self.data.member_id) == found.owner()
+        is_same_log
+            && self.data.directory.is_none()
+            && (self.data.cluster_id, self.data.member_id) == found.owner()
     }
 
     /// Whether both are members of one etcd cluster.

@@ -8,7 +8,7 @@ use crate::{
     provenance::{PeerCheck, Provenance},
     registry::added::{AddedFields, FieldChange},
 };
-use alloc::{boxed::Box, sync::Arc};
+use alloc::{boxed::Box, string::String, sync::Arc};
 
 /// What `Coordinator::step` takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +28,9 @@ pub enum Reading {
     Fields(Arc<AddedFields>),
     /// With `Observe`, if the data directory holds a log. It must be read after etcd's status.
     Provenance(Arc<Provenance>),
+    /// With `Observe`, in place of the provenance: an etcd at the member's address has run in this directory, which
+    /// still holds its data.
+    OtherDataDir(String),
 }
 
 /// What the agent must do in addition when it performs an effect.

@@ -46,6 +46,11 @@ pub trait Service: Send + Sync {
     fn rollback_warning(&self) -> Option<String> {
         None
     }
+    /// Another data directory in which [`Self::state`] has found an etcd with this member's peer address, for as long as
+    /// that directory holds a member.
+    fn other_data_dir(&self) -> Option<String> {
+        None
+    }
     /// The host names and addresses in etcd's peer certificate, if it has one that can be read.
     fn peer_names(&self) -> Option<Vec<String>> {
         None

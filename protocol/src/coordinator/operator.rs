@@ -212,7 +212,10 @@ impl ClusterView<'_> {
         let after = (change.record.row() == Row::Ctrl).then(|| change_target(change.clone()))?;
         let ids = |only: Option<SeatId>| {
             let seats = self.ctrl.seats.iter().filter(|seat| only.is_none_or(|id| id == seat.id));
-            Vec::from_iter(seats.filter_map(|seat| Some(self.diverged_at(seat.id)?.id.clone())))
+            let in_place = seats
+                .filter_map(|seat| self.diverged_at(seat.id))
+                .filter(|it| it.data.directory.is_none());
+            Vec::from_iter(in_place.map(|it| it.id.clone()))
         };
         let mut shown =
             Confirmation { inc: self.ctrl.inc, proposal: None, diverged: Vec::new(), kept: None };
@@ -242,6 +245,7 @@ impl ClusterView<'_> {
         let Some(diverged) = self.diverged_at(seat_id) else {
             return self.decide_replace(seat_id, because);
         };
+        self.check_in_place(Some(seat_id))?;
         let text = alloc::format!(
             "{} is being replaced; its diverged data ({diverged}) is saved and set aside",
             self.name(seat_id)

@@ -86,6 +86,8 @@ pub(crate) struct DivergedData {
     /// The log's last index, known only while etcd is stopped.
     pub(crate) last_index: Option<u64>,
     pub(crate) has_quorum: bool,
+    /// Where the data is, if not in the data directory. No choice covers such data, because no agent can save it.
+    pub(crate) directory: Option<String>,
 }
 
 impl Field {
@@ -120,6 +122,10 @@ impl Diverged {
 impl fmt::Display for Diverged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let DivergedData { cause, cluster_id, revision, has_quorum, .. } = &self.data;
+        if let Some(directory) = &self.data.directory {
+            let state = if *has_quorum { ", serving clients" } else { "" };
+            return write!(f, "etcd was started in another data directory, {directory}{state}");
+        }
         match cause {
             Cause::OtherCluster => write!(f, "another etcd cluster, {cluster_id}")?,
             Cause::OtherLog => f.write_str("rebuilt or restored by hand")?,

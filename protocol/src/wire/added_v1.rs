@@ -127,6 +127,7 @@ fn diverged(it: &Diverged) -> Value {
         "revision": data.revision,
         "last_index": data.last_index,
         "quorum": data.has_quorum,
+        "directory": data.directory,
         "saved_in": it.saved.as_ref().map(|(attempt, _)| attempt),
         "manifest": it.manifest(),
     })
@@ -150,6 +151,7 @@ fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
             revision: at.get("revision").number()?,
             last_index: at.get("last_index").optional(Node::number)?,
             has_quorum: at.get("quorum").flag()?,
+            directory: at.get("directory").optional(Node::text)?,
         },
         saved: at.get("saved_in").optional(Node::number)?.map(|attempt| (attempt, manifest)),
     })
@@ -218,6 +220,7 @@ mod tests {
     #[test]
     fn records_of_diverged_data_keep_their_stored_format() {
         let data = DivergedData {
+            directory: None,
             cause: Cause::OtherCluster,
             cluster_id: CLUSTER,
             member_id: MEMBER,

@@ -21,6 +21,7 @@ pub mod static_pod;
 use crate::{
     disk::durable,
     etcd::{flags, installed::InstalledEtcd},
+    process::other_data_dir::OtherDataDir,
     process::{
         etcd_command::is_decided,
         exec_config::ExecConfig,
@@ -197,6 +198,10 @@ impl Service for Pod {
         self.0.pod.authority_warning(&self.0.files.state_dir)
     }
 
+    fn other_data_dir(&self) -> Option<String> {
+        OtherDataDir::of(&self.0.config).read()
+    }
+
     fn peer_names(&self) -> Option<Vec<String>> {
         crate::etcd::expiry::peer_names(&self.0.config.environment)
     }
@@ -254,6 +259,7 @@ impl Inner {
             listen_peer_urls: &self.config.listen_peer_urls,
             start_lock: Some(self.files.start_lock()),
             log: self.config.log_dir(),
+            other_dir: OtherDataDir::of(&self.config),
         }
     }
 

@@ -20,6 +20,7 @@ use crate::{
     disk::durable,
     etcd::{installed::InstalledEtcd, last_error},
     process::exec_config::ExecConfig,
+    process::other_data_dir::OtherDataDir,
     service_kind::{Checked, ServiceKind},
 };
 use agent_ports::{
@@ -155,6 +156,10 @@ impl Service for Exec {
         observed.map_or(Process::Unknown, |observed| observed.process())
     }
 
+    fn other_data_dir(&self) -> Option<String> {
+        OtherDataDir::of(&self.inner.config).read()
+    }
+
     fn peer_names(&self) -> Option<Vec<String>> {
         crate::etcd::expiry::peer_names(&self.inner.config.environment)
     }
@@ -225,6 +230,7 @@ impl Inner {
             listen_peer_urls: &self.config.listen_peer_urls,
             start_lock: Some(self.config.state_dir.join("etcd.lock")),
             log: self.config.log_dir(),
+            other_dir: OtherDataDir::of(&self.config),
         }
     }
 

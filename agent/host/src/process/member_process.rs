@@ -4,7 +4,10 @@
 //! data dir or peer address, the locks are free, and the peer port is closed. Every kind of service uses
 //! this module, so that they can't disagree.
 
-use super::process_table::{self, EtcdProcess, ProcessId, Reachability, ServesMember};
+use super::{
+    other_data_dir::OtherDataDir,
+    process_table::{self, EtcdProcess, ProcessId, Reachability, ServesMember},
+};
 use crate::{
     disk::{log_dir::LogDir, swap::SwapPaths},
     wal::log,
@@ -33,6 +36,7 @@ pub(crate) struct MemberPaths<'a> {
     /// A lock that each of its processes holds from the fork on, if the agent forks them.
     pub(crate) start_lock: Option<PathBuf>,
     pub(crate) log: LogDir,
+    pub(crate) other_dir: OtherDataDir<'a>,
 }
 
 /// Whether the member runs.
@@ -84,6 +88,10 @@ impl MemberPaths<'_> {
         }
         if !own_processes.is_empty() {
             self.log.follow(&own_processes);
+            if let Some(dir) = own_processes.iter().find_map(|it| it.other_data_dir(self.data_dir))
+            {
+                self.other_dir.note(dir);
+            }
             let reached: Vec<Reachability> =
                 own_processes.iter().map(|etcd| etcd.reach(self.listen_peer_urls)).collect();
             let worst = [Reachability::Clients, Reachability::Unclear]

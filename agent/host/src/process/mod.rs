@@ -7,6 +7,7 @@ pub mod exec_config;
 pub(crate) mod process_table;
 pub mod etcd_settings;
 pub mod member_process;
+pub(crate) mod other_data_dir;
 pub mod hangup;
 pub mod pruner;
 pub(crate) mod stored_start;

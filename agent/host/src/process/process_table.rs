@@ -237,6 +237,16 @@ impl EtcdProcess {
         }
     }
 
+    /// Its data directory, if that holds a member and is not `data_dir`. A container's path counts only if it leads to
+    /// the same directory on the host.
+    pub(crate) fn other_data_dir(&self, data_dir: &Path) -> Option<&Path> {
+        let of_database = || self.open_database.as_ref()?.ancestors().nth(3);
+        let dir = self.data_dir.as_deref().or_else(of_database)?;
+        let pid = self.id.pid;
+        let is_other = !same_dir(pid, dir, data_dir) && same_dir(pid, dir, dir);
+        (is_other && dir.join("member/snap/db").exists()).then_some(dir)
+    }
+
     /// Who can reach it. `peer_urls`: where its peers connect. Its settings are enough to show that it admits
     /// clients; that it keeps them out must be shown by its own sockets.
     pub(crate) fn reach(&self, peer_urls: &[String]) -> Reachability {

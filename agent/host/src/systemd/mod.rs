@@ -22,6 +22,7 @@ pub(crate) mod unit_bus;
 
 use crate::{
     etcd::installed::InstalledEtcd,
+    process::other_data_dir::OtherDataDir,
     process::{
         etcd_command::is_decided,
         exec_config::ExecConfig,
@@ -348,6 +349,10 @@ impl Service for Systemd {
         }
     }
 
+    fn other_data_dir(&self) -> Option<String> {
+        OtherDataDir::of(&self.inner.config).read()
+    }
+
     fn peer_names(&self) -> Option<Vec<String>> {
         crate::etcd::expiry::peer_names(&self.inner.config.environment)
     }
@@ -454,6 +459,7 @@ impl Inner {
             listen_peer_urls: &self.config.listen_peer_urls,
             start_lock: None,
             log: self.config.log_dir(),
+            other_dir: OtherDataDir::of(&self.config),
         }
     }
 

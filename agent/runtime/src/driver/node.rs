@@ -45,6 +45,8 @@ impl Executor {
         if let (ProbeResult::Status(status), Some(revision)) = (&mut etcd, check_at) {
             status.check = self.content_check(status.cluster_id, revision).await;
         }
+        // before the data, so that a member that is moved into the data directory meanwhile is seen in one of them
+        let other_dir = self.ports.service.other_data_dir();
         let memory = self.ports.machine.memory().await?;
         let mut data = self.ports.machine.data().await;
         if process.is_stopped() {
@@ -56,7 +58,10 @@ impl Executor {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,
         };
-        let provenance = self.provenance(&etcd).await;
+        let reading = match other_dir {
+            Some(dir) => Some(Reading::OtherDataDir(dir)),
+            None => self.provenance(&etcd).await.map(|it| Reading::Provenance(it.into())),
+        };
         let observation = NodeObservation {
             process,
             etcd,
@@ -67,7 +72,7 @@ impl Executor {
             etcd_error,
             peer_names: self.ports.service.peer_names(),
         };
-        Ok((Outcome::Observed(observation), provenance.map(|it| Reading::Provenance(it.into()))))
+        Ok((Outcome::Observed(observation), reading))
     }
 
     /// The content of the own member at a revision, once it is known. HashKV reads the whole database and may

@@ -25,6 +25,11 @@ impl ClusterView<'_> {
             return Vec::new();
         }
         let mut all = Vec::from_iter(self.diverged_seats());
+        let moves =
+            Vec::from_iter(all.iter().filter_map(|(seat, it)| self.move_in_place(seat, it)));
+        if !moves.is_empty() {
+            return moves;
+        }
         all.sort_by_key(|(seat, it)| {
             Reverse((self.serves_diverged(seat, it), self.vote(seat.id).is_some()))
         });
@@ -46,14 +51,39 @@ impl ClusterView<'_> {
         }
     }
 
+    /// The first step for data in another directory. `mv` keeps the data that it replaces as `member.~1~`.
+    fn move_in_place(&self, seat: &Seat, diverged: &Diverged) -> Option<OperatorAction> {
+        let (name, other) = (&seat.name, diverged.data.directory.as_ref()?);
+        let own = self.core.me.location.as_ref().filter(|_| seat.id == self.seat_id);
+        let recorded = || self.records.seat(seat.id).owner.as_ref()?.location.as_ref();
+        let data_dir = &own.or_else(recorded)?.data_dir;
+        let text = format!(
+            "etcd was started in {other} on {name}: move that data into the data directory, and then choose what to \
+             keep. If it is not needed, rename {other}/member instead"
+        );
+        let (from, to) = (format!("{other}/member"), format!("{data_dir}/member"));
+        let argv = ["mv", "--backup=numbered", "--no-target-directory", &from, &to];
+        let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
+        Some(action.only_if(PreconditionKind::CauseFixed, Some(name), "you have stopped that etcd"))
+    }
+
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
+        if self.is_being_replaced(seat.id) {
+            return None;
+        }
         // An agent records its data before it may vote. Meanwhile a restore must not seem the only choice.
         let awaits_vote = self.quorum_is_proven() && self.vote(seat.id).is_none();
         if !awaits_vote {
             self.decide_replace_diverged(seat.id, String::new()).ok()?;
         }
         let name = &seat.name;
-        let text = format!("keep the cluster that has quorum, and give {name} a new member");
+        let mut text = format!("keep the cluster that has quorum, and give {name} a new member");
+        if let Some(op) = self.ctrl.op.as_ref().filter(|op| self.yields_to(op, seat.id)) {
+            let waiting = self.name(op.seat_id);
+            text += &format!(
+                ". The replacement of {waiting} gives way to it, and must be requested again"
+            );
+        }
         let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
         let condition = format!("the writes that only {name} has may be set aside");
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))

@@ -63,6 +63,8 @@ pub(crate) struct VolatileState {
     pub(crate) machine: MachineHistory,
     /// What the last observation showed of the data's history.
     pub(crate) provenance: Option<Arc<Provenance>>,
+    /// The directory of `Reading::OtherDataDir` in the last observation.
+    pub(crate) other_data_dir: Option<String>,
     /// The provenance of the data that `etcd.progress` and `etcd.revision` were read from.
     measured: Option<Arc<Provenance>>,
     /// When this process last wrote the record of its diverged data.
@@ -97,8 +99,16 @@ impl VolatileState {
 
     /// Records what an effect has read besides this outcome.
     pub(crate) fn take_reading(&mut self, outcome: &Outcome, reading: Option<Reading>) {
+        if matches!(outcome, Outcome::Observed(_)) && self.other_data_dir.take().is_some() {
+            // What that etcd has answered says nothing about the member.
+            (self.etcd.progress, self.etcd.revision) = Default::default();
+        }
         match reading {
             Some(Reading::Fields(added)) => self.added = added,
+            Some(Reading::OtherDataDir(dir)) => {
+                (self.provenance, self.rewind) = Default::default();
+                self.other_data_dir = Some(dir);
+            }
             Some(Reading::Provenance(mut found)) => {
                 let earlier = self.measured.replace(Arc::clone(&found));
                 if earlier.is_some_and(|earlier| !found.continues(&earlier)) {

@@ -55,8 +55,13 @@ impl<'a> ClusterView<'a> {
 
     /// Describes this machine's data if it has diverged. While the data can't be read, the existing record applies.
     pub(crate) fn find_diverged(&self) -> Option<Diverged> {
+        let me = &self.core.me.instance;
+        let other_dir = self.core.known.other_data_dir.as_ref();
+        if let Some(dir) = other_dir.filter(|_| self.mine.is_held_by(me, self.ctrl.inc)) {
+            return self.history().elsewhere(me, dir, self.observation.etcd.status());
+        }
         let Some(found) = self.provenance() else {
-            let mut recorded = self.own_record()?.clone();
+            let mut recorded = self.own_record().filter(|it| it.data.directory.is_none())?.clone();
             recorded.data.has_quorum &= !self.is_stopped();
             // A database without its log would be salvaged as that of the recorded member.
             let is_empty = self.data().log == LogState::Missing && self.data().database.is_none();

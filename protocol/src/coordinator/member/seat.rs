@@ -52,7 +52,10 @@ impl Coordinator {
             // no record on its disk of a member that it ran.
             return None;
         }
-        let has_moved = has_run && recorded.data_dir == here.data_dir;
+        // A member in a new data dir at the same address was put there by hand, and is compared with the records.
+        let is_in_new_dir =
+            recorded.peer_url == here.peer_url && observation.data.log.owner().is_some();
+        let has_moved = has_run && (recorded.data_dir == here.data_dir || is_in_new_dir);
         // Before the first member has run, an operator may still change the data dir.
         let another = recorded != here && !has_moved && (ran.is_some() || !remembers);
         let cure = "set ETCD_DATA_DIR to the directory that holds the recorded member";

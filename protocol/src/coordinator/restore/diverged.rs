@@ -74,12 +74,14 @@ impl<'a> ClusterView<'a> {
 
     /// Like `why_choice_is_needed`, unless all diverged members are being replaced at an operator's request.
     pub(crate) fn open_choice(&self) -> Option<Reason> {
-        let is_replaced = |(seat, diverged): (&Seat, &Diverged)| {
-            self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat.id)
-                && self.added().is_confirmed(diverged)
-        };
-        self.why_choice_is_needed()
-            .filter(|_| !self.quorum_is_proven() || !self.diverged_seats().all(is_replaced))
+        let are_replaced = self.diverged_seats().all(|(seat, _)| self.is_being_replaced(seat.id));
+        self.why_choice_is_needed().filter(|_| !self.quorum_is_proven() || !are_replaced)
+    }
+
+    /// Whether a replacement is under way that may set this seat's diverged data aside.
+    pub(crate) fn is_being_replaced(&self, seat_id: SeatId) -> bool {
+        self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id)
+            && self.diverged_at(seat_id).is_some_and(|it| self.added().is_confirmed(it))
     }
 
     /// Whether [`Self::decide_choice`] takes this request.
@@ -98,6 +100,7 @@ impl<'a> ClusterView<'a> {
                         data by hand, start its agent first";
             return Err(Reason::new(ReasonCode::AllWell, text));
         };
+        self.check_in_place(None)?;
         if !request.rollback {
             let text = "a restore has already been requested; `requorum status` shows it";
             return Err(self
@@ -117,6 +120,18 @@ impl<'a> ClusterView<'a> {
         );
         let after = self.with_request(RestoreRequest { source, ..request });
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
+    }
+
+    /// Refuses while the diverged data of this seat, or of any, is outside the data directory.
+    pub(crate) fn check_in_place(&self, only: Option<SeatId>) -> Result<(), Reason> {
+        let mut named =
+            self.diverged_seats().filter(|(seat, _)| only.is_none_or(|id| id == seat.id));
+        let outside = named.find_map(|(seat, it)| Some((&seat.name, it.data.directory.as_ref()?)));
+        let Some((name, directory)) = outside else { return Ok(()) };
+        let text = format!(
+            "{name} has data in {directory}, where no agent can save it: `requorum status` shows how to move it"
+        );
+        Err(Reason::new(ReasonCode::Foreign, text))
     }
 
     /// The source for the record, and its description.

@@ -5,6 +5,7 @@ use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
+    process::{etcd_on, kill_and_await},
     stores::{BUCKET, PREFIX},
     writer::connect,
 };
@@ -118,11 +119,15 @@ fn save_by_hand(cluster: &Cluster) -> PathBuf {
 
 fn restore_by_hand(host: &Host, file: &Path) {
     host.wipe(Wipe::Data).expect("it is emptied");
+    restore_into(host, file, &host.data_dir());
+}
+
+fn restore_into(host: &Host, file: &Path, dir: &Path) {
     let mut restore = Command::new(etcd_dir().join("etcdutl"));
     restore.args(["snapshot", "restore", "--name", &host.name]);
     restore.args(["--initial-advertise-peer-urls", &host.peer_url]);
     restore.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"], "--data-dir"]);
-    let output = restore.args([&host.data_dir(), file]).output().expect("etcdutl runs");
+    let output = restore.args([dir, file]).output().expect("etcdutl runs");
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -194,6 +199,96 @@ async fn members_that_were_restored_by_hand_can_be_kept_and_given_up_again() {
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(keys(&cluster).await, ["/early"]);
     undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/early", "/late"]);
+}
+
+/// Restores all members into new directories, as etcd's manual does, and writes `/new`. The old data stays in place.
+async fn restore_into_new_directories(cluster: &mut Cluster) -> Vec<PathBuf> {
+    put(cluster, 0, "/early").await;
+    let file = save_by_hand(cluster);
+    put(cluster, 0, "/late").await;
+    must(&cluster.hosts[0], &["save"]).await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    let mut dirs = Vec::new();
+    for host in &mut cluster.hosts {
+        let (old, new) = (host.data_dir(), host.data_dir().with_file_name("restored"));
+        restore_into(host, &file, &new);
+        host.set("ETCD_DATA_DIR", &new.display().to_string());
+        host.start_etcd(&etcd_dir()).expect("etcd starts");
+        host.set("ETCD_DATA_DIR", &old.display().to_string());
+        dirs.push(new);
+    }
+    put(cluster, 0, "/new").await;
+    dirs
+}
+
+/// The commands that `status` offers with this program.
+async fn offered(host: &Host, program: &str) -> Option<Vec<Vec<String>>> {
+    let status = status(host).await?;
+    let actions = status["overview"]["actions"].as_array()?.iter();
+    let all =
+        actions.filter_map(|it| serde_json::from_value::<Vec<String>>(it["argv"].clone()).ok());
+    Some(all.filter(|argv| argv[0] == program).collect())
+}
+
+async fn members_in_new_directories_are_kept(mut cluster: Cluster) {
+    let dirs = restore_into_new_directories(&mut cluster).await;
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 3);
+    let moves = cluster.until("status offers to move the data", moves).await.expect("it does");
+    assert_eq!(keys(&cluster).await, ["/early", "/new"]);
+    for words in [&["restore", "--keep", "etcd1"][..], &["restore", "--rollback"], &["replace"]] {
+        let (code, text) =
+            run(&cluster.hosts[0], &[words, &["--because", "a test"]].concat()).await;
+        assert!(code == 17 && text.contains("/restored"), "{words:?}: {code}: {text}");
+    }
+
+    // Neither a stop of that etcd nor a restart of the agents brings the old data back.
+    for (host, dir) in cluster.hosts.iter_mut().zip(&dirs) {
+        host.power_off().expect("it ends");
+        kill_and_await(etcd_on(dir).expect("etcd still runs")).expect("it ends");
+        host.start_agent().expect("it starts");
+    }
+    let is_noticed = async |it: &Cluster| {
+        let text = run(&it.hosts[0], &["status"]).await.1;
+        (text.starts_with("QUORUM LOST") && !text.contains("serving clients")).then_some(())
+    };
+    cluster.until("the agents see that etcd has stopped", is_noticed).await.expect("they do");
+    for argv in moves {
+        assert!(Command::new(&argv[0]).args(&argv[1..]).status().expect("it runs").success());
+    }
+    let are_moved = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(Vec::is_empty);
+    cluster.until("the agents see the moves", are_moved).await.expect("they do");
+    choose(&cluster, 3, "--keep").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(keys(&cluster).await, ["/early", "/new"]);
+    undo(&cluster, 3).await;
+    assert_eq!(keys(&cluster).await, ["/early", "/late"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_run_in_other_directories_are_not_replaced_by_the_old_data() {
+    members_in_new_directories_are_kept(cluster::cluster().await).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_with_the_recorded_ids_in_other_directories_do_not_count_as_healthy() {
+    let mut cluster = founded_by_hand().await;
+    protect(&mut cluster).await;
+    members_in_new_directories_are_kept(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn agents_whose_settings_name_the_new_directories_offer_the_choice() {
+    let mut cluster = cluster::cluster().await;
+    let dirs = restore_into_new_directories(&mut cluster).await;
+    for (host, dir) in cluster.hosts.iter_mut().zip(dirs) {
+        host.set("ETCD_DATA_DIR", &dir.display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    choose(&cluster, 3, "--keep").await;
+    assert_eq!(keys(&cluster).await, ["/early", "/new"]);
+    must(&cluster.hosts[0], &["restore", "--undo", "--wait", "--because", "a test"]).await;
     assert_eq!(keys(&cluster).await, ["/early", "/late"]);
 }
 
