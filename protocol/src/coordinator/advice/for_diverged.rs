@@ -64,7 +64,9 @@ impl ClusterView<'_> {
         let (from, to) = (format!("{other}/member"), format!("{data_dir}/member"));
         let argv = ["mv", "--backup=numbered", "--no-target-directory", &from, &to];
         let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
-        Some(action.only_if(PreconditionKind::CauseFixed, Some(name), "you have stopped that etcd"))
+        let condition =
+            format!("you have stopped that etcd, and created {data_dir} if it is missing");
+        Some(action.only_if(PreconditionKind::CauseFixed, Some(name), condition))
     }
 
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
