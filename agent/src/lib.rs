@@ -1,10 +1,9 @@
 //! Requorum's command line, and the place where the parts of an agent are put together.
 //!
 //! In reading order: exit codes and failures ([`exit`]), settings ([`config`]), the agent's socket ([`local`]), the
-//! verbs ([`cli`]) and their output ([`render`]). [`ports`], [`adapters`], [`driver`] and [`report`] come from the
-//! crates beside this one. Crate `protocol` decides what to do.
+//! verbs ([`cli`]) and their output ([`render`]). [`exit`], [`ports`], [`adapters`], [`driver`] and [`report`] come
+//! from the crates beside this one. Crate `protocol` decides what to do.
 
-pub mod exit;
 pub mod config;
 pub mod ports;
 pub mod adapters;
@@ -15,4 +14,4 @@ pub mod render;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod readers;
 
-pub use agent_runtime::{driver, report};
+pub use agent_runtime::{driver, exit, report};

@@ -49,6 +49,8 @@ pub mod divergence;
 pub mod reason;
 pub mod skew;
 pub mod adopting;
+pub mod fit;
+pub mod past_keys;
 pub mod coordinator;
 pub mod wire;
 pub mod example;

@@ -9,6 +9,7 @@
 //! incarnation has no good snapshot yet, or nothing was saved for a long time.
 
 mod unneeded;
+pub mod pruning;
 
 use crate::registry::{ClusterRecord, Phase};
 use alloc::{

@@ -3,6 +3,8 @@
 //!
 //! The functions that describe why an agent can't start are here too, because `doctor` reports the same.
 
+pub use agent_runtime::commands::stores::store_problem;
+
 use crate::{
     config::{Settings, boot_id},
     driver::{
@@ -56,23 +58,6 @@ pub fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
         },
     )?;
     Ok(file)
-}
-
-/// The bucket or the lock table can't be used.
-pub fn store_problem(what: &str, error: &StoreError) -> Problem {
-    let next = match error {
-        StoreError::Missing(_) => "create it; for the lock table: requorum create-table",
-        StoreError::Forbidden(_) => "check the credentials and the policy of this machine's role",
-        StoreError::Unsupported(_) => "use another store: docs/reference/stores.md#tested-stores",
-        StoreError::Unavailable(_)
-        | StoreError::Source(_)
-        | StoreError::Local(_)
-        | StoreError::NoSpace(_)
-        | StoreError::Bad(_) => {
-            "check AWS_REGION, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL_DYNAMODB and the network"
-        }
-    };
-    Problem::new(Code::StoreUnreachable, format!("{what} can't be used")).because(error).next(next)
 }
 
 /// etcd's tools are missing or too old.

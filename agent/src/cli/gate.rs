@@ -8,13 +8,14 @@
 
 use super::{Context, restarting};
 use crate::{
-    cli::without_agent::{open_cluster, read_records},
+    cli::without_agent::open_cluster,
     config::Settings,
     driver::check_empty_start,
     exit::{Code, Problem},
     ports::{permits::StartPermits, service::ServiceError},
     render,
 };
+use agent_runtime::commands::stores::read_records;
 use protocol::{
     boot::{
         self, StartDecision, StoredCluster, empty_member::EmptyStart, gate, permitted,

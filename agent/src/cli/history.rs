@@ -3,7 +3,7 @@
 use super::{
     Context,
     agent::{node_config, store_problem},
-    without_agent::{discover, known_cluster, not_founded},
+    without_agent::{known_cluster, not_founded},
 };
 use crate::{
     exit::{Code, Problem},
@@ -11,6 +11,7 @@ use crate::{
     render,
     report::history::EventKind,
 };
+use agent_runtime::commands::stores::discover;
 use clap::Args;
 
 /// Which events are shown.

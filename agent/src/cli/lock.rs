@@ -5,7 +5,7 @@ use crate::{
     cli::{
         agent::{store_problem, unproven},
         waking::wake_agents,
-        without_agent::{discover, open_founded_cluster, read_records, read_votes, registry_lost},
+        without_agent::{open_founded_cluster, registry_lost},
     },
     config::Settings,
     driver::{
@@ -17,6 +17,7 @@ use crate::{
     ports::object_store::StoreError,
     render,
 };
+use agent_runtime::commands::stores::{discover, read_records, read_votes};
 use protocol::{
     limits::Timers,
     lock::{LockKind, MoveFacts, MoveRefusal},

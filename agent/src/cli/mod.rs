@@ -304,8 +304,8 @@ fn reason() -> NonEmptyStringValueParser {
 }
 
 fn pause_time(text: &str) -> Result<u64, &'static str> {
-    let seconds = crate::config::snapshots::seconds(text)
-        .filter(|seconds| (1..=365 * 86_400).contains(seconds));
+    let seconds =
+        crate::report::units::seconds(text).filter(|seconds| (1..=365 * 86_400).contains(seconds));
     seconds.ok_or("expected a duration such as `90s`, `1h30m` or `2d`, at most a year")
 }
 

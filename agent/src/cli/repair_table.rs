@@ -10,23 +10,21 @@ use super::{
     direct::connection::{self, not_allowed},
 };
 use crate::{
-    cli::without_agent::{failed, open_founded_cluster, read_records, read_votes},
-    driver::{Executor, perform, store_failed},
+    cli::without_agent::open_founded_cluster,
+    driver::{Executor, perform},
     exit::{Code, Problem},
-    ports::object_store::StoreError,
     render,
 };
+use agent_runtime::commands::stores::{failed, plans, read_records, read_votes, unread};
 use protocol::{
-    cluster::{ClusterId, Digest},
+    cluster::ClusterId,
     effect::{Effect, ListedMember, TableEffect},
     event::{Failure, FailureKind, Outcome},
-    limits::PLAN_BYTES,
     observation::{ProbeResult, TableState},
-    plan::Plan,
     reason,
-    registry::{ClusterRecord, ObjectRef, Row, WriteOutcome},
+    registry::{ClusterRecord, Row, WriteOutcome},
     repair::{RepairFacts, repair_change},
-    wire::{Keys, WireError, parse_plan, parse_records, repair_save, row_name},
+    wire::{WireError, parse_records, repair_save, row_name},
 };
 use std::time::Duration;
 use tokio::time::sleep;
@@ -170,35 +168,4 @@ async fn shown_by_bucket(
     let past = executor.highest_state_in_bucket(ctrl).await;
     let past = past.map_err(|error| unread(error, "looking for later plans and snapshots"))?;
     Ok(voted.furthest(past))
-}
-
-fn unread(error: StoreError, what: &str) -> Problem {
-    failed(store_failed(error), what)
-}
-
-/// The plans in the bucket that create incarnation `inc`.
-pub(super) async fn plans(
-    executor: &Executor,
-    uid: &str,
-    inc: u64,
-) -> Result<Vec<(ObjectRef, Plan)>, Problem> {
-    let keys = executor.keys(uid);
-    let unread = |error| unread(error, "reading the plans");
-    let mut plans = Vec::new();
-    let listed = executor.ports.store.list(&keys.under(&Keys::plan_folder(inc))).await;
-    let is_named =
-        |full: &String| keys.strip(full).is_some_and(|key| Keys::attempt_of(key, inc).is_some());
-    for full in listed.map_err(unread)?.into_iter().filter(is_named) {
-        let Some(object) = executor.ports.store.get(&full, PLAN_BYTES).await.map_err(unread)?
-        else {
-            continue;
-        };
-        let key = keys.strip(&full).unwrap_or(&full).to_owned();
-        let plan = parse_plan(&object.bytes).map_err(|error| {
-            let text = format!("the plan {key}: {error}; if this object is not a plan, delete it");
-            failed(Failure { kind: FailureKind::Bad, text }, "reading the plans")
-        })?;
-        plans.push((ObjectRef { key, sha256: Digest::of(&object.bytes) }, plan));
-    }
-    Ok(plans)
 }

@@ -6,11 +6,10 @@
 
 use super::{Context, agent::identity, direct::check_members};
 use crate::{
-    cli::without_agent::{open_cluster, read_records},
-    config::Settings,
-    driver::stopped_node::StoppedNode,
+    cli::without_agent::open_cluster, config::Settings, driver::stopped_node::StoppedNode,
     exit::Problem,
 };
+use agent_runtime::commands::stores::read_records;
 use protocol::{
     boot::{StartDecision, StoredCluster, gate},
     observation::{MemberData, PersistentState},

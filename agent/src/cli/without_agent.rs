@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     cli::operator_commands,
-    config::Settings,
+    config::{Settings, is_workstation},
     driver::{Executor, perform},
     exit::{Code, Problem},
     local::{
@@ -21,18 +21,20 @@ use crate::{
     ports::object_store::StoreError,
     render,
 };
+use agent_runtime::commands::{
+    catalog::{LazyCatalog, SnapshotCatalog},
+    stores::{discover, failed, read_cluster_record, unexpected, unless_failed},
+};
 use protocol::{
-    effect::{DataEffect, Effect, SaveRequest, TableEffect},
-    event::{Failure, FailureKind, Outcome},
+    effect::{DataEffect, Effect, SaveRequest},
+    event::Outcome,
     lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
     observation::PersistentState,
-    registry::{ClusterRecord, Records},
+    registry::ClusterRecord,
     snapshot_checks,
-    vote::Vote,
     wire::Keys,
 };
-use std::sync::Arc;
 
 /// Saves a snapshot through the agent or, if none runs, directly from this node's etcd. A `timer` need not do
 /// anything while an agent runs, because the agent saves regularly.
@@ -83,8 +85,7 @@ pub(super) async fn save(context: &Context<'_>, timer: bool) -> Result<(), Probl
 /// Saves a snapshot for another command, and returns the key of its manifest.
 pub(super) async fn save_silently(
     context: &Context<'_>,
-    executor: &Executor,
-    uid: &str,
+    SnapshotCatalog { executor, uid, .. }: &SnapshotCatalog,
 ) -> Result<String, Problem> {
     match ask_if_there::<ReplyDocument>(&context.socket(), &AgentRequest::Save).await? {
         Some(ReplyDocument { saved: Some(saved), .. }) => Ok(saved.key),
@@ -201,81 +202,29 @@ pub(super) async fn open_founded_cluster(
     opened.map(|(executor, uid)| (executor, uid, state)).ok_or_else(|| not_founded(settings, None))
 }
 
-/// The cluster record of `uid`, if the lock table has one.
-pub(super) async fn read_cluster_record(
-    executor: &Executor,
-    uid: String,
-) -> Result<Option<ClusterRecord>, Problem> {
-    Ok(read_records(executor, uid).await?.ctrl.clone())
-}
-
-/// All records of `uid`.
-pub(super) async fn read_records(
-    executor: &Executor,
-    uid: String,
-) -> Result<Arc<Records>, Problem> {
-    let effect_context = perform::EffectContext { uid: Some(uid), seat_id: None };
-    let read =
-        perform::perform(executor, &effect_context, &Effect::Table(TableEffect::ReadRecords)).await;
-    let read = unless_failed(unless_unreadable(read)?, "reading the table")?;
-    let Outcome::Records(records) = read else { return Err(unexpected(&read)) };
-    Ok(records)
-}
-
-/// The valid votes of `uid`. Fails unless the store delivers all of them, because callers rely on what is absent.
-pub(super) async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>, Problem> {
-    let effect_context = perform::EffectContext { uid: Some(uid.to_owned()), seat_id: None };
-    let read = perform::perform(executor, &effect_context, &Effect::ExchangeVotes(None)).await;
-    let read = unless_failed(read, "reading the votes")?;
-    let Outcome::Votes { read: votes, failed: errors, .. } = read else {
-        return Err(unexpected(&read));
-    };
-    if let Some((_, text)) = errors.into_iter().next() {
-        return Err(failed(Failure { kind: FailureKind::Unavailable, text }, "reading the votes"));
+impl<'a> Context<'a> {
+    /// The snapshots of this node's cluster. A workstation reads the bucket alone.
+    pub(super) async fn catalog(&self) -> Result<SnapshotCatalog, Problem> {
+        let settings = self.settings()?;
+        let executor = self.executor(node_config_with_keys(settings)?).await?;
+        let catalog = if is_workstation(&self.values) {
+            SnapshotCatalog::of_bucket(executor)
+                .await?
+                .ok_or_else(|| not_founded(settings, None))?
+        } else if let Some(uid) = discover(&executor).await? {
+            let opened = SnapshotCatalog::open(executor.clone(), uid.clone()).await?;
+            opened.ok_or_else(|| registry_lost(&executor, settings, &uid))?
+        } else {
+            return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
+        };
+        let output = self.output;
+        Ok(catalog.with_notices(move |text| render::notice(text, output)))
     }
-    Ok(votes)
-}
 
-/// The uid of the cluster under the prefix, if there is one.
-pub(super) async fn discover(executor: &Executor) -> Result<Option<String>, Problem> {
-    let found = perform::perform(
-        executor,
-        &perform::EffectContext::default(),
-        &Effect::Table(TableEffect::Discover),
-    )
-    .await;
-    let found = unless_failed(unless_unreadable(found)?, "looking for the cluster")?;
-    let Outcome::Discovered(uid) = found else { return Err(unexpected(&found)) };
-    Ok(uid)
-}
-
-/// The outcome of an effect, unless it failed. `what` names the effect in the message.
-pub(super) fn unless_failed(outcome: Outcome, what: &str) -> Result<Outcome, Problem> {
-    if let Some(failure) = outcome.failure() {
-        return Err(failed(failure.clone(), what));
+    /// Like [`Self::catalog`], for commands that may not need the stores.
+    pub(super) fn lazy_catalog(&'a self) -> LazyCatalog<'a> {
+        LazyCatalog::new(|| Box::pin(self.catalog()))
     }
-    Ok(outcome)
-}
-
-/// The failure of an effect as the verb's failure.
-pub(super) fn failed(failure: Failure, what: &str) -> Problem {
-    let (code, next) = match failure.kind {
-        FailureKind::Unavailable => (Code::StoreUnreachable, "requorum doctor"),
-        FailureKind::NoSpace => (Code::Failed, "requorum doctor"),
-        FailureKind::Bad => (Code::Failed, "requorum check"),
-    };
-    Problem::new(code, format!("{what} failed")).because(failure.text).next(next)
-}
-
-/// Gives a record that can't be read the exit code of an unreachable store: both times the records are
-/// unknown.
-fn unless_unreadable(outcome: Outcome) -> Result<Outcome, Problem> {
-    if let Outcome::Failed(Failure { kind: FailureKind::Bad, text }) = outcome {
-        return Err(Problem::new(Code::StoreUnreachable, "a record can't be read")
-            .because(text)
-            .next("requorum explain"));
-    }
-    Ok(outcome)
 }
 
 /// The cluster that this machine belongs to, if it remembers one.
@@ -319,11 +268,6 @@ pub(super) fn registry_lost(executor: &Executor, settings: &Settings, uid: &str)
         ),
     )
     .next("restore the table from its backup, or check REQUORUM_TABLE and AWS_REGION")
-}
-
-fn unexpected(outcome: &Outcome) -> Problem {
-    Problem::new(Code::Failed, "internal error: an effect returned an unexpected outcome")
-        .because(format!("{outcome:?}"))
 }
 
 #[cfg(test)]

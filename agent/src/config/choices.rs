@@ -1,11 +1,9 @@
 //! Settings whose value is one of a few words, or a number.
 
 use crate::{
-    config::{
-        snapshots::seconds,
-        variables::{Environment, wrong},
-    },
+    config::variables::{Environment, wrong},
     exit::Problem,
+    report::units::seconds,
 };
 use protocol::{limits::Timers, lock::LockKind, time::Span};
 

@@ -5,10 +5,8 @@
 //! disable a protection. The rest of the file is ignored. Anchors and merge keys (`<<`) are followed, as
 //! kube-aws does. A tag on the way to these keys is refused, except those of YAML itself.
 
-use super::{
-    snapshots::seconds,
-    table::{RECOVERY, SETTINGS, SNAPSHOT},
-};
+use super::table::{RECOVERY, SETTINGS, SNAPSHOT};
+use crate::report::units::seconds;
 use crate::{
     config::names::nearest,
     exit::{Code, Problem},

@@ -1,6 +1,6 @@
 //! Settings for the operator's side: the address of `/metrics`, the webhook, and how long old members are kept.
 
-use super::snapshots::seconds;
+use crate::report::units::seconds;
 use crate::{
     config::variables::{Environment, wrong},
     exit::Problem,

@@ -3,6 +3,7 @@
 use crate::{
     config::variables::{Environment, incomplete, wrong},
     exit::Problem,
+    report::units::seconds,
 };
 use age::x25519::Recipient;
 use protocol::{limits::Timers, time::Span};
@@ -70,24 +71,6 @@ pub(super) fn export(env: &Environment, keys: &SnapshotKeySettings) -> Result<bo
         Some("off") => Ok(false),
         Some(other) => Err(wrong(key, other, "`plain` or `off`")),
     }
-}
-
-/// Parses a time such as `90s`, `15m`, `1h30m` or `30d` to seconds.
-pub(crate) fn seconds(text: &str) -> Option<u64> {
-    let part = |part: &str| {
-        let (at, unit) = part.char_indices().last()?;
-        let seconds = match unit {
-            's' => 1,
-            'm' => 60,
-            'h' => 3600,
-            'd' => 24 * 3600,
-            _ => return None,
-        };
-        part[..at].trim_start().parse::<u64>().ok()?.checked_mul(seconds)
-    };
-    let mut parts = text.trim().split_inclusive(['s', 'm', 'h', 'd']).map(part);
-    let first = parts.next()??;
-    parts.try_fold(first, |sum, part| sum.checked_add(part?))
 }
 
 /// A time of at most a week; a longer one is probably a mistake.

@@ -6,15 +6,13 @@ pub mod check;
 pub mod documents;
 pub mod extended;
 pub mod doctor;
-pub mod keys;
 pub mod setup;
-pub mod snapshots;
 pub mod preview;
 pub mod server;
 pub mod http;
 pub mod client;
 
-pub use crate::report::rehearsed;
+pub use crate::report::{keys, rehearsed, snapshots};
 use agent_ports::limits::TEXT_MAX;
 use protocol::manifest::Manifest;
 use serde::{Deserialize, Serialize};

@@ -2,6 +2,7 @@
 
 use crate::etcd_file;
 use agent_ports::limits;
+use protocol::fit::DEFAULT_QUOTA;
 use rustix::time::{ClockId, clock_gettime};
 use std::{
     fs,
@@ -9,9 +10,6 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-
-/// etcd's default quota: 2 GiB.
-const DEFAULT_QUOTA: u64 = 2 << 30;
 
 /// The settings of a process: its flags and its environment, as etcd reads them. Flags win.
 pub(super) struct EtcdSettings<'a> {

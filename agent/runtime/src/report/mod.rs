@@ -13,6 +13,8 @@ pub mod webhook_body;
 pub mod progress;
 pub mod cost;
 pub mod rehearsed;
+pub mod keys;
+pub mod snapshots;
 pub mod storage;
 pub mod storage_cost;
 pub mod units;

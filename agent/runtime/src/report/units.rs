@@ -1,4 +1,4 @@
-//! Writes times and sizes for people.
+//! Times and sizes as people read and write them.
 
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -10,6 +10,24 @@ pub fn duration(seconds: u64) -> String {
         3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
         _ => format!("{}d{:02}h", seconds / 86_400, seconds % 86_400 / 3600),
     }
+}
+
+/// Parses a time such as `90s`, `15m`, `1h30m` or `30d` to seconds.
+pub fn seconds(text: &str) -> Option<u64> {
+    let part = |part: &str| {
+        let (at, unit) = part.char_indices().last()?;
+        let seconds = match unit {
+            's' => 1,
+            'm' => 60,
+            'h' => 3600,
+            'd' => 24 * 3600,
+            _ => return None,
+        };
+        part[..at].trim_start().parse::<u64>().ok()?.checked_mul(seconds)
+    };
+    let mut parts = text.trim().split_inclusive(['s', 'm', 'h', 'd']).map(part);
+    let first = parts.next()??;
+    parts.try_fold(first, |sum, part| sum.checked_add(part?))
 }
 
 /// How long before `now` something was, such as `42s ago`.

@@ -1,15 +1,12 @@
 //! Looks for this node in the cluster record and in etcd's member list. The other entries of `ETCD_INITIAL_CLUSTER`
 //! matter only for founding.
 
-use super::super::{
-    Context,
-    direct::connection,
-    without_agent::{open_cluster, read_records},
-};
+use super::super::{Context, direct::connection, without_agent::open_cluster};
 use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
 };
+use agent_runtime::commands::stores::read_records;
 use protocol::{cluster::Seat, registry::ClusterRecord};
 
 /// `None` if there is no cluster yet, or if it can't be read, which other checks report.

@@ -1,6 +1,6 @@
 //! Checks that something deletes old snapshots.
 
-use super::super::{Context, snapshot::SnapshotCatalog};
+use super::super::Context;
 use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
@@ -9,13 +9,14 @@ use crate::{
         units::{ago, duration},
     },
 };
+use agent_runtime::commands::catalog::SnapshotCatalog;
 
 /// It warns only after a week without pruning. Until then a timer may not have run yet, and the bill is small.
 pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Finding {
     let finding = |outcome, says: String| Finding::new("pruning", outcome, says);
     // other checks report it if there is no cluster or the stores fail
     let read = async {
-        let SnapshotCatalog { executor, uid, .. } = SnapshotCatalog::open(context).await.ok()?;
+        let SnapshotCatalog { executor, uid, .. } = context.catalog().await.ok()?;
         Some((executor.history(&uid).await.ok()?, executor.ports.clock.unix()))
     };
     let read = read.await;

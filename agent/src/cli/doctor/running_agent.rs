@@ -1,9 +1,6 @@
 //! Checks that this node's agent runs with the current settings, and asks it whether the cluster is protected.
 
-use super::super::{
-    Context,
-    without_agent::{open_cluster, read_cluster_record},
-};
+use super::super::{Context, without_agent::open_cluster};
 use crate::{
     config::{Settings, SettingsAtStart},
     local::{
@@ -12,6 +9,7 @@ use crate::{
         documents::StatusDocument,
     },
 };
+use agent_runtime::commands::stores::read_cluster_record;
 use protocol::reason::ReasonCode;
 
 pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {

@@ -1,16 +1,20 @@
 //! `keys`: shows the keys of past revisions, and writes them back into the running cluster. None of these verbs needs
 //! an agent.
 
-mod compare;
-mod kubernetes;
-mod log;
 pub mod past;
 pub mod restore;
-mod show;
 
-use super::{Context, interrupted::unless_interrupted};
-use crate::exit::Problem;
+use super::{
+    Context,
+    direct::connection::{KeyConnection, Members},
+    interrupted::unless_interrupted,
+};
+use crate::{config::is_workstation, exit::Problem, render};
 use agent_ports::keys::KeySelection;
+use agent_runtime::commands::keys::{
+    kubernetes,
+    past::{Sources, no_etcd},
+};
 use clap::{ArgGroup, Args, Subcommand};
 use std::{ffi::OsString, os::unix::ffi::OsStrExt as _};
 
@@ -21,7 +25,7 @@ pub struct SelectionFlags {
     #[arg(long)]
     prefix: Option<OsString>,
     /// Only this Kubernetes namespace and the objects in it
-    #[arg(long, value_name = "NAME", conflicts_with = "prefix", value_parser = kubernetes::name)]
+    #[arg(long, value_name = "NAME", conflicts_with = "prefix", value_parser = namespace_name)]
     namespace: Option<String>,
 }
 
@@ -91,6 +95,12 @@ pub enum KeysVerb {
     },
 }
 
+fn namespace_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
+    let name = Some(text).filter(|text| !text.is_empty() && text.chars().all(is_valid));
+    name.map(Into::into).ok_or("expected lower-case letters, digits and `-`")
+}
+
 fn past_is_required() -> ArgGroup {
     ArgGroup::new("when").args(["revision", "at", "from"]).multiple(true).required(true)
 }
@@ -113,22 +123,38 @@ pub(super) async fn run(context: &Context<'_>, verb: KeysVerb) -> Result<(), Pro
 }
 
 async fn act(context: &Context<'_>, verb: KeysVerb) -> Result<(), Problem> {
-    let open = async |keys| past::Sources::open(context, keys).await;
+    context.settings()?;
+    let (keys, point) = match &verb {
+        KeysVerb::Get { key, past } => (KeySelection::only(key.as_bytes()), past.point(context)),
+        KeysVerb::Log { selection, past, .. }
+        | KeysVerb::Ls(ListFlags { selection, past, .. })
+        | KeysVerb::Diff(ListFlags { selection, past, .. })
+        | KeysVerb::Restore { selection, past, .. } => (selection.keys(), past.point(context)),
+    };
+    let connection = connect(context, &keys).await;
+    let catalog = context.lazy_catalog();
+    let sources = Sources::new(keys.clone(), connection.clone().map(|it| it.keys), &catalog);
+    let output = context.output;
     match verb {
-        KeysVerb::Log { selection, past, since } => {
-            log::run(&open(selection.keys()).await?, &past, since).await
+        KeysVerb::Log { since, .. } => {
+            let since = since.map(|time| time.unix(context));
+            render::key_log(&sources.log(&point, since).await?, output);
         }
-        KeysVerb::Get { key, past } => {
-            show::get(&open(KeySelection::only(key.as_bytes())).await?, &past).await
-        }
-        KeysVerb::Ls(ListFlags { selection, past, values }) => {
-            show::ls(&open(selection.keys()).await?, &past, values).await
-        }
-        KeysVerb::Diff(ListFlags { selection, past, values }) => {
-            show::diff(&open(selection.keys()).await?, &past, values).await
-        }
-        KeysVerb::Restore { selection, past, flags } => {
-            restore::run(&open(selection.keys()).await?, &past, &flags).await
+        KeysVerb::Get { .. } => render::value(&sources.get(&point).await?, output),
+        KeysVerb::Ls(flags) => render::keys(&sources.list(&point, flags.values).await?, output),
+        KeysVerb::Diff(flags) => render::keys(&sources.diff(&point, flags.values).await?, output),
+        KeysVerb::Restore { flags, .. } => {
+            let check_again = async { connection?.check(context, &keys).await.map(drop) };
+            restore::run(context, &sources, &point, &flags, check_again).await?;
         }
     }
+    Ok(())
+}
+
+/// Connects to a member that has a quorum, if possible to this node's.
+async fn connect(context: &Context<'_>, keys: &KeySelection) -> Result<KeyConnection, Problem> {
+    if is_workstation(&context.values) {
+        return Err(no_etcd());
+    }
+    Members::find(context).await?.connect(context, keys).await?.ok_or_else(no_etcd)
 }

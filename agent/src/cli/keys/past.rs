@@ -1,36 +1,11 @@
-//! Finds a source for a past revision: the running etcd if it still has it, otherwise the first snapshot after it.
-//!
-//! A snapshot holds all revisions since etcd's last compaction. A revision that no source has is never replaced by
-//! another one.
+//! The flags that name a past state.
 
 use crate::{
-    cli::{
-        Context,
-        direct::connection::{KeyConnection, Members},
-        snapshot::SnapshotCatalog,
-        times,
-        without_agent::failed,
-    },
-    config::{is_workstation, snapshots::seconds},
-    driver::snapshot::temporary_file::DownloadedSnapshot,
-    exit::{Code, Problem},
-    render,
-    report::units::moment,
+    cli::{Context, times},
+    report::units::seconds,
 };
-use agent_ports::keys::{KeyHistory, KeySelection, KeysError, LiveKeys, StoredKey};
+use agent_runtime::commands::keys::past::PastPoint;
 use clap::Args;
-use protocol::{
-    manifest::{
-        Manifest,
-        SnapshotTrigger::{Hand, Opened, Timer},
-    },
-    snapshot_checks::holds_the_past,
-};
-use std::{cmp::Reverse, ops::RangeInclusive, sync::Arc};
-use tokio::sync::OnceCell;
-
-/// How many snapshots are tried for one revision if they can't be read.
-const TRIES: usize = 3;
 
 /// A point in time, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +14,16 @@ pub enum Time {
     Ago(u64),
     /// Since 1970.
     At(u64),
+}
+
+impl Time {
+    /// In seconds since 1970.
+    pub(super) fn unix(self, context: &Context<'_>) -> u64 {
+        match self {
+            Self::Ago(age) => context.factory.clock().unix().saturating_sub(age),
+            Self::At(at) => at,
+        }
+    }
 }
 
 pub(in crate::cli) fn time(text: &str) -> Result<Time, String> {
@@ -59,301 +44,14 @@ pub struct PastFlags {
     pub(in crate::cli) from: Option<String>,
 }
 
-/// A source, and the revision that is read from it.
-pub(in crate::cli) struct Past {
-    pub(super) history: Arc<dyn KeyHistory>,
-    pub(in crate::cli) revisions: RangeInclusive<u64>,
-    pub(in crate::cli) revision: u64,
-    /// `None`: the running etcd.
-    pub(in crate::cli) snapshot: Option<(Manifest, DownloadedSnapshot)>,
-}
-
-impl Past {
-    /// `etcd`, or the key of a manifest.
-    pub(in crate::cli) fn name(&self) -> String {
-        self.snapshot.as_ref().map_or_else(|| "etcd".into(), |(manifest, _)| manifest.key())
+impl PastFlags {
+    pub(in crate::cli) fn point(&self, context: &Context<'_>) -> PastPoint {
+        let mut point = PastPoint::default();
+        point.revision = self.revision;
+        point.at = self.at.map(|time| time.unix(context));
+        point.from.clone_from(&self.from);
+        point
     }
-
-    pub(super) async fn list(&self, keys: &KeySelection) -> Result<Vec<StoredKey>, Problem> {
-        self.history.list(keys, self.revision).await.map_err(problem)
-    }
-
-    pub(super) async fn value(&self, key: &StoredKey) -> Result<Vec<u8>, Problem> {
-        self.history.value(key, self.revision).await.map_err(problem)
-    }
-}
-
-/// The nearest revisions that some source has, on both sides of one that none has.
-pub(super) struct Nearest {
-    pub(super) below: Option<u64>,
-    above: Option<u64>,
-}
-
-pub(super) fn problem(error: KeysError) -> Problem {
-    match error {
-        KeysError::Compacted => {
-            Problem::new(Code::Failed, error.to_string()).next("run the command again")
-        }
-        KeysError::TooLarge(why) | KeysError::Failed(why) => {
-            Problem::new(Code::Failed, "the keys can't be read or written")
-                .because(why)
-                .next("check etcd and the permissions of its user, and run the command again")
-        }
-    }
-}
-
-/// A manifest in the bucket that was not read yet.
-struct Listed {
-    revision: u64,
-    key: String,
-    age: Option<u64>,
-}
-
-/// The running etcd and the snapshots of all incarnations. The bucket is asked only if it is needed.
-pub(in crate::cli) struct Sources<'a> {
-    pub(super) context: &'a Context<'a>,
-    pub(super) keys: KeySelection,
-    live: Result<KeyConnection, Problem>,
-    bucket: OnceCell<(SnapshotCatalog, Vec<Listed>)>,
-}
-
-impl<'a> Sources<'a> {
-    pub(super) async fn open(
-        context: &'a Context<'a>,
-        keys: KeySelection,
-    ) -> Result<Self, Problem> {
-        context.settings()?;
-        let live = match is_workstation(&context.values) {
-            true => Err(no_etcd()),
-            false => connect(context, &keys).await,
-        };
-        Ok(Self { context, keys, live, bucket: OnceCell::new() })
-    }
-
-    /// The snapshots alone.
-    pub(in crate::cli) fn in_bucket(context: &'a Context<'a>) -> Self {
-        let keys = KeySelection::below(b"");
-        Self { context, keys, live: Err(no_etcd()), bucket: OnceCell::new() }
-    }
-
-    pub(super) fn live(&self) -> Result<Arc<dyn LiveKeys>, Problem> {
-        Ok(self.live.clone()?.keys)
-    }
-
-    /// Fails unless the cluster that was read still answers.
-    pub(super) async fn check_again(&self) -> Result<(), Problem> {
-        self.live.clone()?.check(self.context, &self.keys).await.map(drop)
-    }
-
-    /// The present state of the running etcd.
-    pub(super) async fn present(&self) -> Result<Past, Problem> {
-        let history: Arc<dyn KeyHistory> = self.live()?;
-        let revisions = history.revisions(&self.keys).await.map_err(problem)?;
-        Ok(Past { history, revision: *revisions.end(), revisions, snapshot: None })
-    }
-
-    pub(in crate::cli) async fn catalog(&self) -> Result<&SnapshotCatalog, Problem> {
-        Ok(&self.bucket().await?.0)
-    }
-
-    async fn bucket(&self) -> Result<&(SnapshotCatalog, Vec<Listed>), Problem> {
-        let list = async || {
-            let catalog = SnapshotCatalog::open(self.context).await?;
-            let keys = catalog.keys(1..=catalog.ctrl.inc).await?.into_iter().rev();
-            let mut listed = Vec::from_iter(keys.filter_map(|(key, age)| {
-                let revision = key.rsplit('/').next()?.split('-').next()?.parse().ok()?;
-                Some(Listed { revision, key, age })
-            }));
-            // a compaction alone causes another snapshot of the same revision, which has less history
-            listed.sort_by_key(|it| (it.revision, Reverse(it.age)));
-            Ok((catalog, listed))
-        };
-        self.bucket.get_or_try_init(list).await
-    }
-
-    /// The state that the flags name.
-    pub(in crate::cli) async fn find(&self, flags: &PastFlags) -> Result<Past, Problem> {
-        let Some(name) = &flags.from else {
-            let revision = self.revision(flags).await?;
-            let found = self.holding(revision..=revision).await?;
-            return found.map_err(|nearest| match &self.live {
-                // etcd may have the revision, but refuses this user
-                Err(refusal) if refusal.code == Code::Failed => refusal.clone(),
-                _ => unavailable("no source has", revision, &nearest),
-            });
-        };
-        let past = self.download(self.catalog().await?.find(Some(name)).await?).await?;
-        let (revision, first) = (flags.revision.unwrap_or(past.revision), *past.revisions.start());
-        if past.revisions.contains(&revision) {
-            return Ok(Past { revision, ..past });
-        }
-        let below = Some(past.revision).filter(|last| *last < revision);
-        let nearest = Nearest { below, above: Some(first).filter(|first| *first > revision) };
-        Err(unavailable(&format!("{} does not have", past.name()), revision, &nearest))
-    }
-
-    /// The revision of `--revision` or `--at`; without them the newest.
-    pub(super) async fn revision(&self, flags: &PastFlags) -> Result<u64, Problem> {
-        let at = match (flags.revision, flags.at) {
-            (Some(revision), _) => return Ok(revision),
-            (None, None) if self.live.is_ok() => return Ok(self.present().await?.revision),
-            (None, at) => self.unix(at.unwrap_or(Time::Ago(0))),
-        };
-        let (revision, known) = self.revision_at(at).await?.ok_or_else(|| {
-            Problem::new(Code::NoSnapshot, format!("no snapshot was saved by {}", moment(at)))
-                .next("requorum snapshot ls --all")
-        })?;
-        let text = format!(
-            "the last revision known by {} is {revision}, saved at {}",
-            moment(at),
-            moment(known)
-        );
-        render::notice(&text, self.context.output);
-        Ok(revision)
-    }
-
-    pub(super) fn unix(&self, time: Time) -> u64 {
-        match time {
-            Time::Ago(age) => self.context.factory.clock().unix().saturating_sub(age),
-            Time::At(at) => at,
-        }
-    }
-
-    /// The revision and time of the last snapshot that was saved by `time`.
-    pub(super) async fn revision_at(&self, time: u64) -> Result<Option<(u64, u64)>, Problem> {
-        let (mut left, mut best) = (&self.bucket().await?.1[..], None);
-        while !left.is_empty() {
-            let (earlier, later) = left.split_at(left.len() / 2);
-            match self.first_dated(later.iter(), time).await? {
-                Some((index, saved)) if saved.1 <= time => {
-                    (left, best) = (&later[index + 1..], Some(saved));
-                }
-                Some(_) | None => left = earlier,
-            }
-        }
-        Ok(best)
-    }
-
-    /// The revisions and times of the last snapshot before a revision, and of the first one that contains it.
-    pub(super) async fn around(&self, revision: u64) -> Result<[Option<(u64, u64)>; 2], Problem> {
-        let (earlier, later) = self.split(revision).await?;
-        let found = [
-            self.first_dated(earlier.iter().rev(), u64::MAX).await?,
-            self.first_dated(later.iter(), u64::MAX).await?,
-        ];
-        Ok(found.map(|it| it.map(|(_, saved)| saved)))
-    }
-
-    /// The snapshots before a revision, and those from it on.
-    async fn split(&self, revision: u64) -> Result<(&[Listed], &[Listed]), Problem> {
-        let listed = &self.bucket().await?.1;
-        Ok(listed.split_at(listed.partition_point(|it| it.revision < revision)))
-    }
-
-    /// The index, revision and time of the first snapshot that tells when the cluster had its revision. One
-    /// of a failing member may be of a revision from long before, so it does not count if it was saved after `wanted`.
-    async fn first_dated<'l>(
-        &self,
-        listed: impl Iterator<Item = &'l Listed>,
-        wanted: u64,
-    ) -> Result<Option<(usize, (u64, u64))>, Problem> {
-        for (index, it) in listed.enumerate() {
-            let Some(manifest) = self.manifest(it).await? else { continue };
-            let time = manifest.taken.or_else(|| it.age.map(|age| self.unix(Time::Ago(age))));
-            let is_current = matches!(manifest.reason, Timer | Hand | Opened);
-            if let Some(time) = time.filter(|time| is_current || *time <= wanted) {
-                return Ok(Some((index, (it.revision, time))));
-            }
-        }
-        Ok(None)
-    }
-
-    /// `None` if it is damaged, was pruned meanwhile, or may show a past that never was.
-    async fn manifest(&self, listed: &Listed) -> Result<Option<Manifest>, Problem> {
-        match self.catalog().await?.at_key(&listed.key).await {
-            Err(problem) if problem.code == Code::StoreUnreachable => Err(problem),
-            read => Ok(read.ok().filter(holds_the_past)),
-        }
-    }
-
-    /// A source that has all of these revisions, set to the last of them.
-    pub(super) async fn holding(
-        &self,
-        wanted: RangeInclusive<u64>,
-    ) -> Result<Result<Past, Nearest>, Problem> {
-        let ((first, revision), mut above) = (wanted.into_inner(), None);
-        if self.live.is_ok() {
-            let present = self.present().await?;
-            if revision > present.revision {
-                return Ok(Err(Nearest { below: Some(present.revision), above }));
-            } else if present.revisions.contains(&first) {
-                return Ok(Ok(Past { revision, ..present }));
-            }
-            above = Some(*present.revisions.start());
-        }
-        let (mut unreadable, mut last) = (0, u64::MAX);
-        for listed in self.split(revision).await?.1 {
-            if listed.revision > last {
-                break; // it is compacted at least as far
-            }
-            let Some(manifest) = self.manifest(listed).await? else { continue };
-            match self.download(manifest).await {
-                Ok(past) if past.revisions.contains(&first) => {
-                    return Ok(Ok(Past { revision, ..past }));
-                }
-                Ok(past) => {
-                    above = above.into_iter().chain([*past.revisions.start()]).min();
-                    last = listed.revision;
-                }
-                Err(problem) if problem.code == Code::Failed && unreadable + 1 < TRIES => {
-                    unreadable += 1;
-                    render::notice(&problem.clause(), self.context.output);
-                }
-                Err(problem) => return Err(problem),
-            }
-        }
-        let [below, _] = self.around(revision).await?;
-        Ok(Err(Nearest { below: below.map(|(revision, _)| revision), above }))
-    }
-
-    async fn download(&self, manifest: Manifest) -> Result<Past, Problem> {
-        let catalog = self.catalog().await?;
-        let file = catalog.download(&manifest).await?;
-        let opened = catalog.executor.ports.snapshots.keys(&file.verified).await;
-        let what = format!("reading {}", manifest.key());
-        let history: Arc<dyn KeyHistory> = opened.map_err(|why| failed(why.into(), &what))?.into();
-        let revisions = history.revisions(&self.keys).await.map_err(problem)?;
-        Ok(Past {
-            history,
-            revision: *revisions.end(),
-            revisions,
-            snapshot: Some((manifest, file)),
-        })
-    }
-}
-
-/// Connects to a member that has a quorum, if possible to this node's.
-async fn connect(context: &Context<'_>, keys: &KeySelection) -> Result<KeyConnection, Problem> {
-    Members::find(context).await?.connect(context, keys).await?.ok_or_else(no_etcd)
-}
-
-fn no_etcd() -> Problem {
-    Problem::new(
-        Code::QuorumLost,
-        "this needs the running etcd, and no member with a quorum answers",
-    )
-    .next("requorum check")
-}
-
-fn unavailable(source: &str, revision: u64, nearest: &Nearest) -> Problem {
-    let side = |revision: Option<u64>| revision.map_or_else(|| "none".into(), |it| it.to_string());
-    Problem::new(Code::NoSnapshot, format!("{source} revision {revision}"))
-        .because(format!(
-            "the nearest revisions are {} before it and {} after it",
-            side(nearest.below),
-            side(nearest.above)
-        ))
-        .next("name one of these with --revision")
 }
 
 #[cfg(test)]

@@ -2,13 +2,10 @@
 //!
 //! It downloads and checks the snapshot as the leader would. The time that this takes is the measure for the rest.
 
-use super::precheck::unstored_key;
 use crate::{
     cli::{
         Context,
         cluster_client::{ClusterClient, WatchTime},
-        snapshot::SnapshotCatalog,
-        without_agent::failed,
     },
     driver::snapshot::space,
     exit::{Code, Problem},
@@ -20,18 +17,18 @@ use crate::{
     render,
     report::{node::ReasonDocument, units::duration},
 };
-use protocol::{
-    divergence::Diverged,
-    limits::{MANIFESTS_READ, Timers, time_to_start},
-    manifest::{Manifest, SnapshotTrigger},
-    reason::{Reason, ReasonCode},
-    registry::RestoreSource,
-    snapshot_checks, source,
-    time::Span,
-    version::EtcdVersion,
+use agent_runtime::commands::{
+    catalog::LazyCatalog,
+    restore::{
+        plan::RestorePlan,
+        trial::{diverged_data, newer_doubtful},
+    },
 };
-
-use std::collections::BTreeMap;
+use protocol::{
+    limits::{Timers, time_to_start},
+    reason::{Reason, ReasonCode},
+    time::Span,
+};
 
 /// The snapshot is downloaded and checked by the leader, then downloaded and restored by all nodes at once. Each of
 /// the three takes about as long as the check.
@@ -39,111 +36,18 @@ const PASSES: u64 = 3;
 /// Reads of the lock table that the agents wait for between the first fence and the first write.
 const ROUNDS: u64 = 6;
 
-/// What a restore would start from, after it was tried on this node.
-pub(super) struct TriedSource {
-    /// The key of its manifest, or the directory of an old member.
-    pub(super) name: String,
-    /// The key, if the request would name it.
-    pub(super) named: Option<String>,
-    pub(super) revision: u64,
-    pub(super) size: u64,
-    pub(super) taken: Option<u64>,
-    pub(super) min_etcd: Option<EtcdVersion>,
-    /// Why etcd would refuse the agents afterwards.
-    pub(super) login_refusal: Option<String>,
-    /// Whether its revision can be compared with the cluster's.
-    pub(super) is_comparable: bool,
-    /// How long its check took, or why it can't be restored.
-    pub(super) tried: Result<Span, Reason>,
-}
-
-impl TriedSource {
-    /// Downloads and checks a snapshot.
-    pub(super) async fn of(catalog: &SnapshotCatalog, manifest: &Manifest) -> Self {
-        let clock = &catalog.executor.ports.clock;
-        let began = clock.now();
-        let verified = catalog.verify(manifest).await;
-        let needs = verified.clone().unwrap_or_default();
-        let unusable = |why: Problem| Reason::new(ReasonCode::NoSnapshot, why.clause());
-        Self {
-            name: manifest.key(),
-            named: None,
-            revision: manifest.revision,
-            size: manifest.size,
-            taken: manifest.taken,
-            min_etcd: needs.min_etcd.or(manifest.min_etcd),
-            login_refusal: needs.login_refusal,
-            is_comparable: manifest.inc == source::lineage(&catalog.ctrl)
-                && manifest.reason != SnapshotTrigger::Adopted,
-            tried: verified.map(|_| clock.now().since(began)).map_err(unusable),
-        }
-    }
-
-    /// An incarnation without a snapshot is restored from its own source, if it has one.
-    async fn without_snapshot(catalog: &SnapshotCatalog) -> Self {
-        let source = catalog.ctrl.source.clone().unwrap_or_else(RestoreSource::empty);
-        let (clock, key) =
-            (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
-        let began = clock.now();
-        let verified = match key {
-            Some(key) => {
-                catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
-            }
-            None => Err("the cluster has no snapshot; `requorum save` creates one".into()),
-        };
-        Self {
-            name: key.map_or("none", String::as_str).into(),
-            named: None,
-            revision: source.revision + source.bump,
-            size: source.size,
-            taken: None,
-            min_etcd: source.min_etcd,
-            login_refusal: None,
-            is_comparable: true,
-            tried: verified
-                .map(|_| clock.now().since(began))
-                .map_err(|why| Reason::new(ReasonCode::NoSnapshot, why)),
-        }
-    }
-}
-
-/// Tries the snapshot with this name, or the one that a restore would choose.
-pub(super) async fn try_out(
-    catalog: &SnapshotCatalog,
-    name: Option<&str>,
-) -> Result<TriedSource, Problem> {
-    let found =
-        if name.is_some() { Some(catalog.find(name).await?) } else { catalog.chosen().await? };
-    let Some(manifest) = found else { return Ok(TriedSource::without_snapshot(catalog).await) };
-    let mut source = TriedSource::of(catalog, &manifest).await;
-    source.named = name.map(|_| manifest.key());
-    if name.is_some() && !snapshot_checks::is_trusted(&manifest, &catalog.ctrl.adopted) {
-        let force =
-            manifest.doubt.map(|doubt| format!(" --force {}", doubt.name())).unwrap_or_default();
-        let text = format!(
-            "no restore uses this snapshot until you run `requorum snapshot adopt {}{force} --because TEXT`",
-            manifest.key()
-        );
-        source.tried =
-            source.tried.and_then(|_| Err(Reason::new(ReasonCode::DoubtfulSnapshot, text)));
-    }
-    Ok(source)
-}
-
 /// Asks the agent how it would handle the request, and prints the result.
 pub(super) async fn show(
     context: &Context<'_>,
-    catalog: &SnapshotCatalog,
-    source: TriedSource,
+    lazy: &LazyCatalog<'_>,
+    plan: &RestorePlan,
     rollback: bool,
-    is_unstored: bool,
-    warnings: &[String],
 ) -> Result<(), Problem> {
+    let catalog = lazy.get().await?;
+    let source = plan.try_out(catalog).await?;
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
-    // An undo, a file or an earlier state names a snapshot too, which gets its key only when it is stored.
-    let unstored = is_unstored.then(|| unstored_key(catalog));
-    let named = source.named.clone().or(unstored);
+    let named = plan.preview_key(lazy).await?;
     let request = AgentRequest::Preview { rollback, source: named.clone(), min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
@@ -163,13 +67,15 @@ pub(super) async fn show(
     );
     obstacles.extend(too_full(&status, source.size));
     if named.is_none() {
-        obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
+        obstacles.extend(
+            newer_doubtful(catalog, &source.name, salvages).await?.as_ref().map(Into::into),
+        );
     }
     let diverged = diverged_data(catalog).await?;
     let set_aside = diverged.iter().map(|(name, data)| {
         format!("the diverged data of {name} ({data}) is saved and set aside, with all writes that only it has")
     });
-    let warnings = Vec::from_iter(set_aside.chain(warnings.iter().cloned()));
+    let warnings = Vec::from_iter(set_aside.chain(plan.warnings.iter().cloned()));
     let holds_data =
         |name: &String| diverged.contains_key(name) || survivors.iter().any(|it| it.name == *name);
     let measured = source.tried.ok();
@@ -199,38 +105,6 @@ pub(super) async fn show(
                 .because(&first.code))
         }
     }
-}
-
-/// The doubtful snapshot about which the restore of the one with this key would ask.
-async fn newer_doubtful(
-    catalog: &SnapshotCatalog,
-    key: &str,
-    salvages: bool,
-) -> Result<Option<ReasonDocument>, Problem> {
-    let (all, _) = catalog.manifests(source::lineage(&catalog.ctrl), MANIFESTS_READ).await?;
-    let Some(chosen) = all.iter().find(|it| it.key() == key) else { return Ok(None) };
-    let newer = if salvages {
-        snapshot_checks::unsound_member(chosen.inc, &all, &catalog.ctrl.adopted)
-    } else {
-        snapshot_checks::questioned_by(chosen, &all, &catalog.ctrl.adopted)
-    };
-    Ok(newer.map(|it| {
-        let why =
-            if salvages { "shows that a member has wrong data" } else { "may have other writes" };
-        let text =
-            format!("the snapshot {} {why}, so the restore would wait for approval", it.key());
-        ReasonDocument::from(&Reason::new(ReasonCode::DoubtfulSnapshot, text))
-    }))
-}
-
-/// The diverged data that is on record, by node.
-async fn diverged_data(catalog: &SnapshotCatalog) -> Result<BTreeMap<String, Diverged>, Problem> {
-    let read = catalog.executor.read_table(&catalog.uid).await;
-    let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
-    let seats = catalog.ctrl.seats.iter();
-    Ok(seats
-        .filter_map(|seat| Some((seat.name.clone(), added.diverged(&records, seat.id)?.clone())))
-        .collect())
 }
 
 fn has_data(member: &MemberDocument) -> bool {

@@ -1,14 +1,10 @@
-//! `restore`: asks the agents for a restore, shows what one would do (`dry_run`), takes the last one back (`undo`), goes
-//! back further (`earlier`), restores a local file (`file`), or begins another cluster (`new_cluster`).
+//! `restore`: makes the plan, and shows it (`dry_run`) or has the agents carry it out. `keep` chooses diverged data, and
+//! `new_cluster` begins another cluster.
 
 mod dry_run;
-mod earlier;
-mod file;
 mod keep;
 mod new_cluster;
-mod origin;
 mod precheck;
-mod undo;
 
 use super::{
     Context,
@@ -16,7 +12,8 @@ use super::{
     interrupted::unless_interrupted,
     keys::past::{self, PastFlags, Time},
     operator_commands::{check_texts, command, send, show_reply},
-    snapshot::{SnapshotCatalog, names::SnapshotName},
+    snapshot::adopt::permit,
+    without_agent::save_silently,
 };
 use crate::{
     config::EtcdOwner,
@@ -24,11 +21,9 @@ use crate::{
     local::{AgentRequest, operator_name},
     render,
 };
+use agent_runtime::commands::{catalog::LazyCatalog, restore::plan::RestorePlan};
 use clap::Args;
-use earlier::EarlierState;
-use file::LocalFile;
 pub(super) use keep::KeepFlag;
-use protocol::{manifest::Manifest, source};
 
 /// What to restore.
 #[derive(Debug, Args)]
@@ -90,14 +85,18 @@ pub(super) async fn run(
         return unless_interrupted(new_cluster::run(context, &flags), done).await;
     }
     let work = async {
-        let past = PastFlags { revision: flags.revision, at: flags.at, from: flags.from.clone() };
-        let file = LocalFile::read(context, &past).await?;
+        check_texts(&request(&flags, flags.from.clone()))?;
+        let catalog = context.lazy_catalog();
+        let plan = plan(context, &catalog, &flags).await?;
         if !flags.without.is_empty() {
-            restore_without(context, &flags, file).await
+            restore_without(context, &catalog, &flags, &plan).await
         } else if flags.dry_run {
-            preview(context, &flags, &past, file).await
+            if let Some(summary) = &plan.summary {
+                render::notice(summary, context.output);
+            }
+            dry_run::show(context, &catalog, &plan, flags.goes_back()).await
         } else {
-            restore(context, &flags, &past, file).await
+            restore(context, &catalog, &flags, &plan).await
         }
     };
     let done = match flags.dry_run {
@@ -107,84 +106,115 @@ pub(super) async fn run(
     unless_interrupted(Box::pin(work), done).await
 }
 
-async fn preview(
+impl RestoreFlags {
+    const fn goes_back(&self) -> bool {
+        self.rollback || self.undo
+    }
+
+    fn reason(&self) -> &str {
+        self.because.as_deref().unwrap_or_default()
+    }
+}
+
+fn request(flags: &RestoreFlags, source: Option<String>) -> AgentRequest {
+    let because = flags.reason().into();
+    AgentRequest::Restore { rollback: flags.goes_back(), source, by: operator_name(), because }
+}
+
+async fn plan(
     context: &Context<'_>,
+    catalog: &LazyCatalog<'_>,
     flags: &RestoreFlags,
-    past: &PastFlags,
-    file: Option<LocalFile>,
-) -> Result<(), Problem> {
-    let catalog = SnapshotCatalog::open(context).await?;
-    let (source, is_unstored) = if let Some(file) = file {
-        (file.tried().await, true)
-    } else if flags.undo {
-        (undo::try_out(context, &catalog).await?, true)
-    } else if let Some(state) = EarlierState::find(context, past, false).await? {
-        render::notice(&state.summary, context.output);
-        (state.tried(&catalog).await, true)
-    } else {
-        (dry_run::try_out(&catalog, flags.from.as_deref()).await?, false)
+) -> Result<RestorePlan, Problem> {
+    if flags.undo {
+        let settings = context.settings()?;
+        let old_members = context.factory.old_members(settings);
+        return RestorePlan::undo(catalog.get().await?, &settings.data_dir, &*old_members).await;
+    }
+    if let Some(revision) = flags.revision.filter(|_| flags.from.is_none()) {
+        save_up_to(context, catalog, revision, flags.dry_run).await?;
+    }
+    let pod = match context.settings().map(|settings| &settings.owner) {
+        Ok(EtcdOwner::StaticPod(pod)) => Some(pod),
+        Ok(EtcdOwner::Systemd(_) | EtcdOwner::Exec) | Err(_) => None,
     };
-    let warnings = Vec::from_iter(authority_warning(context, flags));
-    dry_run::show(context, &catalog, source, flags.rollback || flags.undo, is_unstored, &warnings)
-        .await
+    let past = PastFlags { revision: flags.revision, at: flags.at, from: flags.from.clone() };
+    let point = past.point(context);
+    let mut plan =
+        RestorePlan::new(catalog, &point, flags.without.is_empty(), pod.is_some()).await?;
+    let pod = pod.filter(|_| flags.rollback);
+    plan.warnings.extend(pod.and_then(|pod| pod.authority_warning(&context.state_dir)));
+    Ok(plan)
+}
+
+/// Saves a snapshot if only the running etcd may have this revision.
+async fn save_up_to(
+    context: &Context<'_>,
+    catalog: &LazyCatalog<'_>,
+    revision: u64,
+    is_dry_run: bool,
+) -> Result<(), Problem> {
+    let catalog = catalog.get().await?;
+    if catalog.has_reached(revision).await? {
+        return Ok(());
+    }
+    if is_dry_run {
+        let text = format!("no snapshot has revision {revision} yet, and a dry run saves none");
+        return Err(Problem::new(Code::NoSnapshot, text).next("requorum save"));
+    }
+    precheck::ask_agent(context, catalog, true, None).await?;
+    save_silently(context, catalog).await.map(drop)
+}
+
+/// Stores the plan's source if necessary, and returns its key.
+async fn execute(
+    context: &Context<'_>,
+    catalog: &LazyCatalog<'_>,
+    flags: &RestoreFlags,
+    plan: &RestorePlan,
+) -> Result<Option<String>, Problem> {
+    let because = format!("{}: {}", plan.purpose, flags.reason());
+    plan.execute(catalog, async |inc, sha256| {
+        permit(context, inc, sha256, &because).await.map(drop)
+    })
+    .await
 }
 
 async fn restore(
     context: &Context<'_>,
+    catalog: &LazyCatalog<'_>,
     flags: &RestoreFlags,
-    past: &PastFlags,
-    file: Option<LocalFile>,
+    plan: &RestorePlan,
 ) -> Result<(), Problem> {
-    let because = flags.because.as_deref().unwrap_or_default();
-    let rollback = flags.rollback || flags.undo;
-    let request = |source| AgentRequest::Restore {
-        rollback,
-        source,
-        by: operator_name(),
-        because: because.into(),
-    };
-    check_texts(&request(flags.from.clone()))?;
-    let (source, summary) = if let Some(file) = file {
-        precheck::ask_agent(context, rollback, file.min_etcd()).await?;
-        (Some(file.adopt(context, because).await?), Some(file.summary()))
-    } else if flags.undo {
-        precheck::ask_agent(context, rollback, None).await?;
-        (Some(undo::prepare(context, because).await?), None)
-    } else if let Some(state) = EarlierState::find(context, past, true).await? {
-        precheck::ask_agent(context, rollback, state.min_etcd()).await?;
-        (Some(state.adopt(context, because).await?), Some(state.summary))
-    } else {
-        (source_key(context, flags.from.as_deref()).await?, None)
-    };
-    let mut reply = command(context, &request(source)).await?;
-    reply.sentence.extend(summary.map(|summary| format!("; {summary}")));
-    reply
-        .sentence
-        .extend(authority_warning(context, flags).map(|text| format!("; warning: {text}")));
+    if plan.unstored_name().is_some() {
+        precheck::ask_agent(context, catalog.get().await?, flags.goes_back(), plan.min_etcd())
+            .await?;
+    }
+    let source = execute(context, catalog, flags, plan).await?;
+    let mut reply = command(context, &request(flags, source)).await?;
+    reply.sentence.extend(plan.summary.iter().map(|summary| format!("; {summary}")));
+    reply.sentence.extend(plan.warnings.iter().map(|text| format!("; warning: {text}")));
     show_reply(context, reply)
-}
-
-fn authority_warning(context: &Context<'_>, flags: &RestoreFlags) -> Option<String> {
-    let EtcdOwner::StaticPod(pod) = &context.settings().ok()?.owner else { return None };
-    pod.authority_warning(&context.state_dir).filter(|_| flags.rollback)
 }
 
 /// The agent's answer to a dry run names the risk and the loss, so it is the question too.
 async fn restore_without(
     context: &Context<'_>,
+    catalog: &LazyCatalog<'_>,
     flags: &RestoreFlags,
-    file: Option<LocalFile>,
+    plan: &RestorePlan,
 ) -> Result<(), Problem> {
-    let because = flags.because.as_deref().unwrap_or_default();
-    let mut source = match &file {
-        Some(file) => Some(file.unstored_key()),
-        None => source_key(context, flags.from.as_deref()).await?,
-    };
+    let file = plan.unstored_name();
+    let mut source = plan.preview_key(catalog).await?;
+    if let Some((folder, file)) = source.as_mut().zip(file.as_ref()) {
+        *folder += &format!("... (a copy of {file})");
+    }
+    render::warnings(&plan.warnings, context.output);
     let request = |source, dry_run| AgentRequest::RestoreWithout {
         names: flags.without.iter().map(|name| name.trim().to_owned()).collect(),
         source,
         by: operator_name(),
-        because: because.into(),
+        because: flags.reason().into(),
         dry_run,
     };
     if flags.dry_run {
@@ -202,33 +232,5 @@ async fn restore_without(
             .await?;
         confirmed = Some(shown);
     }
-    if let Some(file) = file {
-        source = Some(file.adopt(context, because).await?);
-    }
-    send(context, &request(source, false)).await
-}
-
-/// The key of the snapshot that a name means.
-async fn source_key(context: &Context<'_>, name: Option<&str>) -> Result<Option<String>, Problem> {
-    match name.map(SnapshotName::parse) {
-        None => Ok(None),
-        Some(SnapshotName::Key(key)) => Ok(Some(key)), // the agent needs no settings for that
-        Some(_) => resolve(context, name).await.map(Some),
-    }
-}
-
-async fn resolve(context: &Context<'_>, name: Option<&str>) -> Result<String, Problem> {
-    let catalog = SnapshotCatalog::open(context).await?;
-    let manifest = catalog.find(name).await?;
-    refuse_ended(&catalog, &manifest)?;
-    render::notice(&format!("{} is {}", name.unwrap_or_default(), manifest.key()), context.output);
-    Ok(manifest.key())
-}
-
-fn refuse_ended(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Problem> {
-    if manifest.inc == source::lineage(&catalog.ctrl) {
-        return Ok(());
-    }
-    Err(Problem::new(Code::NoSnapshot, format!("{} predates a restore", manifest.key()))
-        .next("restore without --from first, and then roll back to it"))
+    send(context, &request(execute(context, catalog, flags, plan).await?, false)).await
 }

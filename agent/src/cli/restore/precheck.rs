@@ -5,12 +5,12 @@ use crate::{
         Context,
         cluster_client::{ClusterClient, WatchTime},
         operator_commands::refusal,
-        snapshot::SnapshotCatalog,
     },
     exit::Problem,
     local::{AgentRequest, ReplyDocument, preview::PreviewAnswer},
 };
-use protocol::{manifest::Manifest, source::lineage, version::EtcdVersion};
+use agent_runtime::commands::catalog::SnapshotCatalog;
+use protocol::version::EtcdVersion;
 
 #[derive(serde::Deserialize)]
 #[serde(untagged)]
@@ -20,18 +20,14 @@ enum Answer {
     Refused(ReplyDocument),
 }
 
-/// Stands in a dry run for the key that a snapshot gets when it is stored.
-pub(super) fn unstored_key(catalog: &SnapshotCatalog) -> String {
-    Manifest::folder(lineage(&catalog.ctrl))
-}
-
 /// Fails as the request would. `min_etcd`: what the snapshot needs, if that is known yet.
 pub(super) async fn ask_agent(
     context: &Context<'_>,
+    catalog: &SnapshotCatalog,
     rollback: bool,
     min_etcd: Option<EtcdVersion>,
 ) -> Result<(), Problem> {
-    let source = Some(unstored_key(&SnapshotCatalog::open(context).await?));
+    let source = Some(catalog.source_folder());
     let min_etcd = min_etcd.map(|version| version.to_string());
     let client = ClusterClient::find(context, WatchTime::AfterWaking).await?;
     let reply = match client.ask(&AgentRequest::Preview { rollback, source, min_etcd }).await? {

@@ -3,17 +3,14 @@
 
 use super::flags::SetupFlags;
 use crate::{
-    cli::{
-        PortFactory,
-        agent::node_config,
-        without_agent::{discover, failed, read_cluster_record},
-    },
+    cli::{PortFactory, agent::node_config},
     config::{EtcdOwner, Settings},
     driver::Executor,
     exit::{Code, Problem},
     local::{AgentRequest, ReplyDocument, client, documents::StatusDocument, operator_name},
     render::{self, OutputFormat},
 };
+use agent_runtime::commands::stores::{discover, failed, read_cluster_record};
 use protocol::{
     divergence::{Diverged, node_source},
     registry::ClusterRecord,

@@ -1,7 +1,7 @@
 //! `snapshot get`: writes a snapshot as one plain file, as `etcdctl snapshot save` would have written it.
 
 use crate::{
-    cli::{Context, snapshot::SnapshotCatalog},
+    cli::Context,
     driver::snapshot::temporary_file::TemporaryFile,
     exit::{Code, Problem},
     render,
@@ -30,7 +30,7 @@ pub(super) async fn get(context: &Context<'_>, name: &str, to: &Path) -> Result<
         .open(&partial.0)
         .await
         .map_err(unwritable)?;
-    let catalog = SnapshotCatalog::open(context).await?;
+    let catalog = context.catalog().await?;
     let manifest = catalog.find(Some(name)).await?;
     let file = catalog.download(&manifest).await?;
     let _work = catalog.executor.snapshots.begin_work("writes the file", 0);

@@ -1,60 +1,41 @@
 //! `snapshot`: lists, inspects, verifies, gets, adopts, prunes and rehearses the snapshots in the bucket. None of
 //! these verbs needs an agent.
 
-pub(crate) mod adopt;
+pub(super) mod adopt;
 mod get;
-pub(crate) mod names;
-pub(crate) mod prune;
-pub(crate) mod rehearse;
 
-use super::{Context, agent::node_config_with_keys, interrupted::unless_interrupted};
+use super::{Context, interrupted::unless_interrupted};
 use crate::{
-    cli::without_agent::{
-        discover, failed, known_cluster, not_founded, read_records, registry_lost, unless_failed,
-    },
-    config::{is_workstation, snapshots::seconds},
-    driver::{Executor, perform, snapshot::temporary_file::DownloadedSnapshot},
     exit::{Code, Problem},
-    local::snapshots::{
-        AdoptionDocument, ListedSnapshot, ObjectDocument, SnapshotListDocument,
-        SnapshotPartsDocument,
-    },
     render,
+    report::units::seconds,
 };
+use agent_runtime::commands::{pruning::PrunePlan, rehearsal};
 use clap::{Args, Subcommand};
-use names::SnapshotName;
-use protocol::{
-    effect::{DataEffect, Effect},
-    event::Outcome,
-    manifest::Manifest,
-    registry::{ClusterRecord, Records, RestoreSource, adoption},
-    retention::RetentionPolicy,
-    snapshot_checks, source,
-    version::EtcdVersion,
-};
-use std::{num::NonZeroUsize, ops::RangeInclusive, path::PathBuf, sync::Arc};
+use protocol::retention::RetentionPolicy;
+use std::{num::NonZeroUsize, path::PathBuf};
 
 /// Which snapshots `prune` keeps.
 #[derive(Debug, Args)]
 pub struct PruneOptions {
     /// Only show what would be deleted
     #[arg(long)]
-    pub(super) dry_run: bool,
+    dry_run: bool,
     /// Keep all snapshots that are younger than this
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = time)]
-    pub(super) all_for: u64,
+    all_for: u64,
     /// Keep the newest snapshot of each hour for this long
     #[arg(long, value_name = "TIME", default_value = "1d", value_parser = time)]
-    pub(super) hourly_for: u64,
+    hourly_for: u64,
     /// Keep the newest snapshot of each day for this long
     #[arg(long, value_name = "TIME", default_value = "30d", value_parser = time)]
-    pub(super) daily_for: u64,
+    daily_for: u64,
     /// Keep at least this many of the newest, however old they are
     #[arg(long, value_name = "N", default_value_t = RetentionPolicy::DEFAULT.least)]
-    pub(super) least: usize,
+    least: usize,
     /// Keep at most this many, where the other rules allow it
     #[arg(long, value_name = "N")]
-    pub(super) most: Option<usize>,
+    most: Option<usize>,
 }
 
 fn time(text: &str) -> Result<u64, String> {
@@ -139,292 +120,24 @@ pub(super) async fn run(context: &Context<'_>, what: SnapshotVerb) -> Result<(),
 
 async fn act(context: &Context<'_>, what: SnapshotVerb) -> Result<(), Problem> {
     match what {
-        SnapshotVerb::Ls { all, limit } => ls(context, all, limit).await,
+        SnapshotVerb::Ls { all, limit } => {
+            render::listing(&context.catalog().await?.list(all, limit).await?, context.output);
+            Ok(())
+        }
         SnapshotVerb::Inspect { key } => inspect(context, key).await,
         SnapshotVerb::Verify { key } => verify(context, key).await,
         SnapshotVerb::Get { key, file } => get::get(context, &key, &file).await,
         SnapshotVerb::Adopt { key, because, force } => {
             adopt::adopt(context, &key, because, force.as_deref()).await
         }
-        SnapshotVerb::Prune(what) => prune::prune(context, &what).await,
-        SnapshotVerb::Rehearse { key } => rehearse::rehearse(context, key.as_deref()).await,
+        SnapshotVerb::Prune(what) => prune(context, &what).await,
+        SnapshotVerb::Rehearse { key } => rehearse(context, key.as_deref()).await,
     }
-}
-
-/// What a verified snapshot requires of the nodes.
-#[derive(Clone, Default)]
-pub(super) struct SnapshotNeeds {
-    /// The oldest etcd that can open it, if its file names one.
-    pub(super) min_etcd: Option<EtcdVersion>,
-    /// Why etcd would refuse the agent after its restore.
-    pub(super) login_refusal: Option<String>,
-}
-
-/// The snapshots of one cluster, and its records.
-pub(super) struct SnapshotCatalog {
-    pub(super) executor: Executor,
-    pub(super) uid: String,
-    pub(super) records: Arc<Records>,
-    pub(super) ctrl: ClusterRecord,
-}
-
-impl SnapshotCatalog {
-    pub(super) async fn open(context: &Context<'_>) -> Result<Self, Problem> {
-        let settings = context.settings()?;
-        let node_config = node_config_with_keys(settings)?;
-        let executor = context.executor(node_config).await?;
-        if is_workstation(&context.values) {
-            return Self::of_bucket(executor).await?.ok_or_else(|| not_founded(settings, None));
-        }
-        let Some(uid) = discover(&executor).await? else {
-            return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
-        };
-        let records = read_records(&executor, uid.clone()).await?;
-        let ctrl = records.ctrl.clone().ok_or_else(|| registry_lost(&executor, settings, &uid))?;
-        Ok(Self { executor, uid, records, ctrl })
-    }
-
-    /// The snapshots under a prefix, without the lock table. The latest incarnation with a snapshot counts as the
-    /// present one, and nothing as adopted.
-    pub(super) async fn of_bucket(executor: Executor) -> Result<Option<Self>, Problem> {
-        let found = executor.cluster_in_bucket().await;
-        let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
-        let Some((uid, incs)) = found else { return Ok(None) };
-        let ctrl = ClusterRecord { opened: true, ..ClusterRecord::new(uid.clone(), Vec::new()) };
-        let mut catalog = Self { executor, uid, records: Arc::default(), ctrl };
-        for inc in incs {
-            catalog.ctrl.inc = inc;
-            if !catalog.manifests(inc, 1).await?.0.is_empty() {
-                break;
-            }
-        }
-        Ok(Some(catalog))
-    }
-
-    /// Like [`Self::find`], but `latest` and an age pass over snapshots with missing objects. In a replicated bucket
-    /// manifests arrive before their data. Also returns how many were passed over.
-    pub(super) async fn find_complete(
-        &self,
-        name: Option<&str>,
-    ) -> Result<(Manifest, usize), Problem> {
-        let wanted = match name.map_or(SnapshotName::Latest, SnapshotName::parse) {
-            SnapshotName::Latest => None,
-            SnapshotName::Age(wanted) => Some(wanted),
-            SnapshotName::Id(_) | SnapshotName::Key(_) => return Ok((self.find(name).await?, 0)),
-        };
-        let is_complete = async |it: &Manifest| {
-            let missing =
-                self.executor.snapshots.first_missing(&self.uid, &it.needs, &it.data).await;
-            missing
-                .map(|key| key.is_none())
-                .map_err(|failure| failed(failure, "looking for a snapshot"))
-        };
-        if let Ok(found) = self.find(name).await
-            && is_complete(&found).await?
-        {
-            return Ok((found, 0));
-        }
-        let mut passed = 0;
-        for inc in (1..=self.ctrl.inc).rev() {
-            for (key, _) in self.keys(inc..=inc).await?.iter().filter(|(_, age)| *age >= wanted) {
-                let manifest = self.at_key(key).await?;
-                if snapshot_checks::is_trusted(&manifest, &[]) && is_complete(&manifest).await? {
-                    return Ok((manifest, passed));
-                }
-                passed += 1;
-            }
-        }
-        let text =
-            format!("the source has no such snapshot that is complete; {passed} were passed over");
-        Err(Problem::new(Code::NoSnapshot, text)
-            .next("requorum snapshot ls --all, with the source's prefix"))
-    }
-
-    /// Reads the records again.
-    pub(super) async fn reload(&mut self) -> Result<(), Problem> {
-        self.records = read_records(&self.executor, self.uid.clone()).await?;
-        let ctrl = self.records.ctrl.clone();
-        self.ctrl = ctrl.ok_or_else(|| {
-            Problem::new(
-                Code::StoreUnreachable,
-                "the lock table no longer has a record of the cluster",
-            )
-            .next("requorum explain")
-        })?;
-        Ok(())
-    }
-
-    /// Whether the cluster record has changed since it was read. Renewals of the lease don't count.
-    pub(super) async fn has_changed(&self) -> Result<bool, Problem> {
-        let now = read_records(&self.executor, self.uid.clone()).await?;
-        Ok(now.ctrl.as_ref().map(|ctrl| ctrl.version) != Some(self.ctrl.version))
-    }
-
-    /// The newest `most` manifests of an incarnation, newest first, and the keys of those that can't be read.
-    pub(super) async fn manifests(
-        &self,
-        inc: u64,
-        most: usize,
-    ) -> Result<(Vec<Manifest>, Vec<String>), Problem> {
-        let read = self.executor.snapshots.listed_manifests(&self.uid, inc, most).await;
-        read.map_err(|failure| failed(failure, "reading the manifests"))
-    }
-
-    /// The keys and ages of the manifests of these incarnations, the newest first. None of them is read.
-    pub(super) async fn keys(
-        &self,
-        incs: RangeInclusive<u64>,
-    ) -> Result<Vec<(String, Option<u64>)>, Problem> {
-        let (keys, mut all) = (self.executor.keys(&self.uid), Vec::new());
-        for inc in incs {
-            let listed =
-                self.executor.ports.store.list_stored(&keys.under(&Manifest::folder(inc))).await;
-            let listed =
-                listed.map_err(|error| super::agent::store_problem("the bucket", &error))?;
-            let below =
-                listed.iter().filter_map(|it| Some((keys.strip(&it.key)?.to_owned(), it.age)));
-            all.extend(below.filter(|(key, _)| Manifest::is_key(key, inc)));
-        }
-        all.reverse();
-        Ok(all)
-    }
-
-    /// The snapshot with this name or, for `None`, the one that a restore would choose.
-    pub(super) async fn find(&self, name: Option<&str>) -> Result<Manifest, Problem> {
-        match name.map_or(SnapshotName::Latest, SnapshotName::parse) {
-            SnapshotName::Latest => self.newest().await,
-            SnapshotName::Key(key) => self.at_key(&key).await,
-            SnapshotName::Id(id) => {
-                let listed = self.keys(1..=self.ctrl.inc).await?;
-                self.at_key(names::key_with_id(&id, &listed)?).await
-            }
-            SnapshotName::Age(wanted) => {
-                let inc = source::lineage(&self.ctrl);
-                let listed = self.keys(inc..=inc).await?;
-                for (key, _) in listed.iter().filter(|(_, age)| *age >= Some(wanted)) {
-                    let manifest = self.at_key(key).await?;
-                    if snapshot_checks::is_trusted(&manifest, &self.ctrl.adopted) {
-                        return Ok(manifest);
-                    }
-                }
-                Err(names::none_so_old(wanted, &listed))
-            }
-        }
-    }
-
-    /// Downloads a snapshot as one file, and checks its digest.
-    pub(super) async fn download(
-        &self,
-        manifest: &Manifest,
-    ) -> Result<DownloadedSnapshot, Problem> {
-        let file = self.executor.snapshots.download(&self.uid, manifest).await;
-        file.map_err(|failure| failed(failure, &format!("downloading {}", manifest.key())))
-    }
-
-    /// Checks a snapshot as a restore does.
-    pub(super) async fn verify(&self, manifest: &Manifest) -> Result<SnapshotNeeds, Problem> {
-        self.verify_source(source::from_manifest(manifest, 0), &manifest.key()).await
-    }
-
-    /// The same for a snapshot whose manifest is not available.
-    pub(super) async fn verify_source(
-        &self,
-        source: RestoreSource,
-        name: &str,
-    ) -> Result<SnapshotNeeds, Problem> {
-        let effect_context = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
-        let effect = Effect::Data(DataEffect::Verify(source));
-        let proven = perform::perform(&self.executor, &effect_context, &effect).await;
-        let proven = unless_failed(proven, &format!("verifying {name}"))?;
-        if let Outcome::LoginRefused { why, min_etcd } = proven {
-            return Ok(SnapshotNeeds { min_etcd, login_refusal: Some(why) });
-        }
-        let min_etcd = if let Outcome::NeedsEtcd(version) = proven { Some(version) } else { None };
-        Ok(SnapshotNeeds { min_etcd, login_refusal: None })
-    }
-
-    pub(super) async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
-        let full = self.executor.keys(&self.uid).under(key);
-        let found = self.executor.snapshots.manifest_at(&full).await;
-        let found = found.map_err(|failure| failed(failure, &format!("reading {key}")))?;
-        found.ok_or_else(|| {
-            Problem::new(Code::NoSnapshot, format!("there is no snapshot {key}"))
-                .because(format!("the bucket has no object {full}"))
-                .next("requorum snapshot ls")
-        })
-    }
-
-    /// The snapshot that a restore would choose.
-    pub(super) async fn chosen(&self) -> Result<Option<Manifest>, Problem> {
-        let read =
-            self.executor.snapshots.manifests(&self.uid, source::lineage(&self.ctrl), &[]).await;
-        let manifests = read.map_err(|failure| failed(failure, "reading the manifests"))?;
-        Ok(source::newest(&self.ctrl, &manifests).cloned())
-    }
-
-    async fn newest(&self) -> Result<Manifest, Problem> {
-        self.chosen().await?.ok_or_else(|| {
-            let inc = source::lineage(&self.ctrl);
-            let text = format!("incarnation {inc} has no restorable snapshot");
-            Problem::new(Code::NoSnapshot, text).next("requorum snapshot ls --all")
-        })
-    }
-
-    fn listed(&self, manifest: &Manifest, newest: Option<&Manifest>) -> ListedSnapshot {
-        let by = self.ctrl.seat(manifest.taken_by).map(|seat| seat.name.clone());
-        let newest = newest == Some(manifest);
-        let trusted = newest || snapshot_checks::is_trusted(manifest, &self.ctrl.adopted);
-        let adopted = adoption::find(&self.ctrl.adopted, &manifest.sha256);
-        ListedSnapshot {
-            adopted: adopted.map(AdoptionDocument::from),
-            ..ListedSnapshot::new(manifest, by, trusted, newest)
-        }
-    }
-}
-
-async fn ls(context: &Context<'_>, all: bool, limit: Option<NonZeroUsize>) -> Result<(), Problem> {
-    let catalog = SnapshotCatalog::open(context).await?;
-    let oldest = if all { 0 } else { source::lineage(&catalog.ctrl) };
-    let mut listing = SnapshotListDocument::new(&catalog.uid, catalog.ctrl.inc);
-    let mut left = limit.map_or(usize::MAX, NonZeroUsize::get);
-    for inc in (oldest..=catalog.ctrl.inc).rev() {
-        let (manifests, unreadable) = catalog.manifests(inc, left).await?;
-        left -= manifests.len() + unreadable.len();
-        let newest = if left == 0 {
-            catalog.chosen().await? // the choice may depend on snapshots beyond the limit
-        } else {
-            source::newest(&catalog.ctrl, &manifests).cloned()
-        };
-        let listed = manifests.iter().map(|manifest| catalog.listed(manifest, newest.as_ref()));
-        listing.snapshots.extend(listed);
-        listing.unreadable.extend(unreadable);
-        if left == 0 {
-            break;
-        }
-    }
-    // `--limit` lists only the newest names, so its ids keep all their digits
-    if limit.is_none() {
-        let keys = catalog.keys(1..=catalog.ctrl.inc).await?;
-        let mut ids: Vec<&str> = keys.iter().map(|(key, _)| names::id_in(key)).collect();
-        ids.sort_unstable();
-        for listed in &mut listing.snapshots {
-            listed.id = names::short_id(&listed.key, &ids).into();
-        }
-    }
-    render::listing(&listing, context.output);
-    Ok(())
 }
 
 async fn inspect(context: &Context<'_>, key: Option<String>) -> Result<(), Problem> {
-    let catalog = SnapshotCatalog::open(context).await?;
-    let manifest = catalog.find(key.as_deref()).await?;
-    let mut parts = SnapshotPartsDocument::new(catalog.listed(&manifest, None), &manifest);
-    for key in manifest.needs.iter().chain([&manifest.data]) {
-        let full = catalog.executor.keys(&catalog.uid).under(key);
-        let tail = catalog.executor.ports.store.tail(&full, 1).await;
-        let tail = tail.map_err(|error| super::agent::store_problem("the bucket", &error))?;
-        parts.objects.push(ObjectDocument { key: key.clone(), size: tail.map(|tail| tail.size) });
-    }
+    let catalog = context.catalog().await?;
+    let parts = catalog.parts(&catalog.find(key.as_deref()).await?).await?;
     let missing =
         parts.objects.iter().find(|part| part.size.is_none()).map(|part| part.key.clone());
     render::parts(&parts, context.output);
@@ -437,9 +150,9 @@ async fn inspect(context: &Context<'_>, key: Option<String>) -> Result<(), Probl
 }
 
 async fn verify(context: &Context<'_>, key: Option<String>) -> Result<(), Problem> {
-    let catalog = SnapshotCatalog::open(context).await?;
+    let catalog = context.catalog().await?;
     let manifest = catalog.find(key.as_deref()).await?;
-    catalog.verify(&manifest).await?;
+    catalog.check(&manifest).await?;
     let text = format!(
         "verified: {} is complete, revision {}, {} bytes",
         manifest.key(),
@@ -450,21 +163,36 @@ async fn verify(context: &Context<'_>, key: Option<String>) -> Result<(), Proble
     Ok(())
 }
 
-/// The key of an object that is given as a key or as `s3://BUCKET/KEY`.
-pub(super) fn in_bucket<'a>(bucket: &str, key: &'a str) -> &'a str {
-    key.strip_prefix("s3://")
-        .and_then(|rest| rest.strip_prefix(bucket)?.strip_prefix('/'))
-        .unwrap_or(key)
+async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<(), Problem> {
+    let policy = RetentionPolicy {
+        all: what.all_for,
+        hourly_for: what.hourly_for,
+        daily_for: what.daily_for,
+        least: what.least,
+        most: what.most,
+    };
+    if !policy.is_consistent() {
+        let text = "--least must be at least 1, --most not less than --least, and --all-for, --hourly-for, --daily-for must not decrease";
+        return Err(Problem::new(Code::Usage, text).next("requorum snapshot prune --help"));
+    }
+    let plan = PrunePlan::new(context.catalog().await?, &policy).await?;
+    let document = if what.dry_run { plan.dry_run() } else { plan.execute().await? };
+    render::pruned(&document, context.output);
+    let Some(first) = document.refused.first() else { return Ok(()) };
+    let text = format!("{} of the obsolete objects could not be deleted", document.refused.len());
+    let next = "allow this role s3:DeleteObject below the prefix, or remove the policy that denies it; \
+                then run requorum snapshot prune again";
+    Err(Problem::new(Code::Undeleted, text).because(&first.because).next(next))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_read_with_and_without_their_bucket() {
-        assert_eq!(in_bucket("b", "s3://b/p/x.db"), "p/x.db");
-        assert_eq!(in_bucket("b", "p/x.db"), "p/x.db");
-        assert_eq!(in_bucket("b", "s3://other/p/x.db"), "s3://other/p/x.db");
-    }
+async fn rehearse(context: &Context<'_>, key: Option<&str>) -> Result<(), Problem> {
+    let catalog = context.catalog().await?;
+    let document = rehearsal::rehearse(&catalog, &catalog.find(key).await?).await;
+    let Some(failure) = &document.failure else {
+        render::rehearsal(&document, context.output);
+        return Ok(());
+    };
+    Err(Problem::new(Code::Failed, format!("the rehearsal of {} failed", document.key))
+        .because(failure)
+        .next("requorum snapshot ls, then rehearse the next older snapshot"))
 }

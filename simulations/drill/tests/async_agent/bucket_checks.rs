@@ -18,10 +18,10 @@ use agent::{driver::download_snapshot_file, ports::clock::Clock};
 use protocol::{
     cluster::{Digest, SeatId},
     limits::SLOTS_MAX,
-    manifest::{Manifest, SnapshotTrigger},
+    manifest::Manifest,
     retention::{
-        self, DataObject, GARBAGE_AFTER, ManifestDecision, ManifestEntry, Protected,
-        RetentionDecision, RetentionPolicy,
+        DataObject, GARBAGE_AFTER, RetentionPolicy,
+        pruning::{BucketListing, Pruning},
     },
     snapshot_checks,
     time::Moment,
@@ -188,9 +188,6 @@ impl BucketView<'_> {
         self.check(false);
         let mut world = self.shared.lock();
         let (Some(keys), Some(ctrl)) = (keys(&world), world.ctrl().cloned()) else { return };
-        if !retention::may_begin(&ctrl) {
-            return;
-        }
         let there: BTreeSet<String> =
             list_keys(self.objects, &keys.under("")).into_iter().collect();
         let manifests: Vec<Manifest> = self
@@ -200,32 +197,32 @@ impl BucketView<'_> {
             .collect();
         let now = RETENTION_START + self.now * RETENTION_SPEED / 1000;
         let age = |key: &str| world.snapshots.age(&keys.under(key), self.now);
-        let entry = |manifest: &Manifest| ManifestEntry {
-            key: manifest.key(),
-            inc: manifest.inc,
-            revision: manifest.revision,
-            taken: age(&manifest.key()).map(|age| now - age),
-            suspect: !snapshot_checks::is_trusted(manifest, &ctrl.adopted),
-            needs: manifest.needs.iter().chain([&manifest.data]).cloned().collect(),
-        };
-        let entries: Vec<ManifestEntry> = manifests.iter().map(entry).collect();
         let below = there.iter().filter_map(|key| keys.strip(key));
         let data = below.filter(|key| key.contains("/data/"));
         let data: Vec<DataObject> =
             data.map(|key| DataObject { key: key.to_owned(), age: age(key) }).collect();
-        let protected = self.protected(&world, &keys, &manifests);
-        let judged = retention::judge(&entries, now, &POLICY, &protected);
-        let drops = |judged: &&ManifestDecision| matches!(judged.verdict, RetentionDecision::Drop);
-        let pruned_manifests: BTreeSet<&String> =
-            judged.iter().filter(drops).map(|one| &one.key).collect();
-        let left: Vec<ManifestEntry> = entries
-            .iter()
-            .filter(|entry| !pruned_manifests.contains(&entry.key))
-            .cloned()
-            .collect();
-        let garbage = retention::garbage(&data, &left, &[], &judged, &protected);
+        let mut listing = BucketListing::default();
+        listing.data.clone_from(&data);
+        listing.ages.extend(manifests.iter().filter_map(|it| Some((it.key(), age(&it.key())?))));
+        // their own times are from the hosts' clocks, which do not run at retention's speed
+        listing.manifests.extend(manifests.iter().map(|it| Manifest { taken: None, ..it.clone() }));
+        let read = |key: &str| read_object(self.objects, key);
+        let plan =
+            ctrl.plan.as_ref().and_then(|pin| parse_plan(&read(&keys.under(&pin.key))?).ok());
+        let seats = (0..SLOTS_MAX).filter_map(|seat_id| u8::try_from(seat_id).ok()).map(SeatId);
+        let votes = seats.filter_map(|seat_id| parse_vote(&read(&keys.vote(seat_id))?).ok());
+        let votes = Vec::from_iter(votes.map(Arc::new));
+        let Some(records) = world.history.records() else { return };
+        let Ok(pruning) = Pruning::decide(listing, records, plan.as_ref(), &votes, now, &POLICY)
+        else {
+            return;
+        };
+        let pruned_manifests = BTreeSet::from_iter(pruning.obsolete());
+        let garbage = pruning.garbage(&pruned_manifests);
+        let left =
+            Vec::from_iter(manifests.iter().filter(|it| !pruned_manifests.contains(&it.key())));
         let breach = only_garbage(&data, &left, &garbage, ctrl.inc);
-        for key in pruned_manifests.iter().copied().chain(&garbage) {
+        for key in pruned_manifests.iter().chain(&garbage) {
             drop(self.objects.delete(super::BUCKET, &keys.under(key)));
         }
         world.snapshots.pruned_manifests += pruned_manifests.len() as u64;
@@ -243,36 +240,6 @@ impl BucketView<'_> {
         drop(world);
         self.check(false);
     }
-
-    /// Everything that the records, the plan and the votes refer to, and the chain that is extended.
-    fn protected(&self, world: &World, keys: &Keys, manifests: &[Manifest]) -> Protected {
-        let Some(ctrl) = world.ctrl() else { return Protected::default() };
-        let mut named = BTreeSet::new();
-        let source = ctrl.source.as_ref().and_then(|source| source.object.as_ref());
-        let source = source.map(|pin| pin.key.clone());
-        let read = |key: &str| read_object(self.objects, key);
-        let plan = ctrl.plan.as_ref().and_then(|pin| read(&keys.under(&pin.key)));
-        if let Some(plan) = plan.and_then(|bytes| parse_plan(&bytes).ok()) {
-            named.extend(plan.fallbacks);
-            named.extend(plan.source.object.map(|pin| pin.key));
-        }
-        let salvages = world.history.records().into_iter().flat_map(|records| records.salvages());
-        named.extend(salvages.filter_map(|(_, salvage)| salvage.manifest.clone()));
-        for seat_id in 0..SLOTS_MAX {
-            let vote = read(&keys.vote(SeatId(u8::try_from(seat_id).unwrap_or(u8::MAX))));
-            named.extend(vote.and_then(|bytes| parse_vote(&bytes).ok()?.manifest));
-        }
-        let there = |key: &String| {
-            manifests.iter().any(|m| m.key() == *key || m.data == *key || m.needs.contains(key))
-        };
-        named.retain(there);
-        named.extend(source);
-        let own =
-            manifests.iter().filter(|m| m.inc == ctrl.inc && m.reason != SnapshotTrigger::Adopted);
-        let newest = own.max_by_key(|manifest| manifest.revision);
-        let chain = newest.map(|newest| newest.needs.first().unwrap_or(&newest.data).clone());
-        Protected { inc: ctrl.inc, keys: named, chain }
-    }
 }
 
 fn keys(world: &World) -> Option<Keys> {
@@ -283,16 +250,17 @@ fn keys(world: &World) -> Option<Keys> {
 /// present incarnation has no trusted manifest, it deletes none.
 fn only_garbage(
     data: &[DataObject],
-    left: &[ManifestEntry],
+    left: &[&Manifest],
     garbage: &[String],
     inc: u64,
 ) -> Option<String> {
-    let needed: BTreeSet<&String> = left.iter().flat_map(|entry| &entry.needs).collect();
+    let needed: BTreeSet<&String> =
+        left.iter().flat_map(|it| it.needs.iter().chain([&it.data])).collect();
     let old = |object: &&DataObject| object.age.is_some_and(|age| age > GARBAGE_AFTER);
     let unneeded = data.iter().filter(old).map(|object| &object.key);
     let unneeded: BTreeSet<&String> = unneeded.filter(|key| !needed.contains(key)).collect();
     let garbage: BTreeSet<&String> = garbage.iter().collect();
-    let sound = left.iter().any(|entry| entry.inc == inc && !entry.suspect);
+    let sound = left.iter().any(|it| it.inc == inc && snapshot_checks::is_trusted(it, &[]));
     if let Some(wrong) = garbage.difference(&unneeded).next() {
         return Some(format!("retention deletes {wrong}, which is needed or less than a day old"));
     }

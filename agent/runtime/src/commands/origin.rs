@@ -1,8 +1,8 @@
 //! `<prefix>/requorum/<uid>/origin.json`: the source that `restore --new-cluster` was given. Only that command reads
 //! it, on other hosts, and compares digests if it is missing.
 
+use super::stores::failed;
 use crate::{
-    cli::without_agent::failed,
     driver::{Executor, store_failed},
     exit::Problem,
 };

@@ -2,9 +2,8 @@
 //! `a1b2`, or the key of its manifest.
 
 use crate::{
-    config::snapshots::seconds,
     exit::{Code, Problem},
-    report::units::duration,
+    report::units::{duration, seconds},
 };
 
 /// The fewest digits of an id.

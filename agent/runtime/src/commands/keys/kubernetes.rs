@@ -10,14 +10,8 @@ pub(super) const SERVICES: &str = "/registry/services/specs/";
 /// The resources whose objects a controller makes again if they have an owner.
 const DERIVED: [&str; 4] = ["pods", "replicasets", "controllerrevisions", "endpointslices"];
 
-pub(super) fn name(text: &str) -> Result<String, &'static str> {
-    let is_valid = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
-    let name = Some(text).filter(|text| !text.is_empty() && text.chars().all(is_valid));
-    name.map(Into::into).ok_or("expected lower-case letters, digits and `-`")
-}
-
 /// A namespace and all objects in it.
-pub(super) fn selection(name: &str) -> KeySelection {
+pub fn selection(name: &str) -> KeySelection {
     let test = |key: &[u8], name: &[u8]| namespace(key).map(str::as_bytes) == Some(name);
     KeySelection { prefix: REGISTRY.into(), test, argument: name.into() }
 }

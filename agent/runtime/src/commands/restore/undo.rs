@@ -1,22 +1,19 @@
-//! `restore --undo`: goes back to the state that the last restore put aside.
+//! Finds the state that the last restore put aside.
 //!
 //! That is the last state of the last incarnation that served clients: its newest snapshot, or this node's old member
 //! if that reaches further. It is adopted like any other file, and then restored by a rollback. So an undo puts the
 //! present state aside too, and can be undone itself. It also replaces a restore that has not let clients in.
 
-use super::dry_run::TriedSource;
+use super::state::{LocalState, StateFile, Unstored};
 use crate::{
-    cli::{
-        Context,
-        repair_table::plans,
-        snapshot::{SnapshotCatalog, adopt},
-        without_agent::failed,
+    commands::{
+        catalog::SnapshotCatalog,
+        stores::{failed, plans},
     },
     driver::snapshot::temporary_file::TemporaryFile,
     exit::{Code, Problem},
-    ports::snapshots::{InspectedSnapshot, SalvagedData},
-    render,
 };
+use agent_ports::{old_members::OldMembers, snapshots::SalvagedData};
 use protocol::{
     divergence::{SeatHistory, SetAside},
     event::FailureKind,
@@ -25,24 +22,25 @@ use protocol::{
         is_undo_useless, last_recorded_state, last_state, may_differ_from_source,
         state_before_rewind,
     },
-    time::Span,
 };
 use std::path::{Path, PathBuf};
 
-/// The state that was put aside.
-enum AsideState {
-    Snapshot(Box<Manifest>),
-    /// The directory of an old member of this node, its state as a file, and how long it took to make that.
-    OldMember(PathBuf, TemporaryFile, InspectedSnapshot, Span),
+/// Where this node keeps members.
+pub(super) struct OwnNode<'a> {
+    pub(super) data_dir: &'a Path,
+    pub(super) old_members: &'a dyn OldMembers,
 }
 
 /// Finds the state, and refuses if there is none or if the restore kept all of it.
-async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideState, Problem> {
+pub(super) async fn find(
+    node: &OwnNode<'_>,
+    catalog: &SnapshotCatalog,
+) -> Result<Unstored, Problem> {
     let ctrl = &catalog.ctrl;
     let refused = |text: &str| Problem::new(Code::Refused, text).next("requorum history");
     let source = ctrl.source.as_ref().and_then(|source| source.object.as_ref());
     let oldest = source.and_then(|pin| Manifest::inc_of(&pin.key)).unwrap_or(1);
-    if let Some(state) = other_history(context, catalog, oldest).await? {
+    if let Some(state) = other_history(node, catalog, oldest).await? {
         return Ok(state);
     }
     if source.is_none() {
@@ -52,11 +50,8 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
     let incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
     for inc in incs.rev() {
         let (catalogue, _) = catalog.manifests(inc, usize::MAX).await?;
-        let Some(state) = state_of(context, catalog, inc, &catalogue).await? else { continue };
-        let revision = match &state {
-            AsideState::Snapshot(manifest) => manifest.revision,
-            AsideState::OldMember(_, _, inspected, _) => inspected.revision,
-        };
+        let Some(state) = state_of(node, catalog, inc, &catalogue).await? else { continue };
+        let revision = state.revision();
         if inc > oldest {
             let plans = plans(&catalog.executor, &catalog.uid, inc).await?;
             if plans.iter().any(|(_, plan)| plan.agreed_revision() == revision) {
@@ -65,12 +60,12 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
         }
         if is_undo_useless(ctrl, inc, revision, &catalogue) {
             if may_differ_from_source(ctrl, &catalog.executor.config.name, &catalogue)
-                && let Some(own) = state_of(context, catalog, inc, &[]).await?
+                && let Some(own) = state_of(node, catalog, inc, &[]).await?
             {
                 return Ok(own);
             }
             if let Some(manifest) = state_before_rewind(ctrl, &catalogue) {
-                return Ok(AsideState::Snapshot(manifest.clone().into()));
+                return Ok(Unstored::InBucket(manifest.clone().into()));
             }
             let text = format!(
                 "there is nothing to undo: the last restore kept the newest state known to this node, revision {revision}"
@@ -91,10 +86,10 @@ async fn find(context: &Context<'_>, catalog: &SnapshotCatalog) -> Result<AsideS
 /// The history that was set aside last, if data had diverged. Its revisions can't be compared with those of
 /// the source, which is of incarnation `inc`.
 async fn other_history(
-    context: &Context<'_>,
+    node: &OwnNode<'_>,
     catalog: &SnapshotCatalog,
     inc: u64,
-) -> Result<Option<AsideState>, Problem> {
+) -> Result<Option<Unstored>, Problem> {
     let executor = &catalog.executor;
     let read = executor.read_table(&catalog.uid).await;
     let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
@@ -108,10 +103,10 @@ async fn other_history(
     if inc != ended {
         catalogue.extend(catalog.manifests(inc, usize::MAX).await?.0);
     }
-    let snapshot = |manifest: &Manifest| AsideState::Snapshot(manifest.clone().into());
+    let snapshot = |manifest: &Manifest| Unstored::InBucket(manifest.clone().into());
     let state = match history.set_aside(&catalogue) {
         Some(SetAside::Diverged(Some(manifest))) => Some(snapshot(manifest)),
-        Some(SetAside::OldMember) => state_of(context, catalog, catalog.ctrl.inc - 1, &[]).await?,
+        Some(SetAside::OldMember) => state_of(node, catalog, catalog.ctrl.inc - 1, &[]).await?,
         Some(SetAside::Recorded) => last_recorded_state(&catalogue).map(snapshot),
         Some(_) | None => None,
     };
@@ -126,15 +121,15 @@ async fn other_history(
 
 /// The last state of an ended incarnation.
 async fn state_of(
-    context: &Context<'_>,
+    node: &OwnNode<'_>,
     catalog: &SnapshotCatalog,
     inc: u64,
     catalogue: &[Manifest],
-) -> Result<Option<AsideState>, Problem> {
+) -> Result<Option<Unstored>, Problem> {
     let (saved, executor) = (last_state(catalogue), &catalog.executor);
-    let of_bucket = saved.map(|manifest| AsideState::Snapshot(manifest.clone().into()));
+    let of_bucket = saved.map(|manifest| Unstored::InBucket(manifest.clone().into()));
     let began = executor.ports.clock.now();
-    let Some((dir, file, salvaged)) = read_member(context, catalog, inc, catalogue).await? else {
+    let Some((dir, file, salvaged)) = read_member(node, catalog, inc, catalogue).await? else {
         return Ok(of_bucket);
     };
     let inspected = executor.ports.snapshots.inspect(&file.0).await;
@@ -144,12 +139,20 @@ async fn state_of(
     {
         return Ok(of_bucket);
     }
-    Ok(Some(AsideState::OldMember(dir, file, inspected, executor.ports.clock.now().since(began))))
+    Ok(Some(Unstored::Local(Box::new(LocalState {
+        name: dir.display().to_string(),
+        file: StateFile::Made(file),
+        revision: inspected.revision,
+        taken: None,
+        min_etcd: inspected.min_etcd,
+        is_comparable: false,
+        took: executor.ports.clock.now().since(began),
+    }))))
 }
 
 /// Salvages this node's member of an ended incarnation. It is still in place if no restored member has started here.
 async fn read_member(
-    context: &Context<'_>,
+    node: &OwnNode<'_>,
     catalog: &SnapshotCatalog,
     inc: u64,
     catalogue: &[Manifest],
@@ -158,8 +161,7 @@ async fn read_member(
     let recorded = catalog.ctrl.predecessor().map(|it| it.cluster_id);
     let ended = recorded.or_else(|| Some(last_state(catalogue)?.cluster_id));
     let in_place = executor.ports.machine.data().await.log.owner();
-    let members = context.factory.old_members(context.settings()?);
-    let all = members.list().map_err(|why| {
+    let all = node.old_members.list().map_err(|why| {
         Problem::new(Code::Failed, "this node's old members can't be listed")
             .because(why)
             .next("run this command as root")
@@ -171,9 +173,9 @@ async fn read_member(
     let (dir, read) = if in_place.is_some_and(|(cluster_id, _)| Some(cluster_id) == ended) {
         let file = executor.snapshots.scratch();
         let read = executor.ports.snapshots.salvage(&file.0).await;
-        (context.settings()?.data_dir.clone(), read.map(|it| (file, it)).map_err(Into::into))
+        (node.data_dir.into(), read.map(|it| (file, it)).map_err(Into::into))
     } else if let Some(old) = old {
-        let read = executor.snapshots.salvage_old_member(&*members, &old).await;
+        let read = executor.snapshots.salvage_old_member(node.old_members, &old).await;
         (old.dir, read)
     } else {
         return Ok(None);
@@ -185,50 +187,8 @@ async fn read_member(
             Err(failed(failure, &format!("reading {}", dir.display())))
         }
         Err(failure) => {
-            render::notice(
-                &format!("{} is not used: {}", dir.display(), failure.text),
-                context.output,
-            );
+            catalog.notice(&format!("{} is not used: {}", dir.display(), failure.text));
             Ok(None)
         }
-    }
-}
-
-/// For `--undo --dry-run`.
-pub(super) async fn try_out(
-    context: &Context<'_>,
-    catalog: &SnapshotCatalog,
-) -> Result<TriedSource, Problem> {
-    Ok(match find(context, catalog).await? {
-        AsideState::Snapshot(manifest) => TriedSource::of(catalog, &manifest).await,
-        AsideState::OldMember(dir, file, inspected, took) => TriedSource {
-            name: dir.display().to_string(),
-            named: None,
-            revision: inspected.revision,
-            size: std::fs::metadata(&file.0).map_or(0, |file| file.len()),
-            taken: None,
-            min_etcd: inspected.min_etcd,
-            login_refusal: catalog.executor.snapshots.login_refusal(&file.0).await,
-            is_comparable: false,
-            tried: Ok(took),
-        },
-    })
-}
-
-/// Adopts the state among the snapshots that a restore chooses from, and returns the key of its manifest there.
-pub(super) async fn prepare(context: &Context<'_>, because: &str) -> Result<String, Problem> {
-    let catalog = SnapshotCatalog::open(context).await?;
-    let adopt = async |file: &Path, name: String| {
-        let why = format!("to undo a restore: {because}");
-        let manifest = adopt::adopt_file(context, &catalog, file, why).await?;
-        let text = format!("going back to revision {}: {name}", manifest.revision);
-        render::notice(&text, context.output);
-        Ok(manifest.key())
-    };
-    match find(context, &catalog).await? {
-        AsideState::Snapshot(manifest) => {
-            adopt(catalog.download(&manifest).await?.verified.path(), manifest.key()).await
-        }
-        AsideState::OldMember(dir, file, ..) => adopt(&file.0, dir.display().to_string()).await,
     }
 }

@@ -1,0 +1,8 @@
+//! Reads the keys of past revisions, and writes them back into the running cluster.
+
+pub mod past;
+mod compare;
+mod show;
+mod log;
+pub mod kubernetes;
+pub mod restore;

@@ -1,0 +1,212 @@
+//! The plan of `requorum restore`: what the request names, and what must be stored before it.
+
+use super::{
+    earlier, file,
+    state::{LocalState, StateFile, Unstored},
+    trial::{self, TriedSource},
+    undo::{self, OwnNode},
+};
+use crate::{
+    commands::{
+        adoption::{Permit, adopt_file},
+        catalog::{LazyCatalog, SnapshotCatalog},
+        keys::past::PastPoint,
+        names::SnapshotName,
+    },
+    exit::{Code, Problem},
+};
+use agent_ports::old_members::OldMembers;
+use protocol::{manifest::Manifest, source::lineage, version::EtcdVersion};
+use std::path::Path;
+
+/// What a restore would start from. Making a plan writes nothing to the stores.
+#[derive(Default)]
+pub struct RestorePlan {
+    source: Source,
+    /// What the restore brings back, if the agent's reply does not say so.
+    pub summary: Option<String>,
+    /// The beginning of the reason with which the source is adopted.
+    pub purpose: String,
+    /// What speaks against the restore without preventing it.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Default)]
+enum Source {
+    /// The agents choose.
+    #[default]
+    Newest,
+    /// The key of a manifest.
+    Named(String),
+    Unstored(Unstored),
+}
+
+impl RestorePlan {
+    /// The plan for `--from`, `--revision` and `--at`. `may_go_back`: a snapshot from before the last restore may be
+    /// named. `expects_kubernetes`: this etcd belongs to a control plane.
+    pub async fn new(
+        lazy: &LazyCatalog<'_>,
+        point: &PastPoint,
+        may_go_back: bool,
+        expects_kubernetes: bool,
+    ) -> Result<Self, Problem> {
+        let name = point.from.as_deref();
+        if let Some(path) = name.filter(|from| file::is_path(from)) {
+            if point.revision.is_some() {
+                let text =
+                    format!("--revision needs a snapshot in the bucket, and {path} is a file");
+                return Err(Problem::new(Code::Usage, text).next("leave out --revision or --from"));
+            }
+            return Self::of_file(lazy.get().await?, path, expects_kubernetes).await;
+        }
+        if point.revision.is_some() || point.at.is_some() {
+            return Self::of_past(lazy, point).await;
+        }
+        let Some(name) = name else { return Ok(Self::default()) };
+        let named = |key| Ok(Self { source: Source::Named(key), ..Self::default() });
+        let is_key = matches!(SnapshotName::parse(name), SnapshotName::Key(_));
+        let found = async {
+            let catalog = lazy.get().await?;
+            Ok::<_, Problem>((catalog, catalog.find(Some(name)).await?))
+        };
+        let (catalog, manifest) = match found.await {
+            Ok(found) => found,
+            Err(_) if is_key => return named(name.into()), // the agent needs no settings for that
+            Err(problem) => return Err(problem),
+        };
+        let is_ended = manifest.inc < lineage(&catalog.ctrl);
+        if is_ended && may_go_back {
+            return Self::of_past(lazy, point).await;
+        }
+        if is_key {
+            return named(name.into());
+        }
+        if manifest.inc != lineage(&catalog.ctrl) {
+            return Err(Problem::new(
+                Code::NoSnapshot,
+                format!("{} predates a restore", manifest.key()),
+            )
+            .next("restore without --from first, and then roll back to it"));
+        }
+        catalog.notice(&format!("{name} is {}", manifest.key()));
+        named(manifest.key())
+    }
+
+    /// The plan for `--undo`.
+    pub async fn undo(
+        catalog: &SnapshotCatalog,
+        data_dir: &Path,
+        old_members: &dyn OldMembers,
+    ) -> Result<Self, Problem> {
+        let state = undo::find(&OwnNode { data_dir, old_members }, catalog).await?;
+        let summary = format!("going back to revision {}: {}", state.revision(), state.name());
+        Ok(Self::of(state, summary, "to undo a restore".into()))
+    }
+
+    async fn of_file(
+        catalog: &SnapshotCatalog,
+        path: &str,
+        expects_kubernetes: bool,
+    ) -> Result<Self, Problem> {
+        let executor = &catalog.executor;
+        let began = executor.ports.clock.now();
+        let imported = file::import(executor, path).await?;
+        let mut warnings = Vec::from_iter(file::check_quota(executor, &imported.file.0).await?);
+        if expects_kubernetes && !imported.is_kubernetes {
+            warnings.push(
+                "the file seems to hold no Kubernetes objects, but this etcd serves Kubernetes"
+                    .into(),
+            );
+        }
+        let summary = format!("all data is replaced by revision {} of {path}", imported.revision);
+        let state = LocalState {
+            name: path.into(),
+            file: StateFile::Made(imported.file),
+            revision: imported.revision,
+            taken: None,
+            min_etcd: imported.min_etcd,
+            is_comparable: false,
+            took: executor.ports.clock.now().since(began),
+        };
+        let plan = Self::of(Unstored::Local(state.into()), summary, format!("to restore {path}"));
+        Ok(Self { warnings, ..plan })
+    }
+
+    async fn of_past(lazy: &LazyCatalog<'_>, point: &PastPoint) -> Result<Self, Problem> {
+        let (state, summary) = earlier::find(lazy, point).await?;
+        let purpose = format!("to go back to revision {}", state.revision);
+        Ok(Self::of(Unstored::Local(state.into()), summary, purpose))
+    }
+
+    fn of(state: Unstored, summary: String, purpose: String) -> Self {
+        Self {
+            source: Source::Unstored(state),
+            summary: Some(summary),
+            purpose,
+            warnings: Vec::new(),
+        }
+    }
+
+    /// The name of the source, if it must be stored before the request.
+    pub fn unstored_name(&self) -> Option<String> {
+        let Source::Unstored(state) = &self.source else { return None };
+        Some(state.name())
+    }
+
+    /// The oldest etcd that can open a source that must be stored.
+    pub fn min_etcd(&self) -> Option<EtcdVersion> {
+        let Source::Unstored(state) = &self.source else { return None };
+        state.min_etcd()
+    }
+
+    /// What a dry run names as the source. One that must be stored has no key yet, so its folder stands for it.
+    pub async fn preview_key(&self, lazy: &LazyCatalog<'_>) -> Result<Option<String>, Problem> {
+        Ok(match &self.source {
+            Source::Newest => None,
+            Source::Named(key) => Some(key.clone()),
+            Source::Unstored(_) => Some(lazy.get().await?.source_folder()),
+        })
+    }
+
+    /// Tries the source on this node.
+    pub async fn try_out(&self, catalog: &SnapshotCatalog) -> Result<TriedSource, Problem> {
+        Ok(match &self.source {
+            Source::Newest => trial::try_out(catalog, None).await?,
+            Source::Named(key) => trial::try_out(catalog, Some(key)).await?,
+            Source::Unstored(Unstored::InBucket(manifest)) => {
+                TriedSource::of(catalog, manifest).await
+            }
+            Source::Unstored(Unstored::Local(state)) => TriedSource::of_local(catalog, state).await,
+        })
+    }
+
+    /// Stores and adopts the source if necessary, and returns the key that the request has to name.
+    pub async fn execute(
+        &self,
+        lazy: &LazyCatalog<'_>,
+        permit: impl Permit,
+    ) -> Result<Option<String>, Problem> {
+        let Source::Unstored(state) = &self.source else { return self.preview_key(lazy).await };
+        let catalog = lazy.get().await?;
+        let adopted = match state {
+            Unstored::InBucket(manifest) => {
+                adopt_file(catalog, catalog.download(manifest).await?.verified.path(), permit).await
+            }
+            Unstored::Local(state) => adopt_file(catalog, state.path(), permit).await,
+        };
+        Ok(Some(adopted?.key()))
+    }
+}
+
+impl SnapshotCatalog {
+    /// The folder of the manifests that a restore chooses from.
+    pub fn source_folder(&self) -> String {
+        Manifest::folder(lineage(&self.ctrl))
+    }
+
+    /// Whether a snapshot has reached this revision. Otherwise only the running etcd may have it.
+    pub async fn has_reached(&self, revision: u64) -> Result<bool, Problem> {
+        let (newest, _) = self.manifests(lineage(&self.ctrl), 1).await?;
+        Ok(newest.iter().any(|manifest| manifest.revision >= revision))
+    }
+}

@@ -1,0 +1,156 @@
+//! Downloads and checks the source of a restore as the leader would, for a dry run.
+
+use super::state::LocalState;
+use crate::{
+    commands::{catalog::SnapshotCatalog, stores::failed},
+    exit::Problem,
+};
+use protocol::{
+    divergence::Diverged,
+    limits::MANIFESTS_READ,
+    manifest::{Manifest, SnapshotTrigger},
+    reason::{Reason, ReasonCode},
+    registry::RestoreSource,
+    snapshot_checks, source,
+    time::Span,
+    version::EtcdVersion,
+};
+use std::collections::BTreeMap;
+
+/// What a restore would start from, after it was tried on this node.
+#[non_exhaustive]
+pub struct TriedSource {
+    /// The key of its manifest, or the directory of an old member.
+    pub name: String,
+    /// Its revision.
+    pub revision: u64,
+    /// Its size in bytes.
+    pub size: u64,
+    /// When it was saved, in seconds since 1970.
+    pub taken: Option<u64>,
+    /// The oldest etcd that can open it.
+    pub min_etcd: Option<EtcdVersion>,
+    /// Why etcd would refuse the agents afterwards.
+    pub login_refusal: Option<String>,
+    /// Whether its revision can be compared with the cluster's.
+    pub is_comparable: bool,
+    /// How long its check took, or why it can't be restored.
+    pub tried: Result<Span, Reason>,
+}
+
+impl TriedSource {
+    /// Downloads and checks a snapshot.
+    pub(super) async fn of(catalog: &SnapshotCatalog, manifest: &Manifest) -> Self {
+        let clock = &catalog.executor.ports.clock;
+        let began = clock.now();
+        let verified = catalog.verify(manifest).await;
+        let needs = verified.clone().unwrap_or_default();
+        let unusable = |why: Problem| Reason::new(ReasonCode::NoSnapshot, why.clause());
+        Self {
+            name: manifest.key(),
+            revision: manifest.revision,
+            size: manifest.size,
+            taken: manifest.taken,
+            min_etcd: needs.min_etcd.or(manifest.min_etcd),
+            login_refusal: needs.login_refusal,
+            is_comparable: manifest.inc == source::lineage(&catalog.ctrl)
+                && manifest.reason != SnapshotTrigger::Adopted,
+            tried: verified.map(|_| clock.now().since(began)).map_err(unusable),
+        }
+    }
+
+    pub(super) async fn of_local(catalog: &SnapshotCatalog, state: &LocalState) -> Self {
+        Self {
+            name: state.name.clone(),
+            revision: state.revision,
+            size: state.size(),
+            taken: state.taken,
+            min_etcd: state.min_etcd,
+            login_refusal: catalog.executor.snapshots.login_refusal(state.path()).await,
+            is_comparable: state.is_comparable,
+            tried: Ok(state.took),
+        }
+    }
+
+    /// An incarnation without a snapshot is restored from its own source, if it has one.
+    async fn without_snapshot(catalog: &SnapshotCatalog) -> Self {
+        let source = catalog.ctrl.source.clone().unwrap_or_else(RestoreSource::empty);
+        let (clock, key) =
+            (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
+        let began = clock.now();
+        let verified = match key {
+            Some(key) => {
+                catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
+            }
+            None => Err("the cluster has no snapshot; `requorum save` creates one".into()),
+        };
+        Self {
+            name: key.map_or("none", String::as_str).into(),
+            revision: source.revision + source.bump,
+            size: source.size,
+            taken: None,
+            min_etcd: source.min_etcd,
+            login_refusal: None,
+            is_comparable: true,
+            tried: verified
+                .map(|_| clock.now().since(began))
+                .map_err(|why| Reason::new(ReasonCode::NoSnapshot, why)),
+        }
+    }
+}
+
+/// Tries the snapshot with this name, or the one that a restore would choose.
+pub(super) async fn try_out(
+    catalog: &SnapshotCatalog,
+    name: Option<&str>,
+) -> Result<TriedSource, Problem> {
+    let found =
+        if name.is_some() { Some(catalog.find(name).await?) } else { catalog.chosen().await? };
+    let Some(manifest) = found else { return Ok(TriedSource::without_snapshot(catalog).await) };
+    let mut source = TriedSource::of(catalog, &manifest).await;
+    if name.is_some() && !snapshot_checks::is_trusted(&manifest, &catalog.ctrl.adopted) {
+        let force =
+            manifest.doubt.map(|doubt| format!(" --force {}", doubt.name())).unwrap_or_default();
+        let text = format!(
+            "no restore uses this snapshot until you run `requorum snapshot adopt {}{force} --because TEXT`",
+            manifest.key()
+        );
+        source.tried =
+            source.tried.and_then(|_| Err(Reason::new(ReasonCode::DoubtfulSnapshot, text)));
+    }
+    Ok(source)
+}
+
+/// The doubtful snapshot about which the restore of the one with this key would ask.
+pub async fn newer_doubtful(
+    catalog: &SnapshotCatalog,
+    key: &str,
+    salvages: bool,
+) -> Result<Option<Reason>, Problem> {
+    let (all, _) = catalog.manifests(source::lineage(&catalog.ctrl), MANIFESTS_READ).await?;
+    let Some(chosen) = all.iter().find(|it| it.key() == key) else { return Ok(None) };
+    let newer = if salvages {
+        snapshot_checks::unsound_member(chosen.inc, &all, &catalog.ctrl.adopted)
+    } else {
+        snapshot_checks::questioned_by(chosen, &all, &catalog.ctrl.adopted)
+    };
+    Ok(newer.map(|it| {
+        let why =
+            if salvages { "shows that a member has wrong data" } else { "may have other writes" };
+        let text =
+            format!("the snapshot {} {why}, so the restore would wait for approval", it.key());
+        Reason::new(ReasonCode::DoubtfulSnapshot, text)
+    }))
+}
+
+/// The diverged data that is on record, by node.
+pub async fn diverged_data(
+    catalog: &SnapshotCatalog,
+) -> Result<BTreeMap<String, Diverged>, Problem> {
+    let read = catalog.executor.read_table(&catalog.uid).await;
+    let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
+    let seats = catalog.ctrl.seats.iter();
+    Ok(seats
+        .filter_map(|seat| Some((seat.name.clone(), added.diverged(&records, seat.id)?.clone())))
+        .collect())
+}

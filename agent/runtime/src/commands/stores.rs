@@ -1,0 +1,160 @@
+//! Finds a cluster, and reads its records, votes and plans for a command.
+
+use crate::{
+    driver::{Executor, perform, store_failed},
+    exit::{Code, Problem},
+};
+use agent_ports::object_store::StoreError;
+use protocol::{
+    cluster::Digest,
+    effect::{DataEffect, Effect, TableEffect},
+    event::{Failure, FailureKind, Outcome},
+    limits::PLAN_BYTES,
+    plan::Plan,
+    registry::{ClusterRecord, ObjectRef, Records},
+    vote::Vote,
+    wire::{Keys, parse_plan},
+};
+use std::sync::Arc;
+
+/// The cluster record of `uid`, if the lock table has one.
+pub async fn read_cluster_record(
+    executor: &Executor,
+    uid: String,
+) -> Result<Option<ClusterRecord>, Problem> {
+    Ok(read_records(executor, uid).await?.ctrl.clone())
+}
+
+/// All records of `uid`.
+pub async fn read_records(executor: &Executor, uid: String) -> Result<Arc<Records>, Problem> {
+    let effect_context = perform::EffectContext { uid: Some(uid), seat_id: None };
+    let read =
+        perform::perform(executor, &effect_context, &Effect::Table(TableEffect::ReadRecords)).await;
+    let read = unless_failed(unless_unreadable(read)?, "reading the table")?;
+    let Outcome::Records(records) = read else { return Err(unexpected(&read)) };
+    Ok(records)
+}
+
+/// The valid votes of `uid`. Fails unless the store delivers all of them, because callers rely on what is absent.
+pub async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>, Problem> {
+    let effect_context = perform::EffectContext { uid: Some(uid.to_owned()), seat_id: None };
+    let read = perform::perform(executor, &effect_context, &Effect::ExchangeVotes(None)).await;
+    let read = unless_failed(read, "reading the votes")?;
+    let Outcome::Votes { read: votes, failed: errors, .. } = read else {
+        return Err(unexpected(&read));
+    };
+    if let Some((_, text)) = errors.into_iter().next() {
+        return Err(failed(Failure { kind: FailureKind::Unavailable, text }, "reading the votes"));
+    }
+    Ok(votes)
+}
+
+/// The uid of the cluster under the prefix, if there is one.
+pub async fn discover(executor: &Executor) -> Result<Option<String>, Problem> {
+    let found = perform::perform(
+        executor,
+        &perform::EffectContext::default(),
+        &Effect::Table(TableEffect::Discover),
+    )
+    .await;
+    let found = unless_failed(unless_unreadable(found)?, "looking for the cluster")?;
+    let Outcome::Discovered(uid) = found else { return Err(unexpected(&found)) };
+    Ok(uid)
+}
+
+/// The outcome of an effect, unless it failed. `what` names the effect in the message.
+pub fn unless_failed(outcome: Outcome, what: &str) -> Result<Outcome, Problem> {
+    if let Some(failure) = outcome.failure() {
+        return Err(failed(failure.clone(), what));
+    }
+    Ok(outcome)
+}
+
+/// The failure of an effect as the verb's failure.
+pub fn failed(failure: Failure, what: &str) -> Problem {
+    let (code, next) = match failure.kind {
+        FailureKind::Unavailable => (Code::StoreUnreachable, "requorum doctor"),
+        FailureKind::NoSpace => (Code::Failed, "requorum doctor"),
+        FailureKind::Bad => (Code::Failed, "requorum check"),
+    };
+    Problem::new(code, format!("{what} failed")).because(failure.text).next(next)
+}
+
+/// Gives a record that can't be read the exit code of an unreachable store: both times the records are
+/// unknown.
+fn unless_unreadable(outcome: Outcome) -> Result<Outcome, Problem> {
+    if let Outcome::Failed(Failure { kind: FailureKind::Bad, text }) = outcome {
+        return Err(Problem::new(Code::StoreUnreachable, "a record can't be read")
+            .because(text)
+            .next("requorum explain"));
+    }
+    Ok(outcome)
+}
+
+/// An outcome that does not belong to its effect.
+pub fn unexpected(outcome: &Outcome) -> Problem {
+    Problem::new(Code::Failed, "internal error: an effect returned an unexpected outcome")
+        .because(format!("{outcome:?}"))
+}
+
+/// The bucket or the lock table can't be used.
+pub fn store_problem(what: &str, error: &StoreError) -> Problem {
+    let next = match error {
+        StoreError::Missing(_) => "create it; for the lock table: requorum create-table",
+        StoreError::Forbidden(_) => "check the credentials and the policy of this machine's role",
+        StoreError::Unsupported(_) => "use another store: docs/reference/stores.md#tested-stores",
+        StoreError::Unavailable(_)
+        | StoreError::Source(_)
+        | StoreError::Local(_)
+        | StoreError::NoSpace(_)
+        | StoreError::Bad(_) => {
+            "check AWS_REGION, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL_DYNAMODB and the network"
+        }
+    };
+    Problem::new(Code::StoreUnreachable, format!("{what} can't be used")).because(error).next(next)
+}
+
+/// An error of a store as the failure of `what`.
+pub fn unread(error: StoreError, what: &str) -> Problem {
+    failed(store_failed(error), what)
+}
+
+/// The plans in the bucket that create incarnation `inc`.
+pub async fn plans(
+    executor: &Executor,
+    uid: &str,
+    inc: u64,
+) -> Result<Vec<(ObjectRef, Plan)>, Problem> {
+    let keys = executor.keys(uid);
+    let unread = |error| unread(error, "reading the plans");
+    let mut plans = Vec::new();
+    let listed = executor.ports.store.list(&keys.under(&Keys::plan_folder(inc))).await;
+    let is_named =
+        |full: &String| keys.strip(full).is_some_and(|key| Keys::attempt_of(key, inc).is_some());
+    for full in listed.map_err(unread)?.into_iter().filter(is_named) {
+        let Some(object) = executor.ports.store.get(&full, PLAN_BYTES).await.map_err(unread)?
+        else {
+            continue;
+        };
+        let key = keys.strip(&full).unwrap_or(&full).to_owned();
+        let plan = parse_plan(&object.bytes).map_err(|error| {
+            let text = format!("the plan {key}: {error}; if this object is not a plan, delete it");
+            failed(Failure { kind: FailureKind::Bad, text }, "reading the plans")
+        })?;
+        plans.push((ObjectRef { key, sha256: Digest::of(&object.bytes) }, plan));
+    }
+    Ok(plans)
+}
+
+/// The plan that a cluster record refers to.
+pub(super) async fn read_plan(
+    executor: &Executor,
+    uid: &str,
+    pin: ObjectRef,
+) -> Result<Arc<Plan>, Problem> {
+    let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
+    let read = perform::perform(executor, &cluster, &DataEffect::FetchPlan(pin).into()).await;
+    let read = unless_failed(read, "reading the plan")?;
+    let Outcome::Plan(plan) = read else { return Err(unexpected(&read)) };
+    Ok(plan.into())
+}
