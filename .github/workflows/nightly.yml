@@ -68,4 +68,4 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: apt-get update && apt-get install --yes protobuf-compiler libprotobuf-dev
-      - run: cargo check --manifest-path protocol/fuzz/Cargo.toml --bins
+      - run: cargo check --manifest-path simulations/fuzz/Cargo.toml --bins

@@ -1,6 +1,6 @@
 //! Entry points for fuzzers and tests into all parsers of data that others wrote.
 //!
-//! Each function returns whether the input was accepted, and asserts what must hold then. `protocol/fuzz` has
+//! Each function returns whether the input was accepted, and asserts what must hold then. `simulations/fuzz` has
 //! a target for each, and `readers/tests.rs` calls them with slightly damaged inputs. Only tests and the
 //! feature `fuzz` build this module.
 

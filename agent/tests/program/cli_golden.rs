@@ -134,7 +134,7 @@ fn a_check_without_any_member_reports_no_proof_of_a_quorum() {
     golden("check.txt", &(run(&["check"], &env) + &run(&["check", "-o", "json"], &env)));
 }
 
-/// `simulations/drill/tests/cluster/doctor.rs` tests the results on a healthy machine.
+/// `agent/e2e/tests/cluster/doctor.rs` tests the results on a healthy machine.
 #[test]
 fn doctor_without_settings_reports_that_it_checked_nothing() {
     let env = [("REQUORUM_TABEL", "x")];

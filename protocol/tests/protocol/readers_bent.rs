@@ -1,5 +1,5 @@
 //! Reads damaged packs and manifests, a hundred thousand of each. They are valid files that were changed in a
-//! few places with a fixed seed. `protocol/fuzz` sends arbitrary bytes to the same readers, but needs another
+//! few places with a fixed seed. `simulations/fuzz` sends arbitrary bytes to the same readers, but needs another
 //! compiler; this runs with all other tests.
 
 use crate::bent::{Dice, bent};

@@ -1,7 +1,7 @@
 //! The client of etcd that the agent uses, with a clock.
 //!
 //! In: requests of a save. Out: etcd's answers, and how long the check of the content took (HashKV and live
-//! keys, `agent/runtime/src/driver/snapshot/content.rs`). A save makes this check between its data and its
+//! keys, `agent/runtime/src/driver/snapshot/save/content.rs`). A save makes this check between its data and its
 //! manifest, and does nothing else meanwhile. So the rest of its time is that of stream and upload.
 
 use agent::{

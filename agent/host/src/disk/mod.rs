@@ -15,15 +15,8 @@ pub mod swap;
 
 use super::wal::{self, WalError};
 use crate::{
-    disk::{
-        log_dir::LogDir,
-        memory_file::MemoryFiles,
-        swap::{Swap, SwapPaths},
-        volumes::{are_apart, attached, file_system, nearest, stated_id},
-    },
-    etcd::bolt,
-    wal::log,
-    wal::provenance::ProvenanceReader,
+    etcd::db::bolt,
+    wal::{log, provenance::ProvenanceReader},
 };
 pub use agent_ports::local_file;
 use agent_ports::{
@@ -31,6 +24,8 @@ use agent_ports::{
     preflight::DiskFacts,
 };
 use async_trait::async_trait;
+use log_dir::LogDir;
+use memory_file::MemoryFiles;
 use protocol::{
     cluster::{Digest, SeatId},
     member_data,
@@ -51,6 +46,8 @@ use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
 };
+use swap::{Swap, SwapPaths};
+use volumes::{are_apart, attached, file_system, nearest, stated_id};
 
 /// What was read last from a log, and the files that it was read from.
 type LastRead<T> = Arc<Mutex<Option<(wal::LogFiles, T)>>>;

@@ -2,7 +2,7 @@
 
 use super::files::{Permit, copy_program};
 use crate::{
-    etcd::{corruption_check, flags::flags},
+    etcd::config::{corruption_check, flags::flags},
     process::etcd_settings::variable,
 };
 use std::{

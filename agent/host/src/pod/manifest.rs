@@ -7,7 +7,7 @@ use super::{
     probes::{marked, unmarked},
 };
 use crate::{
-    etcd::{flags::flags, flags_as_file::GO_FALSE},
+    etcd::config::{flags::flags, flags_as_file::GO_FALSE},
     etcd_file::{dump, root, string, word, written},
     process::etcd_settings::variable,
 };

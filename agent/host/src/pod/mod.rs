@@ -20,12 +20,12 @@ pub mod static_pod;
 
 use crate::{
     disk::durable,
-    etcd::{flags, installed::InstalledEtcd},
-    process::other_data_dir::OtherDataDir,
+    etcd::{config::flags, tools::installed::InstalledEtcd},
     process::{
         etcd_command::is_decided,
         exec_config::ExecConfig,
         member_process::{self, MemberPaths, MemberProcess},
+        other_data_dir::OtherDataDir,
         process_table::Reachability,
         stored_start::StoredStart,
     },

@@ -7,7 +7,7 @@
 use super::{etcd_settings, exec_config::ExecConfig};
 use crate::{
     disk::{durable, log_dir::LogDir, swap::SwapPaths},
-    etcd::flags,
+    etcd::config::flags,
     etcd_file,
     wal::log,
 };

@@ -18,9 +18,8 @@ use super::{
 };
 use crate::{
     disk::durable,
-    etcd::{installed::InstalledEtcd, last_error},
-    process::exec_config::ExecConfig,
-    process::other_data_dir::OtherDataDir,
+    etcd::{last_error, tools::installed::InstalledEtcd},
+    process::{exec_config::ExecConfig, other_data_dir::OtherDataDir},
     service_kind::{Checked, ServiceKind},
 };
 use agent_ports::{

@@ -11,7 +11,7 @@ use super::{
 use crate::{
     disk::durable,
     env_file::OWN_FILE,
-    etcd::{flags::flags, installed::InstalledEtcd},
+    etcd::{config::flags::flags, tools::installed::InstalledEtcd},
     process::{
         etcd_settings::variable,
         exec_config::ExecConfig,

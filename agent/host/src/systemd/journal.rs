@@ -3,7 +3,7 @@
 //! journalctl may take seconds, and an agent whose observation comes late decides nothing. So it runs in the
 //! background, and each call returns what an earlier one found.
 
-use crate::etcd::{child::run, last_error};
+use crate::etcd::{last_error, tools::child::run};
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},

@@ -21,36 +21,34 @@ pub mod notify;
 pub(crate) mod unit_bus;
 
 use crate::{
-    etcd::installed::InstalledEtcd,
-    process::other_data_dir::OtherDataDir,
+    etcd::tools::installed::InstalledEtcd,
     process::{
         etcd_command::is_decided,
         exec_config::ExecConfig,
         member_process::{self, MemberPaths, MemberProcess},
+        other_data_dir::OtherDataDir,
         process_table::{EtcdProcess, Reachability, identify},
     },
     service_kind::{Checked, ServiceKind},
-    systemd::{
-        container::{Container, USE_PODMAN},
-        permit::PermitFiles,
-        stops::StopNotes,
-        unit::EtcdUnit,
-        unit_bus::UnitBus,
-        unit_command::UnitCommand,
-        unit_state::UnitState,
-    },
 };
 use agent_ports::{
     permits::StartPermits,
     service::{NotOwned, Service, ServiceError},
 };
 use async_trait::async_trait;
+use container::{Container, USE_PODMAN};
+use permit::PermitFiles;
 use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
+use stops::StopNotes;
+use unit::EtcdUnit;
+use unit_bus::UnitBus;
+use unit_command::UnitCommand;
+use unit_state::UnitState;
 
 /// How long a start may take until etcd's process exists. With a permit, the gate reads no store.
 const START_TIMEOUT: Duration = Duration::from_secs(30);

@@ -9,7 +9,7 @@
 use super::{stops::StopNotes, unit_bus::UnitBus, unit_command::UnitCommand};
 use crate::{
     disk::durable,
-    etcd::corruption_check,
+    etcd::config::corruption_check,
     process::{
         etcd_command::{COPIED_FILE, is_decided},
         exec_config::ExecConfig,

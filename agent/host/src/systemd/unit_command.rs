@@ -5,11 +5,13 @@
 use super::{container::Container, launch::Launch, unit_lines::UnitLines, unit_state::Command};
 use crate::{
     env_file,
-    etcd::corruption_check,
     etcd::{
-        flags::{self, DISCOVERY, Flag, flags},
-        flags_as_file,
-        installed::InstalledEtcd,
+        config::{
+            corruption_check,
+            flags::{self, DISCOVERY, Flag, flags},
+            flags_as_file,
+        },
+        tools::installed::InstalledEtcd,
     },
     process::{etcd_settings::variable, exec_config::ExecConfig},
 };

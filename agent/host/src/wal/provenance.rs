@@ -6,7 +6,7 @@ use super::{
     log::{self, HardState, WalEntry},
     members::MemberChange,
 };
-use crate::etcd::bolt::Database;
+use crate::etcd::db::bolt::Database;
 use protocol::{
     cluster::{Digest, MemberId},
     provenance::{Origin, Provenance},

@@ -5,7 +5,7 @@ use crate::{
         lock::Locks,
         own_endpoint::OwnEndpoint,
         reporting::SharedReports,
-        snapshot::{SnapshotConfig, SnapshotPorts, SnapshotStore, keys::SnapshotKeys},
+        snapshot::{SnapshotConfig, SnapshotPorts, SnapshotStore, format::keys::SnapshotKeys},
         unused_seats::UnusedSeats,
     },
     report::progress::ProgressMeter,

@@ -41,19 +41,18 @@ mod listing_tests;
 pub(crate) mod fakes;
 
 use crate::driver::failures::disk_failed;
-pub use crate::driver::{
-    executor::{Executor, NodeConfig, Ports},
-    failures::store_failed,
-    peers::check_empty_start,
-    snapshot::{
-        SnapshotStore,
+pub use executor::{Executor, NodeConfig, Ports};
+pub use failures::store_failed;
+pub use peers::check_empty_start;
+use protocol::{event::Failure, manifest::Manifest};
+pub use snapshot::{
+    SnapshotStore,
+    restore::{
         foreign_file::{CopiedFile, ForeignFile},
         import::ImportedFile,
-        publish::SnapshotOrigin,
-        upload::StoredData,
     },
+    save::{publish::SnapshotOrigin, upload::StoredData},
 };
-use protocol::{event::Failure, manifest::Manifest};
 
 /// Downloads the file of a snapshot as a restore does. Only tests call it.
 ///

@@ -1,10 +1,10 @@
 //! Connects to a member.
 
 use super::{
-    certificates::Certificates,
     errors::{CallError, at, late},
     user::{Session, User},
 };
+use crate::etcd::tls::certificates::Certificates;
 use agent_ports::etcd::{EtcdError, MemberEndpoint};
 use etcd_client::{Channel, Client};
 use http::Uri;

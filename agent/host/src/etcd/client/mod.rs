@@ -8,29 +8,26 @@
 //! database. A probe takes at most as long as connecting and two calls, and one more call if the agent has a
 //! password.
 
-pub mod trailer;
-mod verifier;
-pub(crate) mod certificates;
 pub(crate) mod snapshot;
 pub(crate) mod user;
 pub(crate) mod errors;
 pub(crate) mod connection;
-pub mod pages;
-mod key_counter;
 mod live_keys;
 mod stored_users;
 
-pub use crate::etcd::client::{certificates::Certificates, connection::EtcdClient, user::User};
 use crate::etcd::client::{
     errors::{CallError, SLOW, at, in_time, is_denied, late},
     snapshot::Stream,
     user::PROOF_KEY,
 };
+pub use crate::etcd::db::{pages, trailer};
+pub use crate::etcd::tls::certificates::Certificates;
 use agent_ports::{
     etcd::{Etcd, EtcdError, MemberEndpoint, SnapshotStream},
     keys::LiveKeys,
 };
 use async_trait::async_trait;
+pub use connection::EtcdClient;
 use etcd_client::{
     AlarmAction, AlarmOptions, AlarmType, Client, CompactionOptions, Error, GetOptions,
     GetResponse, Member, MemberAddOptions, MemberListResponse, StatusResponse,
@@ -43,6 +40,7 @@ use protocol::{
 use std::path::Path;
 use tokio::time::timeout;
 use tonic::Code;
+pub use user::User;
 
 impl EtcdClient {
     /// Makes a linearizable read. It proves that there is a quorum, and its header contains the current
@@ -136,7 +134,7 @@ impl Etcd for EtcdClient {
             None => None,
         };
         let (file, user) = (snapshot.to_owned(), self.session.as_ref().map(|it| it.user.clone()));
-        let read = super::tools::blocking(move || {
+        let read = super::tools::failures::blocking(move || {
             stored_users::refusal(&file, user.as_ref(), name.as_deref())
         });
         read.await.map_err(|why| EtcdError(why.to_string()))

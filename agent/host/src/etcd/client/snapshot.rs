@@ -1,11 +1,8 @@
 //! Receives a `Maintenance.Snapshot`: hashes it, reads its revision, and checks the digest that etcd appends
 //! to it.
 
-use super::{
-    errors::{SLOW, at, in_time},
-    pages::Pages,
-    trailer::TrailerCheck,
-};
+use super::errors::{SLOW, at, in_time};
+use crate::etcd::db::{pages::Pages, trailer::TrailerCheck};
 use agent_ports::{
     chunk_source::{self, SizeAndDigest},
     etcd::{MemberEndpoint, SnapshotStream, StreamFacts},

@@ -3,7 +3,7 @@
 
 use super::user::User;
 use crate::{
-    etcd::bolt::Database,
+    etcd::db::bolt::Database,
     wal::protobuf::{Fields, Value},
 };
 use std::{io, path::Path};

@@ -9,14 +9,14 @@ use async_trait::async_trait;
 use std::sync::Arc;
 
 /// A source whose bytes are counted.
-pub(super) struct CountedChunks<S: ?Sized> {
+pub(crate) struct CountedChunks<S: ?Sized> {
     source: Box<S>,
     work: Arc<MeasuredWork>,
     bytes: u64,
 }
 
 impl<S: ?Sized> CountedChunks<S> {
-    pub(super) const fn new(source: Box<S>, work: Arc<MeasuredWork>) -> Self {
+    pub(crate) const fn new(source: Box<S>, work: Arc<MeasuredWork>) -> Self {
         Self { source, work, bytes: 0 }
     }
 }

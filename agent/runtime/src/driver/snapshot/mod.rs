@@ -1,34 +1,14 @@
-//! [`SnapshotStore`] moves snapshots between this node and the bucket. This file has its state; each module of
-//! the first group adds one kind of operation.
+//! [`SnapshotStore`] moves snapshots between this node and the bucket. This file has its state; the files in `save`
+//! and `restore` each add one kind of operation.
 
-mod save;
-mod salvage;
-mod old_member;
-pub(super) mod foreign_file;
-pub(super) mod import;
-mod unpack;
-pub(super) mod upload;
-mod content;
-pub(super) mod publish;
-pub mod export;
-mod export_stream;
+pub(super) mod save;
+pub(super) mod restore;
+pub(super) mod format;
 pub mod catalogue;
-mod chain;
-mod download;
-mod restore;
-mod rehearse;
-pub mod space;
-
-mod apply;
-mod cache;
-mod codec;
-mod counted;
-mod diff;
-pub(super) mod failure;
-pub mod keys;
 mod manifest_cache;
-mod open_chain;
-mod pack;
+pub mod space;
+mod counted;
+pub(super) mod failure;
 pub mod temporary_file;
 
 use crate::{
@@ -42,7 +22,9 @@ use agent_ports::{
     object_store::{ObjectStore, UploadedParts},
     snapshots::Snapshots,
 };
+pub use format::keys;
 use protocol::{time::Moment, wire::Keys};
+pub use save::export;
 use std::sync::Arc;
 use temporary_file::TemporaryFile;
 use tokio::sync::Mutex;
@@ -83,9 +65,9 @@ pub struct SnapshotStore {
 struct State {
     manifest_cache: Mutex<manifest_cache::ManifestCache>,
     /// The chain of snapshots that is being extended. It stays locked during a save.
-    chain: Mutex<Option<open_chain::OpenChain>>,
+    chain: Mutex<Option<save::open_chain::OpenChain>>,
     /// The file of the snapshot that was verified last.
-    cache: cache::SnapshotCache,
+    cache: restore::cache::SnapshotCache,
     /// Held while `.requorum/new` is written to or emptied, because two lanes do that.
     restoring: Mutex<()>,
     /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.

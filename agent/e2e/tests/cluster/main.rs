@@ -1,0 +1,16 @@
+//! Tests that run the built program beside real etcd, with the parts of the drills.
+
+mod cluster;
+mod adopt;
+mod credentials;
+mod diverged;
+mod doctor;
+mod drill_parts;
+mod early_attempt;
+mod keys;
+mod kubernetes;
+mod leased_keys;
+mod members;
+mod new_cluster;
+mod released_stores;
+mod storage;

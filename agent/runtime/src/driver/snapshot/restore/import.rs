@@ -1,0 +1,64 @@
+//! Makes a checked copy of a snapshot file that an operator brings.
+
+use super::{
+    foreign_file::{NO_REVISION, append},
+    unpack::unpack,
+};
+use crate::driver::{
+    failures::{bad, disk_failed, unavailable},
+    snapshot::{SnapshotStore, temporary_file::TemporaryFile},
+};
+use protocol::{cluster::Digest, event::Failure, version::EtcdVersion};
+use std::path::Path;
+
+/// The largest file that is unpacked, ten times the largest database that etcd recommends.
+const BYTES_MAX: u64 = 80 << 30;
+/// A database is a multiple of this size. The rest of a snapshot file is its digest.
+const SECTOR: u64 = 512;
+
+/// A plain snapshot file that ends with its own digest.
+pub struct ImportedFile {
+    /// The copy.
+    pub file: TemporaryFile,
+    /// Its digest.
+    pub sha256: Digest,
+    /// Its revision.
+    pub revision: u64,
+    /// The oldest etcd that can open it, if the database says so.
+    pub min_etcd: Option<EtcdVersion>,
+    /// It seems to hold the objects of Kubernetes.
+    pub is_kubernetes: bool,
+}
+
+impl SnapshotStore {
+    /// The database in a file as a copy in the scratch directory, and whether it seems to be that of Kubernetes.
+    pub(crate) async fn unpacked(&self, from: &Path) -> Result<(TemporaryFile, bool), Failure> {
+        let file = self.scratch();
+        // etcd may run on the same disk
+        let room = self.ports.snapshots.free_space().map_or(BYTES_MAX, |free| free / 2);
+        let (source, target) = (from.to_owned(), file.0.clone());
+        let copy =
+            tokio::task::spawn_blocking(move || unpack(&source, &target, room.min(BYTES_MAX)));
+        Ok((file, copy.await.map_err(unavailable)??))
+    }
+
+    /// Copies or unpacks a file into the scratch directory, and checks it with etcd's tools.
+    pub async fn import(&self, from: &Path) -> Result<ImportedFile, Failure> {
+        let _work = self.begin_work("copies and checks the file", 0);
+        let (file, is_kubernetes) = self.unpacked(from).await?;
+        let inspected = self.ports.snapshots.inspect(&file.0).await?;
+        if inspected.revision == 0 {
+            return Err(bad(NO_REVISION));
+        }
+        let mut whole = self.hash_file(&file.0).await?;
+        if !inspected.trailer_matches {
+            if !whole.size.is_multiple_of(SECTOR) {
+                return Err(bad("the file does not match its own sha256, so it is damaged"));
+            }
+            append(&file.0, &whole.sha256).map_err(|why| disk_failed(&why, "adding a digest"))?;
+            whole = self.hash_file(&file.0).await?;
+        }
+        let (revision, min_etcd) = (inspected.revision, inspected.min_etcd);
+        Ok(ImportedFile { file, sha256: whole.sha256, revision, min_etcd, is_kubernetes })
+    }
+}

@@ -1,0 +1,159 @@
+//! Saves a snapshot of the running member.
+//!
+//! A save reads etcd's stream once: it is hashed, inspected and uploaded under a fresh key at the same time.
+//! The object is used only if etcd's own digest matches.
+
+use super::{
+    export_stream::{self, CopiedStream, ExportCopy},
+    publish::{ComparedWith, SnapshotOrigin},
+};
+use crate::driver::{
+    failures::{EffectResult, store_failed, unavailable},
+    snapshot::{SnapshotStore, counted::CountedChunks},
+};
+use agent_ports::etcd::{MemberEndpoint, SnapshotStream as _};
+use protocol::{
+    cluster::SeatId,
+    effect::SaveRequest,
+    event::{Failure, Outcome},
+    manifest::{Manifest, SnapshotTrigger},
+    observation::{AlarmKind, EntryId, EtcdStatus, ProbeResult},
+};
+
+impl SnapshotStore {
+    /// Saves a snapshot of the running member, and renews `snapshot.db` if that is due.
+    pub(crate) async fn save(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        save: &SaveRequest,
+    ) -> EffectResult {
+        self.remove_cached_file().await; // the live member may need the space
+        let (target, spares_foreign) = (self.export_target(uid), save.keeps_foreign_file);
+        let (manifest, exported) = if save.export && !self.stores_plain_file(save) {
+            let (mut copy, upload) = export_stream::begin(target, spares_foreign).await;
+            let saving = async move {
+                let (manifest, _) = self.save_stream(uid, seat_id, save, Some(&mut copy)).await?;
+                if save.exports(manifest.doubt, true) {
+                    copy.approve().await;
+                }
+                Ok::<_, Failure>(manifest)
+            };
+            let (manifest, exported) = tokio::join!(saving, upload);
+            (manifest?, exported)
+        } else {
+            let (manifest, data) = self.save_stream(uid, seat_id, save, None).await?;
+            let exported = if save.exports(manifest.doubt, true) {
+                target.renew(&data, spares_foreign).await
+            } else {
+                Ok(())
+            };
+            (manifest, exported)
+        };
+        if save.exports(manifest.doubt, true) {
+            self.test_copy_condition(uid, &manifest.key()).await;
+            exported.or_else(|error| export_failed(&manifest, store_failed(error)))?;
+        }
+        Ok(Outcome::Saved(manifest))
+    }
+
+    /// Stores etcd's stream, of which `copy` gets the same bytes. Returns the manifest and the key of the new object. If
+    /// the same content was published before, the manifest names another object.
+    async fn save_stream(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        save: &SaveRequest,
+        copy: Option<&mut ExportCopy>,
+    ) -> Result<(Manifest, String), Failure> {
+        let endpoint = self.ports.endpoint.current().await;
+        let status = self.status(&endpoint).await?;
+        let before = self.manifests_before(uid, save).await?;
+        let snapshot = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
+        let work = self.begin_work("saves a snapshot", snapshot.database_size());
+        let mut snapshot = CopiedStream { source: CountedChunks::new(snapshot, work), copy };
+        let mut chain = self.state.chain.lock().await;
+        let (data, step) = self.store_snapshot(uid, save, &mut snapshot, &mut chain).await?;
+        let streamed = snapshot.stream_facts();
+        let streamed = streamed.ok_or_else(|| unavailable("etcd's snapshot did not finish"))?;
+        let origin = SnapshotOrigin {
+            inc: save.inc,
+            revision: streamed.revision,
+            last: EntryId { term: streamed.term, index: streamed.applied },
+            committed: true,
+            cluster_id: status.cluster_id,
+            member: Some(status.member_id),
+            etcd_version: status.version,
+            min_etcd: streamed.min_etcd,
+            reason: save.reason,
+        };
+        let corrupt = status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
+        let mut facts =
+            self.read_content(&endpoint, streamed, save, snapshot.database_size(), corrupt).await;
+        facts.source_unleased_keys = self.source_unleased_keys(uid, save, &before).await;
+        let compared_with = ComparedWith { save, facts: &facts, before: &before };
+        if let Some(gone) = self.first_missing(uid, &data.needs, &data.key).await? {
+            *chain = None;
+            let text =
+                format!("{gone} was deleted during the save; the next save stores a full file");
+            return Err(unavailable(text));
+        }
+        let manifest = self.publish_snapshot(uid, seat_id, &data, origin, &compared_with).await?;
+        if manifest.data == data.key {
+            step.join(&mut chain); // not earlier: a pack must not build on data without a manifest
+        }
+        self.state.manifest_cache.lock().await.keep_for_next_save(save, before, &manifest);
+        Ok((manifest, data.key))
+    }
+
+    /// Reads etcd's status before a snapshot is taken from it.
+    pub(crate) async fn status(&self, endpoint: &MemberEndpoint) -> Result<EtcdStatus, Failure> {
+        match self.ports.etcd.probe(endpoint).await {
+            ProbeResult::Status(status) => Ok(status),
+            ProbeResult::Refused { why, .. } => Err(unavailable(format!(
+                "etcd refuses this agent's requests, so no snapshot is taken: {why}"
+            ))),
+            ProbeResult::NoAnswer => {
+                let text = "etcd does not answer, so no snapshot can be taken from it";
+                Err(unavailable(text))
+            }
+        }
+    }
+
+    /// Reads the earlier manifests that the snapshot will be compared with. If the bucket does not answer, a
+    /// regular save fails. A save on suspicion or before a rollback goes on without them.
+    async fn manifests_before(
+        &self,
+        uid: &str,
+        save: &SaveRequest,
+    ) -> Result<Vec<Manifest>, Failure> {
+        if let Some(known) = self.state.manifest_cache.lock().await.take_unchanged(save) {
+            return Ok(known);
+        }
+        let read = self.manifests(uid, save.inc, &save.pointers).await;
+        match (read, save.reason) {
+            (Err(failure), SnapshotTrigger::Suspicion | SnapshotTrigger::BeforeRollback) => {
+                tracing::warn!(
+                    "{}; the new snapshot is not compared with earlier ones",
+                    failure.text
+                );
+                Ok(Vec::new())
+            }
+            (read, _) => read,
+        }
+    }
+}
+
+/// The snapshot itself is stored already, so only a save by hand fails if its export does.
+fn export_failed(saved: &Manifest, failure: Failure) -> Result<(), Failure> {
+    let text = format!(
+        "the snapshot {} is in the bucket, but snapshot.db could not be updated: {}",
+        saved.key(),
+        failure.text
+    );
+    if saved.reason == SnapshotTrigger::Hand {
+        return Err(Failure { text, ..failure });
+    }
+    tracing::warn!("{text}");
+    Ok(())
+}

@@ -1,0 +1,139 @@
+//! Makes a snapshot from a copy of the member's files, when etcd can't serve one.
+
+use super::{publish::SnapshotOrigin, upload::whole};
+use crate::driver::{
+    failures::{EffectResult, unavailable},
+    snapshot::{SnapshotStore, failure::DataResult, space},
+};
+use agent_ports::snapshots::SalvagedData;
+use protocol::{
+    cluster::{ClusterId, SeatId},
+    divergence::DIVERGED,
+    event::{Failure, FailureKind, Outcome},
+    manifest::SnapshotTrigger,
+    observation::LogState,
+};
+use std::path::Path;
+
+impl SnapshotStore {
+    /// Makes a snapshot from a copy of the member's data, to the end of its log. `cluster_id` is used
+    /// if there is no log to read it from.
+    pub(crate) async fn salvage(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        inc: u64,
+        cluster_id: ClusterId,
+    ) -> EffectResult {
+        self.remove_cached_file().await; // the copy of the member and its snapshot need the space
+        let file = self.scratch();
+        let _work = self.begin_work("makes a snapshot from a copy of its data", 0);
+        // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
+        let data = self.ports.machine.data().await;
+        let is_swapping =
+            data.swap.is_some() && data.log.owner().is_none_or(|(id, _)| id != cluster_id);
+        let is_replaced = is_swapping || data.incarnation.is_some_and(|it| it.inc > inc);
+        let is_opened_by_etcd = is_replaced || data.log != LogState::Missing;
+        let (salvaged, cluster_id, member) = match data.log {
+            _ if is_replaced => (
+                self.ports.snapshots.salvage_replaced(cluster_id, &file.0).await?,
+                cluster_id,
+                None,
+            ),
+            LogState::Present { cluster_id, member_id } => {
+                let salvaged = self.ports.snapshots.salvage(&file.0).await?;
+                (salvaged, cluster_id, Some(member_id))
+            }
+            LogState::Missing => {
+                let ran = self.ports.machine.memory().await.map_err(unavailable)?.ran;
+                let salvaged = self.salvage_database(&file.0).await?;
+                (salvaged, cluster_id, ran.map(|ran| ran.member_id))
+            }
+            LogState::Unreadable(why) => {
+                return Err(unavailable(format!("the stopped member's log can't be read: {why}")));
+            }
+        };
+        // the data was accepted, so it is not at fault from here on
+        let not_bad =
+            |it: Failure| if it.kind == FailureKind::Bad { unavailable(it.text) } else { it };
+        // In parallel, because a restore waits for this. If the check fails, the data gets no manifest.
+        let check = async {
+            if is_opened_by_etcd {
+                return whole(self.ports.snapshots.inspect_salvaged(&file.0).await?);
+            }
+            self.check_file(&file.0).await
+        };
+        let stored = tokio::try_join!(check, self.upload_file(uid, inc, &file.0));
+        let (inspected, data) = stored.map_err(not_bad)?;
+        let origin = SnapshotOrigin {
+            inc,
+            revision: inspected.revision,
+            last: salvaged.last,
+            committed: salvaged.committed,
+            cluster_id,
+            member,
+            etcd_version: "salvaged".into(),
+            min_etcd: inspected.min_etcd,
+            reason: SnapshotTrigger::Salvage,
+        };
+        let published = self.publish_without_comparison(uid, seat_id, &data, origin).await;
+        Ok(Outcome::Saved(published.map_err(not_bad)?))
+    }
+
+    /// Stores the diverged data in place among the snapshots of incarnation `inc`, whose id is `cluster_id`.
+    pub(crate) async fn salvage_diverged(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        inc: u64,
+        cluster_id: ClusterId,
+    ) -> EffectResult {
+        self.remove_cached_file().await; // the copy of the member and its snapshot need the space
+        let file = self.scratch();
+        let _work = self.begin_work("makes a snapshot from a copy of its diverged data", 0);
+        let salvaged = self.ports.snapshots.salvage(&file.0).await?;
+        let (data, inspected) = self.store_file(uid, inc, &file.0).await?;
+        let origin = SnapshotOrigin {
+            inc,
+            revision: inspected.revision,
+            last: salvaged.last,
+            committed: true, // so that it is not doubtful, and no restore asks about it
+            cluster_id,
+            member: None,
+            etcd_version: DIVERGED.into(),
+            min_etcd: inspected.min_etcd,
+            reason: SnapshotTrigger::Adopted,
+        };
+        Ok(Outcome::Saved(self.publish_without_comparison(uid, seat_id, &data, origin).await?))
+    }
+
+    /// Makes a snapshot from the database of a member without a log. All that a database holds was committed.
+    async fn salvage_database(&self, file: &Path) -> Result<SalvagedData, Failure> {
+        let Some(database) = self.ports.machine.database().await else {
+            return Err(unavailable("this member's remaining database can't be read"));
+        };
+        self.ports.snapshots.salvage_database(file, database.last.index).await?;
+        Ok(SalvagedData { last: database.last, committed: true })
+    }
+
+    /// Tests whether etcd starts with a copy of the stopped member's data.
+    pub(crate) async fn open_copy(&self) -> EffectResult {
+        self.remove_cached_file().await; // the copy needs the space
+        self.ports.snapshots.open_copy().await?;
+        Ok(Outcome::Ok)
+    }
+
+    /// Salvages a member that runs without a quorum. Such a member rarely writes; the copy fails if it does.
+    pub(crate) async fn salvage_running(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        inc: u64,
+        cluster_id: ClusterId,
+    ) -> DataResult {
+        let _alone = self.state.restoring.lock().await; // or both could count on the same free space
+        let size = self.ports.machine.data().await.size;
+        self.has_spare_space(space::needed_to_restore(size), "to copy the member")?;
+        Ok(self.salvage(uid, seat_id, inc, cluster_id).await?)
+    }
+}
