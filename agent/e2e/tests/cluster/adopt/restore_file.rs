@@ -30,6 +30,26 @@ async fn packed_files_are_read_from_a_shell(host: &Host, dir: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_file_above_the_quota_is_refused_before_anything_is_stored() {
+    let mut cluster = cluster::cluster().await;
+    let file = cluster.dir().join("large.db").display().to_string();
+    put(&cluster.hosts[0], &"x".repeat(1_000_000)).await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    exits(&cluster.hosts[0], &format!("snapshot get latest {file}"), 0).await;
+    let host = &mut cluster.hosts[0];
+    host.power_off().expect("it ends");
+    host.set("ETCD_QUOTA_BACKEND_BYTES", "900000");
+    host.start_agent().expect("it starts");
+    cluster.healed(1).await.expect("it serves again");
+    for flag in ["--dry-run", "--because test"] {
+        let said =
+            exits(&cluster.hosts[0], &format!("restore --rollback --from {file} {flag}"), 12).await;
+        assert!(said.contains("above its quota of 900.0 kB"), "{said}");
+    }
+    assert_eq!(adoptions(&cluster.hosts[0]).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
     let cluster = cluster::cluster().await;
     let host = &cluster.hosts[0];
