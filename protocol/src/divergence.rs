@@ -1,7 +1,7 @@
 //! Decides whether a node's data has left the cluster's history (`docs/protocol/diverged-data.md#diverged-data`). The coordinator,
 //! the gate and `setup` ask the same rule.
 
-pub use crate::registry::added::Diverged;
+pub use crate::registry::added::{Diverged, OtherDataDir};
 use crate::{
     boot::StartDecision,
     change,
@@ -76,7 +76,16 @@ impl<'a> SeatHistory<'a> {
         // Keep the recorded cause, because its evidence disappears as the log grows. The exception is `Forced`, whose
         // evidence lasts until the cluster record has the forced membership.
         let earlier = same.map(|it| it.data.cause).filter(|cause| *cause != Cause::Forced);
-        let cause = earlier.or_else(|| self.cause(ran, ran.instance == *me, data, found))?;
+        // Neither copy shows that there was another, whichever of them the operator has left in place.
+        let had_copy = stored.is_some_and(|it| {
+            let is_same = (it.data.cluster_id, it.data.member_id) == found.owner();
+            let was_copied =
+                it.data.directory.is_some() || (it.data.cause == Cause::Copied && is_same);
+            was_copied && it.instance == *me && it.inc == self.ctrl.inc
+        });
+        let cause = earlier
+            .or_else(|| self.cause(ran, ran.instance == *me, data, found))
+            .or_else(|| had_copy.then_some(Cause::Copied))?;
         let mut members = found.members.clone();
         members.retain(|id| found.forced_out.iter().all(|(_, out)| out != id));
         let data = DivergedData {
@@ -102,12 +111,12 @@ impl<'a> SeatHistory<'a> {
     pub(crate) fn elsewhere(
         &self,
         me: &Instance,
-        directory: &str,
+        directory: &OtherDataDir,
         status: Option<&EtcdStatus>,
     ) -> Option<Diverged> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
         let current = self.added.diverged(self.records, self.seat_id);
-        let current = current.filter(|it| it.data.directory.as_deref() == Some(directory));
+        let current = current.filter(|it| it.data.directory.as_ref() == Some(directory));
         let known = current.map(|it| (it.data.cluster_id, it.data.member_id, it.data.revision));
         let (cluster_id, member_id, revision) = status
             .map(|it| (it.cluster_id, it.member_id, it.revision))
@@ -115,7 +124,7 @@ impl<'a> SeatHistory<'a> {
             .or_else(|| Some((self.ctrl.cluster_id?, ran.member_id, 0)))?;
         let is_same_cluster = Some(cluster_id) == self.ctrl.cluster_id;
         let data = DivergedData {
-            cause: if is_same_cluster { Cause::OtherLog } else { Cause::OtherCluster },
+            cause: if is_same_cluster { Cause::Copied } else { Cause::OtherCluster },
             cluster_id,
             member_id,
             origin: None,
@@ -123,7 +132,7 @@ impl<'a> SeatHistory<'a> {
             revision,
             last_index: None,
             has_quorum: status.is_some_and(|it| it.linearizable),
-            directory: Some(directory.into()),
+            directory: Some(directory.clone()),
         };
         Some(self.described(me, current, data))
     }

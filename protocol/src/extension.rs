@@ -6,9 +6,9 @@
 use crate::{
     event::Event,
     provenance::{PeerCheck, Provenance},
-    registry::added::{AddedFields, FieldChange},
+    registry::added::{AddedFields, FieldChange, OtherDataDir},
 };
-use alloc::{boxed::Box, string::String, sync::Arc};
+use alloc::{boxed::Box, sync::Arc};
 
 /// What `Coordinator::step` takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum Reading {
     Provenance(Arc<Provenance>),
     /// With `Observe`, in place of the provenance: an etcd at the member's address has run in this directory, which
     /// still holds its data.
-    OtherDataDir(String),
+    OtherDataDir(OtherDataDir),
 }
 
 /// What the agent must do in addition when it performs an effect.

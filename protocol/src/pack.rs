@@ -9,7 +9,7 @@
 //! file. Each pack names the snapshot before it, so the newest one leads to all others. A pack without a predecessor
 //! holds the whole file; a chain begins with such a pack, which is also the format of an encrypted full snapshot.
 //!
-//! The agent compresses and encrypts the blocks (`agent/runtime/src/driver/snapshot/codec.rs`).
+//! The agent compresses and encrypts the blocks (`agent/runtime/src/driver/snapshot/format/codec.rs`).
 
 mod blocks;
 

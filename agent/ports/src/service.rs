@@ -6,7 +6,9 @@
 //! `Unknown`.
 
 use async_trait::async_trait;
-use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
+use protocol::{
+    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+};
 
 /// The service manager, such as systemd, failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -48,7 +50,7 @@ pub trait Service: Send + Sync {
     }
     /// Another data directory in which [`Self::state`] has found an etcd with this member's peer address, for as long as
     /// that directory holds a member.
-    fn other_data_dir(&self) -> Option<String> {
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
         None
     }
     /// The host names and addresses in etcd's peer certificate, if it has one that can be read.

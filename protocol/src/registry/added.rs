@@ -59,6 +59,8 @@ pub(crate) enum Cause {
     OtherLog,
     /// `--force-new-cluster` removed recorded voters.
     Forced,
+    /// Its node has also run etcd in another data directory, which may have had later writes.
+    Copied,
 }
 
 /// The record of a node whose data has diverged (`docs/protocol/diverged-data.md#diverged-data`).
@@ -87,7 +89,21 @@ pub(crate) struct DivergedData {
     pub(crate) last_index: Option<u64>,
     pub(crate) has_quorum: bool,
     /// Where the data is, if not in the data directory. No choice covers such data, because no agent can save it.
-    pub(crate) directory: Option<String>,
+    pub(crate) directory: Option<OtherDataDir>,
+}
+
+/// A directory other than the configured one in which an etcd has run at a member's address.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct OtherDataDir {
+    pub(crate) path: String,
+    pub(crate) is_movable: bool,
+}
+
+impl OtherDataDir {
+    /// `is_movable`: both directories keep their log in `member`, so that one `member` can replace the other.
+    pub const fn new(path: String, is_movable: bool) -> Self {
+        Self { path, is_movable }
+    }
 }
 
 impl Field {
@@ -122,14 +138,15 @@ impl Diverged {
 impl fmt::Display for Diverged {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let DivergedData { cause, cluster_id, revision, has_quorum, .. } = &self.data;
-        if let Some(directory) = &self.data.directory {
+        if let Some(OtherDataDir { path, .. }) = &self.data.directory {
             let state = if *has_quorum { ", serving clients" } else { "" };
-            return write!(f, "etcd was started in another data directory, {directory}{state}");
+            return write!(f, "etcd was started in another data directory, {path}{state}");
         }
         match cause {
             Cause::OtherCluster => write!(f, "another etcd cluster, {cluster_id}")?,
             Cause::OtherLog => f.write_str("rebuilt or restored by hand")?,
             Cause::Forced => f.write_str("split off with --force-new-cluster")?,
+            Cause::Copied => f.write_str("etcd has run in two data directories")?,
         }
         // The log of a member that was killed may have writes that its database lacks.
         let state = if *has_quorum { ", serving clients" } else { " or later, not serving" };

@@ -12,7 +12,10 @@ use crate::{
     extension::Addition,
     registry::{
         Proposal, Row,
-        added::{AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, RecordedOrigin},
+        added::{
+            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, OtherDataDir,
+            RecordedOrigin,
+        },
     },
 };
 use alloc::{
@@ -22,10 +25,11 @@ use alloc::{
 };
 use serde_json::{Map, Value, json};
 
-const CAUSES: [(Cause, &str); 3] = [
+const CAUSES: [(Cause, &str); 4] = [
     (Cause::OtherCluster, "other-cluster"),
     (Cause::OtherLog, "other-log"),
     (Cause::Forced, "forced"),
+    (Cause::Copied, "copied"),
 ];
 
 /// Reads the added attributes from the rows that `parse_records` has accepted.
@@ -127,7 +131,7 @@ fn diverged(it: &Diverged) -> Value {
         "revision": data.revision,
         "last_index": data.last_index,
         "quorum": data.has_quorum,
-        "directory": data.directory,
+        "directory": data.directory.as_ref().map(|it| json!({ "path": it.path, "movable": it.is_movable })),
         "saved_in": it.saved.as_ref().map(|(attempt, _)| attempt),
         "manifest": it.manifest(),
     })
@@ -151,7 +155,10 @@ fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
             revision: at.get("revision").number()?,
             last_index: at.get("last_index").optional(Node::number)?,
             has_quorum: at.get("quorum").flag()?,
-            directory: at.get("directory").optional(Node::text)?,
+            directory: at.get("directory").optional(|directory| {
+                let at = directory.map()?;
+                Ok(OtherDataDir::new(at.get("path").text()?, at.get("movable").flag()?))
+            })?,
         },
         saved: at.get("saved_in").optional(Node::number)?.map(|attempt| (attempt, manifest)),
     })

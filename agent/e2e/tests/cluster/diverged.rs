@@ -293,6 +293,94 @@ async fn agents_whose_settings_name_the_new_directories_offer_the_choice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_in_other_directories_is_not_moved_away_from_its_log() {
+    let mut cluster = cluster::cluster().await;
+    let dirs = restore_into_new_directories(&mut cluster).await;
+    for (host, dir) in cluster.hosts.iter_mut().zip(&dirs) {
+        kill_and_await(etcd_on(dir).expect("etcd runs")).expect("it ends");
+        let (old, log) = (host.data_dir(), dir.with_file_name("log"));
+        std::fs::rename(dir.join("member/wal"), &log).expect("the log is moved");
+        host.set("ETCD_DATA_DIR", &dir.display().to_string());
+        host.set("ETCD_WAL_DIR", &log.display().to_string());
+        host.start_etcd(&etcd_dir()).expect("etcd starts");
+        host.set("ETCD_DATA_DIR", &old.display().to_string());
+        host.unset("ETCD_WAL_DIR");
+        host.start_agent().expect("it starts");
+    }
+    let advises = async |it: &Cluster| {
+        let text = run(&it.hosts[0], &["status"]).await.1;
+        (text.matches("ETCD_WAL_DIR").count() == 3).then_some(text)
+    };
+    let text = cluster.until("status names the settings", advises).await.expect("it does");
+    assert!(!text.contains("mv "), "{text}");
+    for (host, dir) in cluster.hosts.iter_mut().zip(&dirs) {
+        host.kill_agent();
+        host.set("ETCD_DATA_DIR", &dir.display().to_string());
+        host.set("ETCD_WAL_DIR", &dir.with_file_name("log").display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    choose(&cluster, 3, "--keep").await;
+    assert_eq!(keys(&cluster).await, ["/early", "/new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_may_move_to_a_copy_of_its_data_but_not_back_to_the_original() {
+    let mut cluster = cluster::cluster().await;
+    let host = &mut cluster.hosts[2];
+    let (old, new) = (host.data_dir(), host.data_dir().with_file_name("moved"));
+    host.power_off().expect("it ends");
+    assert!(Command::new("cp").arg("-a").args([&old, &new]).status().expect("it runs").success());
+    host.set("ETCD_DATA_DIR", &new.display().to_string());
+    host.start_agent().expect("it starts");
+    put(&cluster, 2, "/moved").await;
+    succeeds(&cluster, &["status", "--exit-code"]).await;
+
+    let host = &mut cluster.hosts[2];
+    host.kill_agent();
+    kill_and_await(etcd_on(&new).expect("etcd runs there")).expect("it ends");
+    host.set("ETCD_DATA_DIR", &old.display().to_string());
+    host.start_agent().expect("it starts");
+    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await?.pop();
+    let argv = cluster.until("status offers to move the data", moves).await.expect("it does");
+    assert_eq!(cluster.hosts[2].etcd_pid(), None);
+    assert!(Command::new(&argv[0]).args(&argv[1..]).status().expect("it runs").success());
+    choose(&cluster, 1, "replace").await;
+    cluster.healed(1).await.expect("the node serves again");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_copy_of_a_member_that_ran_in_two_directories_starts_without_a_choice() {
+    let mut cluster = cluster::cluster().await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    let dirs = Vec::from_iter(cluster.hosts.iter().map(|it| it.data_dir().with_file_name("copy")));
+    for (host, new) in cluster.hosts.iter_mut().zip(&dirs) {
+        let old = host.data_dir();
+        assert!(
+            Command::new("cp").arg("-a").args([&old, new]).status().expect("it runs").success()
+        );
+        host.set("ETCD_DATA_DIR", &new.display().to_string());
+        host.start_etcd(&etcd_dir()).expect("etcd starts");
+        host.set("ETCD_DATA_DIR", &old.display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 3);
+    cluster.until("status offers to move the data", moves).await.expect("it does");
+    put(&cluster, 0, "/new").await;
+    for dir in &dirs {
+        kill_and_await(etcd_on(dir).expect("etcd still runs")).expect("it ends");
+    }
+    // Only the first node's copy is kept.
+    for dir in &dirs[1..] {
+        std::fs::rename(dir.join("member"), dir.join("unused")).expect("it is renamed");
+    }
+    let last = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 1);
+    let argv = cluster.until("one move is left", last).await.expect("it is").remove(0);
+    assert!(Command::new(&argv[0]).args(&argv[1..]).status().expect("it runs").success());
+    choose(&cluster, 3, "--keep").await;
+    assert_eq!(keys(&cluster).await, ["/new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     let mut cluster = cluster::cluster().await;
     force(&mut cluster).await;
@@ -330,6 +418,9 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
         succeeds(&cluster, &["attest", &gone.name, "--because", "a test"]).await;
     }
     succeeds(&cluster, &["status", "--exit-code"]).await;
+    assert_eq!(keys(&cluster).await, ["/forced", "/majority"]);
+    // what the guide advises before other nodes join
+    must(&cluster.hosts[0], &["restore", "--rollback", "--because", "a test", "--wait"]).await;
     assert_eq!(keys(&cluster).await, ["/forced", "/majority"]);
 }
 

@@ -25,7 +25,7 @@ use crate::{
         etcd_command::is_decided,
         exec_config::ExecConfig,
         member_process::{self, MemberPaths, MemberProcess},
-        other_data_dir::OtherDataDir,
+        other_data_dir::DataDirNotes,
         process_table::Reachability,
         stored_start::StoredStart,
     },
@@ -38,7 +38,9 @@ use agent_ports::{
 use async_trait::async_trait;
 use files::{DirId, GateFiles, Permit};
 use kubelet::Kubelet;
-use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
+use protocol::{
+    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+};
 use sighting::Sightings;
 use static_pod::StaticPod;
 use std::{
@@ -198,8 +200,8 @@ impl Service for Pod {
         self.0.pod.authority_warning(&self.0.files.state_dir)
     }
 
-    fn other_data_dir(&self) -> Option<String> {
-        OtherDataDir::of(&self.0.config).read()
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
+        DataDirNotes::of(&self.0.config).read()
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
@@ -259,7 +261,7 @@ impl Inner {
             listen_peer_urls: &self.config.listen_peer_urls,
             start_lock: Some(self.files.start_lock()),
             log: self.config.log_dir(),
-            other_dir: OtherDataDir::of(&self.config),
+            other_dir: DataDirNotes::of(&self.config),
         }
     }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     disk::durable,
     etcd::{last_error, tools::installed::InstalledEtcd},
-    process::{exec_config::ExecConfig, other_data_dir::OtherDataDir},
+    process::{exec_config::ExecConfig, other_data_dir::DataDirNotes},
     service_kind::{Checked, ServiceKind},
 };
 use agent_ports::{
@@ -27,7 +27,9 @@ use agent_ports::{
     service::{Service, ServiceError},
 };
 use async_trait::async_trait;
-use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
+use protocol::{
+    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -155,8 +157,8 @@ impl Service for Exec {
         observed.map_or(Process::Unknown, |observed| observed.process())
     }
 
-    fn other_data_dir(&self) -> Option<String> {
-        OtherDataDir::of(&self.inner.config).read()
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
+        DataDirNotes::of(&self.inner.config).read()
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
@@ -229,7 +231,7 @@ impl Inner {
             listen_peer_urls: &self.config.listen_peer_urls,
             start_lock: Some(self.config.state_dir.join("etcd.lock")),
             log: self.config.log_dir(),
-            other_dir: OtherDataDir::of(&self.config),
+            other_dir: DataDirNotes::of(&self.config),
         }
     }
 

@@ -5,7 +5,7 @@
 //! this module, so that they can't disagree.
 
 use super::{
-    other_data_dir::OtherDataDir,
+    other_data_dir::DataDirNotes,
     process_table::{self, EtcdProcess, ProcessId, Reachability, ServesMember},
 };
 use crate::{
@@ -36,7 +36,7 @@ pub(crate) struct MemberPaths<'a> {
     /// A lock that each of its processes holds from the fork on, if the agent forks them.
     pub(crate) start_lock: Option<PathBuf>,
     pub(crate) log: LogDir,
-    pub(crate) other_dir: OtherDataDir<'a>,
+    pub(crate) other_dir: DataDirNotes<'a>,
 }
 
 /// Whether the member runs.

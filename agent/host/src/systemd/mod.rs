@@ -26,7 +26,7 @@ use crate::{
         etcd_command::is_decided,
         exec_config::ExecConfig,
         member_process::{self, MemberPaths, MemberProcess},
-        other_data_dir::OtherDataDir,
+        other_data_dir::DataDirNotes,
         process_table::{EtcdProcess, Reachability, identify},
     },
     service_kind::{Checked, ServiceKind},
@@ -38,7 +38,9 @@ use agent_ports::{
 use async_trait::async_trait;
 use container::{Container, USE_PODMAN};
 use permit::PermitFiles;
-use protocol::{effect::StartEtcd, observation::Process, version::InstalledVersions};
+use protocol::{
+    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+};
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -347,8 +349,8 @@ impl Service for Systemd {
         }
     }
 
-    fn other_data_dir(&self) -> Option<String> {
-        OtherDataDir::of(&self.inner.config).read()
+    fn other_data_dir(&self) -> Option<OtherDataDir> {
+        DataDirNotes::of(&self.inner.config).read()
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
@@ -457,7 +459,7 @@ impl Inner {
             listen_peer_urls: &self.config.listen_peer_urls,
             start_lock: None,
             log: self.config.log_dir(),
-            other_dir: OtherDataDir::of(&self.config),
+            other_dir: DataDirNotes::of(&self.config),
         }
     }
 

@@ -2,8 +2,10 @@
 
 use super::action::{OperatorAction, PreconditionKind};
 use crate::{
-    cluster::Seat, coordinator::cluster_view::ClusterView, reason::ReasonCode,
-    registry::added::Diverged,
+    cluster::Seat,
+    coordinator::cluster_view::ClusterView,
+    reason::ReasonCode,
+    registry::added::{Diverged, OtherDataDir},
 };
 use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
@@ -44,7 +46,11 @@ impl ClusterView<'_> {
         let keep = distinct.map(|(_, (seat, it))| keep(seat, it));
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
-        if replace.is_empty() {
+        let is_repairing =
+            self.quorum_is_proven() && all.iter().any(|(seat, _)| self.is_being_replaced(seat.id));
+        if is_repairing {
+            replace // the operator has chosen the cluster that has quorum
+        } else if replace.is_empty() {
             keep.chain([self.go_back()]).collect()
         } else {
             replace.into_iter().chain(keep).collect()
@@ -53,13 +59,22 @@ impl ClusterView<'_> {
 
     /// The first step for data in another directory. `mv` keeps the data that it replaces as `member.~1~`.
     fn move_in_place(&self, seat: &Seat, diverged: &Diverged) -> Option<OperatorAction> {
-        let (name, other) = (&seat.name, diverged.data.directory.as_ref()?);
+        let OtherDataDir { path: other, is_movable } = diverged.data.directory.as_ref()?;
+        let name = &seat.name;
+        if !is_movable {
+            let text = format!(
+                "etcd was started in {other} on {name}: give its agent the ETCD_DATA_DIR and ETCD_WAL_DIR of that etcd, \
+                 and then choose what to keep"
+            );
+            let argv = ["systemctl", "restart", "requorum"];
+            return Some(OperatorAction::new(ReasonCode::Foreign, text, &argv).once_fixed_on(name));
+        }
         let own = self.core.me.location.as_ref().filter(|_| seat.id == self.seat_id);
         let recorded = || self.records.seat(seat.id).owner.as_ref()?.location.as_ref();
         let data_dir = &own.or_else(recorded)?.data_dir;
         let text = format!(
             "etcd was started in {other} on {name}: move that data into the data directory, and then choose what to \
-             keep. If it is not needed, rename {other}/member instead"
+             keep. To give it up, rename {other}/member instead"
         );
         let (from, to) = (format!("{other}/member"), format!("{data_dir}/member"));
         let argv = ["mv", "--backup=numbered", "--no-target-directory", &from, &to];

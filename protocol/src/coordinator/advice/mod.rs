@@ -49,10 +49,8 @@ impl Coordinator {
         actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
-        if view.open_choice().is_none() {
-            // Other agents' reports lag behind the records, and may still ask for a choice that was made.
-            actions.retain(|action| !action.text.starts_with(HAS_DIVERGED));
-        }
+        // The choices come from the records. Reports lag behind them, and may still ask for one that was made.
+        actions.retain(|action| !action.text.starts_with(HAS_DIVERGED));
         actions.extend(view.stall_actions(reports));
         actions.sort_by_key(OperatorAction::only_diagnoses);
         Advice { protection: view.protection(reports), actions }

@@ -14,6 +14,7 @@ use crate::{
         stores::{Discovery, LastAsked, LastRead, RecordAges, VoteExchange},
     },
     divergence,
+    divergence::OtherDataDir,
     effect::{
         DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, SaveRequest, TableEffect,
     },
@@ -64,7 +65,7 @@ pub(crate) struct VolatileState {
     /// What the last observation showed of the data's history.
     pub(crate) provenance: Option<Arc<Provenance>>,
     /// The directory of `Reading::OtherDataDir` in the last observation.
-    pub(crate) other_data_dir: Option<String>,
+    pub(crate) other_data_dir: Option<OtherDataDir>,
     /// The provenance of the data that `etcd.progress` and `etcd.revision` were read from.
     measured: Option<Arc<Provenance>>,
     /// When this process last wrote the record of its diverged data.
@@ -294,6 +295,10 @@ impl VolatileState {
             self.watch.record(now, ctrl.lease.as_ref(), timers);
             self.track_pace_and_draft(now, ctrl);
             self.since.read(now, ctrl, &records);
+            // A new member replays the leader's log, which may lack writes of its database after `--force-new-cluster`.
+            if ctrl.op.is_none() && self.table.ctrl().is_some_and(|before| before.op.is_some()) {
+                self.saves.peers_asked = None;
+            }
             for (seat_id, record) in &records.seats {
                 self.machine.stops.read(now, *seat_id, record);
             }

@@ -61,7 +61,8 @@ impl<'a> ClusterView<'a> {
             return self.history().elsewhere(me, dir, self.observation.etcd.status());
         }
         let Some(found) = self.provenance() else {
-            let mut recorded = self.own_record().filter(|it| it.data.directory.is_none())?.clone();
+            let mut recorded = self.own_record()?.clone();
+            recorded.data.directory = None;
             recorded.data.has_quorum &= !self.is_stopped();
             // A database without its log would be salvaged as that of the recorded member.
             let is_empty = self.data().log == LogState::Missing && self.data().database.is_none();
@@ -248,8 +249,9 @@ impl<'a> ClusterView<'a> {
 
     /// The voters that have the recorded ids but a different log. Removed members are omitted: they can reach no peer.
     fn other_logs(&self) -> impl Iterator<Item = (&'a Seat, &Diverged)> {
-        self.diverged_seats()
-            .filter(|(seat, it)| it.data.cause == Cause::OtherLog && self.ctrl.is_member(seat.id))
+        self.diverged_seats().filter(|(seat, it)| {
+            matches!(it.data.cause, Cause::OtherLog | Cause::Copied) && self.ctrl.is_member(seat.id)
+        })
     }
 
     /// Stops a recorded member that can have quorum only with peers that serve another log. raft would mix the two,

@@ -19,7 +19,31 @@ fn needs_all_voters(version: EtcdVersion) -> bool {
     matches!(version, EtcdVersion(3, 5, ..30) | EtcdVersion(3, 6, ..11))
 }
 
+/// Whether `--force-new-cluster` of this etcd drops entries from the log that the database has applied.
+const fn forcing_drops_applied_entries(version: EtcdVersion) -> bool {
+    matches!(version, EtcdVersion(3, 5, ..22) | EtcdVersion(3, 6, 0))
+}
+
 impl ClusterView<'_> {
+    /// Refuses a second member if the only voter's log may lack writes of its database. The new member would replay
+    /// that log, and so have other data.
+    fn check_forced_log(&self) -> Result<(), Reason> {
+        let [voter] = &self.ctrl.members[..] else { return Ok(()) };
+        let origin = self.added().origins.get(&voter.seat_id);
+        let is_forced = origin.is_some_and(|it| it.inc == self.ctrl.inc && it.forced > 0);
+        let version = self.vote(voter.seat_id).and_then(|vote| vote.versions.etcd);
+        let Some(version) = version.filter(|it| is_forced && forcing_drops_applied_entries(*it))
+        else {
+            return Ok(());
+        };
+        let text = format!(
+            "{} was started with --force-new-cluster, after which etcd {version} may withhold its last writes from a \
+             new member: first run `requorum restore --rollback --because TEXT --wait`, which keeps all its data",
+            self.name(voter.seat_id)
+        );
+        Err(Reason::new(ReasonCode::ReplaceWaits, text))
+    }
+
     /// The voters whose absence makes etcd refuse a learner, once the voter of `leaving` is removed. This is a
     /// forecast from votes, so no agent removes a member because of it.
     pub(crate) fn blocking_voters(&self, leaving: Option<SeatId>) -> Vec<Member> {
@@ -66,6 +90,7 @@ impl ClusterView<'_> {
     /// Refuses a new member that etcd would not accept now. The replacement of a failed voter is never refused here,
     /// because several failed voters can only be removed one at a time.
     pub(crate) fn check_learner(&self, replaced: Option<SeatId>) -> Result<(), Reason> {
+        self.check_forced_log()?;
         let is_repair = replaced.is_some_and(|seat_id| self.has_failed_voter(seat_id));
         let why = self.why_no_learner(replaced).filter(|_| !is_repair);
         why.map_or(Ok(()), |why| Err(Reason::new(ReasonCode::ReplaceWaits, why)))

@@ -126,10 +126,11 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn check_in_place(&self, only: Option<SeatId>) -> Result<(), Reason> {
         let mut named =
             self.diverged_seats().filter(|(seat, _)| only.is_none_or(|id| id == seat.id));
-        let outside = named.find_map(|(seat, it)| Some((&seat.name, it.data.directory.as_ref()?)));
+        let outside =
+            named.find_map(|(seat, it)| Some((&seat.name, &it.data.directory.as_ref()?.path)));
         let Some((name, directory)) = outside else { return Ok(()) };
         let text = format!(
-            "{name} has data in {directory}, where no agent can save it: `requorum status` shows how to move it"
+            "{name} has data in {directory}, where no agent can save it: `requorum status` shows what to do"
         );
         Err(Reason::new(ReasonCode::Foreign, text))
     }
