@@ -254,6 +254,15 @@ async fn members_in_new_directories_are_kept(mut cluster: Cluster) {
         (text.starts_with("QUORUM LOST") && !text.contains("serving clients")).then_some(())
     };
     cluster.until("the agents see that etcd has stopped", is_noticed).await.expect("they do");
+    // Nor does a volume that is mounted late.
+    let away = dirs[0].with_file_name("unmounted");
+    std::fs::rename(&dirs[0], &away).expect("it is renamed");
+    let count = async |it: &Cluster, count| {
+        offered(&it.hosts[0], "mv").await.filter(|all| all.len() == count)
+    };
+    cluster.until("the directory is missed", async |it| count(it, 2).await).await.expect("it is");
+    std::fs::rename(&away, &dirs[0]).expect("it is renamed");
+    cluster.until("the directory is back", async |it| count(it, 3).await).await.expect("it is");
     for argv in moves {
         assert!(Command::new(&argv[0]).args(&argv[1..]).status().expect("it runs").success());
     }
@@ -321,6 +330,34 @@ async fn data_in_other_directories_is_not_moved_away_from_its_log() {
     }
     choose(&cluster, 3, "--keep").await;
     assert_eq!(keys(&cluster).await, ["/early", "/new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_database_is_not_started_with_the_old_log() {
+    let mut cluster = cluster::cluster().await;
+    put(&cluster, 0, "/early").await;
+    let file = save_by_hand(&cluster);
+    put(&cluster, 0, "/late").await;
+    let logs = Vec::from_iter(cluster.hosts.iter().map(|it| it.data_dir().with_file_name("log")));
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    for (host, log) in cluster.hosts.iter_mut().zip(&logs) {
+        std::fs::rename(host.data_dir().join("member/wal"), log).expect("the log is moved");
+        restore_by_hand(host, &file);
+        host.set("ETCD_WAL_DIR", &log.display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    let advises = async |it: &Cluster| {
+        let text = run(&it.hosts[0], &["status"]).await.1;
+        (text.matches("still has the log of the old data").count() >= 3).then_some(())
+    };
+    cluster.until("status names both logs", advises).await.expect("it does");
+    for (host, log) in cluster.hosts.iter().zip(&logs) {
+        assert_eq!(host.etcd_pid(), None);
+        std::fs::rename(log, log.with_file_name("old-log")).expect("the old log is moved");
+        std::fs::rename(host.data_dir().join("member/wal"), log).expect("the new log is moved");
+    }
+    choose(&cluster, 3, "--keep").await;
+    assert_eq!(keys(&cluster).await, ["/early"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

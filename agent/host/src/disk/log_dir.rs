@@ -11,6 +11,7 @@ use super::{
     volumes::{are_apart, file_system, nearest},
 };
 use crate::{
+    etcd::db::bolt,
     process::process_table::EtcdProcess,
     wal::{self, log::LogOwner, rewrite},
 };
@@ -112,6 +113,12 @@ impl LogDir {
                     set.display()
                 )
             }
+            (Some(dir), _, _) if self.is_restored_beside(&dir) => format!(
+                "a snapshot was restored with its log in {}, but {} still has the log of the old data: move the old \
+                 log away, and the new one in its place",
+                self.default_dir().display(),
+                dir.display()
+            ),
             (None, _, Some(seen)) if self.is_away(&seen) => format!(
                 "etcd's log was in {}, but its disk is not mounted there: mount it, or delete {} if it is lost",
                 seen.dir.display(),
@@ -120,6 +127,18 @@ impl LogDir {
             (_, _, _) => return Ok(()),
         };
         Err(MachineError::Failed(text))
+    }
+
+    /// Whether the database belongs to a second log in `member/wal`, as after `etcdutl snapshot restore` without
+    /// `--wal-dir`. etcd would apply the old log in `dir` to it. A restored log has no last index, and its database has
+    /// seen no election.
+    fn is_restored_beside(&self, dir: &Path) -> bool {
+        let own = self.default_dir();
+        !is_same(dir, &own)
+            && holds_log(&own).unwrap_or(false)
+            && matches!(wal::log::last_index_in(&own), Ok(None))
+            && matches!(wal::log::last_index_in(dir), Ok(Some(_)))
+            && bolt::read_member(&self.member().join("snap/db")).is_ok_and(|it| it.last.term <= 1)
     }
 
     /// Whether the log's disk is not mounted. If a link or a mount point was deleted together with the

@@ -88,9 +88,9 @@ impl MemberPaths<'_> {
         }
         if !own_processes.is_empty() {
             self.log.follow(&own_processes);
-            if let Some(dir) = own_processes.iter().find_map(|it| it.other_data_dir(self.data_dir))
-            {
-                self.other_dir.note(dir);
+            match own_processes.iter().find_map(|it| it.other_data_dir(self.data_dir)) {
+                Some(dir) => self.other_dir.note(dir),
+                None => self.other_dir.runs_in_own(),
             }
             let reached: Vec<Reachability> =
                 own_processes.iter().map(|etcd| etcd.reach(self.listen_peer_urls)).collect();

@@ -36,6 +36,14 @@ impl<'a> DataDirNotes<'a> {
         }
     }
 
+    /// Removes a note whose directory has no member. Until etcd runs in its own directory again, the other one may
+    /// only be unmounted.
+    pub(crate) fn runs_in_own(&self) {
+        if fs::read_link(&self.link).is_ok_and(|dir| !dir.join("member").exists()) {
+            drop(fs::remove_file(&self.link)); // the next observation tries again
+        }
+    }
+
     /// The directory, until its `member` is moved away, and unless it is the configured one.
     pub(crate) fn read(&self) -> Option<OtherDataDir> {
         self.follow_setting();
@@ -48,11 +56,7 @@ impl<'a> DataDirNotes<'a> {
         let dir = fs::read_link(&self.link).ok()?;
         let id = |dir: &Path| fs::metadata(dir.join("member")).map(|it| (it.dev(), it.ino()));
         match id(&dir) {
-            Err(why) if why.kind() == io::ErrorKind::NotFound => {
-                drop(fs::remove_file(&self.link)); // the next call tries again
-                None
-            }
-            // The note stays, because a command may have other settings than the agent.
+            Err(why) if why.kind() == io::ErrorKind::NotFound => None,
             Ok(other) if id(self.own).is_ok_and(|own| own == other) => None,
             Ok(_) | Err(_) => Some(dir),
         }

@@ -44,8 +44,8 @@ impl AdoptionPlan {
         name: &str,
         force: Option<&str>,
     ) -> Result<Self, Problem> {
-        let is_id = matches!(SnapshotName::parse(name), SnapshotName::Id(_));
-        // without a snapshot of this id, it is the key of an object
+        let is_id = !matches!(SnapshotName::parse(name), SnapshotName::Key(_));
+        // without a snapshot of this name, it is the key of an object
         let with_id =
             if is_id { catalog.find(Some(name)).await.ok().map(|it| it.key()) } else { None };
         let key = with_id.as_deref().unwrap_or(name);

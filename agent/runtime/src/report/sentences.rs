@@ -79,7 +79,9 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "this node can't read what the agents report; etcd may be fine, and `requorum check` asks it directly".into()
         }
         ClusterState::Unknown if !diverged.is_empty() => {
-            format!("etcd serves clients, but {divergence}")
+            let is_reported = status.members.iter().any(|it| it.fresh && diverged.contains(&it.name));
+            let serves = if is_reported { "serves" } else { "may still serve" };
+            format!("etcd {serves} clients, but {divergence}")
         }
         ClusterState::Unknown => {
             "no agent reports whether etcd has a quorum; `requorum check` asks etcd directly".into()

@@ -5,6 +5,7 @@ use crate::{
     coordinator::{cluster_view::ClusterView, state::Coordinator},
     effect::{DataEffect, Effect},
     member_data::DataState,
+    observation::LogState,
     reason::{Reason, ReasonCode},
     registry::Phase,
     snapshot_checks,
@@ -78,6 +79,10 @@ impl ClusterView<'_> {
             "it missed the restore and cannot read the plan or its snapshot"
         } else if self.ran_here() && self.is_stopped() && self.data_state() == DataState::Unreadable
         {
+            if let LogState::Unreadable(why) = &self.data().log {
+                let text = format!("{} must be repaired or replaced: {why}", self.core.me.name);
+                return Some(Reason::new(ReasonCode::ReplaceNeeded, text));
+            }
             "its data directory cannot be read"
         } else {
             return None;

@@ -12,6 +12,7 @@ use crate::{
         outlook::{ClusterState, NextStep},
         policy::Mode,
     },
+    manifest::Doubt,
     observation::AlarmKind,
     reason::ReasonCode,
     registry::{ApprovalReason, Phase, WaitingFor, adoption},
@@ -32,6 +33,7 @@ impl ClusterView<'_> {
     pub(super) fn cluster_actions(&self, reports: &AgentReports) -> Vec<OperatorAction> {
         let single = [
             self.for_pause(),
+            self.for_differing_members(),
             self.for_doubt(),
             self.for_question(),
             self.for_blocked_attempt(reports),
@@ -82,6 +84,18 @@ impl ClusterView<'_> {
             .argv
             .extend(self.ctrl.question().into_iter().flat_map(|id| ["--question".into(), id]));
         Some(action.losing(UNSAVED, self.ctrl.asked_loss()))
+    }
+
+    fn for_differing_members(&self) -> Option<OperatorAction> {
+        self.report_doubtful_snapshot()?;
+        self.latest_doubt().filter(|(_, doubt)| *doubt == Doubt::Differs)?;
+        let text = "the members' data differs: find the one that is wrong, and give it a new member with `requorum \
+                    replace`";
+        self.etcdctl(
+            ReasonCode::DoubtfulSnapshot,
+            text.into(),
+            &["endpoint", "hashkv", "--cluster"],
+        )
     }
 
     fn for_doubt(&self) -> Option<OperatorAction> {

@@ -235,7 +235,13 @@ impl ClusterView<'_> {
             return self.replace_action(seat, text).filter(|_| self.policy().mode == Mode::Off);
         }
         if let Some(reason) = reports.of(name, ReasonCode::ReplaceNeeded) {
-            return self.replace_action(seat, reason.text.as_ref().into());
+            let doctor = || {
+                OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "doctor"])
+                    .on(name)
+            };
+            return self
+                .replace_action(seat, reason.text.as_ref().into())
+                .or_else(|| (!self.quorum_is_proven()).then(doctor));
         }
         // a learner may still run after its replacement was cancelled
         let is_left_over = !self.ctrl.is_member(seat.id)

@@ -421,10 +421,10 @@ impl VolatileState {
                 self.preparation.reached_quorum();
             }
             let inc = observation.persistent_state.ran.as_ref().map_or(0, |ran| ran.inc);
-            if self.etcd.revision.0 == inc {
-                self.etcd.revision.1 = self.etcd.revision.1.max(status.revision);
-            } else {
-                self.etcd.revision = (inc, status.revision);
+            // Another cluster may answer at the member's client URL.
+            if observation.data.log.owner().is_none_or(|(id, _)| id == status.cluster_id) {
+                let known = if self.etcd.revision.0 == inc { self.etcd.revision.1 } else { 0 };
+                self.etcd.revision = (inc, known.max(status.revision));
             }
         }
         if matches!(observation.etcd, ProbeResult::Refused { .. }) {

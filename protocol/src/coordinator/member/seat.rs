@@ -58,7 +58,7 @@ impl Coordinator {
         let has_moved = has_run && (recorded.data_dir == here.data_dir || is_in_new_dir);
         // Before the first member has run, an operator may still change the data dir.
         let another = recorded != here && !has_moved && (ran.is_some() || !remembers);
-        let cure = "set ETCD_DATA_DIR to the directory that holds the recorded member";
+        let cure = "set ETCD_DATA_DIR to the directory of the recorded member, and mount a new disk there if its data is lost";
         another.then(|| self.names_both_clusters(ctrl, seat, recorded, observation, cure))
     }
 
