@@ -286,10 +286,13 @@ impl<'a> SeatHistory<'a> {
         found.forced_out.iter().find(|(_, id)| is_voter(*id)).map(|(index, _)| *index)
     }
 
-    /// The recorded voters that this data has removed without their consent, as far as its log shows.
+    /// The recorded voters that this data has removed without their consent, as far as its log shows, and those that
+    /// have taken their places since.
     pub(crate) fn left_behind(&self, found: &Provenance) -> impl Iterator<Item = &'a Member> {
-        self.ctrl.members.iter().filter(|voter| {
-            found.removed_earlier.contains(&voter.id)
+        let was_forced = self.origin().is_some_and(|it| found.last_forced() > it.forced);
+        self.ctrl.members.iter().filter(move |voter| {
+            (was_forced && voter.id != found.member_id && !found.members.contains(&voter.id))
+                || found.removed_earlier.contains(&voter.id)
                 || found.forced_out.iter().any(|(_, id)| *id == voter.id)
         })
     }
