@@ -286,7 +286,7 @@ impl HostCluster {
              systemctl daemon-reload; systemctl start dcs; {etcdctl} put build {written}"
         )).await?;
         self.check_unwritten("requorum setup --yes", 12, "add `--keep etcd1`").await?;
-        let cut_off = "AWS_ENDPOINT_URL_S3=http://127.0.0.1:1 requorum setup --yes";
+        let cut_off = "AWS_ENDPOINT_URL_DYNAMODB=http://127.0.0.1:1 requorum setup --yes";
         self.check_unwritten(cut_off, 15, "cannot determine whether this node's etcd was rebuilt")
             .await?;
         self.check_unwritten("requorum setup --keep other --yes", 2, "no member named other")
