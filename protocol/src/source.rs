@@ -66,6 +66,9 @@ pub fn snapshot_instead_of_salvage<'a>(
     log: &LogSummary,
 ) -> Option<&'a Manifest> {
     let holds = |manifest: &&Manifest| {
+        if manifest.reason == SnapshotTrigger::Adopted {
+            return false; // its last entry is of another log
+        }
         let last = manifest.last_entry();
         if manifest.doubt == Some(Doubt::Uncommitted) {
             return last >= log.last_saved();
