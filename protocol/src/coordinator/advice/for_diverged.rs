@@ -27,10 +27,8 @@ impl ClusterView<'_> {
             return Vec::new();
         }
         let mut all = Vec::from_iter(self.diverged_seats());
-        let moves =
-            Vec::from_iter(all.iter().filter_map(|(seat, it)| self.move_in_place(seat, it)));
-        if !moves.is_empty() {
-            return moves;
+        if self.check_in_place(None).is_err() {
+            return all.iter().filter_map(|(seat, it)| self.move_in_place(seat, it)).collect();
         }
         all.sort_by_key(|(seat, it)| {
             Reverse((self.serves_diverged(seat, it), self.vote(seat.id).is_some()))
@@ -71,7 +69,8 @@ impl ClusterView<'_> {
         }
         let own = self.core.me.location.as_ref().filter(|_| seat.id == self.seat_id);
         let recorded = || self.records.seat(seat.id).owner.as_ref()?.location.as_ref();
-        let data_dir = &own.or_else(recorded)?.data_dir;
+        // The record has the previous setting until a restarted agent has claimed its seat.
+        let data_dir = &own.or_else(recorded).filter(|it| it.data_dir != *other)?.data_dir;
         let text = format!(
             "etcd was started in {other} on {name}: move that data into the data directory, and then choose what to \
              keep. To give it up, rename {other}/member instead"
