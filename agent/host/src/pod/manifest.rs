@@ -5,6 +5,7 @@
 use super::{
     files::{GateFiles, PROGRAM},
     probes::{marked, unmarked},
+    variables::{Variables, is_unknown},
 };
 use crate::{
     etcd::config::{flags::flags, flags_as_file::GO_FALSE},
@@ -20,6 +21,16 @@ const CONTAINER: &str = "/spec/containers/0";
 const STARTUP_PROBE: &str = "/spec/containers/0/startupProbe/httpGet/path";
 const GATE_VOLUMES: [&str; 4] =
     ["requorum-state", "requorum-tools", "requorum-run", "requorum-machine-id"];
+/// The flags from which `setup` makes the agent's settings.
+const NEEDED: [&str; 7] = [
+    "name",
+    "data-dir",
+    "initial-cluster",
+    "initial-advertise-peer-urls",
+    "listen-peer-urls",
+    "advertise-client-urls",
+    "listen-client-urls",
+];
 /// The startup probe that version 0.3.0 wrote, whatever it had been.
 const FORMER_PROBE: &str = "/readyz?requorum";
 
@@ -29,7 +40,8 @@ pub(super) struct Manifest {
     text: String,
     /// All its scalars are strings or null.
     pod: Value,
-    /// The container's `command` and `args`.
+    variables: Variables,
+    /// The container's `command` and `args`, expanded.
     words: Vec<String>,
     /// The place of `etcd` in them.
     etcd_at: usize,
@@ -41,7 +53,8 @@ impl Manifest {
         let pod = to_json(&document(text)?);
         let list = |key: &str| items(&pod, &format!("{CONTAINER}/{key}"));
         let words = list("command").iter().chain(list("args")).filter_map(Value::as_str);
-        let words = Vec::from_iter(words.map(ToOwned::to_owned));
+        let variables = Variables::of(list("env"));
+        let words = Vec::from_iter(words.map(|word| variables.expand(word)));
         let is_gate = |word: &String| Path::new(word).ends_with(PROGRAM);
         let skipped = if words.first().is_some_and(is_gate) { 3 } else { 0 };
         // a patch that kubeadm applied after the gate's may have put etcd's flags among the gate's words
@@ -51,7 +64,7 @@ impl Manifest {
         if !is_etcd || list("command").len() <= etcd_at {
             return Err("the `command` of its first container is not etcd".into());
         }
-        Ok(Self { text: text.to_owned(), pod, words, etcd_at })
+        Ok(Self { text: text.to_owned(), pod, variables, words, etcd_at })
     }
 
     pub(super) fn text(&self) -> &str {
@@ -99,10 +112,8 @@ impl Manifest {
     /// The value of a flag, or else of its variable.
     pub(super) fn setting(&self, name: &str) -> Option<&str> {
         let flag = flags(self.arguments()).into_iter().rev().find(|flag| flag.name == name);
-        let variables = items(&self.pod, &format!("{CONTAINER}/env")).iter();
-        let mut set = variables.rev().filter(|set| set["name"] == variable(name));
         flag.map(|flag| flag.value.unwrap_or("true"))
-            .or_else(|| set.next().map(|set| set["value"].as_str().unwrap_or_default()))
+            .or_else(|| self.variables.get(&variable(name)))
     }
 
     /// Where the host has a path of the container, if it is on a `hostPath` volume.
@@ -127,7 +138,12 @@ impl Manifest {
         let is_in_place =
             |dir: &str| self.on_host(dir).is_some_and(|on_host| on_host == Path::new(dir));
         let mut refused = ["config-file", "wal-dir", "force-new-cluster"].into_iter();
-        if let Some(flag) =
+        if let Some(flag) = NEEDED.iter().find(|flag| self.setting(flag).is_some_and(is_unknown)) {
+            Some(format!(
+                "etcd's --{flag} depends on a variable with valueFrom, which only the kubelet can read: write the value \
+                 into the manifest"
+            ))
+        } else if let Some(flag) =
             refused.find(|flag| self.setting(flag).is_some_and(|it| !GO_FALSE.contains(&it)))
         {
             Some(format!("etcd has --{flag}, which is not supported in a static pod"))
@@ -419,6 +435,19 @@ mod tests {
             assert_eq!((plain.unfit(), gated.unfit()), (None, None), "{new}");
             assert_eq!(gated.without_gate(Some(&plain)), Ok(plain.text));
         }
+    }
+
+    #[test]
+    fn flags_may_refer_to_variables() {
+        let with = |set: &str| {
+            let env = format!("  - env: [{{name: DIR, {set}}}]\n    command:");
+            parsed(&KUBEADM.replace("  - command:", &env).replace("=/var/lib/etcd", "=$(DIR)/etcd"))
+        };
+        let plain = with("value: /var/lib");
+        assert_eq!((plain.setting("data-dir"), plain.unfit()), (Some("/var/lib/etcd"), None));
+        assert!(plain.rewritten(Some(&files())).expect("rewritten").contains("$(DIR)/etcd"));
+        let unknown = with("valueFrom: {fieldRef: {fieldPath: spec.nodeName}}").unfit();
+        assert!(unknown.is_some_and(|why| why.contains("--data-dir depends on a variable")));
     }
 
     #[test]

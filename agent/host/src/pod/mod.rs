@@ -13,6 +13,7 @@ pub mod installer;
 mod kubelet;
 mod manifest;
 mod patches;
+mod variables;
 mod probes;
 mod requirements;
 mod sighting;
