@@ -2,6 +2,8 @@
 
 pub mod client;
 pub(crate) mod db;
+#[cfg(any(test, feature = "fuzz"))]
+pub use db::exercise;
 pub(crate) mod tls;
 pub(crate) mod tools;
 pub(crate) mod config;

@@ -533,7 +533,7 @@ pub(crate) fn children(page: &[u8]) -> impl Iterator<Item = Option<(&[u8], u64)>
 }
 
 /// The checksum of a meta page: 64 bits of FNV-1a.
-fn fnv1a(bytes: &[u8]) -> u64 {
+pub(super) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xCBF2_9CE4_8422_2325, |sum, byte| {
         (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01B3)
     })

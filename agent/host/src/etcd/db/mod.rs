@@ -6,3 +6,5 @@ pub(crate) mod key_counter;
 pub(crate) mod bolt;
 pub(crate) mod key_space;
 pub(crate) mod past_keys;
+#[cfg(any(test, feature = "fuzz"))]
+pub mod exercise;
