@@ -188,6 +188,20 @@ async fn deleted_keys_come_back_and_others_stay() {
             .contains(&format!("restores 300 keys under \"/app/\" from revision {revision}: oops"))
     );
 
+    // a dry run plans for a revision that no snapshot has yet
+    let mut unsaved = 0;
+    for _ in 0..2 {
+        unsaved = etcd
+            .put("/unsaved", "", None)
+            .await
+            .expect("written")
+            .header()
+            .expect("one")
+            .revision();
+    }
+    let plan = ok(host, &format!("restore --rollback --revision {} --dry-run", unsaved - 1)).await;
+    assert!(plan.contains(&format!("keys go back to revision {}", unsaved - 1)), "{plan}");
+
     // the key of a lease that has ended would never expire
     let said = ok(host, &format!("restore --rollback --revision {revision} --because test")).await;
     assert!(said.contains("their lease had ended by then: 1"), "{said}");

@@ -11,6 +11,7 @@ use super::{
 };
 use crate::{config::is_workstation, exit::Problem, render};
 use agent_ports::keys::KeySelection;
+use agent_runtime::commands::catalog::LazyCatalog;
 use agent_runtime::commands::keys::{
     kubernetes,
     past::{Sources, no_etcd},
@@ -149,6 +150,16 @@ async fn act(context: &Context<'_>, verb: KeysVerb) -> Result<(), Problem> {
         }
     }
     Ok(())
+}
+
+/// All keys in the running etcd and in the snapshots.
+pub(super) async fn live_sources<'a, 'c>(
+    context: &Context<'_>,
+    catalog: &'a LazyCatalog<'c>,
+) -> Sources<'a, 'c> {
+    let keys = KeySelection::below(b"");
+    let live = connect(context, &keys).await.map(|it| it.keys);
+    Sources::new(keys, live, catalog)
 }
 
 /// Connects to a member that has a quorum, if possible to this node's.

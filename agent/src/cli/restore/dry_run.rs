@@ -52,8 +52,9 @@ pub(super) async fn show(
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
     let age = source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
-    let behind =
-        source.is_comparable.then(|| preview.highest_revision.saturating_sub(source.revision));
+    let behind = source
+        .is_comparable
+        .then(|| preview.highest_revision.max(plan.present).saturating_sub(source.revision));
     let survivors: Vec<&MemberDocument> = status.members.iter().filter(|it| has_data(it)).collect();
     // unless a snapshot is named, a newer one is made from the members' data
     let salvages = named.is_none() && source.is_comparable && !survivors.is_empty();

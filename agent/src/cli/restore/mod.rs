@@ -10,14 +10,17 @@ use super::{
     Context,
     confirm::confirm,
     interrupted::unless_interrupted,
-    keys::past::{self, PastFlags, Time},
+    keys::{
+        live_sources,
+        past::{self, PastFlags, Time},
+    },
     operator_commands::{check_texts, command, send, show_reply},
     snapshot::adopt::permit,
     without_agent::save_silently,
 };
 use crate::{
     config::EtcdOwner,
-    exit::{Code, Problem},
+    exit::Problem,
     local::{AgentRequest, operator_name},
     render,
 };
@@ -95,6 +98,10 @@ pub(super) async fn run(
                 render::notice(summary, context.output);
             }
             dry_run::show(context, &catalog, &plan, flags.goes_back()).await
+        } else if plan.needs_save() {
+            precheck::ask_agent(context, catalog.get().await?, true, None).await?;
+            save_silently(context, catalog.get().await?).await?;
+            restore(context, &catalog, &flags, &self::plan(context, &catalog, &flags).await?).await
         } else {
             restore(context, &catalog, &flags, &plan).await
         }
@@ -131,39 +138,23 @@ async fn plan(
         let old_members = context.factory.old_members(settings);
         return RestorePlan::undo(catalog.get().await?, &settings.data_dir, &*old_members).await;
     }
-    if let Some(revision) = flags.revision.filter(|_| flags.from.is_none()) {
-        save_up_to(context, catalog, revision, flags.dry_run).await?;
-    }
     let pod = match context.settings().map(|settings| &settings.owner) {
         Ok(EtcdOwner::StaticPod(pod)) => Some(pod),
         Ok(EtcdOwner::Systemd(_) | EtcdOwner::Exec) | Err(_) => None,
     };
     let past = PastFlags { revision: flags.revision, at: flags.at, from: flags.from.clone() };
     let point = past.point(context);
-    let mut plan =
-        RestorePlan::new(catalog, &point, flags.without.is_empty(), pod.is_some()).await?;
+    let mut plan = match flags.revision.filter(|_| flags.from.is_none()) {
+        Some(revision) if !catalog.get().await?.has_reached(revision).await? => {
+            RestorePlan::of_unsaved(&live_sources(context, catalog).await, revision).await?
+        }
+        Some(_) | None => {
+            RestorePlan::new(catalog, &point, flags.without.is_empty(), pod.is_some()).await?
+        }
+    };
     let pod = pod.filter(|_| flags.rollback);
     plan.warnings.extend(pod.and_then(|pod| pod.authority_warning(&context.state_dir)));
     Ok(plan)
-}
-
-/// Saves a snapshot if only the running etcd may have this revision.
-async fn save_up_to(
-    context: &Context<'_>,
-    catalog: &LazyCatalog<'_>,
-    revision: u64,
-    is_dry_run: bool,
-) -> Result<(), Problem> {
-    let catalog = catalog.get().await?;
-    if catalog.has_reached(revision).await? {
-        return Ok(());
-    }
-    if is_dry_run {
-        let text = format!("no snapshot has revision {revision} yet, and a dry run saves none");
-        return Err(Problem::new(Code::NoSnapshot, text).next("requorum save"));
-    }
-    precheck::ask_agent(context, catalog, true, None).await?;
-    save_silently(context, catalog).await.map(drop)
 }
 
 /// Stores the plan's source if necessary, and returns its key.

@@ -122,6 +122,19 @@ impl<'a, 'c> Sources<'a, 'c> {
         Ok(Past { history, revision: *revisions.end(), revisions, snapshot: None })
     }
 
+    /// The revision of the running etcd. Fails unless its history has `revision`.
+    pub(in crate::commands) async fn check_present(&self, revision: u64) -> Result<u64, Problem> {
+        let (first, last) = self.present().await?.revisions.into_inner();
+        let nearest = Nearest {
+            below: Some(last).filter(|last| *last < revision),
+            above: Some(first).filter(|first| *first > revision),
+        };
+        (first..=last)
+            .contains(&revision)
+            .then_some(last)
+            .ok_or_else(|| unavailable("no source has", revision, &nearest))
+    }
+
     /// The snapshots.
     pub async fn catalog(&self) -> Result<&SnapshotCatalog, Problem> {
         self.catalog.get().await

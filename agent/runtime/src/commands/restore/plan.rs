@@ -10,13 +10,13 @@ use crate::{
     commands::{
         adoption::{Permit, adopt_file},
         catalog::{LazyCatalog, SnapshotCatalog},
-        keys::past::PastPoint,
+        keys::past::{PastPoint, Sources},
         names::SnapshotName,
     },
     exit::{Code, Problem},
 };
 use agent_ports::old_members::OldMembers;
-use protocol::{manifest::Manifest, source::lineage, version::EtcdVersion};
+use protocol::{manifest::Manifest, source::lineage, time::Span, version::EtcdVersion};
 use std::path::Path;
 
 /// What a restore would start from. Making a plan writes nothing to the stores.
@@ -29,6 +29,8 @@ pub struct RestorePlan {
     pub purpose: String,
     /// What speaks against the restore without preventing it.
     pub warnings: Vec<String>,
+    /// The revision of the running etcd if it was asked, or 0.
+    pub present: u64,
 }
 
 #[derive(Default)]
@@ -39,6 +41,8 @@ enum Source {
     /// The key of a manifest.
     Named(String),
     Unstored(Unstored),
+    /// A revision that only the running etcd has.
+    Unsaved(u64),
 }
 
 impl RestorePlan {
@@ -92,6 +96,24 @@ impl RestorePlan {
         named(manifest.key())
     }
 
+    /// The plan for a revision that no snapshot has reached. `live`: the running etcd.
+    pub async fn of_unsaved(live: &Sources<'_, '_>, revision: u64) -> Result<Self, Problem> {
+        let present = live.check_present(revision).await?;
+        let summary =
+            format!("keys go back to revision {revision}, from a snapshot that is saved first");
+        Ok(Self {
+            source: Source::Unsaved(revision),
+            summary: Some(summary),
+            present,
+            ..Self::default()
+        })
+    }
+
+    /// Whether a snapshot must be saved, from which the source is then made.
+    pub const fn needs_save(&self) -> bool {
+        matches!(self.source, Source::Unsaved(_))
+    }
+
     /// The plan for `--undo`.
     pub async fn undo(
         catalog: &SnapshotCatalog,
@@ -139,12 +161,7 @@ impl RestorePlan {
     }
 
     fn of(state: Unstored, summary: String, purpose: String) -> Self {
-        Self {
-            source: Source::Unstored(state),
-            summary: Some(summary),
-            purpose,
-            warnings: Vec::new(),
-        }
+        Self { source: Source::Unstored(state), summary: Some(summary), purpose, ..Self::default() }
     }
 
     /// The name of the source, if it must be stored before the request.
@@ -164,7 +181,7 @@ impl RestorePlan {
         Ok(match &self.source {
             Source::Newest => None,
             Source::Named(key) => Some(key.clone()),
-            Source::Unstored(_) => Some(lazy.get().await?.source_folder()),
+            Source::Unstored(_) | Source::Unsaved(_) => Some(lazy.get().await?.source_folder()),
         })
     }
 
@@ -172,6 +189,19 @@ impl RestorePlan {
     pub async fn try_out(&self, catalog: &SnapshotCatalog) -> Result<TriedSource, Problem> {
         Ok(match &self.source {
             Source::Newest => trial::try_out(catalog, None).await?,
+            Source::Unsaved(revision) => {
+                // the newest snapshot stands in for the measurement
+                let newest = trial::try_out(catalog, None).await?;
+                let (name, tried) = ("a new snapshot".into(), newest.tried.or(Ok(Span(0))));
+                TriedSource {
+                    name,
+                    revision: *revision,
+                    taken: None,
+                    is_comparable: true,
+                    tried,
+                    ..newest
+                }
+            }
             Source::Named(key) => trial::try_out(catalog, Some(key)).await?,
             Source::Unstored(Unstored::InBucket(manifest)) => {
                 TriedSource::of(catalog, manifest).await
@@ -186,6 +216,10 @@ impl RestorePlan {
         lazy: &LazyCatalog<'_>,
         permit: impl Permit,
     ) -> Result<Option<String>, Problem> {
+        if self.needs_save() {
+            let text = "nothing was changed, because the saved snapshot does not have the revision";
+            return Err(Problem::new(Code::NoSnapshot, text).next("requorum snapshot ls"));
+        }
         let Source::Unstored(state) = &self.source else { return self.preview_key(lazy).await };
         let catalog = lazy.get().await?;
         let adopted = match state {
