@@ -85,6 +85,8 @@ pub struct Cli {
 const ADDED_FLAGS: &[added_flags::Addition] = &[
     ("restore", <restore::KeepFlag as clap::Args>::augment_args),
     ("restore", <wait::WaitFlags as clap::Args>::augment_args),
+    ("move-lock", <lock::DryRunFlag as clap::Args>::augment_args),
+    ("repair-table", <lock::DryRunFlag as clap::Args>::augment_args),
     ("join", <wait::WaitFlags as clap::Args>::augment_args),
     ("remove", <wait::WaitFlags as clap::Args>::augment_args),
     ("replace", <wait::WaitFlags as clap::Args>::augment_args),
@@ -438,8 +440,8 @@ pub async fn run_with(
         }
         Verb::Generate(what) => generating::run(context, &what),
         Verb::CreateTable => lock::create_table(context).await,
-        Verb::MoveLock { to } => lock::move_lock(context, to).await,
-        Verb::RepairTable => repair_table::repair_table(context).await,
+        Verb::MoveLock { to } => lock::move_lock(context, to, added.get()?).await,
+        Verb::RepairTable => repair_table::repair_table(context, added.get()?).await,
         Verb::MemberStatusSetStarted => Ok(()),
         Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
         Verb::Snapshot(what) => context.with_progress(snapshot::run(context, what)).await,

@@ -15,3 +15,4 @@ pub mod keys;
 pub mod restore;
 mod origin;
 pub mod new_cluster;
+pub mod lock_table;

@@ -17,6 +17,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     test.check_command(0, "move-lock s3", 12, "the agent of etcd2 does not answer").await?;
     test.cluster.hosts[1].continue_agent()?;
     test.cluster.healed(test.inc).await?;
+    test.check_command(0, "move-lock s3 --dry-run", 0, "would be moved to s3://").await?;
     test.check_command(0, "move-lock s3", 0, "the lock table is now in s3://").await?;
     test.check_command(1, "move-lock s3", 0, "already").await?;
     test.check_command(1, "create-table --lock s3", 0, "no table is needed").await?;

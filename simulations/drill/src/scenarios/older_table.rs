@@ -105,6 +105,9 @@ async fn nothing_is_decided(test: &mut TestCluster) -> Result<(), Trouble> {
 }
 
 async fn repair(test: &mut TestCluster, from: usize) -> Result<(), Trouble> {
+    for _ in 0..2 {
+        test.check_command(from, "repair-table --dry-run", 0, "would be brought up to").await?;
+    }
     run_command(test, from, &["repair-table"]).await
 }
 
