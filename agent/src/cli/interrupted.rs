@@ -29,5 +29,5 @@ pub(super) async fn unless_interrupted(
         () = hung_up() => "SIGHUP",
     };
     Err(Problem::new(Code::Failed, format!("interrupted by {signal_name}; {done}"))
-        .next("run the command again"))
+        .next("run the command again if it has not taken effect"))
 }
