@@ -46,7 +46,7 @@ use agent::{
 };
 use agent_ports::pruner::Pruner;
 use async_trait::async_trait;
-use protocol::{coordinator::CloudTrust, limits::Timers, lock::LockKind};
+use protocol::{coordinator::CloudTrust, divergence::OtherDataDir, limits::Timers, lock::LockKind};
 use std::{
     convert::Infallible,
     fs::Permissions,
@@ -402,6 +402,10 @@ impl PortFactory for RealPortFactory {
 
     fn etcd(&self, settings: &Settings) -> Option<Arc<dyn Etcd>> {
         Some(Arc::new(etcd_client(Some(settings), false)))
+    }
+
+    fn other_data_dir(&self, settings: &Settings) -> Option<OtherDataDir> {
+        settings.owner.kind().service(settings.exec_config()).other_data_dir()
     }
 
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine> {

@@ -40,6 +40,19 @@ pub(crate) fn named_node(source: &str) -> Option<&str> {
     source.strip_prefix(NODE)
 }
 
+/// Turns `Start` into `Pending` if etcd has run in another directory. The data directory may then hold an older history.
+pub fn unless_elsewhere(decision: StartDecision, other: Option<&OtherDataDir>) -> StartDecision {
+    match (decision, other) {
+        (StartDecision::Start(_), Some(OtherDataDir { path, .. })) => {
+            StartDecision::Pending(format!(
+                "etcd was started in another data directory, {path}, which may have later writes; `requorum status` \
+             shows the choices"
+            ))
+        }
+        (decision, _) => decision,
+    }
+}
+
 /// What the lock table says about the history of one seat.
 #[derive(Clone, Copy, Debug)]
 pub struct SeatHistory<'a> {

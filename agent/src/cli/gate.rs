@@ -21,6 +21,7 @@ use protocol::{
         self, StartDecision, StoredCluster, empty_member::EmptyStart, gate, permitted,
         unless_outdated,
     },
+    divergence::unless_elsewhere,
     observation::{MemberData, PersistentState},
     registry::Records,
     restart::RestartMeans,
@@ -162,7 +163,8 @@ async fn unless_diverged(
             .ok()?
     };
     let (usual, diverged) = tokio::join!(usual, timeout(TABLE_TIMEOUT, comparing));
-    diverged.ok().flatten().unwrap_or(usual)
+    let other_dir = context.factory.other_data_dir(settings);
+    unless_elsewhere(diverged.ok().flatten().unwrap_or(usual), other_dir.as_ref())
 }
 
 /// `reconfigure --stopped`: records for the agent whether an operator stopped etcd's unit.

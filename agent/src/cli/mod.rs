@@ -56,7 +56,7 @@ use clap::{
     builder::{NonEmptyStringValueParser, PossibleValuesParser, TypedValueParser},
 };
 pub use gate::decide_for_pod;
-use protocol::lock::LockKind;
+use protocol::{divergence::OtherDataDir, lock::LockKind};
 use std::{path::PathBuf, sync::Arc};
 
 /// Repairs etcd clusters that have lost their quorum.
@@ -331,6 +331,10 @@ pub trait PortFactory: Send + Sync {
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine>;
     /// A client for the etcd of these settings. No store is asked.
     fn etcd(&self, _settings: &Settings) -> Option<Arc<dyn Etcd>> {
+        None
+    }
+    /// Another data directory in which this node's etcd has run. No store is asked.
+    fn other_data_dir(&self, _settings: &Settings) -> Option<OtherDataDir> {
         None
     }
     /// etcd's tools for snapshot files. No store is asked.

@@ -3,7 +3,10 @@
 //! place, so each one names the incarnation or the record that it belongs to.
 
 use super::{question::Proposal, records::Records};
-use crate::cluster::{ClusterId, Digest, Instance, MemberId, SeatId};
+use crate::{
+    cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
+    version::EtcdVersion,
+};
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use core::fmt;
 
@@ -48,6 +51,8 @@ pub(crate) struct RecordedOrigin {
     pub(crate) digest: Option<Digest>,
     /// The index of the last forced removal in its log, or 0.
     pub(crate) forced: u64,
+    /// The etcd that was installed when that removal was recorded.
+    pub(crate) forced_with: Option<EtcdVersion>,
 }
 
 /// How data left the cluster's history.
@@ -129,6 +134,12 @@ impl AddedFields {
 }
 
 impl Diverged {
+    /// Whether the data was in another directory that is now missing, and the node has no other member.
+    pub(crate) fn is_missing(&self) -> bool {
+        let DivergedData { cause, directory, members, .. } = &self.data;
+        *cause == Cause::Copied && directory.is_none() && members.is_empty()
+    }
+
     /// The key of the manifest under which the data was saved.
     pub(crate) fn manifest(&self) -> Option<&String> {
         self.saved.as_ref()?.1.as_ref()
@@ -142,6 +153,9 @@ impl fmt::Display for Diverged {
             let state = if *has_quorum { ", serving clients" } else { "" };
             return write!(f, "etcd was started in another data directory, {path}{state}");
         }
+        if self.is_missing() {
+            return f.write_str("etcd has run in another data directory, which is missing");
+        }
         match cause {
             Cause::OtherCluster => write!(f, "another etcd cluster, {cluster_id}")?,
             Cause::OtherLog => f.write_str("rebuilt or restored by hand")?,
@@ -149,7 +163,7 @@ impl fmt::Display for Diverged {
             Cause::Copied => f.write_str("etcd has run in two data directories")?,
         }
         // The log of a member that was killed may have writes that its database lacks.
-        let state = if *has_quorum { ", serving clients" } else { " or later, not serving" };
+        let state = if *has_quorum { ", serving clients" } else { " or later, no quorum seen" };
         write!(f, ", revision {revision}{state}")
     }
 }

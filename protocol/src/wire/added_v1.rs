@@ -102,6 +102,7 @@ fn origin(it: &RecordedOrigin) -> Value {
         "member_id": it.member_id.to_string(),
         "sha256": it.digest.map(|digest| digest.to_string()),
         "forced": it.forced,
+        "forced_with": it.forced_with.map(|version| version.to_string()),
     })
 }
 
@@ -113,6 +114,7 @@ fn read_origin(node: &Node<'_>) -> Result<RecordedOrigin, WireError> {
         member_id: at.get("member_id").member_id()?,
         digest: at.get("sha256").optional(Node::digest)?,
         forced: at.get("forced").number()?,
+        forced_with: at.get("forced_with").etcd_version()?,
     })
 }
 
@@ -171,6 +173,7 @@ mod tests {
         change,
         cluster::{ClusterId, Digest, MemberId, SeatId},
         registry::ClusterRecord,
+        version::EtcdVersion,
         wire::changed,
     };
 
@@ -219,9 +222,13 @@ mod tests {
             member_id: MEMBER,
             digest: None,
             forced: 9,
+            forced_with: None,
         };
         check("origin_minimal", Field::Origin(it.clone()));
-        check("origin_full", Field::Origin(RecordedOrigin { digest: Some(DIGEST), ..it }));
+        let it = RecordedOrigin { digest: Some(DIGEST), ..it };
+        check("origin_full", Field::Origin(it.clone()));
+        let forced_with = Some(EtcdVersion(3, 5, 16));
+        check("origin_forced_with", Field::Origin(RecordedOrigin { forced_with, ..it }));
     }
 
     #[test]
@@ -257,6 +264,9 @@ mod tests {
             ..it.data
         };
         it.saved = Some((4, Some("inc/3/snap/m.json".into())));
-        check("diverged_full", Field::Diverged(Some(it)));
+        check("diverged_full", Field::Diverged(Some(it.clone())));
+        it.data.cause = Cause::Copied;
+        it.data.directory = Some(OtherDataDir::new("/var/lib/restored".into(), true));
+        check("diverged_elsewhere", Field::Diverged(Some(it)));
     }
 }

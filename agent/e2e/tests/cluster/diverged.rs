@@ -6,6 +6,7 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
     process::{etcd_on, kill_and_await},
+    status::{count_in, says},
     stores::{BUCKET, PREFIX},
     writer::connect,
 };
@@ -251,9 +252,11 @@ async fn members_in_new_directories_are_kept(mut cluster: Cluster) {
     }
     let is_noticed = async |it: &Cluster| {
         let text = run(&it.hosts[0], &["status"]).await.1;
-        (text.starts_with("QUORUM LOST") && !text.contains("serving clients")).then_some(())
+        (text.starts_with("QUORUM LOST") && !says(&text, "serving clients")).then_some(())
     };
     cluster.until("the agents see that etcd has stopped", is_noticed).await.expect("they do");
+    let (code, text) = run(&cluster.hosts[0], &["reconfigure"]).await;
+    assert!(code == 1 && text.contains("/restored"), "the gate: {code}: {text}");
     // Nor does a volume that is mounted late.
     let away = dirs[0].with_file_name("unmounted");
     std::fs::rename(&dirs[0], &away).expect("it is renamed");
@@ -285,6 +288,33 @@ async fn members_with_the_recorded_ids_in_other_directories_do_not_count_as_heal
     let mut cluster = founded_by_hand().await;
     protect(&mut cluster).await;
     members_in_new_directories_are_kept(cluster).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_directories_that_are_missing_are_given_up_only_by_an_operator() {
+    let mut cluster = cluster::cluster().await;
+    let dirs = restore_into_new_directories(&mut cluster).await;
+    for host in &mut cluster.hosts {
+        std::fs::remove_dir_all(host.data_dir().join("member")).expect("the old data is deleted");
+        host.start_agent().expect("it starts");
+    }
+    let thrice = async |it: &Cluster, program| {
+        offered(&it.hosts[0], program).await.filter(|all| all.len() == 3)
+    };
+    cluster.until("status offers moves", async |it| thrice(it, "mv").await).await.expect("it does");
+    for dir in &dirs {
+        kill_and_await(etcd_on(dir).expect("etcd still runs")).expect("it ends");
+        std::fs::rename(dir, dir.with_file_name("unmounted")).expect("it is renamed");
+    }
+    cluster
+        .until("status misses them", async |it| thrice(it, "mount").await)
+        .await
+        .expect("it does");
+    let host = &cluster.hosts[0];
+    let (code, text) = run(host, &["restore", "--keep", "etcd1", "--because", "a test"]).await;
+    assert!(code == 1 && text.contains("no data to keep"), "{code}: {text}");
+    must(host, &["restore", "--rollback", "--because", "a test", "--wait"]).await;
+    assert_eq!(keys(&cluster).await, ["/early", "/late"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -348,7 +378,7 @@ async fn a_restored_database_is_not_started_with_the_old_log() {
     }
     let advises = async |it: &Cluster| {
         let text = run(&it.hosts[0], &["status"]).await.1;
-        (text.matches("still has the log of the old data").count() >= 3).then_some(())
+        (count_in(&text, "still has the log of the old data") >= 3).then_some(())
     };
     cluster.until("status names both logs", advises).await.expect("it does");
     for (host, log) in cluster.hosts.iter().zip(&logs) {
@@ -483,7 +513,7 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
     cluster.hosts[0].start_agent().expect("it starts");
     let refuses = async |it: &Cluster| {
         let (_, text) = run(&it.hosts[0], &["status"]).await;
-        (text.contains("has quorum at raft index") && !text.contains("no action required"))
+        (says(&text, "has quorum at raft index") && !text.contains("no action required"))
             .then_some(())
     };
     cluster.until("status shows the refused start", refuses).await.expect("it does");

@@ -4,7 +4,7 @@
 //! That directory may hold acknowledged writes, so the note outlasts the process and the agent. It is a symbolic link,
 //! which can be made on a full disk.
 
-use crate::{process::exec_config::ExecConfig, wal::log};
+use crate::{disk::durable::sync_dir, process::exec_config::ExecConfig, wal::log};
 use protocol::divergence::OtherDataDir;
 use std::{
     fs, io,
@@ -77,6 +77,9 @@ impl<'a> DataDirNotes<'a> {
         };
         if let Some(dir) = previous.filter(is_ahead) {
             self.note(&dir);
+            if self.noted().is_none() {
+                return; // the next observation needs the previous setting to try again
+            }
         }
         drop(relink(&self.previous, self.own)); // the state directory need not exist yet
     }
@@ -86,5 +89,6 @@ fn relink(link: &Path, target: &Path) -> io::Result<()> {
     let new = link.with_extension("new");
     drop(fs::remove_file(&new)); // left by a crash
     symlink(target, &new)?;
-    fs::rename(new, link)
+    fs::rename(new, link)?;
+    link.parent().map_or(Ok(()), sync_dir)
 }

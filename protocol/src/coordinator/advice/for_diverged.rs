@@ -1,13 +1,17 @@
 //! The choices of an operator if data has diverged.
 
-use super::action::{OperatorAction, PreconditionKind};
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    reported::AgentReports,
+};
 use crate::{
-    cluster::Seat,
+    cluster::{Seat, quorum},
     coordinator::cluster_view::ClusterView,
     reason::ReasonCode,
-    registry::added::{Diverged, OtherDataDir},
+    registry::added::{Cause, Diverged, OtherDataDir},
+    vote::Health,
 };
-use alloc::{format, string::String, vec::Vec};
+use alloc::{format, string::String, vec, vec::Vec};
 use core::cmp::Reverse;
 
 const BECAUSE: &str = "the data has diverged";
@@ -22,7 +26,7 @@ impl OperatorAction {
 
 impl ClusterView<'_> {
     /// One command for each history. The history that has quorum comes first.
-    pub(super) fn choices(&self) -> Vec<OperatorAction> {
+    pub(super) fn choices(&self, reports: &AgentReports) -> Vec<OperatorAction> {
         if self.open_choice().is_none() {
             return Vec::new();
         }
@@ -42,6 +46,7 @@ impl ClusterView<'_> {
             .enumerate()
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
         let keep = distinct.map(|(_, (seat, it))| keep(seat, it));
+        let keep = self.stop_forced(reports).into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
         let is_repairing =
@@ -53,6 +58,33 @@ impl ClusterView<'_> {
         } else {
             replace.into_iter().chain(keep).collect()
         }
+    }
+
+    /// A forced member tells its former peers that they were removed, and they exit. Once it is stopped, they have
+    /// quorum again without a restore.
+    fn stop_forced(&self, reports: &AgentReports) -> Option<OperatorAction> {
+        let is_running = |(seat, it): &(&Seat, &Diverged)| {
+            it.data.cause == Cause::Forced && self.serves_diverged(seat, it)
+        };
+        let (Seat { name, .. }, _) = self.diverged_seats().find(is_running)?;
+        let has_data = |seat_id| {
+            let health = self.vote(seat_id).map(|vote| vote.health);
+            matches!(health, Some(Health::Stopped | Health::NoQuorum))
+        };
+        let others = self.ctrl.members.iter().filter(|voter| has_data(voter.seat_id)).count();
+        if self.quorum_is_proven() || others < quorum(self.ctrl.members.len()) {
+            return None;
+        }
+        let text = format!(
+            "the forced etcd on {name} makes the other members exit: stop it, so that they regain quorum"
+        );
+        let loss = format!("clients can do without the writes that only {name} has");
+        let (argv, condition) = match reports.units.get(name) {
+            Some(unit) => (vec!["systemctl", "stop", unit], loss),
+            None => (vec!["requorum", "status"], format!("{loss}, and you have stopped its etcd")),
+        };
+        let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
+        Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
     }
 
     /// The first step for data in another directory. `mv` keeps the data that it replaces as `member.~1~`.
@@ -106,9 +138,19 @@ impl ClusterView<'_> {
     }
 
     fn go_back(&self) -> OperatorAction {
+        // The vote of a forced member may have a revision from after the split.
+        let is_forced = |seat: &Seat| {
+            self.diverged_at(seat.id).is_some_and(|it| it.data.cause == Cause::Forced)
+        };
+        let recorded = self.ctrl.seats.iter().filter(|seat| !is_forced(seat));
+        let votes = recorded.filter_map(|seat| self.core.known.votes.last(seat.id));
+        let voted = votes.filter(|vote| vote.inc == self.ctrl.inc).map(|vote| vote.revision);
+        let reached = voted.chain(self.saved_revision()).max().filter(|revision| *revision > 0);
+        let reached =
+            reached.map(|revision| format!(", which had reached revision {revision} or later"));
         let text = format!(
-            "or go back to the backup of the recorded cluster, which had reached revision {} or later",
-            self.latest_revision().max(self.saved_revision().unwrap_or(0))
+            "or go back to the backup of the recorded cluster{}",
+            reached.unwrap_or_default()
         );
         let condition = "the diverged data may be set aside, and clients still have the CA and keys of that cluster";
         OperatorAction::new(ReasonCode::Foreign, text, &GO_BACK).only_if(
@@ -121,6 +163,14 @@ impl ClusterView<'_> {
 
 fn keep(seat: &Seat, diverged: &Diverged) -> OperatorAction {
     let name = &seat.name;
+    if diverged.is_missing() {
+        let text = format!(
+            "etcd has run in another data directory on {name}, which is missing: bring it back"
+        );
+        let condition = "its volume is attached and listed in /etc/fstab";
+        let mount = OperatorAction::new(ReasonCode::Foreign, text, &["mount", "--all"]).on(name);
+        return mount.only_if(PreconditionKind::CauseFixed, Some(name), condition);
+    }
     let text = format!("keep the data of {name} ({diverged}), and restore all members from it");
     let argv = ["requorum", "restore", "--keep", name, "--because", BECAUSE];
     let condition = "all other data may be set aside";

@@ -62,11 +62,18 @@ impl<'a> ClusterView<'a> {
         }
         let Some(found) = self.provenance() else {
             let mut recorded = self.own_record()?.clone();
-            recorded.data.directory = None;
+            if recorded.data.directory.take().is_some() {
+                recorded.data.cause = Cause::Copied;
+            }
             recorded.data.has_quorum &= !self.is_stopped();
             // A database without its log would be salvaged as that of the recorded member.
             let is_empty = self.data().log == LogState::Missing && self.data().database.is_none();
             let is_deleted = is_empty && self.is_stopped() && !self.is_volume_away();
+            // The other directory may only be unmounted, so an operator has to give it up.
+            if is_deleted && recorded.data.cause == Cause::Copied {
+                recorded.data.members.clear();
+                return (!self.added().is_confirmed(&recorded)).then_some(recorded);
+            }
             return (!is_deleted).then_some(recorded);
         };
         let diverged = self.compare_data()?;
@@ -105,6 +112,7 @@ impl<'a> ClusterView<'a> {
             member_id: found.member_id,
             digest: recorded.map_or_else(|| found.origin.digest(), |it| it.digest),
             forced: found.last_forced(),
+            forced_with: self.my_versions().etcd.filter(|_| found.last_forced() > 0),
         };
         let (change, field) = change::record_origin(self.seat_id, self.records, origin);
         let text = "records how its member's log begins";

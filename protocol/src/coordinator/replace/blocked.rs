@@ -30,10 +30,8 @@ impl ClusterView<'_> {
     fn check_forced_log(&self) -> Result<(), Reason> {
         let [voter] = &self.ctrl.members[..] else { return Ok(()) };
         let origin = self.added().origins.get(&voter.seat_id);
-        let is_forced = origin.is_some_and(|it| it.inc == self.ctrl.inc && it.forced > 0);
-        let version = self.vote(voter.seat_id).and_then(|vote| vote.versions.etcd);
-        let Some(version) = version.filter(|it| is_forced && forcing_drops_applied_entries(*it))
-        else {
+        let version = origin.filter(|it| it.inc == self.ctrl.inc).and_then(|it| it.forced_with);
+        let Some(version) = version.filter(|it| forcing_drops_applied_entries(*it)) else {
             return Ok(());
         };
         let text = format!(
@@ -58,6 +56,7 @@ impl ClusterView<'_> {
     fn seems_down(&self, voter: &Member) -> bool {
         match self.ctrl.unattended.iter().find(|member| member.id == voter.id) {
             Some(unattended) => !unattended.started,
+            None if self.diverged_at(voter.seat_id).is_some() => true,
             None => self.vote(voter.seat_id).is_none_or(|vote| vote.health.is_stopped()),
         }
     }
@@ -71,6 +70,9 @@ impl ClusterView<'_> {
                     "member {0} was never started: start it, or run `etcdctl member remove {0}`",
                     voter.id
                 ),
+                (Some(_), _) if self.diverged_at(voter.seat_id).is_some() => {
+                    format!("the data of {name} has diverged: `requorum status` shows the choices")
+                }
                 (Some(_), Some(_)) => format!(
                     "{name} is down: start it, or run `requorum replace {name}`, or `requorum join \
                      --replaces {name}` on a new node"

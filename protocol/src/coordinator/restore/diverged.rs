@@ -144,7 +144,12 @@ impl<'a> ClusterView<'a> {
             return Ok((Some(source.into()), format!("the snapshot {source}")));
         };
         let seat = self.ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?;
-        if self.diverged_at(seat.id).is_some() {
+        if let Some(diverged) = self.diverged_at(seat.id) {
+            if diverged.is_missing() {
+                let text =
+                    format!("{name} has no data to keep ({diverged}): mount that directory first");
+                return Err(Reason::new(ReasonCode::Unable, text));
+            }
             return Ok((Some(source.into()), format!("the data of {name}")));
         }
         let with_data =
