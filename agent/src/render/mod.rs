@@ -2,6 +2,8 @@
 //!
 //! A document is shown as a table, or as JSON with `-o json`.
 
+mod choices;
+mod wrap;
 mod cost;
 mod doctor;
 mod keys;

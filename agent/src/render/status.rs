@@ -1,11 +1,14 @@
 //! `status` and `explain` as text.
 //!
-//! Both begin with the same three answers: what is wrong, what the agents do next and when, and whether action is required. `status` adds a table of the members, and `explain` all reasons and evidence.
+//! Both show the situation, and then what an operator can do. `status` fits on one screen; `explain` omits nothing, and
+//! adds all reasons and evidence.
 
 use super::{
+    choices::{choices, command},
     snapshots::adopted_text,
     tables::{Align, labelled, or_dash, table},
     terminal::{Colours, one_line},
+    wrap::wrapped,
 };
 use crate::{
     local::documents::{MemberDocument, StatusDocument},
@@ -37,7 +40,40 @@ const OF_RESTORE: [ReasonCode; 5] = [
     ReasonCode::MinMembers,
 ];
 
+/// The height of `status`, without the rows of the members.
+const HEIGHT: usize = 27;
+
+/// The facts that `status` omits if it has no room, the least urgent first.
+const OMITTED: [&str; 10] = [
+    "last",
+    "pace",
+    "old data",
+    "storage",
+    "rehearsed",
+    "cluster",
+    "snapshot",
+    "note",
+    "drift",
+    "request",
+];
+
+/// How many lines of a description are left if `status` has no room.
+const SHORT: usize = 2;
+
 type Lines = Vec<(&'static str, String)>;
+
+/// How much is shown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Extent {
+    /// How many kinds of facts from [`OMITTED`] are omitted.
+    omitted: usize,
+    /// The most lines of one description.
+    lines: usize,
+    /// The most choices.
+    choices: usize,
+}
+
+const WHOLE: Extent = Extent { omitted: 0, lines: usize::MAX, choices: usize::MAX };
 
 /// `status` as text.
 pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
@@ -49,34 +85,87 @@ pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
             || (status.request.is_some() && code == ReasonCode::Gathering.name())
     };
     let noted = overview.reasons.iter().filter(|it| is_noted(&it.reason.code));
-    let mut facts: Lines = noted.map(|it| ("note", it.sentence())).collect();
-    facts.extend(records(status));
+    let all: Lines =
+        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview)).collect();
+    let text = |extent: Extent| {
+        let mut facts = all.clone();
+        facts.retain(|(label, _)| !OMITTED[..extent.omitted].contains(label));
+        facts.extend(
+            (extent != WHOLE)
+                .then(|| ("more", "`requorum explain` shows what is omitted here".into())),
+        );
+        paragraphs([
+            head(status, overview, colours, extent),
+            members(status, overview, colours),
+            what_to_do(overview, extent),
+            fitted(&facts, extent),
+        ])
+    };
+    let shortest = Extent { omitted: OMITTED.len(), lines: SHORT, ..WHOLE };
+    let fewer_facts = (0..=OMITTED.len()).map(|omitted| Extent { omitted, ..WHOLE });
+    let fewer_choices =
+        (1..=overview.asked.len()).rev().map(|choices| Extent { choices, ..shortest });
+    let mut texts = fewer_facts.chain(fewer_choices).map(text);
+    let fits = |text: &String| text.lines().count() <= HEIGHT + overview.members.len().max(3);
+    texts.find(fits).unwrap_or_else(|| text(Extent { choices: 1, ..shortest }))
+}
+
+fn paragraphs(parts: impl IntoIterator<Item = String>) -> String {
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
+}
+
+/// Like [`labelled`], but within the width of `status`.
+fn fitted(lines: &[(&str, String)], extent: Extent) -> String {
+    let width = lines.iter().map(|(label, _)| label.chars().count()).max().unwrap_or(0);
+    let fit = |(label, text): &(&str, String)| {
+        wrapped(&one_line(&format!("  {label:width$}  ")), text, extent.lines)
+    };
+    lines.iter().flat_map(fit).collect::<Vec<_>>().join("\n")
+}
+
+fn facts(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
+    let mut facts = records(status);
     facts.extend(decided(overview));
     facts.extend(snapshots(status, overview));
     facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
-    facts.extend(
-        overview
-            .members
-            .iter()
-            .filter_map(|member| Some(("old data", old_data(member, overview.now)?))),
-    );
+    let old = overview.members.iter().filter_map(|member| old_data(member, overview.now));
+    facts.extend(old.map(|text| ("old data", text)));
     if status.pace.as_deref() == Some("slow") {
-        facts.push((
-            "pace",
-            "slow, because the cluster is healthy: reports from other nodes may be minutes old"
-                .into(),
-        ));
+        let text =
+            "slow, because the cluster is healthy: reports from other nodes may be minutes old";
+        facts.push(("pace", text.into()));
     }
     facts.push(("cluster", cluster(status)));
-    let parts =
-        [head(status, overview, colours), members(status, overview, colours), labelled(&facts)];
-    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n\n")
+    facts
+}
+
+fn what_to_do(overview: &OverviewDocument, extent: Extent) -> String {
+    let choices = choices(overview);
+    let mut lines = vec![match choices.len() {
+        0 => return optional_restore(overview),
+        1 => "What to do:".to_owned(),
+        count if count > extent.choices => {
+            format!("What to do, safest first ({} of {count}):", extent.choices)
+        }
+        _ => "What to do, safest first:".to_owned(),
+    }];
+    let shown = choices.iter().take(extent.choices).zip(1..);
+    lines.extend(shown.flat_map(|(choice, number)| choice.lines(number, extent.lines)));
+    lines.join("\n")
+}
+
+fn optional_restore(overview: &OverviewDocument) -> String {
+    if overview.next.step != "begin-restore" {
+        return String::new();
+    }
+    let words = ["requorum", "restore", "--because", "'quorum is lost'"].map(String::from);
+    format!("To restore without waiting, run on any node:\n{}", command(&words).join("\n"))
 }
 
 /// `explain` as text.
 pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
-    let mut parts = vec![head(status, overview, colours)];
+    let mut parts = vec![head(status, overview, colours, WHOLE), what_to_do(overview, WHOLE)];
     let reasons: Vec<_> =
         overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
     if !reasons.is_empty() {
@@ -94,7 +183,7 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
     if !votes.is_empty() {
         parts.push(format!("Members:\n{}", labelled(&votes)));
     }
-    let mut facts = records(status);
+    let mut facts = facts(status, overview);
     facts.extend(
         status
             .missing
@@ -108,13 +197,16 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
             .iter()
             .map(|it| ("adopted", format!("{:.12} {}", it.sha256, adopted_text(it)))),
     );
-    facts.extend(decided(overview));
-    facts.push(("cluster", cluster(status)));
     parts.push(labelled(&facts));
-    parts.join("\n\n")
+    paragraphs(parts)
 }
 
-fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) -> String {
+fn head(
+    status: &StatusDocument,
+    overview: &OverviewDocument,
+    colours: Colours,
+    extent: Extent,
+) -> String {
     // in all other states the first line already says that the cluster is not protected
     let serves =
         matches!(&*overview.state, "healthy" | "degraded" | "founding") && !overview.is_starting;
@@ -133,19 +225,19 @@ fn head(status: &StatusDocument, overview: &OverviewDocument, colours: Colours) 
         );
         ("paused", format!("no restore or replacement will start {end}: {because}"))
     }));
-    lines.extend(overview.asked.iter().map(|text| ("you", text.clone())));
     if overview.asked.is_empty() {
         lines.push(("you", format!("no action required{}", hint(overview))));
     }
-    let state = colours.paint(&state, &one_line(&state.replace('-', " ").to_uppercase()));
-    format!("{state}: {}\n\n{}", one_line(&overview.summary), labelled(&lines))
+    let word = one_line(&state.replace('-', " ").to_uppercase());
+    let first = wrapped("", &format!("{word}: {}", overview.summary), usize::MAX).join("\n");
+    let first = first.replacen(&word, &colours.paint(&state, &word), 1);
+    format!("{first}\n\n{}", fitted(&lines, extent))
 }
 
 /// An optional action for the operator.
 fn hint(overview: &OverviewDocument) -> &'static str {
     let waits = overview.reasons.iter().any(|it| it.reason.code == ReasonCode::ReplaceWaits.name());
     match overview.next.step.as_str() {
-        "begin-restore" => "; to restore without waiting, run `requorum restore --because TEXT`",
         "restart" => "; to end the outage sooner, check the network or restart etcd yourself",
         _ if waits => ", unless the replacement keeps waiting: see below",
         _ => "",
@@ -173,7 +265,7 @@ fn members(status: &StatusDocument, overview: &OverviewDocument, colours: Colour
         ("", Align::Left),
     ];
     let row = |(member, seen): (&MemberDocument, &MemberOverview)| {
-        let is_lost = member.vote.as_deref() == Some("data-lost");
+        let is_lost = member.vote.as_deref() == Some("data-lost") || seen.has_diverged();
         // a short save is not worth showing
         let progress =
             seen.progress.as_ref().filter(|it| it.elapsed_ms >= 1000).map(ToString::to_string);
@@ -192,7 +284,9 @@ fn members(status: &StatusDocument, overview: &OverviewDocument, colours: Colour
     let states =
         std::iter::once(None).chain(overview.members.iter().map(|member| Some(&member.state)));
     let painted = text.lines().zip(states).map(|(line, state)| {
-        let (name, rest) = line.split_at(line.char_indices().nth(column).map_or(0, |(at, _)| at));
+        // a row with a long name continues on the next line
+        let lines = wrapped("  ", line.trim_start(), usize::MAX).join("\n");
+        let (name, rest) = lines.split_at(lines.char_indices().nth(column).map_or(0, |(at, _)| at));
         let rest = state.map_or_else(
             || rest.into(),
             |state| rest.replacen(state, &colours.paint(state, state), 1),

@@ -10,6 +10,7 @@ use agent::{
         documents::StatusDocument,
     },
     render::{self, Colours},
+    report::advice::ActionDocument,
 };
 use protocol::{
     cluster::MemberId,
@@ -199,6 +200,42 @@ fn a_lost_quorum_is_shown_in_words_with_or_without_colours() {
     status.paused = Some("a reason\x1b[2J\nHEALTHY".into());
     let shown = render::status_text(&status, Colours::Off);
     assert!(shown.contains("a reason [2J HEALTHY"), "users' text stays text: {shown}");
+}
+
+/// The documents are from real clusters with the default timers.
+#[test]
+fn each_outage_fits_on_a_screen_and_explain_has_every_command() {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/outages");
+    let files = fs::read_dir(dir).expect("it is there").map(|it| it.expect("a file").path());
+    let files = Vec::from_iter(files.filter(|it| it.extension().is_some_and(|it| it == "json")));
+    assert!(files.len() >= 10);
+    let parse = |text: &str| serde_json::from_str::<StatusDocument>(text).expect("a document");
+    let texts = Vec::from_iter(files.iter().map(|it| fs::read_to_string(it).expect("it is read")));
+    let everything = texts.iter().flat_map(|it| parse(it).overview.expect("one").actions);
+    let everything = Vec::from_iter(everything);
+    for (file, text) in files.iter().zip(&texts) {
+        let name = file.file_stem().expect("a name").display();
+        golden(&format!("outages/{name}.txt"), &render::status_text(&parse(text), Colours::Off));
+        let long = |number| format!("ip-10-100-200-10{number}.eu-central-1.compute.internal");
+        let renamed =
+            (1..=3).fold(text.clone(), |text, it| text.replace(&format!("etcd{it}"), &long(it)));
+        let mut crowded = parse(text);
+        let overview = crowded.overview.as_mut().expect("an overview");
+        overview.actions.clone_from(&everything);
+        overview.asked = everything.iter().map(ActionDocument::sentence).collect();
+        for status in [parse(text), parse(&renamed), crowded] {
+            let shown = render::status_text(&status, Colours::Off);
+            let width = shown.lines().map(|line| line.chars().count()).max();
+            assert!(shown.lines().count() <= 30 && width <= Some(100), "{shown}");
+            let whole = render::explain_text(&status, Colours::Off).replace("\\\n", "");
+            let lines = Vec::from_iter(
+                whole.lines().map(|it| Vec::from_iter(it.split_whitespace()).join(" ")),
+            );
+            for action in status.overview.iter().flat_map(|it| &it.actions) {
+                assert!(lines.contains(&action.words().join(" ")), "{action:?}: {whole}");
+            }
+        }
+    }
 }
 
 #[test]

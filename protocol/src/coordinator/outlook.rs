@@ -139,7 +139,11 @@ impl Coordinator {
         let mut failing = view.voters().filter_map(|seat_id| view.failing_since(seat_id));
         let is_lost_long = state == ClusterState::QuorumLost
             && (failing.any(is_long) || view.open_choice().is_some());
-        let members = seats.map(|seat| view.member_state(seat.id)).collect();
+        let members = Vec::from_iter(seats.map(|seat| view.current_state(seat.id)));
+        let is_outdated = matches!(state, ClusterState::Healthy | ClusterState::Degraded)
+            && view.lost_quorum_at().is_some()
+            && !members.contains(&MemberState::Healthy);
+        let state = if is_outdated { ClusterState::Unknown } else { state };
         Ok(Outlook { state, is_lost_long, members, is_mute, next, due })
     }
 }
@@ -183,6 +187,29 @@ impl ClusterView<'_> {
     pub(crate) fn is_restart_enough(&self) -> bool {
         let intact = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         self.voters_that_are(&intact).len() >= quorum(self.ctrl.members.len())
+    }
+
+    /// When this machine's member last had quorum, if it runs without one now.
+    fn lost_quorum_at(&self) -> Option<Moment> {
+        let (_, at) = self.core.known.etcd.reached?;
+        (self.is_at_rest() && self.my_health() == Health::NoQuorum).then_some(at)
+    }
+
+    /// Like [`Self::member_state`], but a healthy vote that may be older than this member's loss of quorum shows
+    /// nothing: its machine may have lost power since. A vote can take two periods to be written and read.
+    fn current_state(&self, seat_id: SeatId) -> MemberState {
+        let state = self.member_state(seat_id);
+        let Some(lost) = self.lost_quorum_at().filter(|_| state == MemberState::Healthy) else {
+            return state;
+        };
+        let age = self.core.known.votes.age(seat_id, self.now);
+        if seat_id == self.seat_id {
+            MemberState::NoQuorum
+        } else if age.is_some_and(|age| age + self.timers().vote.times(2) <= self.now.since(lost)) {
+            MemberState::Healthy
+        } else {
+            MemberState::Unknown
+        }
     }
 
     pub(crate) fn member_state(&self, seat_id: SeatId) -> MemberState {

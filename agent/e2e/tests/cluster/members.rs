@@ -5,6 +5,7 @@ use etcd_client::MemberAddOptions;
 use sim_drill::{
     cluster::{Cluster, DrillOptions, free_ips},
     host::{Host, Wipe},
+    status::says,
     verdict,
     writer::connect,
 };
@@ -20,7 +21,7 @@ async fn expect(host: &Host, command: &str, code: i32, text: &str) {
 async fn status_shows(cluster: &Cluster, host: &Host, texts: &[&str]) -> String {
     let shows = async |_: &Cluster| {
         let (_, printed) = run(host, &["status"]).await;
-        texts.iter().all(|text| printed.contains(text)).then_some(printed)
+        texts.iter().all(|text| says(&printed, text)).then_some(printed)
     };
     cluster.until(&format!("`status` shows {texts:?}"), shows).await.expect("it does")
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
+    status::says,
     stores::{BUCKET, Client, PREFIX},
 };
 use std::time::Duration;
@@ -41,8 +42,7 @@ fn let_prune(cluster: &mut Cluster, role: Client) {
 
 /// Waits until another node's command succeeds with this text.
 async fn shows(cluster: &Cluster, words: &[&str], text: &str) {
-    let has_text =
-        async |it: &Cluster| run(&it.hosts[1], words).await.1.contains(text).then_some(());
+    let has_text = async |it: &Cluster| says(&run(&it.hosts[1], words).await.1, text).then_some(());
     cluster.until(text, has_text).await.expect("it is shown");
 }
 

@@ -92,18 +92,25 @@ impl ActionDocument {
     /// The problem, the precondition, the command and its node.
     pub fn sentence(&self) -> String {
         let run = self.precondition.as_ref().map(|it| format!("Only if {}, run", it.text));
-        let words: Vec<String> = self.argv.iter().map(|word| quoted(word)).collect();
+        let run = run.as_deref().unwrap_or("Run");
+        format!("{}. {run} `{}` on {}", self.text, self.words().join(" "), self.place())
+    }
+
+    /// The words of the command, quoted for a shell.
+    pub fn words(&self) -> Vec<String> {
+        self.argv.iter().map(|word| quoted(word)).collect()
+    }
+
+    /// Where to run the command.
+    pub fn place(&self) -> &str {
         let joins = self.argv.get(1).is_some_and(|verb| verb == "join");
-        let anywhere = if joins { "the new node" } else { "any node" };
-        let (run, node) =
-            (run.as_deref().unwrap_or("Run"), self.node.as_deref().unwrap_or(anywhere));
-        format!("{}. {run} `{}` on {node}", self.text, words.join(" "))
+        self.node.as_deref().unwrap_or(if joins { "the new node" } else { "any node" })
     }
 }
 
 /// A word that can be pasted into a shell.
 fn quoted(word: &str) -> String {
-    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@=".contains(c));
+    let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@=,".contains(c));
     if is_plain && !word.is_empty() {
         word.into()
     } else {

@@ -14,6 +14,7 @@ use super::{
     progress::ProgressDocument,
     sentences,
     storage::StorageOverview,
+    units::listed,
 };
 use protocol::{
     cluster::SeatId,
@@ -35,6 +36,9 @@ const REPEATING: [ReasonCode; 5] = [
     ReasonCode::Observing,
     ReasonCode::Blind,
 ];
+
+/// The detail of a member whose revision belongs to data that it no longer has.
+const DIVERGED: &str = "its data has diverged from the recorded cluster";
 
 /// The cluster at a glance. Times are seconds since 1970, by the stores' clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -88,7 +92,7 @@ impl SharedReason {
     pub fn sentence(&self) -> String {
         match self.members.as_slice() {
             [] => self.reason.text.clone(),
-            members => format!("on {}: {}", sentences::listed(members), self.reason.text),
+            members => format!("on {}: {}", listed(members), self.reason.text),
         }
     }
 }
@@ -111,6 +115,13 @@ pub struct MemberOverview {
     /// Its agent's requests to the stores, or null.
     #[serde(default)]
     pub requests: Option<RequestReport>,
+}
+
+impl MemberOverview {
+    /// Whether its data has diverged, so that the revision in its vote does not describe it.
+    pub fn has_diverged(&self) -> bool {
+        self.detail == DIVERGED
+    }
 }
 
 /// All that an overview is made from.
@@ -348,7 +359,8 @@ impl<'a> OverviewSources<'a> {
         let (current, last) = (self.report_of(member), self.reports.get(&member.seat_id));
         let now = self.own.1.written;
         let since = match current {
-            Some(report) => Some(if report.state == state.name() { report.since } else { now }),
+            Some(report) if report.state == state.name() => Some(report.since),
+            Some(_) => Some(now).filter(|_| state != MemberState::Unknown),
             None if member.fresh => None,
             None => last
                 .map(|last| last.written)
@@ -357,7 +369,7 @@ impl<'a> OverviewSources<'a> {
         let detail =
             if member.fresh && state != MemberState::Fenced && self.diverged.contains(&member.name)
             {
-                "its data has diverged from the recorded cluster"
+                DIVERGED
             } else {
                 sentences::detail(member, state, current.is_some_and(|report| report.is_mute))
             };

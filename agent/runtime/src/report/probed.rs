@@ -4,7 +4,7 @@ use super::{
     advice::ActionDocument,
     node::{NextDocument, ReasonDocument},
     overview::{OverviewDocument, SharedReason},
-    sentences::listed,
+    units::listed,
 };
 use protocol::{
     coordinator::{ClusterState, PreconditionKind},

@@ -1,6 +1,9 @@
 //! Puts the coordinator's outlook into words, for somebody who knows etcd and has read no page about Requorum.
 
-use super::node::{Forecast, NextDocument};
+use super::{
+    node::{Forecast, NextDocument},
+    units::listed,
+};
 use protocol::{
     coordinator::{ClusterState, ClusterStatus, MemberState, MemberStatus, NextStep, Outlook},
     registry::Evidence,
@@ -16,15 +19,6 @@ pub(super) fn names(
     let members = status.members.iter().zip(&outlook.members);
     let found = members.filter(|(_, state)| states.contains(state));
     found.map(|(member, _)| member.name.clone()).collect()
-}
-
-/// `a`, `a and b`, or `a, b and c`.
-pub(super) fn listed(names: &[String]) -> String {
-    match names.split_last() {
-        Some((last, [])) => last.clone(),
-        Some((last, others)) => format!("{} and {last}", others.join(", ")),
-        None => "the others".into(),
-    }
 }
 
 /// What the state of the cluster means for its clients.
@@ -71,6 +65,9 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "no reporting member has quorum; {} may be down, or may still serve clients behind a network failure",
             listed(&unseen)
         ),
+        ClusterState::QuorumLost if outlook.is_mute && named(MemberState::NoQuorum).len() > all / 2 => {
+            "no member reports a quorum, and this node's etcd does not answer at its client URL".into()
+        }
         ClusterState::QuorumLost => "etcd accepts no writes: no member has quorum".into(),
         ClusterState::Restoring => {
             "the cluster is being restored from a snapshot; it will accept clients afterwards".into()
@@ -83,6 +80,10 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             let serves = if is_reported { "serves" } else { "may still serve" };
             format!("etcd {serves} clients, but {divergence}")
         }
+        ClusterState::Unknown if !named(MemberState::NoQuorum).is_empty() => format!(
+            "{} has just lost quorum, and the others have not reported since; try again in a few seconds",
+            listed(&named(MemberState::NoQuorum))
+        ),
         ClusterState::Unknown => {
             "no agent reports whether etcd has a quorum; `requorum check` asks etcd directly".into()
         }
@@ -113,6 +114,7 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
         (MemberState::Learning, _) => "a new member that receives its data from the others",
         (MemberState::Restoring, _) => "it is set up from the snapshot",
         (MemberState::Unknown, None) => "no current report was read",
+        (MemberState::Unknown, Some(Health::Healthy)) => "its last report may be outdated",
         (MemberState::Unknown, Some(_)) => "its agent can't tell",
     }
 }

@@ -61,6 +61,15 @@ pub(super) fn in_cents(usd: f64) -> f64 {
     (usd * 100.0).round() / 100.0
 }
 
+/// `a`, `a and b`, or `a, b and c`.
+pub fn listed(names: &[String]) -> String {
+    match names.split_last() {
+        Some((last, [])) => last.clone(),
+        Some((last, others)) => format!("{} and {last}", others.join(", ")),
+        None => "the others".into(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

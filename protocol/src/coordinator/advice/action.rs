@@ -92,7 +92,9 @@ impl OperatorAction {
 
     /// Adds the precondition that the operator accepts losing `what`, at least `revisions` revisions.
     pub(super) fn losing(self, what: &str, revisions: Option<u64>) -> Self {
-        let count = revisions.map(|count| alloc::format!(" (at least {count} revisions)"));
+        let count = revisions
+            .filter(|count| *count > 0)
+            .map(|count| alloc::format!(" (at least {count} revisions)"));
         let text = alloc::format!("you accept the loss of {what}{}", count.unwrap_or_default());
         let kind = PreconditionKind::AcceptsLoss;
         Self { precondition: Some(Precondition { kind, member: None, revisions, text }), ..self }

@@ -91,7 +91,11 @@ impl ClusterView<'_> {
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
         let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
         if self.ctrl.is_member(seat.id) || is_awaited {
-            actions.extend(self.attest_action(seat, code, format!("or continue without {name}")));
+            actions.extend(self.attest_action(
+                seat,
+                code,
+                format!("or declare that {name} will not come back"),
+            ));
         }
         actions
     }

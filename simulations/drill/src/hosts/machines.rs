@@ -8,7 +8,7 @@ use super::{
     node::{AGENT, ETCD, Node},
     test_cluster::{DWELL, HostCluster},
 };
-use crate::{trouble::Trouble, verdict};
+use crate::{status::says, trouble::Trouble, verdict};
 use std::time::{Duration, Instant};
 
 const PREFIX_VARIABLE: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
@@ -87,7 +87,7 @@ impl Hosts {
         let what = format!("`{command}` on {} says \"{text}\"", node.name);
         let shown = self.until(&what, async |_| {
             last = node.shell(&line).await.ok()?;
-            last.lines().find(|line| line.contains(text)).map(|line| line.trim().to_owned())
+            says(&last, text).then(|| text.to_owned())
         });
         let shown = shown.await;
         shown.map_err(|why| Trouble(format!("{last}\n{why}")))

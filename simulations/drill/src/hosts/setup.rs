@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     hosts::test_cluster::HostCluster,
+    status::says,
     stores::{BUCKET, PREFIX},
     trouble::Trouble,
 };
@@ -326,7 +327,7 @@ impl HostCluster {
     async fn status_shows(&mut self, text: &str) -> Result<(), Trouble> {
         let what = format!("`status` shows `{text}`");
         let shows = async |hosts: &Hosts| {
-            sh(&hosts.nodes[0], "requorum status").await.ok()?.contains(text).then_some(())
+            says(&sh(&hosts.nodes[0], "requorum status").await.ok()?, text).then_some(())
         };
         self.hosts.until(&what, shows).await?;
         self.checks.note(what, true, text);

@@ -3,7 +3,7 @@
 //! [`scenarios`](crate::hosts::scenarios) has its name. Results are recorded in the [`HostCluster`].
 
 use super::{Hosts, certificates::Validity, node::ETCD};
-use crate::{hosts::test_cluster::HostCluster, status::Status, trouble::Trouble};
+use crate::{hosts::test_cluster::HostCluster, status::Status, status::says, trouble::Trouble};
 use std::time::Duration;
 
 impl HostCluster {
@@ -68,7 +68,7 @@ impl HostCluster {
         let named =
             self.hosts.until("`status` names the expired file and its date", async |hosts| {
                 let printed = hosts.nodes[0].shell("/opt/bin/requorum status").await.ok()?;
-                printed.lines().find(|line| line.contains(".pem expired on 20")).map(str::to_owned)
+                says(&printed, ".pem expired on 20").then_some(printed)
             });
         let named = named.await?;
         self.checks.note("`status` names the expired file and its date", true, named.trim());

@@ -10,7 +10,7 @@ use agent::{
 };
 use protocol::registry::Guard;
 use serde_json::{Value, json};
-use sim_drill::{cluster::Cluster, host::Host, stores::Client};
+use sim_drill::{cluster::Cluster, host::Host, status::says, stores::Client};
 use sim_stores::front::{Front, Message};
 use std::fs;
 
@@ -60,7 +60,7 @@ async fn shows(cluster: &Cluster, words: &[&str], texts: &[&str]) {
     let what = format!("{words:?} shows {texts:?}");
     let shown = cluster.until(&what, async |cluster| {
         let text = printed(&cluster.hosts[0], words).await;
-        texts.iter().all(|it| text.contains(it)).then_some(())
+        texts.iter().all(|it| says(&text, it)).then_some(())
     });
     shown.await.expect("it does");
 }

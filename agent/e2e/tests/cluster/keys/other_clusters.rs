@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use sim_drill::{
     cluster::Cluster,
     host::{Host, Wipe},
+    status::says,
     writer::connect,
 };
 use std::net::TcpListener;
@@ -15,7 +16,7 @@ async fn until_prints(cluster: &Cluster, line: &str, text: &str) -> String {
     let words = Vec::from_iter(line.split(' '));
     let prints = async |it: &Cluster| {
         let (code, said) = run(&it.hosts[0], &words).await;
-        (code == 0 && said.contains(text)).then_some(said)
+        (code == 0 && says(&said, text)).then_some(said)
     };
     cluster.until(&format!("`{line}` prints {text}"), prints).await.expect("in time")
 }

@@ -1,6 +1,6 @@
 //! Runs an operator's commands on the machines of a drill.
 
-use crate::{host::Host, scenarios::test_cluster::TestCluster, trouble::Trouble};
+use crate::{host::Host, scenarios::test_cluster::TestCluster, status::says, trouble::Trouble};
 use serde_json::Value;
 
 /// What `requorum COMMAND` prints on stdout.
@@ -49,7 +49,7 @@ impl TestCluster {
                 futures::future::join_all(cluster.hosts.iter().map(|host| printed(host, command)))
                     .await;
             let mut all: Vec<String> = all.into_iter().collect::<Result<_, _>>().ok()?;
-            let has_texts = all.iter().all(|shown| texts.iter().all(|text| shown.contains(text)));
+            let has_texts = all.iter().all(|shown| texts.iter().all(|text| says(shown, text)));
             all.pop().filter(|_| has_texts)
         });
         let shown = shown.await?;
