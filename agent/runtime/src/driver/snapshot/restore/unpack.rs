@@ -67,7 +67,9 @@ pub(crate) fn unpack(from: &Path, to: &Path, room: u64) -> Result<bool, Failure>
         Ok(Some("zip")) => search.in_zip(file)?,
         _ => search.in_stream(&mut file, None, 0)?,
     }
-    search.found.ok_or_else(|| bad("the file contains no etcd database"))?;
+    search
+        .found
+        .ok_or_else(|| bad("the file contains no etcd database in a format that is supported"))?;
     Ok(search.is_kubernetes)
 }
 
@@ -180,11 +182,15 @@ impl Search<'_> {
         let invalid = |why| bad(format!("invalid zip file: {why}"));
         let mut archive = zip::ZipArchive::new(file).map_err(invalid)?;
         archive.file_names().try_for_each(refuse_log)?;
-        // RKE stores its cluster state beside the snapshot
-        let entries = 0..archive.len();
-        let size = |at: &usize| archive.by_index_raw(*at).map_or(0, |entry| entry.size());
-        let largest = entries.max_by_key(size).unwrap_or(0);
-        self.in_stream(&mut archive.by_index(largest).map_err(invalid)?, None, 1)
+        let mut entries = Vec::from_iter(0..archive.len());
+        entries.sort_by_cached_key(|at| archive.by_index_raw(*at).map_or(0, |entry| entry.size()));
+        // RKE stores its cluster state beside the snapshot, and scripts their logs
+        while let Some(at) = entries.pop().filter(|_| self.found.is_none()) {
+            let mut entry = archive.by_index(at).map_err(invalid)?;
+            let name = entry.name().to_owned();
+            self.in_stream(&mut entry, Some(&name), 1)?;
+        }
+        Ok(())
     }
 
     fn copy(&mut self, from: &mut dyn Read, name: &str, declared: u64) -> Result<(), Failure> {
@@ -282,7 +288,7 @@ mod tests {
             zstd::encode_all(plain, 1).expect("written to memory"),
             all_of(liblzma::read::XzEncoder::new(plain, 1)),
             all_of(bzip2::read::BzEncoder::new(plain, bzip2::Compression::fast())),
-            zip(&[b"{}", &plain[..4096], plain]),
+            zip(&[b"{}", &plain[..4096], plain, larger]),
             gzip(&tar(&[larger, plain, &gzip(&tar(&[b"ca.crt"])), &zip(&[b"{}"])])),
             tar(&[&gzip(plain)]),
         ];
