@@ -182,12 +182,20 @@ impl<'a, 'c> Sources<'a, 'c> {
             (Some(revision), _) => return Ok(revision),
             (None, None) if self.live.is_ok() => return Ok(self.present().await?.revision),
             (None, Some(at)) => at,
-            (None, None) => self.now().await?,
+            (None, None) => {
+                if let Some(why) = self.live.as_ref().err().filter(|why| why.code == Code::Failed) {
+                    let text =
+                        format!("writes since the last snapshot are not shown: {}", why.clause());
+                    self.catalog().await?.notice(&text);
+                }
+                self.now().await?
+            }
         };
         let (revision, known) = self.revision_at(at).await?.ok_or_else(|| {
             Problem::new(Code::NoSnapshot, format!("no snapshot was saved by {}", moment(at)))
                 .next("requorum snapshot ls --all")
         })?;
+        let revision = revision.max(1); // the snapshot of an empty cluster has revision 0
         let text = format!(
             "the last revision known by {} is {revision}, saved at {}",
             moment(at),
