@@ -96,9 +96,11 @@ impl<'a> SeatHistory<'a> {
                 it.data.directory.is_some() || (it.data.cause == Cause::Copied && is_same);
             was_copied && it.instance == *me && it.inc == self.ctrl.inc
         });
+        // A member that was just restored is newer than any directory, whatever the clock says.
+        let missing = found.missing_dir.clone().filter(|_| found.origin != Origin::Pending);
         let cause = earlier
             .or_else(|| self.cause(ran, ran.instance == *me, data, found))
-            .or_else(|| had_copy.then_some(Cause::Copied))?;
+            .or_else(|| (had_copy || missing.is_some()).then_some(Cause::Copied))?;
         let mut members = found.members.clone();
         members.retain(|id| found.forced_out.iter().all(|(_, out)| out != id));
         let data = DivergedData {
@@ -111,6 +113,7 @@ impl<'a> SeatHistory<'a> {
             last_index: data.last_index,
             has_quorum: found.serves_at.is_some(),
             directory: None,
+            missing,
         };
         let unchanged = same.filter(|it| it.data == data);
         if unchanged.is_some_and(|it| it.inc < self.ctrl.inc && self.added.is_confirmed(it)) {
@@ -146,6 +149,7 @@ impl<'a> SeatHistory<'a> {
             last_index: None,
             has_quorum: status.is_some_and(|it| it.linearizable),
             directory: Some(directory.clone()),
+            missing: None,
         };
         Some(self.described(me, current, data))
     }

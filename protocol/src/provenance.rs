@@ -47,6 +47,8 @@ pub struct Provenance {
     pub members: Vec<MemberId>,
     /// The revision of the key space; 0 if unknown.
     pub revision: u64,
+    /// Another data directory that was written to later, and is not there.
+    pub missing_dir: Option<String>,
     /// The applied index, if the member has just served a linearizable read.
     pub(crate) serves_at: Option<u64>,
     /// The member has quorum at a lower revision than an earlier snapshot of its cluster.
@@ -65,6 +67,7 @@ impl Provenance {
             removed_earlier: Vec::new(),
             members: Vec::new(),
             revision: 0,
+            missing_dir: None,
             serves_at: None,
             is_below_a_snapshot: false,
         }

@@ -51,7 +51,9 @@ fn rank(action: &ActionDocument) -> u8 {
         return if matches!(verb, "doctor" | "history" | "explain") { 3 } else { 0 };
     };
     let is_any = |kinds: [Kind; 3]| kinds.iter().any(|it| it.name() == kind);
-    if is_any([Kind::CauseFixed, Kind::MaintenanceOver, Kind::MachineReplaced]) {
+    if verb == "resume" {
+        1 // it may start a restore, which other choices can make needless
+    } else if is_any([Kind::CauseFixed, Kind::MaintenanceOver, Kind::MachineReplaced]) {
         0
     } else if is_any([Kind::MemberBroken, Kind::MemberUnwanted, Kind::VolumeGone]) {
         1

@@ -16,7 +16,7 @@ use crate::{
     limits::SLOTS_MAX,
     observation::LogState,
     reason::{Reason, ReasonCode},
-    registry::ClusterRecord,
+    registry::{ClusterRecord, added::OtherDataDir},
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -78,6 +78,13 @@ impl<'a> ClusterView<'a> {
                 let after = self.removal_of(old, because)?;
                 self.check_learner(Some(old.id))?;
                 self.add_node(after, me, self.in_place_of(&old.name))
+            }
+            None if self.is_at_rest()
+                && !self.quorum_is_proven()
+                && self.in_phase() < self.timers().lin =>
+            {
+                let text = "no vote shows a quorum yet: run this again in a moment";
+                Err(Reason::new(ReasonCode::Pace, text))
             }
             None => {
                 self.check_change(None)?;
@@ -147,6 +154,11 @@ impl<'a> ClusterView<'a> {
 
     /// Why the data dir must not be moved aside for a new member.
     fn why_data_stays(&self, old: Option<&Seat>) -> Option<String> {
+        if let Some(OtherDataDir { path, .. }) = &self.core.known.other_data_dir {
+            return Some(format!(
+                "etcd was started in {path} on this node: stop it, and rename {path}/member if its data is not needed"
+            ));
+        }
         let (cluster, id) = match &self.data().log {
             LogState::Present { cluster_id, member_id } => (*cluster_id, *member_id),
             LogState::Unreadable(why) => return Some(format!("the data dir can't be read: {why}")),

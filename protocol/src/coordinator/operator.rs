@@ -21,6 +21,7 @@ use crate::{
     limits::{BECAUSE_MAX, COMMAND_TIMEOUT},
     manifest::{Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
+    observation::ProbeResult,
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{
@@ -246,10 +247,8 @@ impl ClusterView<'_> {
             return self.decide_replace(seat_id, because);
         };
         self.check_in_place(Some(seat_id))?;
-        let text = alloc::format!(
-            "{} is being replaced; its diverged data ({diverged}) is saved and set aside",
-            self.name(seat_id)
-        );
+        let name = self.name(seat_id);
+        let text = alloc::format!("{name} is being replaced; {}", diverged.fate(&name));
         let is_under_way = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id);
         match self.decide_replace(seat_id, because) {
             Ok((change, reason)) => Ok((change, Reason::new(reason.code, text))),
@@ -315,6 +314,10 @@ impl ClusterView<'_> {
             None if self.diverged.is_some() => {
                 "this node's data has diverged, so it is no backup of the recorded cluster: each choice that \
                  `requorum status` offers saves it first"
+            }
+            None if matches!(self.observation.etcd, ProbeResult::Refused { .. }) => {
+                "this node's etcd refuses the agent's requests, so the agent can't save a snapshot: `requorum \
+                 status` shows which credentials it needs"
             }
             None => {
                 "this node's etcd does not answer: save the snapshot on another node; `requorum \

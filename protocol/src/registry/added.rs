@@ -7,7 +7,7 @@ use crate::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
     version::EtcdVersion,
 };
-use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
 use core::fmt;
 
 /// The added attributes of all rows, from one read.
@@ -95,6 +95,8 @@ pub(crate) struct DivergedData {
     pub(crate) has_quorum: bool,
     /// Where the data is, if not in the data directory. No choice covers such data, because no agent can save it.
     pub(crate) directory: Option<OtherDataDir>,
+    /// Another directory that may have later writes, and is not there. A choice gives those writes up.
+    pub(crate) missing: Option<String>,
 }
 
 /// A directory other than the configured one in which an etcd has run at a member's address.
@@ -102,12 +104,23 @@ pub(crate) struct DivergedData {
 pub struct OtherDataDir {
     pub(crate) path: String,
     pub(crate) is_movable: bool,
+    pub(crate) is_missing: bool,
 }
 
 impl OtherDataDir {
     /// `is_movable`: both directories keep their log in `member`, so that one `member` can replace the other.
     pub const fn new(path: String, is_movable: bool) -> Self {
-        Self { path, is_movable }
+        Self { path, is_movable, is_missing: false }
+    }
+
+    /// A directory that was written to after the configured one, and is unmounted or deleted.
+    pub const fn missing(path: String) -> Self {
+        Self { path, is_movable: false, is_missing: true }
+    }
+
+    /// The path, if the directory is missing.
+    pub fn missing_path(&self) -> Option<&str> {
+        self.is_missing.then_some(&self.path)
     }
 }
 
@@ -135,9 +148,28 @@ impl AddedFields {
 
 impl Diverged {
     /// Whether the data was in another directory that is now missing, and the node has no other member.
-    pub(crate) fn is_missing(&self) -> bool {
-        let DivergedData { cause, directory, members, .. } = &self.data;
-        *cause == Cause::Copied && directory.is_none() && members.is_empty()
+    pub(crate) const fn is_missing(&self) -> bool {
+        self.data.missing.is_some() && self.data.members.is_empty()
+    }
+
+    /// What a restore or a replacement does with this data on the node `name`.
+    pub fn fate(&self, name: &str) -> String {
+        let saved = format!(
+            "the diverged data of {name} ({self}) is saved and set aside, with all writes that only it has"
+        );
+        match self.given_up(name) {
+            Some(given_up) if self.is_missing() => given_up,
+            Some(given_up) => format!("{saved}; {given_up}"),
+            None => saved,
+        }
+    }
+
+    /// Says that the writes in a missing directory are lost by a choice.
+    pub(crate) fn given_up(&self, name: &str) -> Option<String> {
+        let path = self.data.missing.as_ref()?;
+        Some(format!(
+            "the writes in {path} on {name} can't be saved, so they are given up, and no undo brings them back"
+        ))
     }
 
     /// The key of the manifest under which the data was saved.
@@ -153,8 +185,14 @@ impl fmt::Display for Diverged {
             let state = if *has_quorum { ", serving clients" } else { "" };
             return write!(f, "etcd was started in another data directory, {path}{state}");
         }
-        if self.is_missing() {
-            return f.write_str("etcd has run in another data directory, which is missing");
+        if let Some(path) = &self.data.missing {
+            write!(f, "etcd has run in {path}, which is missing")?;
+            let is_empty = self.is_missing();
+            return if is_empty {
+                Ok(())
+            } else {
+                write!(f, "; an older copy has revision {revision} or later")
+            };
         }
         match cause {
             Cause::OtherCluster => write!(f, "another etcd cluster, {cluster_id}")?,
@@ -163,7 +201,7 @@ impl fmt::Display for Diverged {
             Cause::Copied => f.write_str("etcd has run in two data directories")?,
         }
         // The log of a member that was killed may have writes that its database lacks.
-        let state = if *has_quorum { ", serving clients" } else { " or later, no quorum seen" };
+        let state = if *has_quorum { ", serving clients" } else { " or later, not known to serve" };
         write!(f, ", revision {revision}{state}")
     }
 }

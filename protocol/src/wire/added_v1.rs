@@ -134,6 +134,7 @@ fn diverged(it: &Diverged) -> Value {
         "last_index": data.last_index,
         "quorum": data.has_quorum,
         "directory": data.directory.as_ref().map(|it| json!({ "path": it.path, "movable": it.is_movable })),
+        "missing": data.missing,
         "saved_in": it.saved.as_ref().map(|(attempt, _)| attempt),
         "manifest": it.manifest(),
     })
@@ -157,6 +158,7 @@ fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
             revision: at.get("revision").number()?,
             last_index: at.get("last_index").optional(Node::number)?,
             has_quorum: at.get("quorum").flag()?,
+            missing: at.get("missing").optional(Node::text)?,
             directory: at.get("directory").optional(|directory| {
                 let at = directory.map()?;
                 Ok(OtherDataDir::new(at.get("path").text()?, at.get("movable").flag()?))
@@ -235,6 +237,7 @@ mod tests {
     fn records_of_diverged_data_keep_their_stored_format() {
         let data = DivergedData {
             directory: None,
+            missing: None,
             cause: Cause::OtherCluster,
             cluster_id: CLUSTER,
             member_id: MEMBER,
@@ -267,6 +270,8 @@ mod tests {
         check("diverged_full", Field::Diverged(Some(it.clone())));
         it.data.cause = Cause::Copied;
         it.data.directory = Some(OtherDataDir::new("/var/lib/restored".into(), true));
-        check("diverged_elsewhere", Field::Diverged(Some(it)));
+        check("diverged_elsewhere", Field::Diverged(Some(it.clone())));
+        it.data.missing = it.data.directory.take().map(|it| it.path);
+        check("diverged_missing", Field::Diverged(Some(it)));
     }
 }

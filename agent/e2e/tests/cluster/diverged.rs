@@ -313,8 +313,77 @@ async fn other_directories_that_are_missing_are_given_up_only_by_an_operator() {
     let host = &cluster.hosts[0];
     let (code, text) = run(host, &["restore", "--keep", "etcd1", "--because", "a test"]).await;
     assert!(code == 1 && text.contains("no data to keep"), "{code}: {text}");
-    must(host, &["restore", "--rollback", "--because", "a test", "--wait"]).await;
+    let (code, text) = run(host, &["restore", "--rollback", "--because", "a test", "--wait"]).await;
+    assert!(code == 0 && text.contains("no undo brings them back"), "{code}: {text}");
     assert_eq!(keys(&cluster).await, ["/early", "/late"]);
+}
+
+/// Ends each agent and its etcd, and starts the agent with the data directory of this name.
+fn switch_to(cluster: &mut Cluster, name: &str) {
+    stop_all(cluster);
+    for host in &mut cluster.hosts {
+        host.set("ETCD_DATA_DIR", &host.data_dir().with_file_name(name).display().to_string());
+        host.start_agent().expect("it starts");
+    }
+}
+
+fn stop_all(cluster: &mut Cluster) {
+    for host in &mut cluster.hosts {
+        host.kill_agent();
+        let running = etcd_on(Path::new(&host.env()["ETCD_DATA_DIR"]));
+        running.into_iter().try_for_each(kill_and_await).expect("it ends");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_does_not_go_back_to_older_data_although_the_newer_is_missing() {
+    let mut cluster = cluster::cluster().await;
+    stop_all(&mut cluster);
+    let dirs = Vec::from_iter(cluster.hosts.iter().map(|it| it.data_dir().with_file_name("new")));
+    for (host, new) in cluster.hosts.iter().zip(&dirs) {
+        let copied = Command::new("cp").arg("-a").args([&host.data_dir(), new]).status();
+        assert!(copied.expect("it runs").success());
+    }
+    switch_to(&mut cluster, "new");
+    succeeds(&cluster, &["status", "--exit-code"]).await;
+    put(&cluster, 0, "/new").await;
+    switch_to(&mut cluster, "mistyped");
+    until_log_has(&cluster, "mistyped").await;
+    dirs.iter().try_for_each(|it| std::fs::rename(it, it.with_file_name("away"))).expect("renamed");
+    switch_to(&mut cluster, "data");
+    let thrice = async |it: &Cluster, program| {
+        offered(&it.hosts[0], program).await.filter(|all| all.len() == 3)
+    };
+    cluster
+        .until("status misses them", async |it| thrice(it, "mount").await)
+        .await
+        .expect("it does");
+    assert!(cluster.hosts.iter().all(|it| it.etcd_pid().is_none()));
+    dirs.iter().try_for_each(|it| std::fs::rename(it.with_file_name("away"), it)).expect("renamed");
+    let moves = cluster.until("they are back", async |it| thrice(it, "mv").await).await;
+    for argv in moves.expect("they are") {
+        assert!(Command::new(&argv[0]).args(&argv[1..]).status().expect("it runs").success());
+    }
+    let are_moved = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(Vec::is_empty);
+    cluster.until("the agents see the moves", are_moved).await.expect("they do");
+    choose(&cluster, 3, "--keep").await;
+    assert_eq!(keys(&cluster).await, ["/new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_that_names_data_from_before_a_restore_causes_no_other_restore() {
+    let mut cluster = cluster::cluster().await;
+    let old = Vec::from_iter(cluster.hosts.iter().map(|it| it.data_dir().with_file_name("old")));
+    stop_all(&mut cluster);
+    for (host, old) in cluster.hosts.iter().zip(&old) {
+        let copied = Command::new("cp").arg("-a").args([&host.data_dir(), old]).status();
+        assert!(copied.expect("it runs").success());
+    }
+    switch_to(&mut cluster, "data");
+    succeeds(&cluster, &["restore", "--rollback", "--because", "a test", "--wait"]).await;
+    switch_to(&mut cluster, "old");
+    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 3);
+    cluster.until("status offers the previous directories", moves).await.expect("it does");
 }
 
 #[tokio::test(flavor = "multi_thread")]

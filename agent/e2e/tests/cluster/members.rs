@@ -89,7 +89,7 @@ async fn join_before_a_failure(cluster: &mut Cluster, node: &Host) {
     expect(node, "join", 0, "joins as a learner").await;
     cluster.hosts[2].power_off().expect("it stops");
     remove_by_hand(cluster, placeholder).await;
-    let texts = ["has made no progress", "unhealthy cluster", "`requorum remove etcd3`"];
+    let texts = ["has made no progress", "unhealthy cluster", "any node: requorum remove etcd3"];
     let status = status_shows(cluster, &cluster.hosts[0], &texts).await;
     assert!(!status.contains("no action required"), "{status}");
 }

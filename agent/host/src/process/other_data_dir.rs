@@ -1,11 +1,13 @@
-//! Remembers that an etcd at the member's peer address ran in another data directory
+//! Remembers that this node's etcd ran in another data directory
 //! (docs/protocol/diverged-data.md#another-data-directory).
 //!
 //! That directory may hold acknowledged writes, so the note outlasts the process and the agent. It is a symbolic link,
-//! which can be made on a full disk.
+//! which can be made on a full disk. The link's own time is when the database there was last written, which is still
+//! known after the directory was unmounted.
 
 use crate::{disk::durable::sync_dir, process::exec_config::ExecConfig, wal::log};
 use protocol::divergence::OtherDataDir;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
 use std::{
     fs, io,
     os::unix::fs::{MetadataExt as _, symlink},
@@ -14,7 +16,7 @@ use std::{
 
 pub(crate) struct DataDirNotes<'a> {
     link: PathBuf,
-    /// Links to the data directory of the last observation.
+    /// Links to the last configured directory that had a member.
     previous: PathBuf,
     own: &'a Path,
     config: &'a ExecConfig,
@@ -44,12 +46,20 @@ impl<'a> DataDirNotes<'a> {
         }
     }
 
-    /// The directory, until its `member` is moved away, and unless it is the configured one.
+    /// The directory, until its `member` is renamed or moved into the configured one.
     pub(crate) fn read(&self) -> Option<OtherDataDir> {
         self.follow_setting();
-        let dir = self.noted()?;
-        let is_movable = dir.join("member/wal").is_dir() && !self.config.log_dir().is_apart();
-        Some(OtherDataDir::new(dir.display().to_string(), is_movable))
+        if let Some(dir) = self.noted() {
+            stamp(&self.link);
+            let is_movable = dir.join("member/wal").is_dir() && !self.config.log_dir().is_apart();
+            return Some(OtherDataDir::new(dir.display().to_string(), is_movable));
+        }
+        let dir = fs::read_link(&self.link).ok()?;
+        // A mount point has no entries, or only those from before the volume was first mounted.
+        let is_renamed = |entry: fs::DirEntry| entry.path().join("snap/db").exists();
+        let is_there = fs::read_dir(&dir).is_ok_and(|all| all.flatten().any(is_renamed));
+        (!is_there && self.is_older_than(&self.link))
+            .then(|| OtherDataDir::missing(dir.display().to_string()))
     }
 
     fn noted(&self) -> Option<PathBuf> {
@@ -62,26 +72,54 @@ impl<'a> DataDirNotes<'a> {
         }
     }
 
-    /// Notes the previous data directory if the setting has changed to an older copy of the same member.
+    /// Notes the previous data directory if the setting has changed to one that may lack its writes.
     fn follow_setting(&self) {
-        let previous = fs::read_link(&self.previous).ok();
-        if previous.as_deref() == Some(self.own) {
-            return;
+        if written(self.own).is_none() {
+            return; // the setting may be mistyped, or the volume not mounted
         }
+        let previous = fs::read_link(&self.previous).ok();
+        if previous.as_deref() != Some(self.own) {
+            stamp(&self.previous);
+            let is_needed = |dir| self.is_older_than(&self.previous) || self.is_shorter_than(dir);
+            if previous.as_deref().is_some_and(is_needed)
+                && (self.noted().is_some() || fs::rename(&self.previous, &self.link).is_err())
+            {
+                return; // the next observation tries again
+            }
+            drop(relink(&self.previous, self.own)); // the state directory need not exist yet
+        }
+        stamp(&self.previous);
+    }
+
+    /// Whether the configured database was last written before the linked one. A complete copy has the same time or
+    /// a later one, in whole seconds.
+    fn is_older_than(&self, link: &Path) -> bool {
+        let other = fs::symlink_metadata(link).ok().map(|it| it.mtime());
+        written(self.own).zip(other).is_some_and(|(own, other)| own < other)
+    }
+
+    /// Whether the configured directory has the same member as `dir`, with a shorter log.
+    fn is_shorter_than(&self, dir: &Path) -> bool {
         let end = |dir: &Path| {
             let member = dir.join("member");
             log::head(&member).ok().zip(log::last_index(&member).ok()?)
         };
-        let is_ahead = |dir: &PathBuf| {
-            end(dir).zip(end(self.own)).is_some_and(|(old, own)| old.0 == own.0 && old.1 > own.1)
-        };
-        if let Some(dir) = previous.filter(is_ahead) {
-            self.note(&dir);
-            if self.noted().is_none() {
-                return; // the next observation needs the previous setting to try again
-            }
-        }
-        drop(relink(&self.previous, self.own)); // the state directory need not exist yet
+        end(dir).zip(end(self.own)).is_some_and(|(other, own)| other.0 == own.0 && other.1 > own.1)
+    }
+}
+
+/// When the database in a data directory was last written, in seconds since 1970.
+fn written(dir: &Path) -> Option<i64> {
+    fs::metadata(dir.join("member/snap/db")).ok().map(|it| it.mtime())
+}
+
+/// Gives a link the time of the database behind it.
+fn stamp(link: &Path) {
+    let stamped = fs::symlink_metadata(link).ok().map(|it| it.mtime());
+    if let Some(tv_sec) = written(link).filter(|it| Some(*it) != stamped) {
+        let time = Timespec { tv_sec, tv_nsec: 0 };
+        let times = Timestamps { last_access: time, last_modification: time };
+        _ = utimensat(CWD, link, &times, AtFlags::SYMLINK_NOFOLLOW); // the next observation tries again
     }
 }
 
@@ -89,6 +127,7 @@ fn relink(link: &Path, target: &Path) -> io::Result<()> {
     let new = link.with_extension("new");
     drop(fs::remove_file(&new)); // left by a crash
     symlink(target, &new)?;
+    stamp(&new);
     fs::rename(new, link)?;
     link.parent().map_or(Ok(()), sync_dir)
 }

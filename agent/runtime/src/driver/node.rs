@@ -58,9 +58,13 @@ impl Executor {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,
         };
-        let reading = match other_dir {
+        let missing_dir = other_dir.as_ref().and_then(|it| it.missing_path()).map(String::from);
+        let reading = match other_dir.filter(|_| missing_dir.is_none()) {
             Some(dir) => Some(Reading::OtherDataDir(dir)),
-            None => self.provenance(&etcd).await.map(|it| Reading::Provenance(it.into())),
+            None => self.provenance(&etcd).await.map(|mut found| {
+                found.missing_dir = missing_dir;
+                Reading::Provenance(found.into())
+            }),
         };
         let observation = NodeObservation {
             process,

@@ -29,6 +29,7 @@ impl OverviewDocument {
             self.is_lost_long = false;
             if let Some(protection) = &mut self.protection {
                 let text = "the members that serve clients have no running agent";
+                protection.unsaved_seconds = None;
                 protection.reasons = vec![(&Reason::new(ReasonCode::EvidenceMissing, text)).into()];
             }
             self.reasons.retain(|it| it.reason.code != ReasonCode::QuorumLost.name());

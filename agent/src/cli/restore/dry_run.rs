@@ -54,7 +54,7 @@ pub(super) async fn show(
     let age = source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
     let behind = source
         .is_comparable
-        .then(|| preview.highest_revision.max(plan.present).saturating_sub(source.revision));
+        .then(|| preview.highest_revision.max(plan.reached).saturating_sub(source.revision));
     let survivors: Vec<&MemberDocument> = status.members.iter().filter(|it| has_data(it)).collect();
     // unless a snapshot is named, a newer one is made from the members' data
     let salvages = named.is_none() && source.is_comparable && !survivors.is_empty();
@@ -73,9 +73,7 @@ pub(super) async fn show(
         );
     }
     let diverged = diverged_data(catalog).await?;
-    let set_aside = diverged.iter().map(|(name, data)| {
-        format!("the diverged data of {name} ({data}) is saved and set aside, with all writes that only it has")
-    });
+    let set_aside = diverged.iter().map(|(name, data)| data.fate(name));
     let warnings = Vec::from_iter(set_aside.chain(plan.warnings.iter().cloned()));
     let holds_data =
         |name: &String| diverged.contains_key(name) || survivors.iter().any(|it| it.name == *name);
@@ -127,6 +125,7 @@ fn loses(
             survivors.iter().map(|it| it.revision).fold(revision, u64::max)
         ),
         (None, Some(0)) => format!("any writes{since}; none are known"),
+        (None, Some(behind)) if age.is_none() => format!("at least {behind} revisions"),
         (None, Some(behind)) => format!("the writes{since}: at least {behind} revisions"),
         (None, None) => "all current data, which is set aside and replaced by this state".into(),
     }

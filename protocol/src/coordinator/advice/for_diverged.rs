@@ -45,19 +45,21 @@ impl ClusterView<'_> {
             .iter()
             .enumerate()
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
-        let keep = distinct.map(|(_, (seat, it))| keep(seat, it));
+        let keep =
+            distinct.filter(|(_, (_, it))| !it.is_missing()).map(|(_, (seat, it))| keep(seat, it));
         let keep = self.stop_forced(reports).into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
         let is_repairing =
             self.quorum_is_proven() && all.iter().any(|(seat, _)| self.is_being_replaced(seat.id));
-        if is_repairing {
+        let choices = if is_repairing {
             replace // the operator has chosen the cluster that has quorum
         } else if replace.is_empty() {
             keep.chain([self.go_back()]).collect()
         } else {
             replace.into_iter().chain(keep).collect()
-        }
+        };
+        all.iter().filter_map(|(seat, it)| mount(seat, it)).chain(choices).collect()
     }
 
     /// A forced member tells its former peers that they were removed, and they exit. Once it is stopped, they have
@@ -89,7 +91,7 @@ impl ClusterView<'_> {
 
     /// The first step for data in another directory. `mv` keeps the data that it replaces as `member.~1~`.
     fn move_in_place(&self, seat: &Seat, diverged: &Diverged) -> Option<OperatorAction> {
-        let OtherDataDir { path: other, is_movable } = diverged.data.directory.as_ref()?;
+        let OtherDataDir { path: other, is_movable, .. } = diverged.data.directory.as_ref()?;
         let name = &seat.name;
         if !is_movable {
             let text = format!(
@@ -152,7 +154,8 @@ impl ClusterView<'_> {
             "or go back to the backup of the recorded cluster{}",
             reached.unwrap_or_default()
         );
-        let condition = "the diverged data may be set aside, and clients still have the CA and keys of that cluster";
+        let condition = "the diverged data and the writes since that backup may be given up, and clients still have the CA and \
+                         keys of that cluster";
         OperatorAction::new(ReasonCode::Foreign, text, &GO_BACK).only_if(
             PreconditionKind::AcceptsLoss,
             None,
@@ -163,14 +166,6 @@ impl ClusterView<'_> {
 
 fn keep(seat: &Seat, diverged: &Diverged) -> OperatorAction {
     let name = &seat.name;
-    if diverged.is_missing() {
-        let text = format!(
-            "etcd has run in another data directory on {name}, which is missing: bring it back"
-        );
-        let condition = "its volume is attached and listed in /etc/fstab";
-        let mount = OperatorAction::new(ReasonCode::Foreign, text, &["mount", "--all"]).on(name);
-        return mount.only_if(PreconditionKind::CauseFixed, Some(name), condition);
-    }
     let text = format!("keep the data of {name} ({diverged}), and restore all members from it");
     let argv = ["requorum", "restore", "--keep", name, "--because", BECAUSE];
     let condition = "all other data may be set aside";
@@ -179,4 +174,14 @@ fn keep(seat: &Seat, diverged: &Diverged) -> OperatorAction {
         Some(name),
         condition,
     )
+}
+
+fn mount(Seat { name, .. }: &Seat, diverged: &Diverged) -> Option<OperatorAction> {
+    let path = diverged.data.missing.as_ref()?;
+    let text = format!(
+        "bring back {path} on {name}: etcd has run there, and every other choice loses those writes"
+    );
+    let condition = "its volume is attached and listed in /etc/fstab";
+    let mount = OperatorAction::new(ReasonCode::Foreign, text, &["mount", "--all"]).on(name);
+    Some(mount.only_if(PreconditionKind::CauseFixed, Some(name), condition))
 }

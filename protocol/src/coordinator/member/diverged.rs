@@ -62,15 +62,16 @@ impl<'a> ClusterView<'a> {
         }
         let Some(found) = self.provenance() else {
             let mut recorded = self.own_record()?.clone();
-            if recorded.data.directory.take().is_some() {
-                recorded.data.cause = Cause::Copied;
+            if let Some(directory) = recorded.data.directory.take() {
+                (recorded.data.cause, recorded.data.missing) =
+                    (Cause::Copied, Some(directory.path));
             }
             recorded.data.has_quorum &= !self.is_stopped();
             // A database without its log would be salvaged as that of the recorded member.
             let is_empty = self.data().log == LogState::Missing && self.data().database.is_none();
             let is_deleted = is_empty && self.is_stopped() && !self.is_volume_away();
             // The other directory may only be unmounted, so an operator has to give it up.
-            if is_deleted && recorded.data.cause == Cause::Copied {
+            if is_deleted && recorded.data.missing.is_some() {
                 recorded.data.members.clear();
                 return (!self.added().is_confirmed(&recorded)).then_some(recorded);
             }

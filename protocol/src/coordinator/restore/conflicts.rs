@@ -65,6 +65,9 @@ impl<'a> ClusterView<'a> {
             if seat_id == self.seat_id && !self.core.observes {
                 return Some("its agent is running, but has not voted yet".into());
             }
+            if self.core.known.votes.unchanged_for(seat_id) < self.timers().lin {
+                return Some("no vote of its agent has been read yet".into());
+            }
             return Some(
                 "its agent is not voting: bring the machine back, or start the agent".into(),
             );

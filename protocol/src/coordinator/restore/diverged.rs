@@ -114,9 +114,11 @@ impl<'a> ClusterView<'a> {
         }
         self.check_all_can_be_stopped()?;
         let (source, kept) = self.chosen_source(&request)?;
+        let given_up = self.diverged_seats().filter_map(|(seat, it)| it.given_up(&seat.name));
+        let given_up = String::from_iter(given_up.map(|text| format!(". Warning: {text}")));
         let text = format!(
             "the restore is requested, and keeps {kept}. Data has diverged on {all}. What is not kept is saved first, \
-             and `requorum restore --undo --because TEXT` brings it back"
+             and `requorum restore --undo --because TEXT` brings it back{given_up}"
         );
         let after = self.with_request(RestoreRequest { source, ..request });
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
@@ -137,7 +139,11 @@ impl<'a> ClusterView<'a> {
 
     /// The source for the record, and its description.
     fn chosen_source(&self, request: &RestoreRequest) -> Result<(Option<String>, String), Reason> {
-        let recorded = (None, "the newest state of the recorded cluster".into());
+        let recorded = (
+            None,
+            "the newest state of the recorded cluster that a snapshot or a data directory has"
+                .into(),
+        );
         let Some(source) = request.source.as_deref() else { return Ok(recorded) };
         let Some(name) = named_node(source) else {
             self.check_named_source(request)?;

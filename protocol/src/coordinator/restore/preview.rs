@@ -52,7 +52,7 @@ impl Coordinator {
                 })
                 .collect(),
             highest_revision: view.committed_source().map_or_else(
-                || revisions.max().unwrap_or(0),
+                || revisions.chain(view.answer().map(|it| it.revision)).max().unwrap_or(0),
                 |source| source.revision + view.loss(source),
             ),
         })

@@ -52,7 +52,8 @@ async fn members_that_answer_are_not_attested_and_two_clusters_are_reported() {
 
     let status = until_prints(&cluster, "status", "no agent reports from etcd2 and etcd3").await;
     assert!(
-        status.starts_with("DEGRADED") && status.contains("start the agent on etcd2"),
+        status.starts_with("DEGRADED")
+            && says(&status, "start the agent on each of etcd2 and etcd3"),
         "{status}"
     );
     assert!(!status.contains("requorum attest") && !status.contains("--without"), "{status}");

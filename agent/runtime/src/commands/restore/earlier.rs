@@ -12,11 +12,11 @@ use crate::{
 };
 use protocol::source::lineage;
 
-/// The state, and what its restore brings back.
+/// The state, what its restore brings back, and the last revision of its snapshot.
 pub(super) async fn find(
     lazy: &LazyCatalog<'_>,
     point: &PastPoint,
-) -> Result<(LocalState, String), Problem> {
+) -> Result<(LocalState, String, u64), Problem> {
     let catalog = lazy.get().await?;
     let clock = &catalog.executor.ports.clock;
     let began = clock.now();
@@ -45,5 +45,5 @@ pub(super) async fn find(
         is_comparable: manifest.inc == lineage(&catalog.ctrl),
         took: clock.now().since(began),
     };
-    Ok((state, summary))
+    Ok((state, summary, manifest.revision))
 }

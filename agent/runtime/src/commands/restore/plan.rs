@@ -29,8 +29,8 @@ pub struct RestorePlan {
     pub purpose: String,
     /// What speaks against the restore without preventing it.
     pub warnings: Vec<String>,
-    /// The revision of the running etcd if it was asked, or 0.
-    pub present: u64,
+    /// The highest revision that was seen while the plan was made, or 0.
+    pub reached: u64,
 }
 
 #[derive(Default)]
@@ -98,13 +98,13 @@ impl RestorePlan {
 
     /// The plan for a revision that no snapshot has reached. `live`: the running etcd.
     pub async fn of_unsaved(live: &Sources<'_, '_>, revision: u64) -> Result<Self, Problem> {
-        let present = live.check_present(revision).await?;
+        let reached = live.check_present(revision).await?;
         let summary =
             format!("keys go back to revision {revision}, from a snapshot that is saved first");
         Ok(Self {
             source: Source::Unsaved(revision),
             summary: Some(summary),
-            present,
+            reached,
             ..Self::default()
         })
     }
@@ -155,9 +155,9 @@ impl RestorePlan {
     }
 
     async fn of_past(lazy: &LazyCatalog<'_>, point: &PastPoint) -> Result<Self, Problem> {
-        let (state, summary) = earlier::find(lazy, point).await?;
+        let (state, summary, reached) = earlier::find(lazy, point).await?;
         let purpose = format!("to go back to revision {}", state.revision);
-        Ok(Self::of(Unstored::Local(state.into()), summary, purpose))
+        Ok(Self { reached, ..Self::of(Unstored::Local(state.into()), summary, purpose) })
     }
 
     fn of(state: Unstored, summary: String, purpose: String) -> Self {
