@@ -206,6 +206,17 @@ fn text(value: &Value) -> String {
     }
 }
 
+/// How often a command's output has `text`, wherever its lines are broken.
+pub fn count_in(printed: &str, text: &str) -> usize {
+    let joined = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    joined(printed).matches(&joined(text)).count()
+}
+
+/// Whether a command's output has `text`, wherever its lines are broken.
+pub fn says(printed: &str, text: &str) -> bool {
+    count_in(printed, text) > 0
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -239,15 +250,4 @@ mod tests {
             Some("min-members")
         );
     }
-}
-
-/// How often a command's output has `text`, wherever its lines are broken.
-pub fn count_in(printed: &str, text: &str) -> usize {
-    let joined = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
-    joined(printed).matches(&joined(text)).count()
-}
-
-/// Whether a command's output has `text`, wherever its lines are broken.
-pub fn says(printed: &str, text: &str) -> bool {
-    count_in(printed, text) > 0
 }

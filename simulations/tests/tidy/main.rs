@@ -306,7 +306,7 @@ fn commands(text: &str, is_page: bool) -> Vec<String> {
 /// Which verb, flag, drill or target of the command does not exist. Missing and made-up values are fine: a text
 /// may say `requorum approve` or `--from KEY`.
 fn unknown(command: &str, targets: &[String]) -> Option<String> {
-    let quoted = command.split('"').enumerate();
+    let quoted = command.split(if command.contains('"') { '"' } else { '\'' }).enumerate();
     let command: String = quoted
         .map(|(at, part)| if at % 2 == 0 { part.into() } else { part.replace(' ', "-") })
         .collect();
