@@ -207,7 +207,6 @@ bench-snapshots: tools
 
 # Counts store requests as members, other clusters and old snapshots increase.
 bench-growth: build
-	.ci/tools-released
 	target/debug/bench-growth
 
 # Compares the time of a restore with a scripted recovery. Run it on an idle machine.

@@ -43,7 +43,7 @@ pub(super) const COLUMNS: [&[&str]; 5] = [
 const COMMANDS: [&str; 4] =
     ["snapshot ls", "snapshot ls --limit 1", "snapshot prune --dry-run", "snapshot verify"];
 
-/// Measures, and writes the page. `released`: the program of the first release.
+/// Measures, and writes the page. `released`: the program of the first release, which is compared if it exists.
 ///
 /// # Errors
 /// If any step failed, because then a figure could be wrong.
@@ -84,11 +84,8 @@ pub async fn run(options: &DrillOptions, released: &Path, file: &Path) -> Fallib
          others are only objects and rows; no agents run for them.\n\n\
          | members | lock | S3 reads | S3 writes | S3 listings | DynamoDB reads | DynamoDB writes | kB of answers |\n\
          |--:|---|--:|--:|--:|--:|--:|--:|\n{rows}\n\
-         Commands on such a bucket, beside those of the first release, {ROUNDS} times in turn. Seconds are the \
-         median, with the least and the most. The store answers at once here; over a network the time of the first \
-         release grows with its calls, because it makes one after the other. It has no `--limit`, and lists all.\n\n\
-         | command | calls | seconds | calls of the first release | its seconds | ratio of seconds |\n\
-         |---|--:|--:|--:|--:|--:|\n{commands}",
+         Commands on such a bucket, {ROUNDS} times each. Seconds are the median, with the least and the most. The store \
+         answers at once here.\n\n{commands}",
         page::GROWTH,
         page::machine()?,
     );
@@ -177,16 +174,22 @@ async fn add_snapshots(cluster: &Cluster) -> Fallible<()> {
     Ok(())
 }
 
-/// The rows of the table of commands. They run as the operator, whose calls are counted apart from the agents'.
+/// The table of commands. They run as the operator, whose calls are counted apart from the agents'.
 async fn time_commands(cluster: &mut Cluster, released: &Path) -> Fallible<String> {
     let own = cluster.hosts[0].binary().to_owned();
     for (name, value) in cluster.stores.env(Client::Operator) {
         cluster.hosts[0].set(&name, &value);
     }
-    let mut rows = String::new();
+    let programs =
+        Vec::from_iter([&own, released].into_iter().filter(|it| it.exists()).enumerate());
+    let mut rows = String::from(if released.exists() {
+        "| command | calls | seconds | calls of the first release | its seconds |\n|---|--:|--:|--:|--:|\n"
+    } else {
+        "| command | calls | seconds |\n|---|--:|--:|\n"
+    });
     for command in COMMANDS {
         let mut samples: BTreeMap<usize, Vec<(f64, u64)>> = BTreeMap::new();
-        for (which, program) in [&own, released].into_iter().enumerate().cycle().take(2 * ROUNDS) {
+        for (which, program) in programs.repeat(ROUNDS) {
             // the first release has no --limit
             let command = command.trim_end_matches(if which == 0 { "" } else { " --limit 1" });
             cluster.hosts[0].install(program);
@@ -203,8 +206,7 @@ async fn time_commands(cluster: &mut Cluster, released: &Path) -> Fallible<Strin
             let ((median, calls), least, most) = (all[ROUNDS / 2], all[0].0, all[ROUNDS - 1].0);
             format!(" {calls} | {median:.2} ({least:.2} to {most:.2}) |")
         });
-        let ratio = samples[&0][ROUNDS / 2].0 / samples[&1][ROUNDS / 2].0;
-        rows += &format!("| `{command}` |{} {ratio:.2} |\n", cells.collect::<String>());
+        rows += &format!("| `{command}` |{}\n", cells.collect::<String>());
     }
     Ok(rows)
 }

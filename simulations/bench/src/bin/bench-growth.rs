@@ -10,7 +10,7 @@ use std::{path::PathBuf, process::ExitCode};
 /// Counts the calls of agents with 3, 5 and 7 members, alone and among 10,000 clusters.
 #[derive(Debug, Parser)]
 struct Arguments {
-    /// The released agent's program; .ci/tools-released builds it.
+    /// The first release's program, which is compared if it exists; .ci/tools-released builds it.
     #[arg(long, default_value = "target/tools/released/requorum")]
     released: PathBuf,
     #[command(flatten)]
