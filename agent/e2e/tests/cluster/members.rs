@@ -173,6 +173,9 @@ async fn slow_a_node_with_the_volume_of_a_lost_machine_replaces_it() {
     std::fs::rename(cluster.hosts[2].data_dir(), node.data_dir()).expect("the volume moves");
     node.start_agent().expect("it starts");
     status_shows(&cluster, &cluster.hosts[0], &["requorum attest etcd3"]).await;
+    let has_agent =
+        async |_: &Cluster| (run(&node, &["join", "--dry-run"]).await.0 != 18).then_some(());
+    cluster.until("the node's agent answers", has_agent).await.expect("it does");
     expect(&node, "join", 17, "`requorum join --replaces etcd3` if that machine is gone").await;
     expect(&node, "join --replaces etcd3 --wait --timeout 2m", 0, "etcd4 is a healthy voter").await;
     assert_eq!(get(&node).await, "kept");
