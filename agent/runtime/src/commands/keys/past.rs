@@ -122,9 +122,11 @@ impl<'a, 'c> Sources<'a, 'c> {
         Ok(Past { history, revision: *revisions.end(), revisions, snapshot: None })
     }
 
-    /// The revision of the running etcd. Fails unless its history has `revision`.
+    /// The revision of the running etcd, or 0 if it can't be read. Fails if its history is known to lack `revision`.
     pub(in crate::commands) async fn check_present(&self, revision: u64) -> Result<u64, Problem> {
-        let (first, last) = self.present().await?.revisions.into_inner();
+        // An agent can save a snapshot without a quorum, and with a login that this command lacks.
+        let Ok(present) = self.present().await else { return Ok(0) };
+        let (first, last) = present.revisions.into_inner();
         let nearest = Nearest {
             below: Some(last).filter(|last| *last < revision),
             above: Some(first).filter(|first| *first > revision),
