@@ -55,7 +55,7 @@ impl<'a> DataDirNotes<'a> {
             return Some(OtherDataDir::new(dir.display().to_string(), is_movable));
         }
         let dir = fs::read_link(&self.link).ok()?;
-        // A mount point has no entries, or only those from before the volume was first mounted.
+        // A `member` that was renamed in place was given up. Without one, the volume may only be unmounted.
         let is_renamed = |entry: fs::DirEntry| entry.path().join("snap/db").exists();
         let is_there = fs::read_dir(&dir).is_ok_and(|all| all.flatten().any(is_renamed));
         (!is_there && self.is_older_than(&self.link))
