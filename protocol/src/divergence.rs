@@ -5,7 +5,7 @@ pub use crate::registry::added::{Diverged, OtherDataDir};
 use crate::{
     boot::StartDecision,
     change,
-    cluster::{Instance, Member, Seat, SeatId, quorum},
+    cluster::{ClusterId, Instance, Member, MemberId, Seat, SeatId, quorum},
     extension::Addition,
     manifest::Manifest,
     observation::{EtcdStatus, MemberData, MemberHost},
@@ -53,6 +53,28 @@ pub fn unless_elsewhere(decision: StartDecision, other: Option<&OtherDataDir>) -
     }
 }
 
+/// How far a data directory has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DirectoryEnd {
+    written: Option<i64>,
+    log: Option<((ClusterId, MemberId), u64)>,
+}
+
+impl DirectoryEnd {
+    /// `written`: when its database was last written, in seconds. `log`: the owner and the last index of its log.
+    pub const fn new(written: Option<i64>, log: Option<((ClusterId, MemberId), u64)>) -> Self {
+        Self { written, log }
+    }
+
+    /// Whether this directory may lack writes of `other`. A complete copy has the same time or a later one, and the
+    /// whole log.
+    pub fn is_behind(&self, other: &Self) -> bool {
+        let is_older = self.written.zip(other.written).is_some_and(|(own, other)| own < other);
+        let logs = self.log.zip(other.log);
+        is_older || logs.is_some_and(|(own, other)| own.0 == other.0 && own.1 < other.1)
+    }
+}
+
 /// What the lock table says about the history of one seat.
 #[derive(Clone, Copy, Debug)]
 pub struct SeatHistory<'a> {
@@ -97,10 +119,10 @@ impl<'a> SeatHistory<'a> {
             was_copied && it.instance == *me && it.inc == self.ctrl.inc
         });
         // A member that was just restored is newer than any directory, whatever the clock says.
-        let missing = found.missing_dir.clone().filter(|_| found.origin != Origin::Pending);
+        let is_older = found.missing_dir.is_some() && found.origin != Origin::Pending;
         let cause = earlier
             .or_else(|| self.cause(ran, ran.instance == *me, data, found))
-            .or_else(|| (had_copy || missing.is_some()).then_some(Cause::Copied))?;
+            .or_else(|| (had_copy || is_older).then_some(Cause::Copied))?;
         let mut members = found.members.clone();
         members.retain(|id| found.forced_out.iter().all(|(_, out)| out != id));
         let data = DivergedData {
@@ -113,7 +135,7 @@ impl<'a> SeatHistory<'a> {
             last_index: data.last_index,
             has_quorum: found.serves_at.is_some(),
             directory: None,
-            missing,
+            missing: found.missing_dir.clone(),
         };
         let unchanged = same.filter(|it| it.data == data);
         if unchanged.is_some_and(|it| it.inc < self.ctrl.inc && self.added.is_confirmed(it)) {

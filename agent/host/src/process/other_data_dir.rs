@@ -6,7 +6,10 @@
 //! known after the directory was unmounted.
 
 use crate::{disk::durable::sync_dir, process::exec_config::ExecConfig, wal::log};
-use protocol::divergence::OtherDataDir;
+use protocol::{
+    cluster::{ClusterId, MemberId},
+    divergence::{DirectoryEnd, OtherDataDir},
+};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, utimensat};
 use std::{
     fs, io,
@@ -19,14 +22,14 @@ pub(crate) struct DataDirNotes<'a> {
     /// Links to the last configured directory that had a member.
     previous: PathBuf,
     own: &'a Path,
-    config: &'a ExecConfig,
+    is_log_apart: bool,
 }
 
 impl<'a> DataDirNotes<'a> {
     pub(crate) fn of(config: &'a ExecConfig) -> Self {
         let [link, previous] =
             ["other-data-dir", "data-dir"].map(|name| config.state_dir.join(name));
-        Self { link, previous, own: &config.data_dir, config }
+        Self { link, previous, own: &config.data_dir, is_log_apart: config.log_dir().is_apart() }
     }
 
     /// An earlier note stays until its directory has been dealt with.
@@ -51,14 +54,14 @@ impl<'a> DataDirNotes<'a> {
         self.follow_setting();
         if let Some(dir) = self.noted() {
             stamp(&self.link);
-            let is_movable = dir.join("member/wal").is_dir() && !self.config.log_dir().is_apart();
+            let is_movable = dir.join("member/wal").is_dir() && !self.is_log_apart;
             return Some(OtherDataDir::new(dir.display().to_string(), is_movable));
         }
         let dir = fs::read_link(&self.link).ok()?;
         // A `member` that was renamed in place was given up. Without one, the volume may only be unmounted.
         let is_renamed = |entry: fs::DirEntry| entry.path().join("snap/db").exists();
         let is_there = fs::read_dir(&dir).is_ok_and(|all| all.flatten().any(is_renamed));
-        (!is_there && self.is_older_than(&self.link))
+        (!is_there && self.is_behind(&self.link))
             .then(|| OtherDataDir::missing(dir.display().to_string()))
     }
 
@@ -77,11 +80,9 @@ impl<'a> DataDirNotes<'a> {
         if written(self.own).is_none() {
             return; // the setting may be mistyped, or the volume not mounted
         }
-        let previous = fs::read_link(&self.previous).ok();
-        if previous.as_deref() != Some(self.own) {
+        if !fs::read_link(&self.previous).is_ok_and(|previous| previous == self.own) {
             stamp(&self.previous);
-            let is_needed = |dir| self.is_older_than(&self.previous) || self.is_shorter_than(dir);
-            if previous.as_deref().is_some_and(is_needed)
+            if self.is_behind(&self.previous)
                 && (self.noted().is_some() || fs::rename(&self.previous, &self.link).is_err())
             {
                 return; // the next observation tries again
@@ -91,21 +92,19 @@ impl<'a> DataDirNotes<'a> {
         stamp(&self.previous);
     }
 
-    /// Whether the configured database was last written before the linked one. A complete copy has the same time or
-    /// a later one, in whole seconds.
-    fn is_older_than(&self, link: &Path) -> bool {
-        let other = fs::symlink_metadata(link).ok().map(|it| it.mtime());
-        written(self.own).zip(other).is_some_and(|(own, other)| own < other)
+    /// Whether the configured directory may lack writes of the linked one.
+    fn is_behind(&self, link: &Path) -> bool {
+        let stamped = fs::symlink_metadata(link).ok().map(|it| it.mtime());
+        let other = log_end(link);
+        let own = other.and_then(|_| log_end(self.own)); // reading a log takes time
+        DirectoryEnd::new(written(self.own), own).is_behind(&DirectoryEnd::new(stamped, other))
     }
+}
 
-    /// Whether the configured directory has the same member as `dir`, with a shorter log.
-    fn is_shorter_than(&self, dir: &Path) -> bool {
-        let end = |dir: &Path| {
-            let member = dir.join("member");
-            log::head(&member).ok().zip(log::last_index(&member).ok()?)
-        };
-        end(dir).zip(end(self.own)).is_some_and(|(other, own)| other.0 == own.0 && other.1 > own.1)
-    }
+fn log_end(dir: &Path) -> Option<((ClusterId, MemberId), u64)> {
+    let member = dir.join("member");
+    let owner = log::head(&member).ok()?;
+    Some(((owner.cluster_id, owner.member_id), log::last_index(&member).ok()?.unwrap_or(0)))
 }
 
 /// When the database in a data directory was last written, in seconds since 1970.
@@ -130,4 +129,43 @@ fn relink(link: &Path, target: &Path) -> io::Result<()> {
     stamp(&new);
     fs::rename(new, link)?;
     link.parent().map_or(Ok(()), sync_dir)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::{Duration, UNIX_EPOCH};
+
+    #[test]
+    fn a_crash_while_the_setting_is_followed_does_not_lose_the_newer_directory() {
+        // What a crash may leave: nothing yet, the note, and the note beside an unfinished link.
+        for steps in 0..3 {
+            let root = tempfile::tempdir().expect("a directory");
+            let path = |name| root.path().join(name);
+            let [older, newer] = [("older", 1), ("newer", 2)].map(|(name, seconds)| {
+                fs::create_dir_all(path(name).join("member/snap")).expect("it is made");
+                let db = fs::File::create(path(name).join("member/snap/db")).expect("it is made");
+                db.set_modified(UNIX_EPOCH + Duration::from_secs(seconds)).expect("it is set");
+                path(name)
+            });
+            let [link, previous] = ["other-data-dir", "data-dir"].map(path);
+            let read = |own| {
+                let (link, previous) = (link.clone(), previous.clone());
+                DataDirNotes { link, previous, own, is_log_apart: false }.read()
+            };
+            assert_eq!(read(&newer), None);
+            if steps > 0 {
+                fs::rename(&previous, &link).expect("it is renamed");
+            }
+            if steps > 1 {
+                symlink(&older, previous.with_extension("new")).expect("it is made");
+            }
+            let name = newer.display().to_string();
+            fs::rename(&newer, path("unmounted")).expect("it is renamed");
+            assert_eq!(read(&older), Some(OtherDataDir::missing(name.clone())), "{steps}");
+            fs::rename(path("unmounted"), &newer).expect("it is renamed");
+            assert_eq!(read(&older), Some(OtherDataDir::new(name, false)), "{steps}");
+            assert_eq!(read(&newer), None, "{steps}");
+        }
+    }
 }
