@@ -312,8 +312,8 @@ impl ClusterView<'_> {
         }
         let text = match self.answer() {
             None if self.diverged.is_some() => {
-                "this node's data has diverged, so it is no backup of the recorded cluster: each choice that \
-                 `requorum status` offers saves it first"
+                "this node's data has diverged, so it is no backup of the recorded cluster: `requorum status` \
+                 shows the choices, and what each does with that data"
             }
             None if matches!(self.observation.etcd, ProbeResult::Refused { .. }) => {
                 "this node's etcd refuses the agent's requests, so the agent can't save a snapshot: `requorum \

@@ -232,10 +232,15 @@ async fn offered(host: &Host, program: &str) -> Option<Vec<Vec<String>>> {
     Some(all.filter(|argv| argv[0] == program).collect())
 }
 
+/// The same, if there is one for each of three nodes.
+async fn thrice(cluster: &Cluster, program: &str) -> Option<Vec<Vec<String>>> {
+    offered(&cluster.hosts[0], program).await.filter(|all| all.len() == 3)
+}
+
 async fn members_in_new_directories_are_kept(mut cluster: Cluster) {
     let dirs = restore_into_new_directories(&mut cluster).await;
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
-    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 3);
+    let moves = async |it: &Cluster| thrice(it, "mv").await;
     let moves = cluster.until("status offers to move the data", moves).await.expect("it does");
     assert_eq!(keys(&cluster).await, ["/early", "/new"]);
     for words in [&["restore", "--keep", "etcd1"][..], &["restore", "--rollback"], &["replace"]] {
@@ -298,9 +303,6 @@ async fn other_directories_that_are_missing_are_given_up_only_by_an_operator() {
         std::fs::remove_dir_all(host.data_dir().join("member")).expect("the old data is deleted");
         host.start_agent().expect("it starts");
     }
-    let thrice = async |it: &Cluster, program| {
-        offered(&it.hosts[0], program).await.filter(|all| all.len() == 3)
-    };
     cluster.until("status offers moves", async |it| thrice(it, "mv").await).await.expect("it does");
     for dir in &dirs {
         kill_and_await(etcd_on(dir).expect("etcd still runs")).expect("it ends");
@@ -316,6 +318,25 @@ async fn other_directories_that_are_missing_are_given_up_only_by_an_operator() {
     let (code, text) = run(host, &["restore", "--rollback", "--because", "a test", "--wait"]).await;
     assert!(code == 0 && text.contains("no undo brings them back"), "{code}: {text}");
     assert_eq!(keys(&cluster).await, ["/early", "/late"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_directory_is_named_beside_an_older_restore_that_never_started() {
+    let mut cluster = cluster::cluster().await;
+    let file = save_by_hand(&cluster);
+    let dirs = restore_into_new_directories(&mut cluster).await;
+    for host in &mut cluster.hosts {
+        restore_by_hand(host, &file);
+        let db = std::fs::File::open(host.data_dir().join("member/snap/db")).expect("it is there");
+        db.set_modified(std::time::UNIX_EPOCH).expect("it is set");
+        host.start_agent().expect("it starts");
+    }
+    cluster.until("status offers moves", async |it| thrice(it, "mv").await).await.expect("it does");
+    for dir in &dirs {
+        kill_and_await(etcd_on(dir).expect("etcd still runs")).expect("it ends");
+        std::fs::rename(dir, dir.with_file_name("unmounted")).expect("it is renamed");
+    }
+    cluster.until("they are named", async |it| thrice(it, "mount").await).await.expect("they are");
 }
 
 /// Ends each agent and its etcd, and starts the agent with the data directory of this name.
@@ -351,9 +372,6 @@ async fn a_setting_does_not_go_back_to_older_data_although_the_newer_is_missing(
     until_log_has(&cluster, "mistyped").await;
     dirs.iter().try_for_each(|it| std::fs::rename(it, it.with_file_name("away"))).expect("renamed");
     switch_to(&mut cluster, "data");
-    let thrice = async |it: &Cluster, program| {
-        offered(&it.hosts[0], program).await.filter(|all| all.len() == 3)
-    };
     cluster
         .until("status misses them", async |it| thrice(it, "mount").await)
         .await
@@ -382,7 +400,7 @@ async fn a_setting_that_names_data_from_before_a_restore_causes_no_other_restore
     switch_to(&mut cluster, "data");
     succeeds(&cluster, &["restore", "--rollback", "--because", "a test", "--wait"]).await;
     switch_to(&mut cluster, "old");
-    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 3);
+    let moves = async |it: &Cluster| thrice(it, "mv").await;
     cluster.until("status offers the previous directories", moves).await.expect("it does");
 }
 
@@ -499,7 +517,7 @@ async fn no_copy_of_a_member_that_ran_in_two_directories_starts_without_a_choice
         host.set("ETCD_DATA_DIR", &old.display().to_string());
         host.start_agent().expect("it starts");
     }
-    let moves = async |it: &Cluster| offered(&it.hosts[0], "mv").await.filter(|all| all.len() == 3);
+    let moves = async |it: &Cluster| thrice(it, "mv").await;
     cluster.until("status offers to move the data", moves).await.expect("it does");
     put(&cluster, 0, "/new").await;
     for dir in &dirs {
@@ -558,6 +576,23 @@ async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     // what the guide advises before other nodes join
     must(&cluster.hosts[0], &["restore", "--rollback", "--because", "a test", "--wait"]).await;
     assert_eq!(keys(&cluster).await, ["/forced", "/majority"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_others_regain_quorum_once_the_forced_member_is_stopped() {
+    let mut cluster = cluster::cluster().await;
+    put(&cluster, 0, "/before").await;
+    force(&mut cluster).await;
+    cluster.hosts[0].start_agent().expect("it starts");
+    let advises = async |it: &Cluster| {
+        says(&run(&it.hosts[1], &["status"]).await.1, "stop it, so that they regain").then_some(())
+    };
+    cluster.until("status advises to stop it", advises).await.expect("it does");
+    cluster.hosts[0].kill_etcd().expect("it ends");
+    put(&cluster, 1, "/majority").await;
+    choose(&cluster, 1, "replace").await;
+    cluster.healed(1).await.expect("it is replaced");
+    assert_eq!(keys(&cluster).await, ["/before", "/majority"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

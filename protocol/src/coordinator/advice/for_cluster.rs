@@ -43,7 +43,7 @@ impl ClusterView<'_> {
             self.for_opened_restore(),
             self.for_overdue_salvage(),
         ];
-        let mut actions = self.choices(reports);
+        let mut actions = self.choices();
         actions.extend(single.into_iter().flatten());
         if self.ctrl.opened && self.quorum_is_proven() {
             actions.extend(self.for_snapshots(reports));

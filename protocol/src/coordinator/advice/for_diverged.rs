@@ -1,9 +1,6 @@
 //! The choices of an operator if data has diverged.
 
-use super::{
-    action::{OperatorAction, PreconditionKind},
-    reported::AgentReports,
-};
+use super::action::{OperatorAction, PreconditionKind};
 use crate::{
     cluster::{Seat, quorum},
     coordinator::cluster_view::ClusterView,
@@ -11,7 +8,7 @@ use crate::{
     registry::added::{Cause, Diverged, OtherDataDir},
     vote::Health,
 };
-use alloc::{format, string::String, vec, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 use core::cmp::Reverse;
 
 const BECAUSE: &str = "the data has diverged";
@@ -26,7 +23,7 @@ impl OperatorAction {
 
 impl ClusterView<'_> {
     /// One command for each history. The history that has quorum comes first.
-    pub(super) fn choices(&self, reports: &AgentReports) -> Vec<OperatorAction> {
+    pub(super) fn choices(&self) -> Vec<OperatorAction> {
         if self.open_choice().is_none() {
             return Vec::new();
         }
@@ -47,7 +44,7 @@ impl ClusterView<'_> {
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
         let keep =
             distinct.filter(|(_, (_, it))| !it.is_missing()).map(|(_, (seat, it))| keep(seat, it));
-        let keep = self.stop_forced(reports).into_iter().chain(keep);
+        let keep = self.stop_forced().into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
         let is_repairing =
@@ -64,7 +61,7 @@ impl ClusterView<'_> {
 
     /// A forced member tells its former peers that they were removed, and they exit. Once it is stopped, they have
     /// quorum again without a restore.
-    fn stop_forced(&self, reports: &AgentReports) -> Option<OperatorAction> {
+    fn stop_forced(&self) -> Option<OperatorAction> {
         let is_running = |(seat, it): &(&Seat, &Diverged)| {
             it.data.cause == Cause::Forced && self.serves_diverged(seat, it)
         };
@@ -80,12 +77,12 @@ impl ClusterView<'_> {
         let text = format!(
             "the forced etcd on {name} makes the other members exit: stop it, so that they regain quorum"
         );
-        let loss = format!("clients can do without the writes that only {name} has");
-        let (argv, condition) = match reports.units.get(name) {
-            Some(unit) => (vec!["systemctl", "stop", unit], loss),
-            None => (vec!["requorum", "status"], format!("{loss}, and you have stopped its etcd")),
-        };
-        let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
+        // The gate removes the flag from etcd's unit, so the operator has probably started this etcd in another way.
+        let condition = format!(
+            "clients can do without the writes that only {name} has, and you have stopped its etcd"
+        );
+        let action =
+            OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "status"]).on(name);
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
     }
 
