@@ -32,7 +32,8 @@ pub type ServingCluster = (ClusterId, Vec<ListedMember>);
 pub struct RepairPlan {
     uid: String,
     save_row: Option<WireChange>,
-    change: Option<Change>,
+    /// The row `save` is rewritten even if this is refused.
+    change: Result<Option<Change>, reason::Reason>,
     /// The latest state of which there is evidence.
     reached: TableState,
     has_quorum: bool,
@@ -65,7 +66,10 @@ impl RepairPlan {
             facts.plans.extend(plans(executor, uid, inc).await?);
         }
         facts.serving = serving.into_iter().max_by_key(|(id, _)| facts.incarnation_of(*id));
-        let change = repair_change(&facts, uuid::Uuid::new_v4().to_string()).map_err(refused)?;
+        let change = repair_change(&facts, uuid::Uuid::new_v4().to_string());
+        if let (Err(refusal), None) = (&change, &save_row) {
+            return Err(refused(refusal));
+        }
         let (reached, has_quorum) = (facts.reached(), facts.serving.is_some());
         Ok(Self { uid: uid.into(), save_row, change, reached, has_quorum })
     }
@@ -80,7 +84,7 @@ impl RepairPlan {
                 return Ok(false);
             }
         }
-        let Some(change) = self.change.clone() else { return Ok(true) };
+        let Some(change) = self.change.as_ref().map_err(refused)?.clone() else { return Ok(true) };
         let cluster = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
         let effect = Effect::Table(TableEffect::Write(change));
         Ok(perform::perform(executor, &cluster, &effect).await
@@ -90,7 +94,16 @@ impl RepairPlan {
     /// What the plan does, or has done.
     pub fn sentence(&self, is_done: bool) -> String {
         let Self { reached, has_quorum, .. } = self;
-        match (self.change.is_some(), self.save_row.is_some(), is_done) {
+        let change = match &self.change {
+            Ok(change) => change,
+            Err(refusal) => {
+                return format!(
+                    "the row `save` would be rewritten, and the rest refused: {}",
+                    refusal.text
+                );
+            }
+        };
+        match (change.is_some(), self.save_row.is_some(), is_done) {
             (true, _, false) => format!("the lock table would be brought up to {reached}; nothing was changed"),
             (true, _, true) if *has_quorum => {
                 "the lock table is repaired; the agents will resume; `requorum status` shows their progress".into()
@@ -129,8 +142,10 @@ async fn new_save_row(executor: &Executor, uid: &str) -> Result<Option<WireChang
     repair_save(row, &uuid::Uuid::new_v4().to_string()).map_err(undecodable)
 }
 
-fn refused(refusal: reason::Reason) -> Problem {
-    Problem::new(Code::Refused, refusal.text).because(refusal.code.name()).next("requorum status")
+fn refused(refusal: &reason::Reason) -> Problem {
+    Problem::new(Code::Refused, refusal.text.clone())
+        .because(refusal.code.name())
+        .next("requorum status")
 }
 
 /// The latest state of the lock table of which there are traces in the votes and other objects of the bucket.
