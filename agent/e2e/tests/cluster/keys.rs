@@ -188,24 +188,37 @@ async fn deleted_keys_come_back_and_others_stay() {
             .contains(&format!("restores 300 keys under \"/app/\" from revision {revision}: oops"))
     );
 
-    // a dry run plans for a revision that no snapshot has yet
-    let mut unsaved = 0;
-    for _ in 0..2 {
-        unsaved = etcd
-            .put("/unsaved", "", None)
-            .await
-            .expect("written")
-            .header()
-            .expect("one")
-            .revision();
-    }
-    let plan = ok(host, &format!("restore --rollback --revision {} --dry-run", unsaved - 1)).await;
-    assert!(plan.contains(&format!("keys go back to revision {}", unsaved - 1)), "{plan}");
-
     // the key of a lease that has ended would never expire
     let said = ok(host, &format!("restore --rollback --revision {revision} --because test")).await;
     assert!(said.contains("their lease had ended by then: 1"), "{said}");
     cluster.healed(2).await.expect("it is restored");
+    assert!(read(&mut client(&cluster).await).await.1 == wanted);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_to_a_revision_that_no_snapshot_has_needs_no_quorum() {
+    let mut cluster = cluster::cluster().await;
+    for host in &mut cluster.hosts {
+        host.kill_agent();
+        host.set("REQUORUM_SNAPSHOT_INTERVAL", "0s");
+        host.start_agent().expect("it starts");
+    }
+    cluster.healed(1).await.expect("the agents run");
+    let mut etcd = client(&cluster).await;
+    etcd.put("key", "wanted", None).await.expect("written");
+    let (revision, wanted) = read(&mut etcd).await;
+    etcd.put("key", "later", None).await.expect("written");
+    let rollback = format!("restore --rollback --revision {revision}");
+    let is_planned = async |it: &Cluster| {
+        let words = Vec::from_iter(rollback.split(' ').chain(["--dry-run"]));
+        Some(run(&it.hosts[0], &words).await).filter(|(code, _)| *code == 0)
+    };
+    let (_, plan) =
+        cluster.until("the new agents have voted", is_planned).await.expect("they have");
+    assert!(plan.contains(&format!("{revision}, from a snapshot that is saved first")), "{plan}");
+
+    cluster.hosts[1..].iter().try_for_each(Host::pause_etcd).expect("they pause");
+    ok(&cluster.hosts[0], &format!("{rollback} --because test --wait")).await;
     assert!(read(&mut client(&cluster).await).await.1 == wanted);
 }
 

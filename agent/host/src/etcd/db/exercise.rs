@@ -25,15 +25,17 @@ pub fn database(file: &Path, data: &[u8]) -> io::Result<bool> {
     drop((bolt::read_member(file), database.removed_members(), database.versions()));
     let revision = database.revision().unwrap_or(0) / 2;
     let before = entries(&database);
-    let is_rewound = past_keys::rewind(file, revision).is_ok();
-    if let (true, Ok(before)) = (is_sound && is_rewound, before) {
+    let left_out = past_keys::rewind(file, revision).ok();
+    if let (true, Some(left_out), Ok(mut kept)) = (is_sound, left_out, before) {
         let after = entries(&database)?;
-        let mut kept = before.iter().filter(|(name, _)| name[..8] <= revision.to_be_bytes()[..]);
+        kept.retain(|(name, _)| name[..8] <= revision.to_be_bytes()[..]);
+        assert!(left_out > 0 || after.len() == kept.len(), "an entry is missing");
+        let mut kept = kept.iter();
         assert!(after.iter().all(|entry| kept.any(|it| it == entry)), "an entry has changed");
     }
     drop((database.lower_versions(&Versions::default()), database.reset_early_cluster_version()));
     assert_eq!(fs::metadata(file)?.len(), data.len() as u64);
-    Ok(is_rewound)
+    Ok(left_out.is_some())
 }
 
 fn entries(database: &Database) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
