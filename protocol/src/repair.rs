@@ -10,12 +10,14 @@
 //! - If no quorum answers, the bucket must not have a plan of a later incarnation, because a plan is written
 //!   before its commit. Then nobody can compare the members with etcd's list, so no restore begins unless an
 //!   operator asks for one.
-//! - In both cases the seats' own records must name the members at the moment of the write. A seat with an
+//! - A member that was started with `--force-new-cluster` is a quorum by itself. So if etcd's list lacks a quorum of the
+//!   recorded voters, it counts as no quorum, unless an operator says that they are gone.
+//! - In all cases the seats' own records must name the members at the moment of the write. A seat with an
 //!   older record would count as one that never ran, and would start with a new member.
 
 use crate::{
     change,
-    cluster::{ClusterId, Member, Seat, SeatId},
+    cluster::{ClusterId, Member, Seat, SeatId, quorum},
     effect::ListedMember,
     observation::{AttemptId, PersistentState, TableState},
     plan::Plan,
@@ -66,6 +68,18 @@ impl RepairFacts<'_> {
 /// # Errors
 /// Why it can't be proven what the state of the cluster is, and what to do.
 pub fn repair_change(facts: &RepairFacts<'_>, unique: String) -> Result<Option<Change>, Reason> {
+    repair_without(facts, unique, &[])
+}
+
+/// Like [`repair_change`]. An operator says that the nodes named in `gone` were removed, or have no data any more.
+///
+/// # Errors
+/// As for [`repair_change`].
+pub fn repair_without(
+    facts: &RepairFacts<'_>,
+    unique: String,
+    gone: &[String],
+) -> Result<Option<Change>, Reason> {
     let Some(ctrl) = &facts.records.ctrl else {
         let text =
             "the lock table has no record of this cluster: restore the table from its backup";
@@ -90,6 +104,19 @@ pub fn repair_change(facts: &RepairFacts<'_>, unique: String) -> Result<Option<C
         Some((_, listed)) => listed_members(facts.records, &found, listed)?,
         None => recorded_members(facts.records, &found)?,
     };
+    if let Some(names) = lacking_quorum(&found, &members, gone).filter(|_| facts.serving.is_some())
+    {
+        let unproven = RepairFacts { serving: None, plans: facts.plans.clone(), ..*facts };
+        return repair_change(&unproven, unique).or_else(|_| {
+            refuse(format!(
+                "etcd's member list lacks {}, which may have later writes if it was made with --force-new-cluster: \
+                 start their agents, and run this command again in a moment; if they were removed, or are gone with \
+                 their disks, run `requorum repair-table --without {}`",
+                names.join(", "),
+                [gone, &names[..]].concat().join(",")
+            ))
+        });
+    }
     let attempt = latest.attempt.max(found.attempt) + ATTEMPTS;
     let planned = facts.plans.iter().map(|(_, plan)| plan.epoch).max().unwrap_or_default();
     let epoch = planned.max(latest.epoch).max(ctrl.reached().epoch);
@@ -121,6 +148,18 @@ pub fn repair_change(facts: &RepairFacts<'_>, unique: String) -> Result<Option<C
         ..found
     };
     Ok(Some(change::repair(ctrl, after)))
+}
+
+/// The names of the recorded voters whose seats have none of `members`, if they are a quorum.
+fn lacking_quorum(
+    ctrl: &ClusterRecord,
+    members: &[Member],
+    gone: &[String],
+) -> Option<Vec<String>> {
+    let lacking = ctrl.members.iter().filter(|it| members.iter().all(|m| m.seat_id != it.seat_id));
+    let names = lacking.filter_map(|it| Some(ctrl.seat(it.seat_id)?.name.clone()));
+    let names = Vec::from_iter(names.filter(|name| !gone.contains(name)));
+    (names.len() >= quorum(ctrl.members.len())).then_some(names)
 }
 
 fn refuse<T>(text: String) -> Result<T, Reason> {

@@ -85,8 +85,9 @@ pub struct Cli {
 const ADDED_FLAGS: &[added_flags::Addition] = &[
     ("restore", <restore::KeepFlag as clap::Args>::augment_args),
     ("restore", <wait::WaitFlags as clap::Args>::augment_args),
+    ("snapshot", <snapshot::ForAgentFlag as clap::Args>::augment_args),
     ("move-lock", <lock::DryRunFlag as clap::Args>::augment_args),
-    ("repair-table", <lock::DryRunFlag as clap::Args>::augment_args),
+    ("repair-table", <repair_table::RepairFlags as clap::Args>::augment_args),
     ("join", <wait::WaitFlags as clap::Args>::augment_args),
     ("remove", <wait::WaitFlags as clap::Args>::augment_args),
     ("replace", <wait::WaitFlags as clap::Args>::augment_args),

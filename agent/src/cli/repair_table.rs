@@ -3,7 +3,6 @@
 use super::{
     Context,
     direct::connection::{self, not_allowed},
-    lock::DryRunFlag,
     without_agent::open_founded_cluster,
 };
 use crate::{
@@ -20,13 +19,23 @@ const TRIES: usize = 5;
 /// Pause between two tries.
 const PAUSE: Duration = Duration::from_millis(500);
 
+#[derive(Clone, Debug, Default, clap::Args)]
+pub(super) struct RepairFlags {
+    /// Only show what would happen, or what would prevent it
+    #[arg(long)]
+    dry_run: bool,
+    /// Nodes that etcd no longer lists, and that were removed or are gone with their disks
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    without: Vec<String>,
+}
+
 pub(super) async fn repair_table(
     context: &Context<'_>,
-    DryRunFlag { dry_run }: DryRunFlag,
+    RepairFlags { dry_run, without }: RepairFlags,
 ) -> Result<(), Problem> {
     let (executor, uid, memory) = open_founded_cluster(context, context.settings()?).await?;
     for _ in 0..TRIES {
-        let plan = RepairPlan::new(&executor, &uid, &memory, serving(context)).await?;
+        let plan = RepairPlan::new(&executor, &uid, &memory, &without, serving(context)).await?;
         if dry_run || plan.execute(&executor).await? {
             render::message(&plan.sentence(!dry_run), context.output);
             return Ok(());

@@ -12,7 +12,7 @@ use protocol::{
         Change, ClusterRecord, Fence, Lease, ObjectRef, Phase, RecordChange, Records,
         RestoreSource, SeatRecord, WriteOutcome,
     },
-    repair::{RepairFacts, repair_change},
+    repair::{RepairFacts, repair_change, repair_without},
     wire,
 };
 
@@ -157,6 +157,29 @@ fn a_repair_without_proof_is_refused() {
             "{refused:?}"
         );
     }
+}
+
+#[test]
+fn a_list_that_lacks_a_quorum_of_the_voters_is_believed_only_if_they_are_gone() {
+    let (cluster, mut members) = listed(3);
+    members.truncate(1);
+    let forced = Some((cluster, members));
+    let change = repair(&table([3; 3]), forced.clone(), &[3]).expect("proven").expect("older");
+    assert_eq!(after(&change).members, plan(3).1.members());
+    assert!(after(&change).drift.is_some());
+
+    let records = table([3, 1, 1]);
+    let (_, why) = repair(&records, forced.clone(), &[3]).expect_err("b and c are silent");
+    assert!(why.contains("`requorum repair-table --without b,c`"), "{why}");
+    let facts = RepairFacts {
+        records: &records,
+        persistent_state: &memory(),
+        shown: TableState::default(),
+        serving: forced,
+        plans: vec![plan(3)],
+    };
+    let change = repair_without(&facts, "unique".into(), &["b".into(), "c".into()]);
+    assert_eq!(after(&change.expect("proven").expect("older")).members, plan(3).1.members()[..1]);
 }
 
 #[test]

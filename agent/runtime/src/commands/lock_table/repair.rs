@@ -17,7 +17,7 @@ use protocol::{
     observation::{PersistentState, TableState},
     reason,
     registry::{Change, ClusterRecord, Row, WriteOutcome},
-    repair::{RepairFacts, repair_change},
+    repair::{RepairFacts, repair_without},
     wire::{WireChange, WireError, parse_records, repair_save, row_name},
 };
 
@@ -40,11 +40,12 @@ pub struct RepairPlan {
 }
 
 impl RepairPlan {
-    /// `memory`: this machine's stored state. `serving` asks etcd.
+    /// `memory`: this machine's stored state. `gone`: the names in `--without`. `serving` asks etcd.
     pub async fn new(
         executor: &Executor,
         uid: &str,
         memory: &PersistentState,
+        gone: &[String],
         serving: impl Future<Output = Result<Vec<ServingCluster>, Problem>>,
     ) -> Result<Self, Problem> {
         // so that no backup from before a move is repaired
@@ -65,8 +66,10 @@ impl RepairPlan {
         for inc in table..=(facts.reached().inc + 1).min(table + INCARNATIONS) {
             facts.plans.extend(plans(executor, uid, inc).await?);
         }
-        facts.serving = serving.into_iter().max_by_key(|(id, _)| facts.incarnation_of(*id));
-        let change = repair_change(&facts, uuid::Uuid::new_v4().to_string());
+        facts.serving = serving
+            .into_iter()
+            .max_by_key(|(id, listed)| (facts.incarnation_of(*id), listed.len()));
+        let change = repair_without(&facts, uuid::Uuid::new_v4().to_string(), gone);
         if let (Err(refusal), None) = (&change, &save_row) {
             return Err(refused(refusal));
         }
