@@ -77,17 +77,18 @@ impl<'a> DataDirNotes<'a> {
 
     /// Notes the previous data directory if the setting has changed to one that may lack its writes.
     fn follow_setting(&self) {
-        if written(self.own).is_none() {
+        // The setting may name a link, which an operator may point elsewhere.
+        let Some(own) = written(self.own).and_then(|_| self.own.canonicalize().ok()) else {
             return; // the setting may be mistyped, or the volume not mounted
-        }
-        if !fs::read_link(&self.previous).is_ok_and(|previous| previous == self.own) {
+        };
+        if !fs::read_link(&self.previous).is_ok_and(|previous| previous == own) {
             stamp(&self.previous);
             if self.is_behind(&self.previous)
                 && (self.noted().is_some() || fs::rename(&self.previous, &self.link).is_err())
             {
                 return; // the next observation tries again
             }
-            drop(relink(&self.previous, self.own)); // the state directory need not exist yet
+            drop(relink(&self.previous, &own)); // the state directory need not exist yet
         }
         stamp(&self.previous);
     }
@@ -148,12 +149,16 @@ mod tests {
                 db.set_modified(UNIX_EPOCH + Duration::from_secs(seconds)).expect("it is set");
                 path(name)
             });
-            let [link, previous] = ["other-data-dir", "data-dir"].map(path);
+            let [link, previous, setting] = ["other-data-dir", "data-dir", "setting"].map(path);
             let read = |own| {
                 let (link, previous) = (link.clone(), previous.clone());
                 DataDirNotes { link, previous, own, is_log_apart: false }.read()
             };
-            assert_eq!(read(&newer), None);
+            symlink(&newer, &setting).expect("it is made");
+            assert_eq!(read(&setting), None);
+            fs::remove_file(&setting)
+                .and_then(|()| symlink(&older, &setting))
+                .expect("it is changed");
             if steps > 0 {
                 fs::rename(&previous, &link).expect("it is renamed");
             }
@@ -162,9 +167,9 @@ mod tests {
             }
             let name = newer.display().to_string();
             fs::rename(&newer, path("unmounted")).expect("it is renamed");
-            assert_eq!(read(&older), Some(OtherDataDir::missing(name.clone())), "{steps}");
+            assert_eq!(read(&setting), Some(OtherDataDir::missing(name.clone())), "{steps}");
             fs::rename(path("unmounted"), &newer).expect("it is renamed");
-            assert_eq!(read(&older), Some(OtherDataDir::new(name, false)), "{steps}");
+            assert_eq!(read(&setting), Some(OtherDataDir::new(name, false)), "{steps}");
             assert_eq!(read(&newer), None, "{steps}");
         }
     }
