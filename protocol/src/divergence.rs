@@ -9,7 +9,7 @@ use crate::{
     extension::Addition,
     manifest::Manifest,
     observation::{EtcdStatus, MemberData, MemberHost},
-    provenance::{Origin, Provenance},
+    provenance::{LogSamples, Origin, Provenance},
     registry::{
         Change, ClusterRecord, Records,
         added::{AddedFields, Cause, DivergedData, RecordedOrigin},
@@ -133,6 +133,7 @@ impl<'a> SeatHistory<'a> {
             members,
             revision: found.revision,
             last_index: data.last_index,
+            samples: data.last_index.map(|_| found.samples.clone()).unwrap_or_default(),
             has_quorum: found.serves_at.is_some(),
             directory: None,
             missing: found.missing_dir.clone(),
@@ -169,6 +170,7 @@ impl<'a> SeatHistory<'a> {
             members: Vec::new(),
             revision,
             last_index: None,
+            samples: LogSamples::default(),
             has_quorum: status.is_some_and(|it| it.linearizable),
             directory: Some(directory.clone()),
             missing: None,
@@ -462,6 +464,7 @@ impl Diverged {
         let origins = self.data.origin.zip(other.data.origin);
         self.data.cluster_id == other.data.cluster_id
             && origins.is_none_or(|(own, others)| own == others)
+            && !self.data.samples.conflicts_with(&other.data.samples)
             && self.data.members.contains(&other.data.member_id)
             && other.data.members.contains(&self.data.member_id)
     }
@@ -487,7 +490,13 @@ impl Diverged {
             let has_replaced = other.term > own.term && self.data.origin.is_some();
             other.last_entry() > own.last_entry() && (fits || has_replaced)
         };
-        let later = all.filter(|it| self.is_peer_of(it)).filter_map(saved).filter(continues);
+        // Copies may have parted before the oldest sample.
+        let is_proven = |other: &Self| {
+            ![self, other].iter().any(|it| it.data.cause == Cause::Copied)
+                || self.data.samples.is_found_in(&other.data.samples)
+        };
+        let peers = all.filter(|it| self.is_peer_of(it) && is_proven(it));
+        let later = peers.filter_map(saved).filter(continues);
         later.max_by_key(|it| it.last_entry()).or(Some(own))
     }
 }

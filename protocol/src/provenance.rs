@@ -27,6 +27,45 @@ impl Origin {
     }
 }
 
+/// Digests of some recent entries of a log. Copies of a cluster that ran apart have the same ids and origin, and often
+/// the same terms, but other requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct LogSamples {
+    pub(crate) entries: Vec<(u64, u32)>,
+    pub(crate) commit: u64,
+}
+
+impl LogSamples {
+    /// Besides the first request of each term, the entries whose index is a multiple of this are sampled.
+    pub const EVERY: u64 = 1024;
+    /// How many samples are kept, the newest ones.
+    const KEPT: usize = 16;
+
+    /// `entries`: index and digest of all samples since the log's last gap, in order. `commit`: its commit index.
+    pub fn new(mut entries: Vec<(u64, u32)>, commit: u64) -> Self {
+        entries.drain(..entries.len().saturating_sub(Self::KEPT));
+        Self { entries, commit }
+    }
+
+    fn committed(&self) -> impl Iterator<Item = &(u64, u32)> {
+        self.entries.iter().filter(|(index, _)| *index <= self.commit)
+    }
+
+    /// Whether the two logs have committed different entries at one index.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        let lacks = |log: &Self, sample: &(u64, u32)| {
+            let covered = log.entries.first().map_or(u64::MAX, |it| it.0)..=log.commit;
+            covered.contains(&sample.0) && !log.entries.contains(sample)
+        };
+        self.committed().any(|it| lacks(other, it)) || other.committed().any(|it| lacks(self, it))
+    }
+
+    /// Whether `other` has this log's last committed sample, if there is one.
+    pub(crate) fn is_found_in(&self, other: &Self) -> bool {
+        self.committed().last().is_none_or(|last| other.entries.contains(last))
+    }
+}
+
 /// The provenance of the data in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -49,6 +88,8 @@ pub struct Provenance {
     pub revision: u64,
     /// Another data directory that was written to later, and is not there.
     pub missing_dir: Option<String>,
+    /// Samples of the log. They are complete only while etcd is stopped.
+    pub samples: LogSamples,
     /// The applied index, if the member has just served a linearizable read.
     pub(crate) serves_at: Option<u64>,
     /// The member has quorum at a lower revision than an earlier snapshot of its cluster.
@@ -68,6 +109,7 @@ impl Provenance {
             members: Vec::new(),
             revision: 0,
             missing_dir: None,
+            samples: LogSamples { entries: Vec::new(), commit: 0 },
             serves_at: None,
             is_below_a_snapshot: false,
         }

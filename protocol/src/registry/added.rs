@@ -5,6 +5,7 @@
 use super::{question::Proposal, records::Records};
 use crate::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
+    provenance::LogSamples,
     version::EtcdVersion,
 };
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
@@ -23,6 +24,7 @@ pub struct AddedFields {
 pub struct FieldChange(pub(crate) Box<Field>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[expect(clippy::large_enum_variant, reason = "`FieldChange` has it in a box")]
 pub(crate) enum Field {
     Confirmed(Option<Confirmation>),
     Origin(RecordedOrigin),
@@ -92,6 +94,8 @@ pub(crate) struct DivergedData {
     pub(crate) revision: u64,
     /// The log's last index, known only while etcd is stopped.
     pub(crate) last_index: Option<u64>,
+    /// Empty while etcd runs.
+    pub(crate) samples: LogSamples,
     pub(crate) has_quorum: bool,
     /// Where the data is, if not in the data directory. No choice covers such data, because no agent can save it.
     pub(crate) directory: Option<OtherDataDir>,

@@ -10,6 +10,7 @@ use super::{
 use crate::{
     cluster::Instance,
     extension::Addition,
+    provenance::LogSamples,
     registry::{
         Proposal, Row,
         added::{
@@ -132,12 +133,28 @@ fn diverged(it: &Diverged) -> Value {
         "members": Vec::from_iter(data.members.iter().map(ToString::to_string)),
         "revision": data.revision,
         "last_index": data.last_index,
+        "samples": Some(&data.samples).filter(|it| **it != LogSamples::default()).map(samples),
         "quorum": data.has_quorum,
         "directory": data.directory.as_ref().map(|it| json!({ "path": it.path, "movable": it.is_movable })),
         "missing": data.missing,
         "saved_in": it.saved.as_ref().map(|(attempt, _)| attempt),
         "manifest": it.manifest(),
     })
+}
+
+fn samples(it: &LogSamples) -> Value {
+    let entries =
+        it.entries.iter().map(|(index, digest)| json!({ "index": index, "digest": digest }));
+    json!({ "commit": it.commit, "entries": Vec::from_iter(entries) })
+}
+
+fn read_samples(node: &Node<'_>) -> Result<LogSamples, WireError> {
+    let at = node.map()?;
+    let entries = at.get("entries").list(|entry| {
+        let at = entry.map()?;
+        Ok((at.get("index").number()?, at.get("digest").number32()?))
+    })?;
+    Ok(LogSamples::new(entries, at.get("commit").number()?))
 }
 
 fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
@@ -157,6 +174,7 @@ fn read_diverged(node: &Node<'_>) -> Result<Diverged, WireError> {
             members: at.get("members").list(Node::member_id)?,
             revision: at.get("revision").number()?,
             last_index: at.get("last_index").optional(Node::number)?,
+            samples: at.get("samples").optional(read_samples)?.unwrap_or_default(),
             has_quorum: at.get("quorum").flag()?,
             missing: at.get("missing").optional(Node::text)?,
             directory: at.get("directory").optional(|directory| {
@@ -245,6 +263,7 @@ mod tests {
             members: [MEMBER, MemberId(0xb2b2_b2b2_b2b2_b2b2)].into(),
             revision: 40,
             last_index: None,
+            samples: LogSamples::default(),
             has_quorum: false,
         };
         let mut it = Diverged {
@@ -272,6 +291,8 @@ mod tests {
         it.data.directory = Some(OtherDataDir::new("/var/lib/restored".into(), true));
         check("diverged_elsewhere", Field::Diverged(Some(it.clone())));
         it.data.missing = it.data.directory.take().map(|it| it.path);
-        check("diverged_missing", Field::Diverged(Some(it)));
+        check("diverged_missing", Field::Diverged(Some(it.clone())));
+        it.data.samples = LogSamples::new([(5, 77)].into(), 9);
+        check("diverged_sampled", Field::Diverged(Some(it)));
     }
 }

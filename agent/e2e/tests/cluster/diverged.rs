@@ -535,6 +535,50 @@ async fn no_copy_of_a_member_that_ran_in_two_directories_starts_without_a_choice
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_longer_log_of_another_copy_does_not_take_the_place_of_the_kept_data() {
+    let mut cluster = cluster::cluster().await;
+    let dirs = Vec::from_iter(cluster.hosts.iter().map(|it| it.data_dir().with_file_name("copy")));
+    stop_all(&mut cluster);
+    for (host, new) in cluster.hosts.iter_mut().zip(&dirs) {
+        assert!(
+            Command::new("cp")
+                .arg("-a")
+                .args([&host.data_dir(), new])
+                .status()
+                .expect("it runs")
+                .success()
+        );
+        host.start_etcd(&etcd_dir()).expect("etcd starts");
+    }
+    for _ in 0..30 {
+        put(&cluster, 0, "/other").await;
+    }
+    stop_all(&mut cluster);
+    for (host, new) in cluster.hosts.iter_mut().zip(&dirs) {
+        let old = host.data_dir();
+        host.set("ETCD_DATA_DIR", &new.display().to_string());
+        host.start_etcd(&etcd_dir()).expect("etcd starts");
+        host.set("ETCD_DATA_DIR", &old.display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    let moves = cluster.until("status offers moves", async |it| thrice(it, "mv").await).await;
+    put(&cluster, 0, "/wanted").await;
+    for dir in &dirs {
+        kill_and_await(etcd_on(dir).expect("etcd still runs")).expect("it ends");
+    }
+    for dir in &dirs[1..] {
+        std::fs::rename(dir.join("member"), dir.join("unused")).expect("it is renamed");
+    }
+    let first = dirs[0].join("member").display().to_string();
+    let argv = moves.expect("it does").into_iter().find(|it| it.contains(&first)).expect("one");
+    assert!(Command::new(&argv[0]).args(&argv[1..]).status().expect("it runs").success());
+    choose(&cluster, 3, "etcd1").await;
+    assert_eq!(keys(&cluster).await, ["/wanted"]);
+    must(&cluster.hosts[1], &["restore", "--undo", "--wait", "--because", "a test"]).await;
+    assert_eq!(keys(&cluster).await, ["/other"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forced_member_stays_out_unless_it_is_the_last_survivor() {
     let mut cluster = cluster::cluster().await;
     force(&mut cluster).await;

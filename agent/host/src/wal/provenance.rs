@@ -1,5 +1,5 @@
-//! Reads the [`Provenance`] of a member: the first request in its log, and how members were removed. etcd may be
-//! writing meanwhile, so a record that can't be read only ends the search.
+//! Reads the [`Provenance`] of a member: the first request in its log, samples of later ones, and how members were
+//! removed. etcd may be writing meanwhile, so a record that can't be read only ends the search.
 
 use super::{
     Flow, WalError, WalFile, WalRecordKind,
@@ -9,7 +9,7 @@ use super::{
 use crate::etcd::db::bolt::Database;
 use protocol::{
     cluster::{Digest, MemberId},
-    provenance::{Origin, Provenance},
+    provenance::{LogSamples, Origin, Provenance},
 };
 use std::{
     collections::BTreeMap,
@@ -28,10 +28,56 @@ struct Removal {
     after: u64,
 }
 
-/// Remembers the removals in each file of a log, so that a closed file is read only once.
+/// What one file of a log holds.
+#[derive(Debug, Default)]
+struct FileFacts {
+    removals: Vec<Removal>,
+    /// The samples of [`LogSamples`] after the file's last gap.
+    samples: Vec<(u64, u32)>,
+    /// The lowest index after that gap, and the index of the last entry.
+    entries: Option<(u64, u64)>,
+    /// The last entry was a leader's first, which is empty.
+    is_new_term: bool,
+    commit: u64,
+}
+
+impl FileFacts {
+    fn add(&mut self, entry: &WalEntry<'_>) {
+        let index = entry.at.index;
+        let (lowest, after) = self.entries.unwrap_or((index, 0));
+        if let Ok(Some(changes)) = entry.member_changes()
+            && let [MemberChange::Leave(id)] = changes[..]
+        {
+            self.removals.push(Removal {
+                index,
+                member: MemberId(id),
+                is_forced: entry.is_forced(),
+                after,
+            });
+        }
+        let lowest =
+            if continue_at(&mut self.samples, after, index) { lowest.min(index) } else { index };
+        self.entries = Some((lowest, index));
+        let Some(request) = entry.request() else { return };
+        let is_first = std::mem::replace(&mut self.is_new_term, request.is_empty());
+        if !request.is_empty() && (is_first || index.is_multiple_of(LogSamples::EVERY)) {
+            let [a, b, c, d, ..] = Digest::of(request).0;
+            self.samples.push((index, u32::from_be_bytes([a, b, c, d])));
+        }
+    }
+}
+
+/// Drops the samples that an entry at `index` replaces, or all if there is a gap after `last`. Returns `false` for a gap.
+fn continue_at(samples: &mut Vec<(u64, u32)>, last: u64, index: u64) -> bool {
+    let continues = index <= last + 1;
+    samples.truncate(samples.partition_point(|(at, _)| continues && *at < index));
+    continues
+}
+
+/// Remembers what each file of a log holds, so that a closed file is read only once.
 #[derive(Debug, Default)]
 pub(crate) struct ProvenanceReader {
-    files: BTreeMap<PathBuf, (SystemTime, Vec<Removal>)>,
+    files: BTreeMap<PathBuf, (SystemTime, FileFacts)>,
     /// The term, the origin and the database's removed members when the last file was searched.
     searched: Option<(u64, Origin, Vec<MemberId>)>,
 }
@@ -58,16 +104,29 @@ impl ProvenanceReader {
             self.search(file)?;
         }
         self.searched = state;
-        let removals = || self.files.values().flat_map(|(_, removals)| removals);
+        let removals = || self.files.values().flat_map(|(_, facts)| &facts.removals);
         removed.retain(|id| removals().all(|it| it.member != *id));
         found.forced_out =
             removals().filter(|it| it.is_forced).map(|it| (it.index, it.member)).collect();
         let overwriting = removals().filter(|it| it.is_forced && it.after >= it.index);
         found.overwritten = overwriting.map(|it| it.after).max().unwrap_or(0);
         found.removed_earlier = removed;
+        found.samples = self.samples();
         found.members = members;
         found.revision = revision;
         Ok(found)
+    }
+
+    fn samples(&self) -> LogSamples {
+        let (mut samples, mut last, mut commit) = (Vec::new(), 0, 0);
+        for (_, facts) in self.files.values() {
+            if let Some((lowest, end)) = facts.entries {
+                continue_at(&mut samples, std::mem::replace(&mut last, end), lowest);
+            }
+            samples.extend(&facts.samples);
+            commit = facts.commit.max(commit);
+        }
+        LogSamples::new(samples, commit)
     }
 
     fn search(&mut self, file: &WalFile) -> Result<(), WalError> {
@@ -77,28 +136,23 @@ impl ProvenanceReader {
         if self.files.get(&file.path).is_some_and(|(read, _)| *read == modified) {
             return Ok(());
         }
-        let mut removals = Vec::new();
-        let mut last = 0;
+        let mut facts = FileFacts::default();
         let read = super::read(slice::from_ref(file), |kind, data| {
-            if kind == WalRecordKind::Entry
-                && let Ok(entry) = WalEntry::parse(data)
-                && let after = std::mem::replace(&mut last, entry.at.index)
-                && let Ok(Some(changes)) = entry.member_changes()
-                && let [MemberChange::Leave(id)] = changes[..]
-            {
-                removals.push(Removal {
-                    index: entry.at.index,
-                    member: MemberId(id),
-                    is_forced: entry.is_forced(),
-                    after,
-                });
+            match kind {
+                WalRecordKind::Entry => {
+                    WalEntry::parse(data).iter().for_each(|entry| facts.add(entry))
+                }
+                WalRecordKind::State => {
+                    facts.commit = HardState::parse(data).map_or(facts.commit, |it| it.commit)
+                }
+                WalRecordKind::Snapshot | WalRecordKind::Metadata => {}
             }
             Ok(Flow::Continue)
         });
         if let Err(unread @ WalError::Unread(_)) = read {
             return Err(unread);
         }
-        self.files.insert(file.path.clone(), (modified, removals));
+        self.files.insert(file.path.clone(), (modified, facts));
         Ok(())
     }
 }
