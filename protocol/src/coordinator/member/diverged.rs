@@ -179,10 +179,18 @@ impl<'a> ClusterView<'a> {
     /// both have the same cluster id.
     fn stop_second_cluster(&self, diverged: &Diverged) -> Option<Step> {
         let mut others = self.ctrl.voters_with_agents().map(|voter| voter.seat_id);
+        // The last vote of a machine that has just died is still fresh.
+        let is_recent = |id| {
+            let known = &self.core.known;
+            let ages = known.diverged_written.zip(known.votes.age(id, self.now));
+            ages.is_none_or(|(written, age)| age + self.timers().vote < self.now.since(written))
+        };
         let is_second = diverged.data.cause == Cause::Forced
             && !self.is_stopped()
             && self.pause().is_none()
-            && others.any(|id| self.diverged_at(id).is_none() && self.votes_healthy(id));
+            && others.any(|id| {
+                self.diverged_at(id).is_none() && self.votes_healthy(id) && is_recent(id)
+            });
         let text = "stops etcd, which was forced out of a cluster that still has quorum";
         is_second.then(|| Step::act(MachineEffect::Stop, ReasonCode::Degraded, text))?
     }
