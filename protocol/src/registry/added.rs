@@ -169,10 +169,11 @@ impl Diverged {
     }
 
     /// Says that the writes in a missing directory are lost by a choice.
-    pub(crate) fn given_up(&self, name: &str) -> Option<String> {
+    pub fn given_up(&self, name: &str) -> Option<String> {
         let path = self.data.missing.as_ref()?;
         Some(format!(
-            "the writes in {path} on {name} can't be saved, so they are given up, and no undo brings them back"
+            "the writes in {path} on {name} can't be saved: unless the chosen data has them too, they are lost, and no undo \
+             brings them back"
         ))
     }
 

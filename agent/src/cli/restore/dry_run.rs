@@ -86,7 +86,12 @@ pub(super) async fn show(
         size: source.size,
         age,
         revisions_lost: if salvages { Some(0) } else { behind }.filter(|_| diverged.is_empty()),
-        loses: loses(source.revision, behind, age, salvages.then_some(&survivors[..])),
+        loses: loses(
+            source.revision,
+            behind.filter(|it| *it > 0 || diverged.is_empty()),
+            age,
+            salvages.then_some(&survivors[..]),
+        ),
         nodes: preview
             .nodes
             .into_iter()
@@ -125,6 +130,7 @@ fn loses(
             survivors.iter().map(|it| it.revision).fold(revision, u64::max)
         ),
         (None, Some(0)) => format!("any writes{since}; none are known"),
+        (None, Some(1)) => format!("the writes{since}: at least 1 revision"),
         (None, Some(behind)) if age.is_none() => format!("at least {behind} revisions"),
         (None, Some(behind)) => format!("the writes{since}: at least {behind} revisions"),
         (None, None) => "all current data, which is set aside and replaced by this state".into(),

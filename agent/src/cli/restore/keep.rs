@@ -10,6 +10,7 @@ use crate::{
     local::{AgentRequest, operator_name, preview::PreviewAnswer},
     render,
 };
+use agent_runtime::commands::restore::trial::diverged_data;
 use protocol::divergence::node_source;
 
 #[derive(Debug, Default, clap::Args)]
@@ -41,9 +42,13 @@ pub(super) async fn preview(context: &Context<'_>, name: &str) -> Result<(), Pro
             .because(&first.code)
             .next("requorum status"));
     }
-    let text = format!(
+    let mut text = format!(
         "dry run, nothing was changed. Otherwise all members would be stopped, saved, and restored from the data of {name}"
     );
+    let diverged = diverged_data(context.lazy_catalog().get().await?).await?;
+    for given_up in diverged.iter().filter_map(|(name, data)| data.given_up(name)) {
+        text += &format!(". Warning: {given_up}");
+    }
     render::message(&text, context.output);
     Ok(())
 }

@@ -74,7 +74,7 @@ impl ClusterView<'_> {
         let is_unable =
             self.ctrl.plan.as_ref().is_some_and(|pin| known.plans.unable.contains(&pin.sha256));
         let text = if self.runs_without_a_log() {
-            "its write-ahead log was deleted while etcd was running"
+            "its write-ahead log was deleted or moved while etcd was running"
         } else if is_unable && self.nobody_ran() && known.shortage().is_none() {
             "it missed the restore and cannot read the plan or its snapshot"
         } else if self.ran_here() && self.is_stopped() && self.data_state() == DataState::Unreadable

@@ -58,7 +58,7 @@ impl Coordinator {
         let has_moved = has_run && (recorded.data_dir == here.data_dir || is_in_new_dir);
         // Before the first member has run, an operator may still change the data dir.
         let another = recorded != here && !has_moved && (ran.is_some() || !remembers);
-        let cure = "set ETCD_DATA_DIR to the directory of the recorded member, and mount a new disk there if its data is lost";
+        let cure = "set ETCD_DATA_DIR to the recorded directory, and mount a new disk there if its data is lost";
         another.then(|| self.names_both_clusters(ctrl, seat, recorded, observation, cure))
     }
 
@@ -102,9 +102,9 @@ impl Coordinator {
             ctrl.cluster_id.map_or_else(String::new, |id| alloc::format!(" (etcd cluster {id})"));
         let text = alloc::format!(
             "this agent serves {held}{}, but the cluster {}{etcd} under this prefix has another member on \
-             record for {} on this machine{}, so this agent neither votes nor fences. If these are two \
-             clusters, give this one its own ETCDADM_CLUSTER_SNAPSHOTS_S3_URI; if they are the same cluster, \
-             {cure}",
+             record for {} on this machine{}, so this agent neither votes nor fences. If this is the \
+             same cluster, {cure}. If these are two clusters, give this one its own \
+             ETCDADM_CLUSTER_SNAPSHOTS_S3_URI",
             self.me.location.as_ref().map_or_else(String::new, at),
             ctrl.uid,
             seat.name,

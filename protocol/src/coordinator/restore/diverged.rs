@@ -117,8 +117,8 @@ impl<'a> ClusterView<'a> {
         let given_up = self.diverged_seats().filter_map(|(seat, it)| it.given_up(&seat.name));
         let given_up = String::from_iter(given_up.map(|text| format!(". Warning: {text}")));
         let text = format!(
-            "the restore is requested, and keeps {kept}. Data has diverged on {all}. What is not kept is saved first, \
-             and `requorum restore --undo --because TEXT` brings it back{given_up}"
+            "the restore is requested, and keeps {kept}. Data has diverged on {all}. Each node's present `member` is \
+             saved first, and `requorum restore --undo --because TEXT` brings it back{given_up}"
         );
         let after = self.with_request(RestoreRequest { source, ..request });
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
@@ -141,7 +141,7 @@ impl<'a> ClusterView<'a> {
     fn chosen_source(&self, request: &RestoreRequest) -> Result<(Option<String>, String), Reason> {
         let recorded = (
             None,
-            "the newest state of the recorded cluster that a snapshot or a data directory has"
+            "the newest state of the recorded cluster that a snapshot has, or a member that has not diverged"
                 .into(),
         );
         let Some(source) = request.source.as_deref() else { return Ok(recorded) };
@@ -156,7 +156,10 @@ impl<'a> ClusterView<'a> {
                     format!("{name} has no data to keep ({diverged}): mount that directory first");
                 return Err(Reason::new(ReasonCode::Unable, text));
             }
-            return Ok((Some(source.into()), format!("the data of {name}")));
+            return Ok((
+                Some(source.into()),
+                format!("the data of {name}, or of a member that continues its log"),
+            ));
         }
         let with_data =
             [Health::Healthy, Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
