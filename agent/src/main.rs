@@ -18,6 +18,7 @@ use agent::{
     },
     cli::{
         self, AddedFlags, Cli, Context, LogFormat, PortFactory, Verb,
+        agent::AgentParts,
         etcdadm::{self, ParsedCommandLine},
     },
     config::{self, EtcdOwner, Settings, SourcedValue, flags::Flags},
@@ -44,6 +45,7 @@ use agent::{
     render::{self, OutputFormat},
     report::{cost::RequestCounter, progress::ProgressMeter},
 };
+use agent_host::process::rehearser::RehearseCommand;
 use agent_ports::pruner::Pruner;
 use async_trait::async_trait;
 use protocol::{coordinator::CloudTrust, divergence::OtherDataDir, limits::Timers, lock::LockKind};
@@ -246,8 +248,14 @@ async fn act(
         let watchdog = Arc::new(Notify::default());
         let (ports, proven) = proven_ports(settings, factory, create_table).await?;
         let background = background(settings, &cli.flags, factory).await?;
-        let requests = factory.requests.clone();
-        cli::agent::run(settings, ports, bootstrap, proven, watchdog, background, requests).await
+        let rehearser = Arc::new(RehearseCommand::new(cli.flags.as_environment()));
+        let parts = AgentParts::new(
+            watchdog,
+            background,
+            factory.requests.clone(),
+            (&context.values, rehearser),
+        );
+        cli::agent::run_with(settings, ports, bootstrap, proven, parts).await
     };
     let EtcdOwner::StaticPod(pod) = &settings.owner else { return agent.await };
     tokio::select! {

@@ -278,10 +278,11 @@ impl SaveRequest {
         same && pack::can_extend(chain, database)
     }
 
-    /// Whether the member is asked for HashKV. The call blocks writes through that member, so a regular save of a large
-    /// database asks only when it is time to compare members.
+    /// Whether the member is asked for HashKV. The call blocks writes through that member, so a regular or requested save of
+    /// a large database asks only when it is time to compare members.
     pub fn hashes(&self, database: u64) -> bool {
-        self.reason != SnapshotTrigger::Timer || self.peers.is_some() || database <= HASHED_ALWAYS
+        let is_routine = matches!(self.reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand);
+        !is_routine || self.peers.is_some() || database <= HASHED_ALWAYS
     }
 
     /// Whether the saved snapshot is exported to `snapshot.db`. A doubtful one would replace a better one. `whole`: the

@@ -4,6 +4,7 @@
 //! [`Reading`] with an event, an [`Addition`] with an effect. `Coordinator::step` takes and returns both.
 
 use crate::{
+    checks::{CheckInput, CheckReport},
     event::Event,
     provenance::{PeerCheck, Provenance},
     registry::added::{AddedFields, FieldChange, OtherDataDir},
@@ -31,6 +32,8 @@ pub enum Reading {
     /// With `Observe`, in place of the provenance: an etcd at the member's address has run in this directory, which
     /// still holds its data.
     OtherDataDir(OtherDataDir),
+    /// About the checks of the backups. Each kind names its event.
+    Checks(CheckInput),
 }
 
 /// What the agent must do in addition when it performs an effect.
@@ -44,6 +47,8 @@ pub enum Addition {
     Diverged,
     /// With `Start`: ask these peers first, and fail if the check refuses an answer.
     PeerCheck(Box<PeerCheck>),
+    /// With `ExchangeVotes`: store this report in the vote.
+    Checks(Box<CheckReport>),
 }
 
 impl Input {

@@ -43,6 +43,7 @@ pub mod unit_exit;
 pub mod pod;
 pub mod restart;
 pub mod repair;
+pub mod checks;
 pub mod event;
 pub mod extension;
 pub mod divergence;

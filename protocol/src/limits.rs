@@ -67,6 +67,8 @@ pub const FALLBACKS_MAX: usize = 4;
 /// The most packs of a chain: four hours with one snapshot a minute. This limits the requests that a restore
 /// needs, and stops a restore if damaged packs refer to each other in a circle.
 pub const CHAIN_MAX: usize = 240;
+/// For how long after its base a chain is extended at most.
+pub const CHAIN_AGE_MAX: Span = Span::seconds(4 * 3600);
 
 /// The largest vote in bytes, twenty times the usual size. Every agent reads all votes every few seconds.
 pub const VOTE_BYTES: usize = 16 << 10;

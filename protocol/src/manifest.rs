@@ -134,6 +134,11 @@ impl Manifest {
         key.strip_prefix("inc/")?.split_once('/')?.0.parse().ok()
     }
 
+    /// The revision in the key of a manifest.
+    pub(crate) fn revision_of(key: &str) -> Option<u64> {
+        key.rsplit_once('/')?.1.split_once('-')?.0.parse().ok()
+    }
+
     /// Whether a key below the cluster's prefix has the form of a manifest key of incarnation `inc`.
     pub fn is_key(key: &str, inc: u64) -> bool {
         let name = key.strip_prefix(&Self::folder(inc)).and_then(|name| name.strip_suffix(".json"));

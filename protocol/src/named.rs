@@ -3,6 +3,7 @@
 //! released name never changes its meaning.
 
 use crate::{
+    checks::Fault,
     coordinator::{ClusterState, MemberState, PreconditionKind},
     lock::LockKind,
     manifest::{Doubt, SnapshotTrigger},
@@ -37,6 +38,12 @@ macro_rules! names {
         }
     };
 }
+
+names!(Fault {
+    Damaged = "damaged",
+    Unreadable = "unreadable",
+    Unable = "unable",
+});
 
 names!(Phase {
     Genesis = "genesis",

@@ -13,7 +13,12 @@
 
 mod blocks;
 
-use crate::{cluster::Digest, limits::CHAIN_MAX, registry::ObjectRef};
+use crate::{
+    cluster::Digest,
+    limits::{CHAIN_AGE_MAX, CHAIN_MAX},
+    registry::ObjectRef,
+    time::Span,
+};
 use alloc::vec::Vec;
 pub use blocks::Blocks;
 use core::fmt;
@@ -265,6 +270,12 @@ pub struct ExtendedChain<'a> {
 pub const fn can_extend(chain: &ExtendedChain<'_>, database: u64) -> bool {
     let grown = database.saturating_sub(chain.database);
     !chain.outgrown && database >= chain.database && !needs_full_snapshot(&chain.grown, grown, 0)
+}
+
+/// Whether a chain whose base was saved so long ago may be extended. With rare writes it would otherwise stay in use for
+/// months, and all of its snapshots would depend on one old object.
+pub const fn is_young_enough(age: Span) -> bool {
+    age.0 < CHAIN_AGE_MAX.0
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ pub mod old_members;
 pub mod certificates;
 pub mod webhook;
 pub mod pruner;
+pub mod rehearser;
 pub mod limits;
 pub mod local_file;
 pub mod requests;

@@ -222,6 +222,12 @@ pub trait ObjectStore: Send + Sync {
     async fn download(&self, key: &str, file: &Path) -> Result<Option<SizeAndDigest>, StoreError>;
     /// Reads at most `most` bytes from the end of an object; `None` if the object does not exist.
     async fn tail(&self, key: &str, most: u64) -> Result<Option<ObjectTail>, StoreError>;
+    /// Reads at most `most` bytes from the beginning of an object; `None` if the object does not exist. This default
+    /// implementation holds the whole object in memory.
+    async fn head(&self, key: &str, most: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        let object = self.get(key, usize::MAX).await?;
+        Ok(object.map(|it| it.bytes.into_iter().take(most).collect()))
+    }
     /// Deletes an object. Succeeds if there is none.
     async fn delete(&self, key: &str) -> Result<(), StoreError>;
     /// Lists all objects whose keys begin with `prefix`, sorted by key.

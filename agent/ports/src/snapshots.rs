@@ -182,8 +182,7 @@ pub trait Snapshots: Send + Sync {
     async fn open_copy(&self) -> Result<(), SnapshotError>;
     /// Tests that `file` can be restored: it restores the file twice below [`Snapshots::scratch`], starts etcd with
     /// each result and compares the content. A difference fails as [`SnapshotError::Bad`]. No files are left behind. It
-    /// needs space for one restored database and etcd's log. Starting a second rehearsal aborts one that is still
-    /// running.
+    /// needs space for one restored database and etcd's log. A second rehearsal waits for the first.
     async fn rehearse(
         &self,
         file: &Path,
@@ -202,7 +201,10 @@ pub trait Snapshots: Send + Sync {
     async fn read_chunks(&self, file: &Path) -> Result<Box<dyn ChunkSource>, SnapshotError>;
     /// Free bytes where temporary files are written; `None` if unknown.
     fn free_space(&self) -> Option<u64>;
-
+    /// Bytes of memory that a new process can get without swapping; `None` if unknown.
+    fn free_memory(&self) -> Option<u64> {
+        None
+    }
     /// The size of that file system in bytes; `None` if unknown.
     fn volume_size(&self) -> Option<u64>;
     /// A directory for temporary files on the file system of the data directory.

@@ -6,7 +6,7 @@
 pub use agent_runtime::commands::stores::store_problem;
 
 use crate::{
-    config::{Settings, boot_id},
+    config::{Settings, SourcedValues, added::rehearsal_interval, boot_id},
     driver::{
         Executor, NodeConfig, Ports,
         background::{self, BackgroundSettings},
@@ -16,18 +16,22 @@ use crate::{
         store_probe::{ProbeError, ProbedStore},
     },
     exit::{Code, Problem},
-    local::{http::StatusPages, server},
+    local::{
+        http::StatusPages,
+        server::{self, StatusSource},
+    },
     ports::{
         object_store::StoreError, service::NotOwned, snapshots::SnapshotError, watchdog::Watchdog,
     },
     render,
     report::cost::RequestCounter,
 };
-use agent_ports::limits;
+use agent_ports::rehearser::Rehearser;
 use protocol::{
     cluster::Nonce,
     coordinator::Policy,
     observation::{Identity, MemberLocation},
+    time::Span,
 };
 use std::{fs::File, path::PathBuf, sync::Arc, time::Duration};
 use tokio::{
@@ -121,6 +125,46 @@ pub async fn run(
     background: BackgroundSettings,
     requests: RequestCounter,
 ) -> Result<(), Problem> {
+    let parts = AgentParts { watchdog, background, requests, checks: None };
+    run_with(settings, ports, bootstrap, proven, parts).await
+}
+
+/// What an agent needs besides its settings and ports.
+pub struct AgentParts {
+    watchdog: Arc<dyn Watchdog>,
+    background: BackgroundSettings,
+    requests: RequestCounter,
+    checks: Option<(Span, Arc<dyn Rehearser>)>,
+}
+
+impl AgentParts {
+    /// The parts of an agent that checks its backups as `values` say.
+    pub fn new(
+        watchdog: Arc<dyn Watchdog>,
+        background: BackgroundSettings,
+        requests: RequestCounter,
+        (values, rehearser): (&SourcedValues, Arc<dyn Rehearser>),
+    ) -> Self {
+        Self {
+            watchdog,
+            background,
+            requests,
+            checks: Some((rehearsal_interval(values), rehearser)),
+        }
+    }
+}
+
+/// Like [`run`], with the checks of the backups.
+///
+/// # Errors
+/// Why the agent could not start.
+pub async fn run_with(
+    settings: &Settings,
+    ports: Ports,
+    bootstrap: bool,
+    proven: bool,
+    AgentParts { watchdog, background, requests, checks }: AgentParts,
+) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
     let listener = server::bind(&socket).map_err(|error| {
@@ -134,13 +178,17 @@ pub async fn run(
         Executor::new(ports.clone(), node_config.clone()),
         &policy,
     );
-    tokio::spawn(server::serve(listener, messages.clone(), settings.state_dir.clone()));
+    let mut agent = Agent::new(policy, identity(settings), ports, node_config)
+        .with_watchdog(watchdog)
+        .with_unit(settings.owner.kind().unit())
+        .with_request_counter(requests);
+    if let Some((interval, rehearser)) = checks {
+        agent = agent.with_checks(interval, Some(rehearser));
+    }
+    let source = StatusSource::of(messages.clone(), agent.executor());
+    tokio::spawn(server::serve_from(listener, source.clone()));
     if let Some(address) = settings.listen.clone() {
-        let (messages, state_dir) = (messages.clone(), settings.state_dir.clone());
-        tokio::spawn(listen(
-            address,
-            StatusPages { messages, state_dir, metrics: render::metrics_text },
-        ));
+        tokio::spawn(listen(address, StatusPages { source, metrics: render::full_metrics_text }));
     }
     let (stop, stopped) = oneshot::channel();
     tokio::spawn(async move {
@@ -149,10 +197,6 @@ pub async fn run(
         stop.send(()).ok();
     });
     tracing::info!(name = settings.name, instance = %settings.instance, "agent starting");
-    let agent = Agent::new(policy, identity(settings), ports, node_config)
-        .with_watchdog(watchdog)
-        .with_unit(settings.owner.kind().unit())
-        .with_request_counter(requests);
     let mut tasks = background::start(agent.executor(), messages, background);
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;
@@ -229,9 +273,7 @@ pub(super) fn identity(settings: &Settings) -> Identity {
 pub(super) fn node_config_with_keys(settings: &Settings) -> Result<NodeConfig, Problem> {
     let node_config = node_config(settings);
     let Some(file) = &settings.snapshot_keys.identity_file else { return Ok(node_config) };
-    let read = limits::read_text(file).map_err(|error| error.to_string());
-    let opened = read.and_then(|text| node_config.snapshot_keys.clone().with_identities(&text));
-    let proven = opened.and_then(|seal| seal.self_test().map(|()| seal));
+    let proven = node_config.snapshot_keys.clone().with_identity_file(file);
     let seal = proven.map_err(|why| {
         let file = file.display();
         let text = format!(

@@ -10,6 +10,7 @@ use super::{
     waking::wake_agents,
 };
 use crate::{
+    config::added::rehearsal_interval,
     driver::{
         Executor,
         background::with_probes,
@@ -17,7 +18,10 @@ use crate::{
         run::Agent,
     },
     exit::Problem,
-    local::{AgentRequest, SignedRequest, client, server},
+    local::{
+        AgentRequest, SignedRequest, client,
+        server::{self, StatusSource},
+    },
     render,
 };
 use serde::de::DeserializeOwned;
@@ -48,9 +52,8 @@ pub(super) enum ClusterClient {
 
 /// The agent's loop as an observer. It ends when this is dropped.
 pub(super) struct Observer {
-    messages: mpsc::Sender<AgentMessage>,
+    source: StatusSource,
     executor: Executor,
-    state_dir: PathBuf,
     _stop: oneshot::Sender<()>,
 }
 
@@ -88,18 +91,19 @@ impl ClusterClient {
         let messages =
             with_probes(messages, Executor::new(ports.clone(), node_config(settings)), &policy);
         let observer = Agent::observer(policy, identity(settings), ports, node_config(settings))
-            .with_unit(settings.owner.kind().unit());
+            .with_unit(settings.owner.kind().unit())
+            .with_checks(rehearsal_interval(&context.values), None);
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;
-        let state_dir = context.state_dir.clone();
-        Ok(Self::Observer(Observer { messages, executor, state_dir, _stop: stop }.into()))
+        let source = StatusSource::of(messages, executor.clone());
+        Ok(Self::Observer(Observer { source, executor, _stop: stop }.into()))
     }
 
     /// Puts the commands that an observer has stored into the history. An agent does that by itself.
     pub(super) async fn write_history(&self, context: &Context<'_>) {
         let Self::Observer(observer) = self else { return };
-        let view = ask_loop(&observer.messages, AgentMessage::Status).await;
+        let view = ask_loop(&observer.source.messages, AgentMessage::Status).await;
         let Some(status) = view.and_then(|view| view.status.ok()) else { return };
         if let Err(error) = observer.executor.write_events(&status.uid).await {
             render::notice(
@@ -117,12 +121,7 @@ impl ClusterClient {
         match self {
             Self::Agent(socket) => client::ask(socket, request).await,
             Self::Observer(observer) => {
-                let answer = server::ask(
-                    SignedRequest::new(request),
-                    &observer.messages,
-                    &observer.state_dir,
-                )
-                .await;
+                let answer = server::ask(SignedRequest::new(request), &observer.source).await;
                 client::parse_answer(answer.to_string().as_bytes())
             }
         }

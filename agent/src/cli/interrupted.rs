@@ -5,7 +5,7 @@
 
 use crate::exit::{Code, Problem};
 pub use agent_host::process::hangup::hung_up;
-use std::future::Future;
+use std::{future::Future, io};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Does `work` unless a signal ends it. `done` tells the user what is left of work that was interrupted.
@@ -30,4 +30,15 @@ pub(super) async fn unless_interrupted(
     };
     Err(Problem::new(Code::Failed, format!("interrupted by {signal_name}; {done}"))
         .next("run the command again if it has not taken effect"))
+}
+
+/// Waits until standard input is closed.
+pub(super) async fn input_closed() {
+    let (closed, notice) = tokio::sync::oneshot::channel::<()>();
+    // The runtime would wait for a thread of its own at its end.
+    std::thread::spawn(move || {
+        drop(io::copy(&mut io::stdin(), &mut io::sink()));
+        drop(closed);
+    });
+    drop(notice.await);
 }

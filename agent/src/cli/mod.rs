@@ -141,6 +141,9 @@ pub enum Verb {
     /// Print the status as Prometheus text, for node_exporter's textfile collector
     Metrics,
     /// Save a verified snapshot now, and update the plain snapshot.db
+    ///
+    /// Like a regular save, it compares the members if this node's agent has not done so for REQUORUM_SNAPSHOT_PEER_CHECK,
+    /// and always without an agent. etcd delays writes for about 0.6 s per GB while it computes that hash.
     Save {
         /// Do nothing if an agent is running on this machine, because it saves on its own schedule
         #[arg(long)]
@@ -449,7 +452,9 @@ pub async fn run_with(
         Verb::RepairTable => repair_table::repair_table(context, added.get()?).await,
         Verb::MemberStatusSetStarted => Ok(()),
         Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
-        Verb::Snapshot(what) => context.with_progress(snapshot::run(context, what)).await,
+        Verb::Snapshot(what) => {
+            context.with_progress(snapshot::run(context, what, added.get()?)).await
+        }
         Verb::Keys(what) => context.with_progress(keys::run(context, what)).await,
         Verb::Restore(flags) => {
             context.with_progress(restore::run(context, flags, added.get()?)).await

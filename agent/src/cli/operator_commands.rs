@@ -8,7 +8,11 @@ use super::{
 use crate::{
     cli::cluster_client::{ClusterClient, WatchTime},
     exit::{Code, Problem},
-    local::{AgentRequest, ReplyDocument, documents::StatusDocument, operator_name},
+    local::{
+        AgentRequest, ReplyDocument,
+        documents::{FullStatus, StatusDocument},
+        operator_name,
+    },
     render::{self, OutputFormat},
 };
 use protocol::{observation::probes::TWO_CLUSTERS, reason::ReasonCode};
@@ -24,7 +28,7 @@ pub(super) async fn status(
     exit_code: bool,
     watch: Option<u64>,
 ) -> Result<(), Problem> {
-    let status = show(context, watch, render::status).await?;
+    let status = show(context, watch, render::full_status).await?;
     if exit_code { check_health(&status) } else { Ok(()) }
 }
 
@@ -32,17 +36,17 @@ pub(super) async fn status(
 pub(super) async fn show(
     context: &Context<'_>,
     watch: Option<u64>,
-    print: impl Fn(&StatusDocument, OutputFormat),
+    print: impl Fn(&FullStatus, OutputFormat),
 ) -> Result<StatusDocument, Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let mut is_first = true;
     loop {
-        let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
+        let status: FullStatus = client.ask(&AgentRequest::Status).await?;
         if watch.is_some() {
             render::next_round(std::mem::take(&mut is_first), context.output);
         }
         print(&status, context.output);
-        let Some(seconds) = watch else { return Ok(status) };
+        let Some(seconds) = watch else { return Ok(status.released) };
         sleep(Duration::from_secs(seconds)).await;
     }
 }
@@ -107,11 +111,11 @@ fn exit_code_of(reason: &str) -> Option<Code> {
 }
 
 pub(super) async fn explain(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
-    show(context, watch, render::explain).await.map(drop)
+    show(context, watch, render::full_explain).await.map(drop)
 }
 
 pub(super) async fn metrics(context: &Context<'_>) -> Result<(), Problem> {
-    show(context, None, render::metrics).await.map(drop)
+    show(context, None, render::full_metrics).await.map(drop)
 }
 
 /// Sends the command of a verb and prints the reply.

@@ -25,6 +25,7 @@ mod tools;
 mod spelling;
 mod operating;
 pub(crate) mod snapshots;
+pub(crate) mod added;
 
 use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};

@@ -4,7 +4,9 @@
 //! Passwords are not shown.
 
 use super::{
+    added::rehearsal_interval,
     etcd_tls::USER,
+    snapshots::REHEARSAL_INTERVAL,
     table::{self, SETTINGS, Secret},
 };
 use crate::config::{settings::Settings, sources::SourcedValues};
@@ -33,6 +35,7 @@ pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocumen
     for (name, value) in in_force(settings) {
         rows.insert(name.to_owned(), value);
     }
+    rows.insert(REHEARSAL_INTERVAL.into(), format!("{}s", rehearsal_interval(sourced).0 / 1000));
     let origin = |name: &str| sourced.get(name).map(|set| set.origin.clone());
     rows.into_iter()
         .map(|(name, value)| SettingDocument {

@@ -9,6 +9,8 @@ use age::x25519::Recipient;
 use protocol::{limits::Timers, time::Span};
 use std::path::PathBuf;
 
+pub(super) const REHEARSAL_INTERVAL: &str = "REQUORUM_REHEARSAL_INTERVAL";
+pub(super) const DAY: Span = Span::seconds(24 * 3600);
 /// The maximum number of recipients. Each adds to the header of every encrypted object.
 const RECIPIENTS_MAX: usize = 100;
 
@@ -24,6 +26,7 @@ pub struct SnapshotKeySettings {
 
 /// Applies the configured snapshot intervals to the timers.
 pub(super) fn timed(env: &Environment, timers: Timers) -> Result<Timers, Problem> {
+    rehearsals(env)?;
     let set = |key, default| Ok::<Span, Problem>(duration(env, key)?.unwrap_or(default));
     Ok(Timers {
         snapshot: set("REQUORUM_SNAPSHOT_INTERVAL", timers.snapshot)?,
@@ -31,6 +34,14 @@ pub(super) fn timed(env: &Environment, timers: Timers) -> Result<Timers, Problem
         peer_check: set("REQUORUM_SNAPSHOT_PEER_CHECK", timers.peer_check)?,
         ..timers
     })
+}
+
+/// The time between two tests of a restore; zero if they are off.
+pub(super) fn rehearsals(env: &Environment) -> Result<Span, Problem> {
+    match env.get(REHEARSAL_INTERVAL) {
+        Some(text) if text == "off" => Ok(Span(0)),
+        Some(_) | None => Ok(duration(env, REHEARSAL_INTERVAL)?.unwrap_or(DAY)),
+    }
 }
 
 /// The keys for snapshots. Encryption without a file to decrypt is refused, because this node could not

@@ -2,7 +2,10 @@
 //!
 //! Variables of etcd and etcdctl need a row only if a column applies to them.
 
-use super::{choices::Choice, flags::Flags, identity::cloud_name, settings::Settings};
+use super::{
+    choices::Choice, flags::Flags, identity::cloud_name, settings::Settings,
+    snapshots::REHEARSAL_INTERVAL,
+};
 use protocol::{
     coordinator::{Mode, Threshold},
     limits::Timers,
@@ -89,6 +92,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     text("REQUORUM_SNAPSHOT_INTERVAL").yaml(SNAPSHOT, "interval").shown(|s| seconds(s.timers.snapshot) + "s"),
     text("REQUORUM_SNAPSHOT_PEER_CHECK").yaml(SNAPSHOT, "peerCheck").shown(|s| seconds(s.timers.peer_check) + "s"),
     list("REQUORUM_SNAPSHOT_RECIPIENTS").yaml(SNAPSHOT, "recipients"),
+    word(REHEARSAL_INTERVAL).yaml(SNAPSHOT, "rehearsalInterval"),
     // repairs
     word("REQUORUM_CLOUD").yaml(RECOVERY, "cloud").shown(|s| cloud_name(s.cloud).into()),
     word(JOIN.0).shown(|s| JOIN.word(s.joins)),

@@ -1,10 +1,11 @@
 //! The JSON document of `status -o json` and `explain -o json`. Fields may be added, but never changed or
 //! removed.
 
-use super::{rehearsed::RehearsalDocument, snapshots::AdoptionDocument};
+use super::{extended::Extended, rehearsed::RehearsalDocument, snapshots::AdoptionDocument};
 use crate::{
     driver::messages::AgentView,
     report::{
+        checks::ChecksDocument,
         node::{ReasonDocument, SnapshotDocument},
         overview::OverviewDocument,
     },
@@ -78,6 +79,16 @@ pub struct StatusDocument {
     /// The cluster at a glance, the same on every node; null from an agent of the first release.
     #[serde(default)]
     pub overview: Option<OverviewDocument>,
+}
+
+/// The status with the fields that were added to it.
+pub(crate) type FullStatus = Extended<StatusDocument, AddedStatus>;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AddedStatus {
+    /// Null until the records were read, and from an agent of an earlier release.
+    pub(crate) checks: Option<ChecksDocument>,
 }
 
 /// A requested restore.

@@ -3,17 +3,12 @@
 //! It only reads the status, as `requorum status` does. A connection serves one request, and their number and time
 //! are limited, so that clients can't take the agent's memory or file descriptors.
 
-use super::{documents::StatusDocument, server};
-use crate::driver::messages::AgentMessage;
+use super::{documents::FullStatus, server::StatusSource};
 use http::{Method, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, path::PathBuf, sync::Arc, time::Duration};
-use tokio::{
-    net::TcpListener,
-    sync::{Semaphore, mpsc},
-    time::timeout,
-};
+use std::{convert::Infallible, sync::Arc, time::Duration};
+use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
 /// How long a connection may last.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,10 +22,9 @@ const HEAD_MAX: usize = 16 << 10;
 /// What the pages are made from.
 #[derive(Clone)]
 pub(crate) struct StatusPages {
-    pub(crate) messages: mpsc::Sender<AgentMessage>,
-    pub(crate) state_dir: PathBuf,
+    pub(crate) source: StatusSource,
     /// Makes the text of `/metrics`.
-    pub(crate) metrics: fn(&StatusDocument) -> String,
+    pub(crate) metrics: fn(&FullStatus) -> String,
 }
 
 impl StatusPages {
@@ -75,7 +69,7 @@ impl StatusPages {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return (StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD are served".into());
         }
-        match timeout(ANSWER_TIMEOUT, server::status(&self.messages, &self.state_dir)).await {
+        match timeout(ANSWER_TIMEOUT, self.source.status()).await {
             Ok(Some(status)) if path == "/metrics" => (StatusCode::OK, (self.metrics)(&status)),
             Ok(Some(_)) => (StatusCode::OK, "ok".into()),
             Ok(None) | Err(_) => {

@@ -6,11 +6,14 @@
 
 use super::{
     AgentRequest, ReplyDocument, SavedDocument, SignedRequest,
-    documents::{self, StatusDocument},
+    documents::{self, AddedStatus, FullStatus, StatusDocument},
     preview::PreviewAnswer,
 };
 use crate::{
-    driver::messages::{AgentMessage, ask_loop},
+    driver::{
+        Executor,
+        messages::{AgentMessage, ask_loop},
+    },
     report::units::moment,
 };
 use agent_ports::limits::REQUEST_MAX;
@@ -72,6 +75,37 @@ pub async fn serve(
     messages: mpsc::Sender<AgentMessage>,
     state_dir: PathBuf,
 ) {
+    serve_from(listener, StatusSource { messages, state_dir, executor: None }).await;
+}
+
+/// What answers come from.
+#[derive(Clone)]
+pub(crate) struct StatusSource {
+    pub(crate) messages: mpsc::Sender<AgentMessage>,
+    state_dir: PathBuf,
+    /// Shares the state of the checks with the agent's loop.
+    executor: Option<Executor>,
+}
+
+impl StatusSource {
+    /// `executor`: that of the loop which receives `messages`.
+    pub(crate) fn of(messages: mpsc::Sender<AgentMessage>, executor: Executor) -> Self {
+        Self { messages, state_dir: executor.config.state_dir.clone(), executor: Some(executor) }
+    }
+
+    /// The status; `None` if the agent is shutting down.
+    pub(crate) async fn status(&self) -> Option<FullStatus> {
+        let view = ask_loop(&self.messages, AgentMessage::Status).await?;
+        let rehearsed = super::rehearsed::read(&self.state_dir);
+        let checks = self.executor.as_ref().and_then(Executor::checks);
+        Some(FullStatus::new(
+            StatusDocument { rehearsed, ..documents::status(&view) },
+            AddedStatus { checks },
+        ))
+    }
+}
+
+pub(crate) async fn serve_from(listener: UnixListener, source: StatusSource) {
     let places = Arc::new(Semaphore::new(CLIENTS_MAX));
     loop {
         let Ok(place) = Arc::clone(&places).acquire_owned().await else {
@@ -79,9 +113,9 @@ pub async fn serve(
         };
         match listener.accept().await {
             Ok((stream, _)) => {
-                let (messages, state_dir) = (messages.clone(), state_dir.clone());
+                let source = source.clone();
                 tokio::spawn(async move {
-                    if let Err(error) = answer(stream, messages, &state_dir).await {
+                    if let Err(error) = answer(stream, &source).await {
                         tracing::debug!(%error, "a client closed its connection early");
                     }
                     drop(place);
@@ -95,18 +129,14 @@ pub async fn serve(
     }
 }
 
-async fn answer(
-    stream: UnixStream,
-    messages: mpsc::Sender<AgentMessage>,
-    state_dir: &Path,
-) -> io::Result<()> {
+async fn answer(stream: UnixStream, source: &StatusSource) -> io::Result<()> {
     let (reading, mut writing) = stream.into_split();
     let mut line = Vec::new();
     let mut reader = BufReader::new(reading.take(REQUEST_MAX as u64));
     let reply = match timeout(CLIENT_TIMEOUT, reader.read_until(b'\n', &mut line)).await {
         Ok(read) => {
             read?;
-            reply(&line, &messages, state_dir).await
+            reply(&line, source).await
         }
         Err(_) => refused("BAD_REQUEST", "the request was not received in full within 5 s"),
     };
@@ -132,11 +162,7 @@ async fn discard_line(from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
     }
 }
 
-async fn reply(
-    line: &[u8],
-    messages: &mpsc::Sender<AgentMessage>,
-    state_dir: &Path,
-) -> serde_json::Value {
+async fn reply(line: &[u8], source: &StatusSource) -> serde_json::Value {
     if !line.ends_with(b"\n") {
         return refused(
             "BAD_REQUEST",
@@ -148,7 +174,7 @@ async fn reply(
         Err(error) => return refused("BAD_REQUEST", format!("invalid request: {error}")),
     };
     let bound = if request.request == AgentRequest::Save { SAVE_TIMEOUT } else { ANSWER_TIMEOUT };
-    timeout(bound, ask(request, messages, state_dir)).await.unwrap_or_else(|_| {
+    timeout(bound, ask(request, source)).await.unwrap_or_else(|_| {
         let seconds = bound.as_secs();
         refused(
             "BUSY",
@@ -161,29 +187,15 @@ fn refused(code: &str, sentence: impl Into<String>) -> serde_json::Value {
     serde_json::json!(ReplyDocument::new(false, code, sentence))
 }
 
-/// The status document; `None` if the agent is shutting down.
-pub(crate) async fn status(
-    messages: &mpsc::Sender<AgentMessage>,
-    state_dir: &Path,
-) -> Option<StatusDocument> {
-    let view = ask_loop(messages, AgentMessage::Status).await?;
-    Some(StatusDocument {
-        rehearsed: super::rehearsed::read(state_dir),
-        ..documents::status(&view)
-    })
-}
-
 /// Passes a request to the agent's loop and returns its answer.
 pub(crate) async fn ask(
     SignedRequest { request, operator }: SignedRequest,
-    messages: &mpsc::Sender<AgentMessage>,
-    state_dir: &Path,
+    source: &StatusSource,
 ) -> serde_json::Value {
+    let messages = &source.messages;
     let ending = || refused("ENDING", "the agent is shutting down");
     if request == AgentRequest::Status {
-        return status(messages, state_dir)
-            .await
-            .map_or_else(ending, |status| serde_json::json!(status));
+        return source.status().await.map_or_else(ending, |status| serde_json::json!(status));
     }
     if let AgentRequest::Preview { rollback, source, min_etcd } = request {
         let request = restore_request(rollback, source, String::new(), String::new());

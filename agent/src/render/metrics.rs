@@ -3,8 +3,8 @@
 //! A value that is not known has no sample, because 0 would be wrong.
 
 use crate::{
-    local::documents::{MemberDocument, StatusDocument},
-    report::overview::OverviewDocument,
+    local::documents::{FullStatus, MemberDocument, StatusDocument},
+    report::{checks::ChecksDocument, overview::OverviewDocument},
 };
 use protocol::coordinator::ClusterState;
 use std::fmt::Write as _;
@@ -91,6 +91,38 @@ pub fn metrics_text(status: &StatusDocument) -> String {
         page.sample("reason", &[("code", code)], 1);
     }
     page.0.trim_end().to_owned()
+}
+
+/// The same with the checks of the backups.
+pub(crate) fn full_metrics_text(status: &FullStatus) -> String {
+    let mut page = Page(metrics_text(&status.released) + "\n");
+    if let Some(found) = &status.added.checks {
+        checks(&mut page, found);
+    }
+    page.0.trim_end().to_owned()
+}
+
+fn checks(page: &mut Page, checks: &ChecksDocument) {
+    let help = "How many more voters may fail before the quorum is lost.";
+    page.one("spare_voters", help, checks.spare_voters.map(|spare| spare as u64));
+    let help = "How many failed checks of the snapshots no later check has cleared.";
+    page.one("failed_checks", help, Some(checks.failures.len() as u64));
+    page.one(
+        "restore_test_due_timestamp_seconds",
+        "When the next test of a restore is due.",
+        checks.due,
+    );
+    let help = "Whether the test of a restore is overdue.";
+    page.one("restore_test_overdue", help, checks.due.map(|_| checks.overdue.into()));
+    let Some(test) = &checks.tested else { return };
+    let kind = if test.only_verified.is_some() { "verified" } else { "restored" };
+    for (name, help, value) in [
+        ("restore_test_timestamp_seconds", "When the last test of a restore passed.", test.at),
+        ("restore_test_duration_seconds", "How long that test took.", test.took_ms.div_ceil(1000)),
+    ] {
+        page.gauge(name, help);
+        page.sample(name, &[("member", &test.node), ("kind", kind)], value);
+    }
 }
 
 /// What is the same on every node.

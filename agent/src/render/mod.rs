@@ -22,7 +22,7 @@ use crate::{
         ReplyDocument, SavedDocument,
         check::{CheckDocument, ClustersDocument, MemberCheckDocument},
         doctor::DoctorDocument,
-        documents::StatusDocument,
+        documents::{FullStatus, StatusDocument},
         extended::Extended,
         keys::{KeyLogDocument, KeysDocument, RestoredKeysDocument, escaped},
         preview::DryRunDocument,
@@ -34,6 +34,7 @@ use crate::{
 };
 pub use cost::cost_text;
 pub use doctor::doctor_text;
+pub(crate) use metrics::full_metrics_text;
 pub use metrics::metrics_text;
 pub use snapshots::{listing_text, parts_text, pruned_text, rehearsal_text};
 pub use status::{explain_text, status_text};
@@ -220,6 +221,14 @@ pub fn status(status: &StatusDocument, output: OutputFormat) {
     show(status, |status| status_text(status, Colours::of_stdout()), output);
 }
 
+/// The same with the checks of the backups.
+pub(crate) fn full_status(status: &FullStatus, output: OutputFormat) {
+    let text = |it: &FullStatus| {
+        status::with_checks(&it.released, it.added.checks.as_ref(), Colours::of_stdout())
+    };
+    show(status, text, output);
+}
+
 /// Makes room for the next round of `--watch`: a terminal is cleared, and elsewhere a line separates them.
 pub fn next_round(is_first: bool, output: OutputFormat) {
     match output {
@@ -260,6 +269,24 @@ pub(crate) fn dry_run_with_warnings(
 /// Prints the status for Prometheus.
 pub fn metrics(status: &StatusDocument, output: OutputFormat) {
     show(status, metrics_text, output);
+}
+
+/// The same with the checks of the backups.
+pub(crate) fn full_metrics(status: &FullStatus, output: OutputFormat) {
+    show(status, full_metrics_text, output);
+}
+
+/// Like [`explain`], with the checks of the backups.
+pub(crate) fn full_explain(status: &FullStatus, output: OutputFormat) {
+    let text = |it: &FullStatus| {
+        status::explain_with_checks(&it.released, it.added.checks.as_ref(), Colours::of_stdout())
+    };
+    show(status, text, output);
+}
+
+/// Prints one line of JSON for the agent that started this command.
+pub(crate) fn for_agent(answer: &impl serde::Serialize) {
+    print(serde_json::json!(answer).to_string());
 }
 
 /// Prints why the agent acts or waits.

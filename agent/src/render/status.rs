@@ -13,6 +13,7 @@ use super::{
 use crate::{
     local::documents::{MemberDocument, StatusDocument},
     report::{
+        checks::ChecksDocument,
         node::NextDocument,
         overview::{MemberOverview, OverviewDocument},
         units::{ago, duration, moment, size},
@@ -44,13 +45,15 @@ const OF_RESTORE: [ReasonCode; 5] = [
 const HEIGHT: usize = 27;
 
 /// The facts that `status` omits if it has no room, the least urgent first.
-const OMITTED: [&str; 10] = [
+const OMITTED: [&str; 12] = [
     "last",
     "pace",
     "old data",
     "storage",
     "rehearsed",
     "cluster",
+    "tested",
+    "survives",
     "snapshot",
     "note",
     "drift",
@@ -77,6 +80,14 @@ const WHOLE: Extent = Extent { omitted: 0, lines: usize::MAX, choices: usize::MA
 
 /// `status` as text.
 pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
+    with_checks(status, None, colours)
+}
+
+pub(super) fn with_checks(
+    status: &StatusDocument,
+    checks: Option<&ChecksDocument>,
+    colours: Colours,
+) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
     let is_restoring = overview.state == "restoring";
     let is_noted = |code: &str| {
@@ -86,7 +97,7 @@ pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
     };
     let noted = overview.reasons.iter().filter(|it| is_noted(&it.reason.code));
     let all: Lines =
-        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview)).collect();
+        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview, checks)).collect();
     let text = |extent: Extent| {
         let mut facts = all.clone();
         facts.retain(|(label, _)| !OMITTED[..extent.omitted].contains(label));
@@ -123,10 +134,16 @@ fn fitted(lines: &[(&str, String)], extent: Extent) -> String {
     lines.iter().flat_map(fit).collect::<Vec<_>>().join("\n")
 }
 
-fn facts(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
+fn facts(
+    status: &StatusDocument,
+    overview: &OverviewDocument,
+    checks: Option<&ChecksDocument>,
+) -> Lines {
     let mut facts = records(status);
+    facts.extend(checks.and_then(ChecksDocument::survives_sentence).map(|text| ("survives", text)));
+    facts.extend(checks.map(|it| ("tested", it.tested_sentence(overview.now))));
     facts.extend(decided(overview));
-    facts.extend(snapshots(status, overview));
+    facts.extend(snapshots(status, overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));
     facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
     let old = overview.members.iter().filter_map(|member| old_data(member, overview.now));
     facts.extend(old.map(|text| ("old data", text)));
@@ -164,6 +181,14 @@ fn optional_restore(overview: &OverviewDocument) -> String {
 
 /// `explain` as text.
 pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
+    explain_with_checks(status, None, colours)
+}
+
+pub(super) fn explain_with_checks(
+    status: &StatusDocument,
+    checks: Option<&ChecksDocument>,
+    colours: Colours,
+) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
     let mut parts = vec![head(status, overview, colours, WHOLE), what_to_do(overview, WHOLE)];
     let reasons: Vec<_> =
@@ -183,7 +208,7 @@ pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
     if !votes.is_empty() {
         parts.push(format!("Members:\n{}", labelled(&votes)));
     }
-    let mut facts = facts(status, overview);
+    let mut facts = facts(status, overview, checks);
     facts.extend(
         status
             .missing
@@ -324,7 +349,8 @@ fn decided(overview: &OverviewDocument) -> Option<(&'static str, String)> {
     Some(("last", format!("{}, {}: {}", ago(decided.at, overview.now), decided.by, decided.text)))
 }
 
-fn snapshots(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
+/// `tested`: when the last test passed. Earlier rehearsals are not shown.
+fn snapshots(status: &StatusDocument, overview: &OverviewDocument, tested: Option<u64>) -> Lines {
     let newest = overview.snapshot.as_ref().map(|snapshot| {
         let taken = snapshot.taken.map(|taken| format!(", saved {}", ago(taken, overview.now)));
         format!("revision {}{}", snapshot.revision, taken.unwrap_or_default())
@@ -336,6 +362,8 @@ fn snapshots(status: &StatusDocument, overview: &OverviewDocument) -> Lines {
         let disk = member.disk.as_ref()?;
         Some((disk.rehearsed?, &member.name, &disk.rehearsal_failure))
     });
+    // the agent and its rehearsal each round the time
+    let rehearsals = rehearsals.filter(|(when, ..)| Some(when.saturating_sub(1)) > tested);
     let rehearsed = rehearsals.max().map(|(when, name, failure)| {
         let how = failure.as_ref().map_or_else(|| "passed".into(), |why| format!("FAILED: {why}"));
         ("rehearsed", format!("{} on {name}: {how}", ago(when, overview.now)))

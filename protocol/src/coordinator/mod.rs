@@ -8,7 +8,7 @@
 //!
 //! `known/` is what an agent remembers, and `cluster_view` what a turn decides from. `member/` runs this machine's
 //! etcd, `leading` holds the lease, `restore/` restores the whole cluster, `replace/` replaces one member, `saving`
-//! takes snapshots, and `pacing` sets how often the stores are polled.
+//! takes snapshots, `checking` tests them, and `pacing` sets how often the stores are polled.
 
 mod policy;
 pub(crate) mod known;
@@ -24,6 +24,7 @@ mod joining;
 mod pacing;
 mod leading;
 mod saving;
+mod checking;
 mod operator;
 mod status;
 mod outlook;
@@ -39,7 +40,7 @@ use crate::{
     cluster::{Digest, Seat},
     effect::{Effect, EtcdEffect, Lane, TableEffect},
     event::{Event, Outcome},
-    extension::Input,
+    extension::{Addition, Input, Reading},
     mutant::{self, Mutant},
     observation::Identity,
     reason::{Reason, ReasonCode},
@@ -68,7 +69,7 @@ impl Coordinator {
     pub fn new(policy: Policy, me: Identity) -> Self {
         let (known, commands, lanes) =
             (VolatileState::default(), PendingCommands::default(), Lanes::default());
-        Self { policy, me, known, commands, lanes, counter: 0, observes: false }
+        Self { policy, me, known, commands, lanes, checks: None, counter: 0, observes: false }
     }
 
     /// A coordinator without a seat, for a command on a machine without an agent. It reports, and records
@@ -93,10 +94,19 @@ impl Coordinator {
 
     /// Takes one input at `now` and returns what to do.
     pub fn step(&mut self, now: Moment, input: Input) -> Output {
-        match input.event {
+        let Input { event, mut reading } = input;
+        let of_checks = reading.take_if(|it| matches!(it, Reading::Checks(_)));
+        let concerns_checks = of_checks.is_some()
+            || matches!(event, Event::Done { lane: Lane::Observe | Lane::Data, .. });
+        if let (Some(Reading::Checks(input)), Some(checks)) = (of_checks, &mut self.checks)
+            && checks.take(now, input, &self.me.name)
+        {
+            self.known.pace.disturb("a check of the snapshots has news");
+        }
+        match event {
             Event::Tick => {}
             Event::Done { lane, asked, outcome } => {
-                self.known.take_reading(&outcome, input.reading);
+                self.known.take_reading(&outcome, reading);
                 self.take_outcome(now, lane, asked, outcome);
             }
             Event::Operator(ticket, command) => {
@@ -106,6 +116,9 @@ impl Coordinator {
             }
         }
         self.settle_uid();
+        if concerns_checks {
+            self.advance_checks(now);
+        }
         self.decide(now)
     }
 
@@ -117,6 +130,9 @@ impl Coordinator {
         self.commands.take_outcome(&effect, &outcome);
         if let Outcome::Damaged { object, .. } = &outcome {
             self.known.object_damaged(object);
+        }
+        if let (Outcome::Answering(answering), Some(checks)) = (&outcome, &mut self.checks) {
+            checks.take_ping(asked, *answering);
         }
         if let Some(failure) = outcome.failure() {
             self.lanes.failed(lane, now, failure.kind, &self.policy.timers);
@@ -174,6 +190,10 @@ impl Coordinator {
         turn.reasons.sort_by_key(|reason| !reason.code.needs_operator());
         self.begin_reads(now, periods, turn);
         self.begin_exchange(now, periods, turn);
+        let votes =
+            turn.effects.iter().any(|it| matches!(it.effect, Effect::ExchangeVotes(Some(_))));
+        let report = self.checks.as_ref().filter(|_| votes).map(|it| Box::new(it.own.clone()));
+        additions.extend(report.map(|report| (Lane::Votes, Addition::Checks(report))));
         turn.wake_at = self.next_wake(now, periods);
         output
     }
@@ -291,6 +311,7 @@ impl Coordinator {
         steps.extend(view.report_changed_machines());
         steps.extend(view.report_unattended_members());
         steps.extend(view.comparer_part());
+        steps.extend(view.ping_for_test());
         steps.extend(self.bucket_lost());
         steps
     }

@@ -224,6 +224,8 @@ impl ClusterView<'_> {
             "a member is not healthy, or its vote is late"
         } else if self.saver_is_late() {
             "the agent that saves snapshots is late"
+        } else if self.is_repairing() {
+            "it replaces a damaged snapshot"
         } else if self.is_slow() && self.has_news() {
             "it has something to report"
         } else {

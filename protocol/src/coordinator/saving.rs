@@ -24,6 +24,8 @@ use crate::{
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
 
+const REGULAR: &str = "saves the next regular snapshot";
+
 impl ClusterView<'_> {
     /// The steps of a member that may save.
     pub(crate) fn saver_part(&self) -> Option<Step> {
@@ -31,7 +33,9 @@ impl ClusterView<'_> {
         self.answer().filter(|status| !status.learner)?;
         if self.core.known.saves.requested {
             let why = "saves a snapshot, because an operator asked for one";
-            return Step::act(self.save(SnapshotTrigger::Hand, None), ReasonCode::Saving, why);
+            let save =
+                || Step::act(self.save(SnapshotTrigger::Hand, None), ReasonCode::Saving, why);
+            return self.renew_content().or_else(save);
         }
         if self.diverged_at(self.seat_id).is_some() {
             return None; // until the records accept a last survivor, its snapshot would look like later writes
@@ -78,6 +82,20 @@ impl ClusterView<'_> {
         })))
     }
 
+    /// Whether a regular save would store new writes, or bring the last ones to `snapshot.db`.
+    fn has_work_for_save(&self) -> bool {
+        let saves = &self.core.known.saves;
+        let lags = self.policy().exports && !saves.is_exported;
+        let since = saves.exported.or_else(|| Some(saves.last.as_ref()?.0));
+        let is_due = since.is_some_and(|since| self.now.since(since) >= self.timers().export);
+        !self.holds_nothing_new() || (lags && is_due)
+    }
+
+    fn save_regularly(&self, saver: &Saver, why: &'static str) -> Option<Step> {
+        let effect = self.save(SnapshotTrigger::Timer, Some(self.chain_name(&saver.chain)));
+        Step::act(effect, ReasonCode::Saving, why)
+    }
+
     fn others_manifests(&self) -> Vec<String> {
         let others = self.ctrl.seats.iter().filter(|seat| seat.id != self.seat_id);
         others.filter_map(|seat| self.core.known.votes.last(seat.id)?.manifest.clone()).collect()
@@ -110,14 +128,15 @@ impl ClusterView<'_> {
         if off || !at_rest || !self.reaches_quorum() {
             return None;
         }
+        if let Some((saver, _)) = self.own_claim().filter(|_| self.is_repairing()) {
+            let why = "saves a new full snapshot, because a check of the last one failed";
+            return self.renew_content().or_else(|| self.save_regularly(saver, why));
+        }
         if self.is_slow() {
             return self.slow_save();
         }
         match self.unused_claim() {
-            Some(saver) if !self.holds_nothing_new() => {
-                let effect = self.save(SnapshotTrigger::Timer, Some(saver.chain.clone()));
-                Step::act(effect, ReasonCode::Saving, "saves the next regular snapshot")
-            }
+            Some(saver) if self.has_work_for_save() => self.save_regularly(saver, REGULAR),
             Some(_) | None => self.claim_next_save(),
         }
     }
@@ -138,9 +157,7 @@ impl ClusterView<'_> {
             .last
             .as_ref()
             .is_none_or(|(ended, _)| self.now.since(*ended) + known.saves.took >= period);
-        let effect = || self.save(SnapshotTrigger::Timer, Some(saver.chain.clone()));
-        (is_due && !self.holds_nothing_new())
-            .then(|| Step::act(effect(), ReasonCode::Saving, "saves the next regular snapshot"))?
+        (is_due && self.has_work_for_save()).then(|| self.save_regularly(saver, REGULAR))?
     }
 
     /// Whether the regular saves need the fast pace, at which another agent or process may take them over.
@@ -157,7 +174,7 @@ impl ClusterView<'_> {
     }
 
     /// The claim on record if it is this process's, and when it was written. A renewal may not have been read yet.
-    fn own_claim(&self) -> Option<(&Saver, Moment)> {
+    pub(crate) fn own_claim(&self) -> Option<(&Saver, Moment)> {
         let known = &self.core.known;
         let (rvn, claimed) = known.saves.claimed.as_ref()?;
         let saver = self

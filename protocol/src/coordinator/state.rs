@@ -2,11 +2,14 @@
 
 use crate::{
     coordinator::{
-        known::{commands::PendingCommands, lanes::Lanes, volatile_state::VolatileState},
+        known::{
+            checks::Checks, commands::PendingCommands, lanes::Lanes, volatile_state::VolatileState,
+        },
         policy::Policy,
     },
     observation::Identity,
 };
+use alloc::boxed::Box;
 
 /// The state machine of one agent.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,6 +19,8 @@ pub struct Coordinator {
     pub(crate) known: VolatileState,
     pub(crate) commands: PendingCommands,
     pub(crate) lanes: Lanes,
+    /// `None` if this agent does not check the backups.
+    pub(crate) checks: Option<Box<Checks>>,
     pub(crate) counter: u64,
     /// This coordinator has no etcd member. It only reports the status and records operators' commands.
     pub(crate) observes: bool,

@@ -18,6 +18,7 @@
 //! bits. Optional fields without a value are left out; `null` is never written.
 
 mod added_v1;
+mod checks_v1;
 mod cluster_v1;
 mod ctrl_v1;
 mod fields;
@@ -37,6 +38,7 @@ mod vote_v1;
 
 pub use added_v1::parse_added;
 use alloc::{borrow::Cow, string::String, vec::Vec};
+pub use checks_v1::{parse_checks, with_checks};
 pub use cluster_v1::{ClusterFile, encode_cluster, is_later_cluster, parse_cluster};
 use core::fmt;
 pub use ctrl_v1::{encode_ctrl, parse_ctrl};

@@ -211,6 +211,10 @@ impl ObjectStore for S3Store {
         self.confirming_absence(key, || self.try_to_read_tail(key, most)).await
     }
 
+    async fn head(&self, key: &str, most: usize) -> Result<Option<Vec<u8>>, StoreError> {
+        self.confirming_absence(key, || self.try_to_read_head(key, most)).await
+    }
+
     async fn delete(&self, key: &str) -> Result<(), StoreError> {
         match self.client.delete_object().bucket(&self.bucket).key(key).send().await {
             Ok(_) => Ok(()),

@@ -98,6 +98,37 @@ impl S3Store {
         Ok(tail.map(|tail| (tail.size, tail.etag)))
     }
 
+    /// Reads the beginning of an object; `None`: the store answers NoSuchKey.
+    pub(super) async fn try_to_read_head(
+        &self,
+        key: &str,
+        most: usize,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        let (doing, range) = (self.doing("reading", key), format!("bytes=0-{}", most.max(1) - 1));
+        let call = self.client.get_object().bucket(&self.bucket).key(key).range(range);
+        match call.customize().config_override(reading()).send().await {
+            Ok(mut answer) => {
+                let mut bytes = Vec::new();
+                // A store that ignores the range sends the whole object.
+                while bytes.len() < most
+                    && let Some(chunk) = answer.body.next().await
+                {
+                    let broken = |why| {
+                        StoreError::Unavailable(format!(
+                            "{doing}: the response was interrupted ({why})"
+                        ))
+                    };
+                    bytes.extend_from_slice(&chunk.map_err(broken)?);
+                }
+                bytes.truncate(most);
+                Ok(Some(bytes))
+            }
+            Err(error) if is_no_such_key(&error) => Ok(None),
+            Err(error) if status_and_code(&error).0 == 416 => Ok(Some(Vec::new())), // an empty object has no range
+            Err(error) => Err(meaning(&error, &doing)),
+        }
+    }
+
     /// Reads the end of an object; `None`: the store answers NoSuchKey.
     pub(super) async fn try_to_read_tail(
         &self,

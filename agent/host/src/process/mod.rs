@@ -10,4 +10,5 @@ pub mod member_process;
 pub(crate) mod other_data_dir;
 pub mod hangup;
 pub mod pruner;
+pub mod rehearser;
 pub(crate) mod stored_start;

@@ -1,16 +1,74 @@
 //! Restores a snapshot beside the running member, to test that it can be restored.
 
 use super::catalog::SnapshotCatalog;
-use crate::report::rehearsed::{RehearsalDocument, write};
-use agent_ports::snapshots::Comparison;
-use protocol::manifest::Manifest;
+use crate::{
+    exit::{Code, Problem},
+    report::rehearsed::{RehearsalDocument, TestAnswer, store},
+};
+use agent_ports::snapshots::{Comparison, RehearsalResult};
+use protocol::{
+    event::{Failure, FailureKind},
+    manifest::Manifest,
+};
 
 /// Rehearses a snapshot, and stores the result in the state directory for `status`.
 pub async fn rehearse(catalog: &SnapshotCatalog, manifest: &Manifest) -> RehearsalDocument {
-    let executor = &catalog.executor;
     catalog.notice(&format!("restoring {} beside the running member", manifest.key()));
-    let result = executor.snapshots.rehearse(&catalog.uid, manifest).await;
-    let mut document = RehearsalDocument::new(manifest, executor.ports.clock.unix());
+    let result = catalog.executor.snapshots.rehearse(&catalog.uid, manifest).await;
+    record(catalog, document(catalog, manifest, result), false)
+}
+
+/// Rehearses the snapshot with this name or, for `None`, the one that a restore would choose.
+///
+/// # Errors
+/// There is no such snapshot. Unless an operator named it, that is stored as a failed rehearsal.
+pub async fn rehearse_named(
+    catalog: &SnapshotCatalog,
+    name: Option<&str>,
+) -> Result<RehearsalDocument, Problem> {
+    let found = catalog.find(name).await;
+    if let (Err(problem), None | Some("latest")) = (&found, name) {
+        let when = catalog.executor.ports.clock.unix();
+        record(catalog, RehearsalDocument::without_snapshot(problem.clause(), when), false);
+    }
+    Ok(rehearse(catalog, &found?).await)
+}
+
+/// Tests a snapshot for the agent. It is only verified if the agent says so, or if this node has no room for more.
+pub async fn test_for_agent(
+    catalog: &SnapshotCatalog,
+    key: &str,
+    only_verifies: bool,
+) -> TestAnswer {
+    let (snapshots, uid) = (&catalog.executor.snapshots, &catalog.uid);
+    let manifest = match catalog.at_key(key).await {
+        Ok(manifest) => manifest,
+        Err(problem) if problem.code == Code::StoreUnreachable => {
+            return TestAnswer::Unable(problem.clause());
+        }
+        Err(problem) => return TestAnswer::Damaged(problem.clause()),
+    };
+    let shortage = snapshots.why_no_rehearsal(manifest.size);
+    let result = if only_verifies || shortage.is_some() {
+        let verified = snapshots.download(uid, &manifest).await;
+        verified.map(|_| shortage.map_or(TestAnswer::Passed, TestAnswer::Verified))
+    } else {
+        let result = snapshots.rehearse(uid, &manifest).await;
+        record(catalog, document(catalog, &manifest, result.clone()), true);
+        result.map(|_| TestAnswer::Passed)
+    };
+    result.unwrap_or_else(|Failure { kind, text }| match kind {
+        FailureKind::Bad => TestAnswer::Damaged(text),
+        FailureKind::Unavailable | FailureKind::NoSpace => TestAnswer::Unable(text),
+    })
+}
+
+fn document(
+    catalog: &SnapshotCatalog,
+    manifest: &Manifest,
+    result: Result<RehearsalResult, Failure>,
+) -> RehearsalDocument {
+    let mut document = RehearsalDocument::new(manifest, catalog.executor.ports.clock.unix());
     match result {
         Ok(result) => {
             document.passed = true;
@@ -19,7 +77,15 @@ pub async fn rehearse(catalog: &SnapshotCatalog, manifest: &Manifest) -> Rehears
         }
         Err(failure) => document.failure = Some(failure.text),
     }
-    if let Err(error) = write(&executor.config.state_dir, &document) {
+    document
+}
+
+fn record(
+    catalog: &SnapshotCatalog,
+    document: RehearsalDocument,
+    by_agent: bool,
+) -> RehearsalDocument {
+    if let Err(error) = store(&catalog.executor.config.state_dir, &document, by_agent) {
         catalog
             .notice(&format!("the result can't be stored, so `status` will not show it: {error}"));
     }

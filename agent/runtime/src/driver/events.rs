@@ -2,6 +2,7 @@
 
 use crate::report::history::{EventKind, HistoryEvent};
 use protocol::{
+    checks::{Check, CheckKind, CheckResult},
     coordinator::ClusterStatus,
     effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, TableEffect},
     event::Command,
@@ -44,6 +45,21 @@ pub(super) fn event(
         revision: None,
         revisions_lost: None,
         webhook: None,
+    }
+}
+
+/// The text of the event that a check is; `None` for a look that passed.
+pub(super) fn of_check(check: &Check, result: &CheckResult) -> Option<String> {
+    let key = check.snapshots().next().unwrap_or_default();
+    match result {
+        CheckResult::Failed(_, _, why) => Some(format!("a check of the snapshots failed: {why}")),
+        CheckResult::Verified(why) => Some(format!("has only verified {key}: {why}")),
+        CheckResult::Passed if check.kind() == CheckKind::Verify => {
+            Some(format!("has verified {key}"))
+        }
+        CheckResult::Passed | _ => {
+            check.is_test().then(|| format!("has tested a restore of {key}"))
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
         snapshot::{SnapshotConfig, SnapshotPorts, SnapshotStore, format::keys::SnapshotKeys},
         unused_seats::UnusedSeats,
     },
-    report::progress::ProgressMeter,
+    report::{checks::ChecksDocument, progress::ProgressMeter},
 };
 use agent_ports::{
     clock::Clock,
@@ -137,6 +137,11 @@ impl Executor {
     /// Reports long work to this meter.
     pub fn with_progress(self, progress: ProgressMeter) -> Self {
         Self { snapshots: self.snapshots.with_progress(progress), ..self }
+    }
+
+    /// The state of the checks when the agent last answered `AgentMessage::Status`.
+    pub fn checks(&self) -> Option<ChecksDocument> {
+        self.reports.lock().checks.clone()
     }
 
     /// The current address of this node's member.

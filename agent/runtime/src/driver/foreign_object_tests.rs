@@ -37,7 +37,7 @@ async fn an_agent_replaces_any_object_at_the_key_of_its_vote() {
         let fakes = FakePorts::new(1);
         let size = foreign.len();
         fakes.put(vote_key(0), foreign);
-        let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0))).await;
+        let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
         assert!(exchanged.is_ok(), "over {size} bytes: {exchanged:?}");
         assert!(fakes.reads() <= SLOTS_MAX + 1, "its version, and each vote once");
         let stored = fakes.object(&vote_key(0));
@@ -51,7 +51,7 @@ async fn an_agent_replaces_an_unreadable_object_at_the_key_of_its_vote() {
     let fakes = FakePorts::new(1);
     fakes.put(vote_key(0), b"sealed".to_vec());
     fakes.make_unreadable(vote_key(0));
-    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0))).await;
+    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
     assert!(exchanged.is_ok(), "{exchanged:?}");
     assert_eq!(parse_vote(&fakes.object(&vote_key(0))), Ok(vote(0)));
 }
@@ -62,7 +62,7 @@ async fn an_invalid_vote_is_reported_and_the_others_are_read() {
         let fakes = FakePorts::new(1);
         fakes.put(vote_key(1), foreign);
         fakes.put(vote_key(2), encode_vote(&vote(2)));
-        let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0))).await;
+        let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
         let Ok(Outcome::Votes { read, unreadable, .. }) = exchanged else {
             panic!("the votes are not read: {exchanged:?}")
         };
@@ -79,7 +79,7 @@ async fn an_unreadable_vote_is_reported_and_the_others_are_read() {
     let fakes = FakePorts::new(1);
     fakes.put(vote_key(2), encode_vote(&vote(2)));
     fakes.make_unreadable(vote_key(1));
-    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0))).await;
+    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
     let Ok(Outcome::Votes { read, unreadable, .. }) = exchanged else {
         panic!("the votes are not read: {exchanged:?}")
     };
@@ -88,13 +88,13 @@ async fn an_unreadable_vote_is_reported_and_the_others_are_read() {
 
     // an agent that may read no vote at all gets an error, and not an empty list
     (0..SLOTS_MAX as u8).for_each(|seat_id| fakes.make_unreadable(vote_key(seat_id)));
-    let exchanged = fakes.executor().exchange_votes(UID, None).await;
+    let exchanged = fakes.executor().exchange_votes(UID, None, None).await;
     assert!(exchanged.is_err(), "{exchanged:?}");
 }
 
 /// The seats whose votes an exchange reads, counts as missing, and knows nothing about.
 async fn seats_by_result(fakes: &Arc<FakePorts>) -> [Vec<u8>; 3] {
-    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(1))).await;
+    let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(1)), None).await;
     let Ok(Outcome::Votes { read, unreadable, failed, .. }) = exchanged else {
         panic!("the votes are not read: {exchanged:?}")
     };

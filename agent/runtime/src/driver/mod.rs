@@ -3,8 +3,8 @@
 //!
 //! `run` is the agent's loop. `perform` picks the function for an effect and limits how long it may take. After
 //! that time the outcome is unknown, and is reported as `FailureKind::Unavailable`. `effect_runner` performs single
-//! effects without the loop. `reporting`, `events` and `history` are for operators, and `background` runs beside the
-//! loop.
+//! effects without the loop, and `checker` the checks of the backups.
+//! `reporting`, `events` and `history` are for operators, and `background` runs beside the loop.
 
 pub mod store_probe;
 pub mod lock;
@@ -24,6 +24,7 @@ mod history;
 pub mod messages;
 pub mod run;
 pub mod stopped_node;
+mod checker;
 mod crashes;
 mod events;
 mod reporting;

@@ -10,6 +10,7 @@ use crate::{
 use agent_ports::object_store::{ListedObject, Object, PutOutcome, StoreError};
 use futures_util::future::join_all;
 use protocol::{
+    checks::CheckReport,
     cluster::{Digest, SeatId},
     event::Outcome,
     limits::{PLAN_BYTES, SLOTS_MAX, VOTE_BYTES},
@@ -17,7 +18,7 @@ use protocol::{
     registry::ObjectRef,
     time::Span,
     vote::Vote,
-    wire::{Keys, encode_plan, encode_vote, parse_plan, parse_vote},
+    wire::{Keys, encode_plan, encode_vote, parse_checks, parse_plan, parse_vote, with_checks},
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -46,11 +47,17 @@ impl Executor {
 
     /// Writes this agent's vote, then reads all votes. If the vote can't be written, the exchange fails: a
     /// bucket that accepts no writes must not count as reachable.
-    pub(super) async fn exchange_votes(&self, uid: &str, vote: Option<&Vote>) -> EffectResult {
+    pub(super) async fn exchange_votes(
+        &self,
+        uid: &str,
+        vote: Option<&Vote>,
+        checks: Option<&CheckReport>,
+    ) -> EffectResult {
         let keys = self.keys(uid);
         if let Some(vote) = vote {
             let report = self.reports.lock().own.clone();
-            let bytes = report.into_iter().fold(encode_vote(vote), node::attach);
+            let bytes = checks.into_iter().fold(encode_vote(vote), with_checks);
+            let bytes = report.into_iter().fold(bytes, node::attach);
             self.publish(&keys.vote(vote.seat_id), bytes).await.map_err(store_failed)?;
         }
         let (now, unused) = (self.ports.clock.now(), self.unused_seats.lock().await);
@@ -89,11 +96,11 @@ impl Executor {
         let late =
             |_| VoteError::Failed(StoreError::Unavailable(format!("reading {key}: timed out")));
         let object = timeout(VOTE_TIMEOUT, self.poll_vote(&key)).await.map_err(late)??;
-        let reports = &mut self.reports.lock().read;
-        match object.as_ref().and_then(|object| node::detach(&object.bytes)) {
-            Some(report) => drop(reports.insert(seat_id, report)),
-            None => drop(reports.remove(&seat_id)),
-        }
+        let (shared, bytes) = (&mut *self.reports.lock(), object.as_ref().map(|it| &*it.bytes));
+        shared.read.remove(&seat_id);
+        shared.read.extend(bytes.and_then(node::detach).map(|report| (seat_id, report)));
+        shared.read_checks.remove(&seat_id);
+        shared.read_checks.extend(bytes.and_then(parse_checks).map(|report| (seat_id, report)));
         parse_vote_of(seat_id, object.as_ref())
             .map_err(|why| VoteError::Invalid(format!("{key}: {why}")))
     }

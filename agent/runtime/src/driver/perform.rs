@@ -9,6 +9,7 @@ use crate::driver::{
     snapshot::failure::{DataFailure, DataResult},
 };
 use protocol::{
+    checks::CheckInput,
     cluster::{Instance, SeatId},
     effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
     event::Outcome,
@@ -107,7 +108,13 @@ async fn dispatch(
             }
             TableEffect::Write(change) => executor.write(&uid, change, addition).await,
         },
-        Effect::ExchangeVotes(vote) => executor.exchange_votes(&uid, vote.as_deref()).await,
+        Effect::ExchangeVotes(vote) => {
+            let checks = if let Some(Addition::Checks(it)) = addition { Some(&**it) } else { None };
+            let outcome = executor.exchange_votes(&uid, vote.as_deref(), checks).await?;
+            let read = executor.reports.lock().read_checks.clone();
+            let reports = CheckInput::Reports(read, executor.ports.clock.unix());
+            return Ok((outcome, Some(Reading::Checks(reports))));
+        }
         Effect::Observe { check_at } => return executor.observe(*check_at).await,
         Effect::Machine(effect) => {
             if let Some(Addition::PeerCheck(check)) = addition

@@ -1,12 +1,14 @@
 //! Makes this agent's report, and holds what the loop, its effects and the background tasks share for that.
 
 use crate::report::{
+    checks::ChecksDocument,
     history::HistoryEvent,
     node::{DecisionDocument, DiskReport, NodeReport, ReasonDocument, SnapshotDocument},
     overview,
     storage::StorageReport,
 };
 use protocol::{
+    checks::{CheckInput, CheckReport},
     cluster::SeatId,
     coordinator::{ClusterStatus, Outlook},
     reason::Reason,
@@ -27,6 +29,12 @@ pub(crate) struct ReportState {
     pub(crate) own: Option<NodeReport>,
     /// The last report of each seat.
     pub(crate) read: BTreeMap<SeatId, NodeReport>,
+    /// The same for the checks of the backups.
+    pub(crate) read_checks: BTreeMap<SeatId, CheckReport>,
+    /// What the coordinator has not been told yet about this node's keys and rehearsals.
+    pub(crate) check_inputs: Vec<CheckInput>,
+    /// The state of the checks in the last view.
+    pub(crate) checks: Option<ChecksDocument>,
     pub(crate) disk: DiskReport,
     /// Reasons that the coordinator can't know, such as an expired certificate.
     pub(crate) local_reasons: Vec<Reason>,

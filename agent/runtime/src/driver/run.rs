@@ -2,6 +2,7 @@
 //! for.
 
 use super::{
+    checker::Checker,
     crashes::CrashCounter,
     events,
     messages::{AgentMessage, AgentView},
@@ -18,8 +19,9 @@ use crate::{
         overview::{OverviewDocument, OverviewSources, agent_reports},
     },
 };
-use agent_ports::watchdog::Watchdog;
+use agent_ports::{rehearser::Rehearser, watchdog::Watchdog};
 use protocol::{
+    checks::{Check, CheckInput, CheckResult},
     cluster::SeatId,
     coordinator::{
         BackupState, ClusterStatus, CommandReply, Coordinator, Outlook, Output, Policy,
@@ -77,6 +79,9 @@ pub struct Agent {
     backup: BackupState,
     started: Moment,
     crashes: CrashCounter,
+    checker: Checker,
+    /// The text of the last check's event, which is not repeated.
+    checked: Option<String>,
 }
 
 impl Agent {
@@ -123,6 +128,8 @@ impl Agent {
             requests: None,
             unit: None,
             crashes: CrashCounter::default(),
+            checker: Checker::default(),
+            checked: None,
             backup: BackupState::default(),
         }
     }
@@ -140,6 +147,14 @@ impl Agent {
     /// Names etcd's unit in the commands that it suggests.
     pub fn with_unit(self, unit: Option<String>) -> Self {
         Self { unit, ..self }
+    }
+
+    /// Checks the backups, and tests a restore at this interval unless it is zero. Without a rehearser it only reads what
+    /// other agents report.
+    pub fn with_checks(mut self, interval: Span, rehearser: Option<Arc<dyn Rehearser>>) -> Self {
+        self.checker.rehearser = rehearser;
+        let keys = self.executor.config.snapshot_keys.fingerprints();
+        Self { core: self.core.with_checks(interval, keys), ..self }
     }
 
     /// An executor that shares this agent's reports and events.
@@ -169,11 +184,15 @@ impl Agent {
                     let EffectAnswer { lane, asked, outcome, reading, .. } = answer;
                     Input::new(Event::Done { lane, asked, outcome }, reading)
                 }
+                Some((check, result)) = self.checker.ended() => {
+                    self.record_check(&check, &result);
+                    Input::new(Event::Tick, Some(Reading::Checks(CheckInput::Ended(check.into(), result))))
+                }
                 Some(message) = messages.recv() => {
                     output = self.answer_message(message);
                     continue;
                 }
-                () = tokio::time::sleep(rest) => Event::Tick.into(),
+                () = tokio::time::sleep(rest) => self.tick(),
             };
             output = self.core.step(self.now(), input);
         }
@@ -181,6 +200,31 @@ impl Agent {
 
     fn now(&self) -> Moment {
         self.executor.ports.clock.now()
+    }
+
+    /// A tick with the next fact about this node, if one is waiting.
+    fn tick(&self) -> Input {
+        Input::new(
+            Event::Tick,
+            self.executor.reports.lock().check_inputs.pop().map(Reading::Checks),
+        )
+    }
+
+    fn record_check(&mut self, check: &Check, result: &CheckResult) {
+        let text = events::of_check(check, result);
+        let is_new = std::mem::replace(&mut self.checked, text.clone()) != text;
+        let (Some(text), Ok(status)) = (text.filter(|_| is_new), self.core.status(self.now()))
+        else {
+            return;
+        };
+        let code =
+            matches!(result, CheckResult::Failed(..)).then_some(ReasonCode::RehearsalFailed.name());
+        match code {
+            Some(code) => tracing::warn!(reason = code, "{text}"),
+            None => tracing::info!("{text}"),
+        }
+        let event = self.event(&status, &self.identity.name, (EventKind::Step, text));
+        self.executor.reports.lock().record(HistoryEvent { code: code.map(Into::into), ..event });
     }
 
     /// Logs the reasons of a turn, sends the replies to commands, and starts the effects.
@@ -198,6 +242,11 @@ impl Agent {
         for canceller in turn.cancelled.iter().filter_map(|lane| self.cancellers.remove(lane)) {
             canceller.send(()).ok(); // the effect may have ended just now
         }
+        self.checker.follow(
+            self.core.running_check(),
+            &self.executor,
+            self.core.uid().unwrap_or_default(),
+        );
         let status = self.core.status(self.now()).ok();
         let seat_id = status.as_ref().and_then(|status| self.seat_in(status));
         let context = EffectContext { uid: self.core.uid().map(ToOwned::to_owned), seat_id };
@@ -321,6 +370,7 @@ impl Agent {
         let mut shared = self.executor.reports.lock();
         shared.divergence.open_choice = self.core.open_choice(self.now());
         shared.divergence.is_set_aside = self.core.has_set_history_aside(self.now());
+        shared.checks = self.core.check_summary(self.now()).map(Into::into);
         let overview = match (&status, &outlook) {
             (Ok(status), Some(outlook)) => {
                 let own = (self.seat_in(status).filter(|_| !self.observes), &own);
@@ -385,7 +435,7 @@ impl Agent {
         match message {
             AgentMessage::Status(reply) => {
                 drop(reply.send(self.view())); // nobody may wait for it any more
-                self.core.step(self.now(), Event::Tick.into())
+                self.core.step(self.now(), self.tick())
             }
             AgentMessage::Preview(request, min_etcd, reply) => {
                 drop(reply.send(self.core.preview(self.now(), &request, min_etcd)));

@@ -11,7 +11,7 @@ use protocol::{
     cluster::{ClusterId, SeatId},
     effect::SaveRequest,
     event::{FailureKind, Outcome},
-    limits::{CHAIN_MAX, HASHED_ALWAYS},
+    limits::{CHAIN_AGE_MAX, CHAIN_MAX, HASHED_ALWAYS},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     wire::{Keys, encode_manifest},
 };
@@ -218,6 +218,17 @@ async fn the_longest_chain_is_checked_with_few_requests_and_can_be_restored() {
 }
 
 #[tokio::test]
+async fn no_chain_is_extended_after_four_hours() {
+    let fakes = FakePorts::new(200);
+    let snapshots = fakes.snapshots();
+    saved(&snapshots, &chained()).await;
+    for (passed, needed) in [(CHAIN_AGE_MAX.0 - 1, 1), (1, 0), (1, 1)] {
+        fakes.pass(passed);
+        assert_eq!(save_many(&fakes, &snapshots, 1).await[0].needs.len(), needed);
+    }
+}
+
+#[tokio::test]
 async fn a_save_notices_any_missing_object_of_a_long_chain() {
     for position in [0, 7, 19] {
         let fakes = FakePorts::new(200);
@@ -283,7 +294,8 @@ async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
     for peers in [vec!["http://b:2379".into()], Vec::new()] {
         assert!(has_hash(SaveRequest { peers: Some(peers), ..chained() }).await);
     }
-    assert!(has_hash(SaveRequest::whole(SnapshotTrigger::Hand, 1)).await);
+    assert!(!has_hash(SaveRequest::whole(SnapshotTrigger::Hand, 1)).await);
+    assert!(has_hash(SaveRequest::whole(SnapshotTrigger::Opened, 1)).await);
 }
 
 /// Writes the manifest of a snapshot without data.

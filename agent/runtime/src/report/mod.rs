@@ -11,6 +11,7 @@ mod sentences;
 pub mod history;
 pub mod webhook_body;
 pub mod progress;
+pub mod checks;
 pub mod cost;
 pub mod rehearsed;
 pub mod keys;

@@ -1,5 +1,5 @@
 //! Stores the result of the last rehearsal on this machine in `<state dir>/rehearsed.json`. `snapshot
-//! rehearse` writes it, and `status` shows it. No decision depends on it.
+//! rehearse` writes it, and `status` shows it. After a failure the agent tests the chain in use.
 
 use agent_ports::limits::{self, FILE_MAX};
 use protocol::manifest::Manifest;
@@ -28,18 +28,48 @@ pub struct RehearsalDocument {
     pub failure: Option<String>,
 }
 
+/// The file's content.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    rehearsal: RehearsalDocument,
+    /// The agent started it, and knows the result.
+    #[serde(default)]
+    by_agent: bool,
+}
+
+/// What `snapshot rehearse` prints for the agent that started it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum TestAnswer {
+    /// The test passed.
+    Passed,
+    /// The snapshot is intact. The text says why it was not restored.
+    Verified(String),
+    /// The snapshot can't be restored.
+    Damaged(String),
+    /// Nothing is known about the snapshot.
+    Unable(String),
+}
+
 impl RehearsalDocument {
     /// The document of a rehearsal that has no result yet.
     pub fn new(manifest: &Manifest, when: u64) -> Self {
+        let none = Self::without_snapshot(String::new(), when);
+        Self { key: manifest.key(), revision: manifest.revision, failure: None, ..none }
+    }
+
+    /// The document of a rehearsal that found no snapshot.
+    pub(crate) fn without_snapshot(why: String, when: u64) -> Self {
         Self {
             schema: "requorum.rehearsal/1".into(),
-            key: manifest.key(),
-            revision: manifest.revision,
+            key: String::new(),
+            revision: 0,
             when,
             passed: false,
             hash_kv: "not compared".into(),
             live_keys: "not compared".into(),
-            failure: None,
+            failure: Some(why),
         }
     }
 }
@@ -47,14 +77,31 @@ impl RehearsalDocument {
 /// Stores the result. Readers get either the old document or the new one, because the file is replaced at
 /// once.
 pub fn write(state_dir: &Path, rehearsal: &RehearsalDocument) -> io::Result<()> {
+    store(state_dir, rehearsal, false)
+}
+
+pub(crate) fn store(
+    state_dir: &Path,
+    rehearsal: &RehearsalDocument,
+    by_agent: bool,
+) -> io::Result<()> {
     let file = state_dir.join("rehearsed.json");
     let fresh = file.with_extension("new");
-    fs::write(&fresh, serde_json::to_vec_pretty(rehearsal)?)?;
+    fs::write(
+        &fresh,
+        serde_json::to_vec_pretty(&Stored { rehearsal: rehearsal.clone(), by_agent })?,
+    )?;
     fs::rename(fresh, file)
 }
 
 /// Reads the last result; `None` if there is none. A file that can't be read counts as none too, because
 /// `status` must work without it.
 pub fn read(state_dir: &Path) -> Option<RehearsalDocument> {
-    serde_json::from_slice(&limits::read(&state_dir.join("rehearsed.json"), FILE_MAX).ok()?).ok()
+    read_with_origin(state_dir).map(|(rehearsal, _)| rehearsal)
+}
+
+/// The same, and whether the agent started it.
+pub(crate) fn read_with_origin(state_dir: &Path) -> Option<(RehearsalDocument, bool)> {
+    let bytes = limits::read(&state_dir.join("rehearsed.json"), FILE_MAX).ok()?;
+    serde_json::from_slice(&bytes).ok().map(|it: Stored| (it.rehearsal, it.by_agent))
 }

@@ -4,7 +4,10 @@
 pub(super) mod adopt;
 mod get;
 
-use super::{Context, interrupted::unless_interrupted};
+use super::{
+    Context,
+    interrupted::{input_closed, unless_interrupted},
+};
 use crate::{
     exit::{Code, Problem},
     render,
@@ -92,6 +95,13 @@ pub enum SnapshotVerb {
     },
 }
 
+/// How the agent runs `rehearse`.
+#[derive(Debug, Default, Args)]
+pub(super) struct ForAgentFlag {
+    #[arg(long, hide = true, value_parser = ["verify", "rehearse"])]
+    for_agent: Option<String>,
+}
+
 impl SnapshotVerb {
     /// Whether it changes anything in the stores.
     pub(super) const fn writes(&self) -> bool {
@@ -101,7 +111,18 @@ impl SnapshotVerb {
 
 /// Runs one of the verbs. If it is interrupted, it removes its files and ends what it started. All of them
 /// can be repeated.
-pub(super) async fn run(context: &Context<'_>, what: SnapshotVerb) -> Result<(), Problem> {
+pub(super) async fn run(
+    context: &Context<'_>,
+    what: SnapshotVerb,
+    added: ForAgentFlag,
+) -> Result<(), Problem> {
+    if let (Some(depth), SnapshotVerb::Rehearse { key: Some(key) }) = (added.for_agent, &what) {
+        return unless_interrupted(
+            test_for_agent(context, key, depth == "verify"),
+            "its temporary files are removed",
+        )
+        .await;
+    }
     let done = match &what {
         SnapshotVerb::Prune(_) => {
             "some objects may already be deleted; `requorum snapshot ls` shows what is left"
@@ -187,7 +208,7 @@ async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<(), Problem
 
 async fn rehearse(context: &Context<'_>, key: Option<&str>) -> Result<(), Problem> {
     let catalog = context.catalog().await?;
-    let document = rehearsal::rehearse(&catalog, &catalog.find(key).await?).await;
+    let document = rehearsal::rehearse_named(&catalog, key).await?;
     let Some(failure) = &document.failure else {
         render::rehearsal(&document, context.output);
         return Ok(());
@@ -195,4 +216,22 @@ async fn rehearse(context: &Context<'_>, key: Option<&str>) -> Result<(), Proble
     Err(Problem::new(Code::Failed, format!("the rehearsal of {} failed", document.key))
         .because(failure)
         .next("requorum snapshot ls, then rehearse the next older snapshot"))
+}
+
+/// Ends early if the agent closes standard input.
+async fn test_for_agent(
+    context: &Context<'_>,
+    key: &str,
+    only_verifies: bool,
+) -> Result<(), Problem> {
+    let test = async {
+        render::for_agent(
+            &rehearsal::test_for_agent(&context.catalog().await?, key, only_verifies).await,
+        );
+        Ok(())
+    };
+    tokio::select! {
+        ended = test => ended,
+        () = input_closed() => Err(Problem::new(Code::Failed, "the agent has ended the test")),
+    }
 }

@@ -249,11 +249,6 @@ impl ClusterView<'_> {
                 "REQUORUM_SNAPSHOT_INTERVAL is 0, so save a snapshot yourself",
             )
             .filter(|_| never_saves),
-            reports.failed_rehearsal.as_ref().map(|(node, _)| {
-                let text = "the last rehearsal failed, so a restore may fail too";
-                let argv = ["requorum", "snapshot", "rehearse"];
-                OperatorAction::new(ReasonCode::RehearsalFailed, text, &argv).on(node)
-            }),
         ];
         actions.into_iter().flatten()
     }

@@ -4,6 +4,7 @@ use super::action::{OperatorAction, PreconditionKind};
 use crate::{
     cluster::{Seat, quorum},
     coordinator::cluster_view::ClusterView,
+    manifest::Manifest,
     reason::ReasonCode,
     registry::added::{Cause, Diverged, OtherDataDir},
     vote::Health,
@@ -22,7 +23,7 @@ impl OperatorAction {
 }
 
 impl ClusterView<'_> {
-    /// One command for each history. The history that has quorum comes first.
+    /// One command for each history. The history that has quorum comes first, and then the highest revision.
     pub(super) fn choices(&self) -> Vec<OperatorAction> {
         if self.open_choice().is_none() {
             return Vec::new();
@@ -32,7 +33,10 @@ impl ClusterView<'_> {
             return all.iter().filter_map(|(seat, it)| self.move_in_place(seat, it)).collect();
         }
         all.sort_by_key(|(seat, it)| {
-            Reverse((self.serves_diverged(seat, it), self.vote(seat.id).is_some()))
+            let serves = self.serves_diverged(seat, it);
+            // Members that serve report their revisions at different times.
+            let revision = if serves { 0 } else { it.data.revision };
+            Reverse((serves, self.vote(seat.id).is_some(), revision))
         });
         let is_alike = |one: &Diverged, other: &Diverged| {
             let both_serve = one.data.has_quorum && other.data.has_quorum;
@@ -42,8 +46,12 @@ impl ClusterView<'_> {
             .iter()
             .enumerate()
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
-        let keep =
-            distinct.filter(|(_, (_, it))| !it.is_missing()).map(|(_, (seat, it))| keep(seat, it));
+        let with_data = distinct.map(|(_, it)| it).filter(|(_, it)| !it.is_missing());
+        // An empty cluster, and the copy beside a missing directory, lack writes that a snapshot or a peer may have.
+        let (older, newest): (Vec<_>, Vec<_>) =
+            with_data.partition(|(_, it)| it.data.missing.is_some() || it.data.revision <= 1);
+        let keep_older = older.into_iter().map(|(seat, it)| keep("or ", seat, it));
+        let keep = newest.into_iter().map(|(seat, it)| keep("", seat, it));
         let keep = self.stop_forced().into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
@@ -52,9 +60,9 @@ impl ClusterView<'_> {
         let choices = if is_repairing {
             replace // the operator has chosen the cluster that has quorum
         } else if replace.is_empty() {
-            keep.chain([self.go_back()]).collect()
+            keep.chain([self.go_back()]).chain(keep_older).collect()
         } else {
-            replace.into_iter().chain(keep).collect()
+            replace.into_iter().chain(keep).chain(keep_older).collect()
         };
         all.iter().filter_map(|(seat, it)| mount(seat, it)).chain(choices).collect()
     }
@@ -103,14 +111,15 @@ impl ClusterView<'_> {
         // The record has the previous setting until a restarted agent has claimed its seat.
         let data_dir = &own.or_else(recorded).filter(|it| it.data_dir != *other)?.data_dir;
         let text = format!(
-            "etcd was started in {other} on {name}: move that data into the data directory, and then choose what to \
-             keep. To give it up, rename {other}/member instead"
+            "etcd was started in {other} on {name}: move that data into place, or give it up by renaming its `member`; \
+             then choose what to keep"
         );
         let (from, to) = (format!("{other}/member"), format!("{data_dir}/member"));
         let argv = ["mv", "--backup=numbered", "--no-target-directory", &from, &to];
         let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
-        let condition =
-            format!("you have stopped that etcd, and created {data_dir} if it is missing");
+        let condition = format!(
+            "that etcd is stopped, and its data is to replace that in {data_dir}, which stays as `member.~1~` and is not saved"
+        );
         Some(action.only_if(PreconditionKind::CauseFixed, Some(name), condition))
     }
 
@@ -144,7 +153,11 @@ impl ClusterView<'_> {
         let recorded = self.ctrl.seats.iter().filter(|seat| !is_forced(seat));
         let votes = recorded.filter_map(|seat| self.core.known.votes.last(seat.id));
         let voted = votes.filter(|vote| vote.inc == self.ctrl.inc).map(|vote| vote.revision);
-        let reached = voted.chain(self.saved_revision()).max().filter(|revision| *revision > 0);
+        // A restarted agent names its last snapshot only in the report of its checks.
+        let latest = self.checks().and_then(|it| it.own.latest.as_ref());
+        let latest = latest.and_then(|it| Manifest::revision_of(&it.key));
+        let reached =
+            voted.chain(self.saved_revision()).chain(latest).max().filter(|revision| *revision > 0);
         let reached =
             reached.map(|revision| format!(", which had reached revision {revision} or later"));
         let text = format!(
@@ -161,9 +174,9 @@ impl ClusterView<'_> {
     }
 }
 
-fn keep(seat: &Seat, diverged: &Diverged) -> OperatorAction {
+fn keep(or: &str, seat: &Seat, diverged: &Diverged) -> OperatorAction {
     let name = &seat.name;
-    let text = format!("keep the data of {name} ({diverged}), and restore all members from it");
+    let text = format!("{or}keep the data of {name} ({diverged}), and restore all members from it");
     let argv = ["requorum", "restore", "--keep", name, "--because", BECAUSE];
     let condition = "all other data may be set aside";
     OperatorAction::new(ReasonCode::Foreign, text, &argv).only_if(
@@ -176,7 +189,7 @@ fn keep(seat: &Seat, diverged: &Diverged) -> OperatorAction {
 fn mount(Seat { name, .. }: &Seat, diverged: &Diverged) -> Option<OperatorAction> {
     let path = diverged.data.missing.as_ref()?;
     let text = format!(
-        "bring back {path} on {name}: etcd has run there, and every other choice loses those writes"
+        "bring back {path} on {name}: etcd has run there, and every other choice may lose those writes"
     );
     let condition = "its volume is attached and listed in /etc/fstab";
     let mount = OperatorAction::new(ReasonCode::Foreign, text, &["mount", "--all"]).on(name);

@@ -4,11 +4,13 @@
 //!
 //! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
 //! from `for_members` and `for_cluster`, which read records and votes, and from `reported`, for what only one agent
-//! knows. `findings` adds such reasons to this agent's report. `stalls` covers any operation that stops making progress.
+//! knows. `for_checks` covers the checks of the backups. `findings` adds this agent's own problems to its report.
+//! `stalls` covers any operation that stops making progress.
 
 mod action;
 mod backup;
 mod findings;
+mod for_checks;
 mod for_cluster;
 mod for_diverged;
 mod for_members;
@@ -49,6 +51,7 @@ impl Coordinator {
         actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
+        actions.extend(view.check_actions(reports));
         // The choices come from the records. Reports lag behind them, and may still ask for one that was made.
         actions.retain(|action| !action.text.starts_with(HAS_DIVERGED));
         actions.extend(view.stall_actions(reports));

@@ -42,7 +42,7 @@ impl ClusterView<'_> {
             }
             ClusterState::Healthy | ClusterState::Degraded => {
                 let mut gaps = self.restore_gaps();
-                gaps.extend(self.snapshot_gaps(reports));
+                gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
                 gaps.extend(DISABLING.iter().filter_map(|code| reports.any(*code)).cloned());
                 gaps
             }
@@ -107,10 +107,6 @@ impl ClusterView<'_> {
                 Reason::new(ReasonCode::DoubtfulSnapshot, text)
             }),
             self.overdue_save(reports).or_else(|| reports.backup.saved.is_none().then(none)),
-            reports.failed_rehearsal.as_ref().map(|(node, why)| {
-                let text = format!("the last rehearsal failed on {node}: {why}");
-                Reason::new(ReasonCode::RehearsalFailed, text)
-            }),
         ];
         gaps.into_iter().flatten()
     }

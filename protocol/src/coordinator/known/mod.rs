@@ -14,4 +14,5 @@ pub(crate) mod preparation;
 pub(crate) mod progress;
 mod rewind;
 pub(crate) mod lanes;
+pub(crate) mod checks;
 pub(crate) mod commands;

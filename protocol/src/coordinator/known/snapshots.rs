@@ -26,6 +26,8 @@ pub(crate) struct SaveHistory {
     /// When a save last renewed the exported copy, and when one last compared this member with the others.
     pub(crate) exported: Option<Moment>,
     pub(crate) peers_asked: Option<Moment>,
+    /// The last save has renewed the exported copy.
+    pub(crate) is_exported: bool,
 }
 
 /// The snapshots of one incarnation that were found in the bucket.

@@ -124,7 +124,7 @@ impl VolatileState {
             None if matches!(outcome, Outcome::Observed(_)) => {
                 (self.provenance, self.rewind) = Default::default()
             }
-            None => {}
+            Some(Reading::Checks(_)) | None => {}
         }
     }
 
@@ -328,6 +328,7 @@ impl VolatileState {
             self.final_snapshot_tried();
         }
         self.saves.took = now.since(asked);
+        self.saves.is_exported = save.export;
         if save.export {
             self.saves.exported = Some(now);
         }

@@ -17,7 +17,6 @@ use crate::{
     snapshot_checks,
     source::{self, SourceChoice},
     time::Moment,
-    version::EtcdVersion,
     vote::Health,
 };
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
@@ -135,7 +134,7 @@ impl ClusterView<'_> {
             .or_else(|| self.ask_about_copies(standing, proposal))
             .or_else(|| self.ask_about_loss(proposal))
             .map(|question| self.keep_looking(question))
-            .or_else(|| self.count_members(chosen.0.min_etcd))
+            .or_else(|| self.count_members(&chosen.0))
             .or_else(|| self.commit(standing, chosen, loss))
     }
 
@@ -368,32 +367,32 @@ impl ClusterView<'_> {
     }
 
     /// The seats of the new members: those whose agents vote, whose volume is mounted, whose settings
-    /// allow a restore, and whose etcd is `min_etcd` or newer. A node that is being removed takes part only if the
+    /// allow a restore, and that can read and open `source`. A node that is being removed takes part only if the
     /// others are too few.
-    pub(crate) fn new_seats(&self, min_etcd: Option<EtcdVersion>) -> Vec<Seat> {
+    pub(crate) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
         let mut seats = self.present_seats();
-        seats.retain(|seat| self.why_left_out(seat.id, min_etcd).is_none());
+        seats.retain(|seat| self.why_left_out(seat.id, source).is_none());
         if seats.len() > self.members_needed() {
             seats.retain(|seat| self.ctrl.leaving() != Some(seat.id));
         }
         seats
     }
 
-    fn count_members(&self, min_etcd: Option<EtcdVersion>) -> Option<Step> {
-        let reason = self.too_few_nodes(min_etcd)?;
+    fn count_members(&self, source: &RestoreSource) -> Option<Step> {
+        let reason = self.too_few_nodes(Some(source))?;
         Some(self.park(WaitingFor::MinMembers, reason.code, reason.text))
     }
 
-    pub(crate) fn too_few_nodes(&self, min_etcd: Option<EtcdVersion>) -> Option<Reason> {
+    pub(crate) fn too_few_nodes(&self, source: Option<&RestoreSource>) -> Option<Reason> {
         let needed = self.members_needed();
-        let live = self.new_seats(min_etcd).len();
+        let live = self.new_seats(source).len();
         if live >= needed {
             return None;
         }
         let text = alloc::format!(
             "a restore needs {needed} nodes, and only {live} can take part. {}. To go on without machines \
              that are permanently gone, run `requorum restore --without NAMES --because TEXT`",
-            self.left_out(min_etcd)
+            self.left_out(source)
         );
         Some(Reason::new(ReasonCode::MinMembers, text))
     }
@@ -409,7 +408,7 @@ impl ClusterView<'_> {
         let written = self.core.known.plans.written.as_ref().filter(|(_, plan)| {
             let same = (plan.attempt, plan.epoch, plan.inc)
                 == (self.ctrl.attempt, epoch, self.ctrl.inc + 1);
-            same && plan.source == source && plan.seats == self.new_seats(source.min_etcd)
+            same && plan.source == source && plan.seats == self.new_seats(Some(&source))
         });
         if let Some((pin, plan)) = written {
             let counted: Vec<_> = standing.fenced.iter().map(|(seat_id, _)| *seat_id).collect();
@@ -485,7 +484,7 @@ impl ClusterView<'_> {
                 .drafted_token(&source)
                 .filter(|_| inc > self.ctrl.inc)
                 .unwrap_or_else(|| self.new_token(inc)),
-            seats: self.new_seats(source.min_etcd),
+            seats: self.new_seats(Some(&source)),
             source,
             fallbacks,
             loss,

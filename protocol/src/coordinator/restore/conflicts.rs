@@ -9,8 +9,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     mutant::{self, Mutant},
     reason::ReasonCode,
-    registry::RestoreRequest,
-    version::EtcdVersion,
+    registry::{RestoreRequest, RestoreSource},
     vote::{Health, Vote},
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
@@ -52,11 +51,11 @@ impl<'a> ClusterView<'a> {
         self.vote(seat_id)?.full.as_deref()
     }
 
-    /// Why a node can't be in a plan whose snapshot needs this version of etcd, and what to do.
+    /// Why a node can't be in a plan with this source, and what to do.
     pub(crate) fn why_left_out(
         &self,
         seat_id: SeatId,
-        min_etcd: Option<EtcdVersion>,
+        source: Option<&RestoreSource>,
     ) -> Option<Cow<'a, str>> {
         // A plan uses the address of the seat's owner, so a vote from the previous owner does not count.
         let owner = self.records.seat(seat_id).owner.as_ref();
@@ -74,14 +73,18 @@ impl<'a> ClusterView<'a> {
         };
         let away = (vote.health == Health::Unmounted)
             .then_some("its data volume is not mounted: mount it");
-        let too_old = || Some((self.too_old(seat_id, min_etcd)? + ": upgrade it").into());
-        self.conflict_of(seat_id).or_else(|| away.map(Cow::from)).or_else(too_old)
+        let too_old = || Some((self.too_old(seat_id, source?.min_etcd)? + ": upgrade it").into());
+        let unreadable = || self.cannot_read(seat_id, source?).map(Cow::from);
+        self.conflict_of(seat_id)
+            .or_else(|| away.map(Cow::from))
+            .or_else(too_old)
+            .or_else(unreadable)
     }
 
     /// The result of `why_left_out` for every excluded node, as one message.
-    pub(crate) fn left_out(&self, min_etcd: Option<EtcdVersion>) -> String {
+    pub(crate) fn left_out(&self, source: Option<&RestoreSource>) -> String {
         let lines = self.ctrl.seats.iter().filter_map(|seat| {
-            let why = self.why_left_out(seat.id, min_etcd)?;
+            let why = self.why_left_out(seat.id, source)?;
             self.unreadable_vote(seat.id).or_else(|| Some(alloc::format!("{}: {why}", seat.name)))
         });
         lines.collect::<Vec<String>>().join("; ")

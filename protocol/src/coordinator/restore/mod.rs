@@ -4,6 +4,7 @@ pub(crate) mod salvaging;
 pub(crate) mod approvals;
 pub(crate) mod unopened;
 pub(crate) mod conflicts;
+mod readers;
 pub(crate) mod choose_snapshot;
 pub(crate) mod fencing;
 pub(crate) mod healing;

@@ -144,7 +144,7 @@ impl<'a> ClusterView<'a> {
         // A seat that does not vote stays in the draft, because its agent may only be restarting.
         let is_drafted = self.draft().is_some_and(|draft| {
             has_source(draft, &source)
-                && self.new_seats(source.min_etcd).iter().all(|seat| draft.seats.contains(seat))
+                && self.new_seats(Some(&source)).iter().all(|seat| draft.seats.contains(seat))
         });
         if is_drafted {
             return None;
@@ -173,10 +173,10 @@ impl<'a> ClusterView<'a> {
     }
 
     fn record_draft(&self, source: RestoreSource) -> Option<Step> {
-        if source.object.is_none() || self.too_few_nodes(source.min_etcd).is_some() {
+        if source.object.is_none() || self.too_few_nodes(Some(&source)).is_some() {
             return None;
         }
-        let (inc, seats) = (self.ctrl.inc + 1, self.new_seats(source.min_etcd));
+        let (inc, seats) = (self.ctrl.inc + 1, self.new_seats(Some(&source)));
         let text = alloc::format!(
             "drafts a restore of revision {}, which the agents prepare beside their old data",
             source.revision
@@ -192,7 +192,7 @@ impl<'a> ClusterView<'a> {
     /// The draft's token, if a plan with it and this source would restore the data that is being prepared.
     pub(crate) fn drafted_token(&self, source: &RestoreSource) -> Option<String> {
         let draft = self.draft()?;
-        let is_same = has_source(draft, source) && draft.seats == self.new_seats(source.min_etcd);
+        let is_same = has_source(draft, source) && draft.seats == self.new_seats(Some(source));
         is_same.then(|| draft.token.clone())
     }
 

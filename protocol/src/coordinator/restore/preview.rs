@@ -5,7 +5,7 @@ use crate::{
     cluster::{SeatId, blocking},
     coordinator::{cluster_view::ClusterView, state::Coordinator},
     reason::{Reason, ReasonCode},
-    registry::{Phase, RestoreRequest},
+    registry::{Phase, RestoreRequest, RestoreSource},
     time::Moment,
     version::EtcdVersion,
     vote::Health,
@@ -33,13 +33,14 @@ impl Coordinator {
     ) -> Result<RestorePreview, Reason> {
         let view = self.last_view(now)?;
         let blind = self.view(now).err().filter(|why| why.code != ReasonCode::Blind);
+        let source = RestoreSource { min_etcd, ..RestoreSource::empty() };
         let obstacles = [
             blind,
             view.decide_restore(request.clone()).err(),
             view.is_busy_or_paused(request),
             view.too_few_fences(request),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),
-            view.too_few_nodes(min_etcd),
+            view.too_few_nodes(Some(&source)),
         ];
         let seats = view.ctrl.seats.iter();
         let votes = seats.clone().filter_map(|seat| self.known.votes.last(seat.id));
@@ -48,7 +49,7 @@ impl Coordinator {
             obstacles: obstacles.into_iter().flatten().collect(),
             nodes: seats
                 .map(|seat| {
-                    (seat.name.clone(), view.why_left_out(seat.id, min_etcd).map(Into::into))
+                    (seat.name.clone(), view.why_left_out(seat.id, Some(&source)).map(Into::into))
                 })
                 .collect(),
             highest_revision: view.committed_source().map_or_else(

@@ -354,11 +354,11 @@ impl ClusterView<'_> {
         if let Err(test) = self.proven(&source, self.core.known.since.phase?.1) {
             return Some(test);
         }
-        let seats = self.new_seats(source.min_etcd);
+        let seats = self.new_seats(Some(&source));
         if seats.len() < quorum(self.ctrl.seats.len()).min(self.ctrl.members.len()) {
             let text = alloc::format!(
                 "too few nodes can restore the plan. {}",
-                self.left_out(source.min_etcd)
+                self.left_out(Some(&source))
             );
             return Step::wait(ReasonCode::MinMembers, text);
         }

@@ -43,6 +43,9 @@ impl ClusterView<'_> {
 
     /// Why a rollback to a snapshot that needs this etcd version may not begin.
     pub(crate) fn refuse_rollback(&self, needed: Option<EtcdVersion>) -> Option<Reason> {
+        if let Some(nodes) = self.about_seats(|seat_id| self.missing_keys(seat_id)) {
+            return Some(Reason::new(ReasonCode::SettingsConflict, nodes));
+        }
         let nodes = self.about_seats(|seat_id| self.too_old(seat_id, needed))?;
         let abort = if self.ctrl.request.is_some() { "run `requorum abort` and " } else { "" };
         let text = format!("{nodes}. Upgrade etcd there first, or {abort}choose another snapshot");

@@ -4,6 +4,7 @@
 use super::{Call, ScheduledEvent, Sim, perform::changes_a_store};
 use crate::simulate::{late_answers::Answer, windows::ReadVotes};
 use protocol::{
+    checks::Check,
     coordinator::{CommandReply, Coordinator, RequestedEffect, Turn},
     effect::{Effect, Lane},
     event::{Command, Event, Outcome, Ticket},
@@ -37,6 +38,8 @@ pub(super) struct Agent {
     pub(super) votes: ReadVotes,
     /// The lanes whose effects it no longer needs.
     pub(super) cancelled: Vec<Lane>,
+    /// The check of the backups that runs.
+    pub(super) check: Option<Check>,
     pub(super) observed_quorum: bool,
     pub(super) observed_branch: bool,
     /// Settings override what the agent decides for a start of etcd.
@@ -67,6 +70,7 @@ impl Sim {
         self.count += 1;
         let process = self.count;
         let coordinator = Coordinator::new(here.policy(&self.policy), here.identity(process));
+        let coordinator = self.checking(coordinator, machine);
         let wake_at = self.now;
         let reasons = Vec::new();
         let (vote, read) = (None, None);
@@ -84,6 +88,7 @@ impl Sim {
             read_asked: Moment::default(),
             votes: ReadVotes::default(),
             cancelled: Vec::new(),
+            check: None,
             observed_quorum: false,
             observed_branch: false,
             observed_conflict: false,
@@ -203,6 +208,7 @@ impl Sim {
             self.schedule(wait, ScheduledEvent::Wake { process });
         }
         self.log_reasons(index, &before);
+        self.follow_check(index);
         for (_, reply) in told {
             self.log_reply(&reply);
         }
@@ -295,9 +301,9 @@ impl Sim {
 
 fn concerns(what: &ScheduledEvent, process: u64) -> bool {
     match what {
-        ScheduledEvent::Wake { process: of } | ScheduledEvent::Answer { process: of, .. } => {
-            *of == process
-        }
+        ScheduledEvent::Wake { process: of }
+        | ScheduledEvent::Answer { process: of, .. }
+        | ScheduledEvent::CheckEnds { process: of, .. } => *of == process,
         ScheduledEvent::Perform(call) => call.process == process,
         ScheduledEvent::LateWrite(_)
         | ScheduledEvent::RaftRound

@@ -22,6 +22,7 @@ mod faults;
 mod disks;
 mod backups;
 mod alarms;
+mod checks;
 mod manual_changes;
 mod manual_work;
 mod diverged;
@@ -58,6 +59,7 @@ use agents::Agent;
 pub use options::{Adopted, Options};
 pub use planned::{Fault, Planned};
 use protocol::{
+    checks::Check,
     cluster::{ClusterId, MemberId, Seat, SeatId},
     coordinator::Policy,
     effect::{Effect, Lane},
@@ -82,6 +84,8 @@ enum ScheduledEvent {
     Perform(Box<Call>),
     /// The result of an effect reaches the agent.
     Answer { process: u64, lane: Lane, asked: Moment, outcome: Box<Answer> },
+    /// A check of the backups ends.
+    CheckEnds { process: u64, check: Box<Check> },
     /// A write is applied once more, or long after its sender gave up.
     LateWrite(Box<LateWrite>),
     /// Leaders send and members campaign, if there is a reason to.
@@ -154,6 +158,7 @@ pub struct Sim {
     progress: scenarios::ScenarioProgress,
     history: History,
     branches: diverged::Branches,
+    backups: checks::Backups,
     hash: DefaultHasher,
     events: u64,
     event_log: Option<Vec<String>>,
@@ -180,6 +185,7 @@ impl Sim {
             prepares: !options.is_plain(),
             confirms_early: options.confirms_early(),
             slows: !options.is_plain(),
+            exports: options.is_extended(),
             cloud: options.cloud,
             joins: options.has_turnover() && options.seed.is_multiple_of(2),
             ..Policy::new(options.timers(), seats, true)
@@ -209,6 +215,7 @@ impl Sim {
             progress: scenarios::ScenarioProgress::default(),
             history: History::default(),
             branches: diverged::Branches::default(),
+            backups: checks::Backups::default(),
             hash: DefaultHasher::new(),
             events: 0,
             event_log: keep_log.then(Vec::new),
@@ -305,6 +312,7 @@ impl Sim {
             ScheduledEvent::Answer { process, lane, asked, outcome } => {
                 self.answer(process, lane, asked, *outcome);
             }
+            ScheduledEvent::CheckEnds { process, check } => self.end_check(process, check),
             ScheduledEvent::LateWrite(late) => {
                 self.write(&late.uid, &late.change, late.addition.as_ref(), &late.tag);
             }
@@ -320,7 +328,9 @@ impl Sim {
     /// Keeps events for a frozen machine or a paused agent until it goes on.
     fn withhold(&mut self, what: ScheduledEvent) -> Option<ScheduledEvent> {
         let still = match &what {
-            ScheduledEvent::Wake { process } | ScheduledEvent::Answer { process, .. } => {
+            ScheduledEvent::Wake { process }
+            | ScheduledEvent::Answer { process, .. }
+            | ScheduledEvent::CheckEnds { process, .. } => {
                 let agent = self.agents.iter().find(|agent| agent.process == *process);
                 agent
                     .filter(|agent| agent.paused || self.machines[agent.machine].frozen)
@@ -369,7 +379,7 @@ impl Sim {
             .collect();
         let Some(via) = self.rng.choice(&open).copied() else { return };
         let Some(leader) = self.live_leader(via) else { return };
-        if !self.takes_writes(leader) {
+        if !self.takes_writes(leader) || self.backups.is_idle {
             return;
         }
         self.history.writes += 1;

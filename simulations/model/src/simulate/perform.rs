@@ -43,6 +43,7 @@ impl Sim {
             Deferred::Ready(Outcome::Records(_)) | Deferred::Torn { .. } => {
                 Some(Reading::Fields(self.table.added(&uid)))
             }
+            Deferred::Ready(Outcome::Votes { .. }) => Some(self.read_reports()),
             _ => None,
         };
         let answer = Answer { result, reading, is_of_branch: self.branch_at(machine).is_some() };
@@ -68,7 +69,7 @@ impl Sim {
         !cut && !self.chance(self.options.rates.refused)
     }
 
-    fn bucket_answers(&mut self, machine: usize) -> bool {
+    pub(super) fn bucket_answers(&mut self, machine: usize) -> bool {
         let cut = self.is_cut(machine, LockKind::S3);
         !cut && !self.chance(self.options.rates.refused)
     }
@@ -124,7 +125,7 @@ impl Sim {
                 let uid = self.bucket.write_uid(&founding);
                 self.unless_lost(Outcome::ClusterCreated { uid })
             }
-            Effect::ExchangeVotes(vote) => self.exchange(process, vote.as_deref()),
+            Effect::ExchangeVotes(vote) => self.exchange(process, vote.as_deref(), addition),
             Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
             Effect::Machine(MachineEffect::Start(start)) => match self.ask_peers(machine, addition)
             {

@@ -12,8 +12,9 @@ use crate::{
 };
 use protocol::{
     cluster::{ClusterId, Digest, MemberId},
-    effect::{DataEffect, DraftEffect, EtcdEffect, ListedMember},
+    effect::{DataEffect, DraftEffect, EtcdEffect, ListedMember, SaveRequest},
     event::{Failure, FailureKind, Outcome},
+    extension::Addition,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     plan::Plan,
     registry::RestoreSource,
@@ -49,7 +50,7 @@ impl Sim {
             },
             DataEffect::PutPlan(plan) => Outcome::PlanWritten(self.bucket.put_plan(&plan)),
             DataEffect::Restore(plan, digest) => self.restore(machine, &plan, digest),
-            DataEffect::Save(save) => self.save(machine, uid, save.reason, save.inc),
+            DataEffect::Save(save) => self.save(machine, uid, *save),
             DataEffect::OpenCopy if self.machines[machine].dir().spoiled => {
                 return bad("etcd refuses a copy of this member");
             }
@@ -108,7 +109,12 @@ impl Sim {
         dir.spoiled || dir.member.as_ref().is_some_and(|state| !state.is_voter())
     }
 
-    pub(super) fn exchange(&mut self, process: u64, vote: Option<&Vote>) -> Outcome {
+    pub(super) fn exchange(
+        &mut self,
+        process: u64,
+        vote: Option<&Vote>,
+        addition: Option<Addition>,
+    ) -> Outcome {
         let Some(index) = self.agent(process) else { return Outcome::votes(Vec::new()) };
         if let Some(vote) = vote {
             let known = self.agents[index].vote;
@@ -121,6 +127,7 @@ impl Sim {
                 }
                 version => self.agents[index].vote = version,
             }
+            self.store_report(vote.seat_id, addition);
             let fence = self.options.pace.timers().fence.0;
             self.history.hear(self.agents[index].machine, self.now, fence);
         }
@@ -173,7 +180,12 @@ impl Sim {
         if sound.is_some() { Outcome::Ok } else { bad("the snapshot is damaged") }
     }
 
-    fn save(&mut self, machine: usize, uid: &str, reason: SnapshotTrigger, inc: u64) -> Outcome {
+    fn save(
+        &mut self,
+        machine: usize,
+        uid: &str,
+        SaveRequest { reason, inc, chain, .. }: SaveRequest,
+    ) -> Outcome {
         let regular = matches!(reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand);
         let doubted = regular && self.chance(self.options.rates.doubted);
         let doubt = doubted.then_some(Doubt::Shrunk);
@@ -185,7 +197,7 @@ impl Sim {
             return unavailable("etcd does not answer");
         };
         let state = state.clone();
-        self.publish(machine, uid, &state, (reason, inc), doubt)
+        self.publish(machine, uid, &state, (reason, inc, chain), doubt)
     }
 
     /// Takes a snapshot of a copy of the stopped member's data, with its whole log applied.
@@ -194,12 +206,13 @@ impl Sim {
             return unavailable("there is no member to salvage");
         };
         if state.commit == state.log.len() {
-            return self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc), None);
+            return self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc, None), None);
         }
         let known = state.revision();
         state.commit = state.log.len();
         let doubt = Some(Doubt::Uncommitted);
-        let saved = self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc), doubt);
+        let saved =
+            self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc, None), doubt);
         if let Outcome::Saved(manifest) = &saved {
             self.history.count("the end of a log");
             self.history.known.insert(manifest.sha256, known);
@@ -236,7 +249,7 @@ impl Sim {
         machine: usize,
         uid: &str,
         state: &MemberState,
-        (reason, inc): (SnapshotTrigger, u64),
+        (reason, inc, chain): (SnapshotTrigger, u64, Option<String>),
         doubt: Option<Doubt>,
     ) -> Outcome {
         if self.branches.of(state).is_some() {
@@ -246,6 +259,7 @@ impl Sim {
         let taken_by = self.seat_of(machine);
         let mut manifest = Manifest { taken_by, reason, ..state.manifest(uid, inc, doubt) };
         self.bucket.distinguish(&mut manifest);
+        self.extend_chain(machine, chain, &mut manifest);
         self.saved(&manifest);
         self.bucket.put_snapshot(self.now, &manifest, state.content(alarms));
         Outcome::Saved(manifest)

@@ -56,6 +56,7 @@ fn run_phases(sim: &mut Sim) {
     }
     sim.end_faults();
     if let Err(missing) = sim.wait_for_recovery() {
-        sim.fail(missing);
+        return sim.fail(missing);
     }
+    sim.harm_backups();
 }

@@ -157,6 +157,14 @@ impl Bucket {
         self.manifests.pop_last(); // the keys contain incarnation and revision
     }
 
+    pub(crate) fn delete_manifests(&mut self) {
+        self.manifests.clear();
+    }
+
+    pub(crate) fn manifest(&self, key: &str) -> Option<&Manifest> {
+        self.manifests.get(key).map(|(_, manifest)| manifest)
+    }
+
     /// Writes a plan, unless it is there.
     pub fn put_plan(&mut self, plan: &Plan) -> ObjectRef {
         let sha256 = wire::plan_digest(plan);

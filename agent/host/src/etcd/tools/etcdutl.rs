@@ -307,6 +307,12 @@ impl Snapshots for Etcdutl {
         Some(stats.f_bavail.saturating_mul(stats.f_frsize))
     }
 
+    fn free_memory(&self) -> Option<u64> {
+        let facts = fs::read_to_string("/proc/meminfo").ok()?;
+        let line = facts.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
+        line.trim_end_matches("kB").trim().parse::<u64>().ok()?.checked_mul(1024)
+    }
+
     fn volume_size(&self) -> Option<u64> {
         let stats = rustix::fs::statvfs(&self.data_dir).ok()?;
         Some(stats.f_blocks.saturating_mul(stats.f_frsize))

@@ -11,13 +11,19 @@
 
 use super::{
     child::run,
-    failures::{blocking, tool_error},
+    failures::{blocking, io_error, tool_error},
     scratch_member::{FirstRead, NAME, PEER_URL, ScratchDir, ScratchMember, clear, field},
 };
 use agent_ports::snapshots::{Comparison, RecordedContent, RehearsalResult, SnapshotError};
 use protocol::limits::BUMP_MIN;
 use serde::Deserialize;
-use std::{path::Path, process::Output};
+use std::{
+    fs::{File, TryLockError},
+    io,
+    path::Path,
+    process::Output,
+    time::Duration,
+};
 use tokio::process::Command;
 
 /// Prefix of scratch directories, by which a later rehearsal finds what an earlier one left.
@@ -68,6 +74,8 @@ impl RehearsalRun<'_> {
         if self.inside != self.expected.revision {
             return Err(differs("revision", "the file holds", self.inside, self.expected.revision));
         }
+        let _alone =
+            lock(self.scratch).await.map_err(|why| io_error(&self.scratch.display(), &why))?;
         let leftovers = self.scratch.to_owned();
         blocking(move || clear(&leftovers, PREFIX)).await?;
         let hash_kv = self.trial(Restore::Unchanged).await?;
@@ -181,6 +189,15 @@ impl RehearsalRun<'_> {
             Err(differs("count of live keys", &format!("{DATA_NAME} has"), counted, expected))
         }
     }
+}
+
+/// Waits until no other rehearsal runs in this directory, because each removes the files of earlier ones.
+async fn lock(scratch: &Path) -> io::Result<File> {
+    let dir = File::open(scratch)?;
+    while matches!(dir.try_lock(), Err(TryLockError::WouldBlock)) {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(dir)
 }
 
 /// Checks that etcd is at the expected revision.

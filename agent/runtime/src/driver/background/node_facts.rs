@@ -1,8 +1,11 @@
-//! Looks at this node for its report: free space, the last rehearsal, certificates that have expired, and the gate.
+//! Looks at this node for its report: free space, keys, the last rehearsal, certificates that have expired, and the gate.
 
 use super::task::{BackgroundTask, lasting};
 use crate::report::{rehearsed, units::moment};
-use protocol::reason::{Reason, ReasonCode};
+use protocol::{
+    checks::CheckInput,
+    reason::{Reason, ReasonCode},
+};
 
 pub(super) async fn run(task: BackgroundTask) {
     loop {
@@ -28,10 +31,15 @@ fn look(task: &BackgroundTask) {
     let gate = task.executor.ports.service.missing_gate();
     let gate = gate.map(|why| Reason::new(ReasonCode::GateMissing, why));
     task.executor.reports.lock().local_reasons = reason.into_iter().chain(gate).collect();
-    let rehearsal = rehearsed::read(&task.executor.config.state_dir);
+    let keys = &task.executor.config.snapshot_keys;
+    drop(keys.reload()); // the next look reports an unusable file
+    let rehearsal = rehearsed::read_with_origin(&task.executor.config.state_dir);
+    let by_hand = rehearsal.iter().filter(|(_, by_agent)| !by_agent);
+    let by_hand = by_hand.map(|(it, _)| CheckInput::Rehearsed(it.when, it.failure.clone()));
+    let inputs = by_hand.chain([CheckInput::Keys(keys.fingerprints())]).collect();
     let free = task.executor.ports.snapshots.free_space();
-    let disk = &mut task.executor.reports.lock().disk;
-    disk.free = free;
-    disk.rehearsed = rehearsal.as_ref().map(|rehearsal| rehearsal.when);
-    disk.rehearsal_failure = rehearsal.and_then(|rehearsal| rehearsal.failure);
+    let shared = &mut *task.executor.reports.lock();
+    (shared.check_inputs, shared.disk.free) = (inputs, free);
+    shared.disk.rehearsed = rehearsal.as_ref().map(|(it, _)| it.when);
+    shared.disk.rehearsal_failure = rehearsal.and_then(|(it, _)| it.failure);
 }

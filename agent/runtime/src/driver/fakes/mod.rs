@@ -41,6 +41,9 @@ struct State {
     leased_keys: Option<u64>,
     revision: u64,
     room: Option<u64>,
+    memory: Option<u64>,
+    /// Milliseconds on the clock.
+    elapsed: u64,
     /// Whether the member can be salvaged.
     has_log: bool,
 }
@@ -135,6 +138,16 @@ impl FakePorts {
     /// Sets the free bytes on the disk.
     pub(super) fn set_free_space(&self, bytes: u64) {
         self.state().room = Some(bytes);
+    }
+
+    /// Sets the available bytes of memory.
+    pub(super) fn set_free_memory(&self, bytes: u64) {
+        self.state().memory = Some(bytes);
+    }
+
+    /// Advances the clock.
+    pub(super) fn pass(&self, milliseconds: u64) {
+        self.state().elapsed += milliseconds;
     }
 
     /// The snapshot that etcd would send.

@@ -36,7 +36,7 @@ fn no_disk<T>() -> Result<T, MachineError> {
 
 impl Clock for FakePorts {
     fn now(&self) -> Moment {
-        Moment(1)
+        Moment(1 + self.state().elapsed)
     }
 
     fn unix(&self) -> u64 {
@@ -194,6 +194,10 @@ impl Snapshots for FakePorts {
 
     fn free_space(&self) -> Option<u64> {
         self.state().room
+    }
+
+    fn free_memory(&self) -> Option<u64> {
+        self.state().memory
     }
 
     fn volume_size(&self) -> Option<u64> {

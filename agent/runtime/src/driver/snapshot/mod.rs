@@ -5,6 +5,7 @@ pub(super) mod save;
 pub(super) mod restore;
 pub(super) mod format;
 pub mod catalogue;
+mod look;
 mod manifest_cache;
 pub mod space;
 mod counted;

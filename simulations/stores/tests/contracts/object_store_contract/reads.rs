@@ -12,7 +12,7 @@ use hyper_util::rt::TokioIo;
 use std::{convert::Infallible, net::Ipv4Addr, path::Path};
 use tokio::{net::TcpListener, task::JoinSet};
 
-/// The last bytes come with the size of the whole object. An empty object is not an absent one.
+/// The last bytes come with the size of the whole object, and the first ones without. An empty object is not an absent one.
 pub(crate) async fn last_bytes_are_read(store: &S3Store, _: &Path) {
     let bytes: Vec<u8> = (0..100_000_u32).map(|at| (at % 251) as u8).collect();
     store.put_if_absent("ends/some", bytes.clone()).await.expect("it is written");
@@ -24,10 +24,14 @@ pub(crate) async fn last_bytes_are_read(store: &S3Store, _: &Path) {
         let whole =
             store.get("ends/some", usize::MAX).await.expect("it is read").expect("it is there");
         assert_eq!(tail.etag, whole.etag);
+        let head = store.head("ends/some", usize::try_from(most).expect("small")).await;
+        assert_eq!(head, Ok(Some(bytes[..bytes.len() - from].to_vec())), "{most}");
     }
     let empty = store.tail("ends/empty", 56).await.expect("it is read").expect("it is there");
     assert_eq!((empty.size, empty.bytes.len()), (0, 0));
     assert_eq!(store.tail("ends/none", 56).await, Ok(None));
+    assert_eq!(store.head("ends/empty", 56).await, Ok(Some(Vec::new())));
+    assert_eq!(store.head("ends/none", 56).await, Ok(None));
 }
 
 /// An object above the size limit is not read, but it can be replaced with a condition as any other.

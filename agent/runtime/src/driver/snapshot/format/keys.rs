@@ -10,14 +10,19 @@ use age::{
     stream::{StreamReader, StreamWriter},
     x25519::{Identity, Recipient},
 };
+use agent_ports::limits;
+use protocol::{checks::NodeKeys, cluster::Digest};
 use std::{
     fmt,
     io::{BufRead, Read as _, Write},
-    sync::Arc,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
 };
 
 /// The largest header of an encrypted stream, enough for a few hundred recipients. It is read into memory.
 const HEADER_MAX: usize = 64 << 10;
+/// The beginning of an encrypted stream.
+const MAGIC: &[u8] = b"age-encryption.org/";
 /// The last line of the header begins with this. A digest follows it.
 const HEADER_ENDS: &[u8] = b"\n---";
 
@@ -25,7 +30,9 @@ const HEADER_ENDS: &[u8] = b"\n---";
 #[derive(Clone, Default)]
 pub struct SnapshotKeys {
     recipients: Arc<[Recipient]>,
-    identities: Arc<[Identity]>,
+    /// Clones share them, so that all see a [reload](Self::reload).
+    identities: Arc<Mutex<Arc<[Identity]>>>,
+    file: Option<Arc<Path>>,
 }
 
 impl fmt::Debug for SnapshotKeys {
@@ -47,7 +54,7 @@ pub(crate) enum SnapshotDecryptError {
 impl SnapshotKeys {
     /// Encrypts for these recipients and decrypts nothing.
     pub fn for_recipients(recipients: &[Recipient]) -> Self {
-        Self { recipients: recipients.into(), identities: Arc::default() }
+        Self { recipients: recipients.into(), ..Self::default() }
     }
 
     /// Adds the identities of an identity file as `age-keygen` writes it. `text` is the file's content.
@@ -65,7 +72,57 @@ impl SnapshotKeys {
         if identities.is_empty() {
             return Err("it contains no identity (AGE-SECRET-KEY-1...)".into());
         }
-        Ok(Self { identities: identities.into(), ..self })
+        Ok(Self { identities: Arc::new(Mutex::new(identities.into())), ..self })
+    }
+
+    /// Adds the identities of this file, and tests them.
+    ///
+    /// # Errors
+    /// The file can't be read, or does not decrypt what is encrypted for the recipients.
+    pub fn with_identity_file(self, file: &Path) -> Result<Self, String> {
+        let text = limits::read_text(file).map_err(|error| error.to_string())?;
+        let keys = Self { file: Some(file.into()), ..self }.with_identities(&text)?;
+        keys.self_test().map(|()| keys)
+    }
+
+    /// Reads the identity file again. If it is unusable, the earlier identities stay.
+    pub(crate) fn reload(&self) -> Result<(), String> {
+        let Some(file) = &self.file else { return Ok(()) };
+        let read = self.clone().with_identity_file(file).map_err(|why| {
+            format!(
+                "the agent would not start again, because {} can't decrypt its snapshots: {why}",
+                file.display()
+            )
+        })?;
+        *self.identities.lock().unwrap_or_else(PoisonError::into_inner) = read.identities();
+        Ok(())
+    }
+
+    fn identities(&self) -> Arc<[Identity]> {
+        self.identities.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The fingerprints by which agents compare their keys.
+    pub(crate) fn fingerprints(&self) -> NodeKeys {
+        let of = |key: &Recipient| {
+            let [a, b, c, d, ..] = Digest::of(key.to_string().as_bytes()).0;
+            u32::from_be_bytes([a, b, c, d])
+        };
+        let own = self.identities().iter().map(|it| of(&it.to_public())).collect();
+        NodeKeys::new(self.recipients.iter().map(of).collect(), own)
+    }
+
+    /// Whether an object that begins with these bytes is unencrypted, or encrypted for one of the identities. `None` if
+    /// they do not hold a valid header.
+    pub(crate) fn opens(&self, head: &[u8]) -> Option<bool> {
+        if !head.starts_with(MAGIC) {
+            return Some(true);
+        }
+        match self.decrypting_reader(head) {
+            Ok(_) => Some(true),
+            Err(SnapshotDecryptError::NoKey) => Some(false),
+            Err(SnapshotDecryptError::Damaged(_)) => None,
+        }
     }
 
     /// Whether snapshots are encrypted.
@@ -75,7 +132,7 @@ impl SnapshotKeys {
 
     /// Whether there is any key to decrypt with.
     pub(crate) fn can_decrypt(&self) -> bool {
-        !self.identities.is_empty()
+        !self.identities().is_empty()
     }
 
     /// Tests that what is encrypted here can be decrypted here. Without recipients there is nothing to test.
@@ -133,7 +190,8 @@ impl SnapshotKeys {
                 true => SnapshotDecryptError::NoKey,
                 false => SnapshotDecryptError::Damaged(error.to_string()),
             };
-        let identities = self.identities.iter().map(|identity| identity as &dyn age::Identity);
+        let identities = self.identities();
+        let identities = identities.iter().map(|identity| identity as &dyn age::Identity);
         Decryptor::new_buffered(sealed)
             .map_err(decrypt_error)?
             .decrypt(identities)

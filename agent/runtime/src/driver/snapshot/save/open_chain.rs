@@ -3,6 +3,7 @@
 use protocol::{
     pack::{Blocks, Chain, ExtendedChain},
     registry::ObjectRef,
+    time::Moment,
 };
 
 /// The chain that this process extends.
@@ -11,6 +12,8 @@ pub(crate) struct OpenChain {
     /// Its name, which the lock table records together with the member whose turn it is to save.
     pub(crate) name: String,
     pub(crate) inc: u64,
+    /// When its base was saved.
+    pub(crate) began: Moment,
     /// The newest object, and the digest of the file that the chain makes up to it.
     pub(crate) newest: ObjectRef,
     /// Keys of all objects, the base first.

@@ -21,7 +21,7 @@ use agent_ports::{
 use protocol::{
     effect::SaveRequest,
     event::Failure,
-    pack::{Blocks, Chain},
+    pack::{Blocks, Chain, is_young_enough},
     registry::ObjectRef,
     wire::Keys,
 };
@@ -59,8 +59,12 @@ impl SnapshotStore {
     ) -> Result<(StoredData, ChainStep), Failure> {
         let name = self.chain_of(save);
         let database = snapshot.database_size();
-        let fits =
-            |chain: &&mut OpenChain| name.is_some() && save.extends(&chain.known(), database);
+        let now = self.ports.clock.now();
+        let fits = |chain: &&mut OpenChain| {
+            name.is_some()
+                && save.extends(&chain.known(), database)
+                && is_young_enough(now.since(chain.began))
+        };
         if let Some(chain) = chain.as_mut().filter(fits) {
             return self.store_changes(uid, save.inc, snapshot, chain).await;
         }
@@ -75,6 +79,7 @@ impl SnapshotStore {
         let base = OpenChain {
             name: name.to_owned(),
             inc: save.inc,
+            began: now,
             newest: ObjectRef { key: data.key.clone(), sha256: data.file.sha256 },
             keys: vec![data.key.clone()],
             grown: Chain { base: data.file.size, packs: 1, bytes: 0 },

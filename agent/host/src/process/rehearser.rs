@@ -1,0 +1,56 @@
+//! Runs `snapshot rehearse` as a child of the agent, at the lowest priority.
+//!
+//! The child ends when its standard input is closed. So it cleans up and ends also if the agent is killed.
+
+use super::pruner::{PROGRAM, json_command, output};
+use agent_ports::rehearser::Rehearser;
+use async_trait::async_trait;
+use rustix::process::{Pid, setpriority_pgrp};
+use std::{
+    path::{Path, PathBuf},
+    process::Stdio,
+};
+
+/// The lowest priority. The disk's scheduler derives its own from it.
+const NICE: i32 = 19;
+
+/// The command `requorum snapshot rehearse`, with the hidden flag `--for-agent`.
+#[derive(Clone, Debug)]
+pub struct RehearseCommand {
+    program: PathBuf,
+    variables: Vec<(String, String)>,
+}
+
+impl RehearseCommand {
+    /// `variables`: the settings that the agent got as flags. The child finds the others as the agent did.
+    pub fn new(variables: Vec<(String, String)>) -> Self {
+        Self { program: PROGRAM.into(), variables }
+    }
+
+    /// Runs this `requorum` instead of the present program.
+    #[must_use]
+    pub fn of_program(self, program: &Path) -> Self {
+        Self { program: program.into(), ..self }
+    }
+}
+
+#[async_trait]
+impl Rehearser for RehearseCommand {
+    async fn test(&self, key: &str, only_verifies: bool) -> Result<Vec<u8>, String> {
+        let depth = if only_verifies { "verify" } else { "rehearse" };
+        let mut command = json_command(&self.program, &self.variables);
+        command.args(["snapshot", "--for-agent", depth, "rehearse", key]);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).process_group(0);
+        let ended = async {
+            let mut child = command.spawn()?;
+            let _open = child.stdin.take();
+            // The group covers all threads that the child has started by now.
+            let group = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
+            if let Some(Err(why)) = group.map(|group| setpriority_pgrp(Some(group), NICE)) {
+                tracing::warn!(%why, "can't lower the priority of a rehearsal");
+            }
+            child.wait_with_output().await
+        };
+        output(ended.await)
+    }
+}

@@ -1,0 +1,109 @@
+//! The state of the checks of the backups, as JSON and in words.
+
+use super::units::{ago, duration};
+use protocol::checks::CheckSummary;
+use serde::{Deserialize, Serialize};
+
+/// The field `checks` of the status. Times are seconds since 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ChecksDocument {
+    /// The last test that an agent passed, or null.
+    pub tested: Option<TestDocument>,
+    /// When the next is due; null if tests are off on this node.
+    pub due: Option<u64>,
+    /// It has been due for so long that the cluster does not count as protected.
+    pub overdue: bool,
+    /// The failed checks that no later one has cleared.
+    pub failures: Vec<FailureDocument>,
+    /// The number of voters.
+    pub voters: usize,
+    /// How many more of them may fail before the quorum is lost; null without a quorum.
+    pub spare_voters: Option<usize>,
+}
+
+/// A test of a restore.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct TestDocument {
+    /// When it ended.
+    pub at: u64,
+    /// The member on whose node it ran.
+    pub node: String,
+    /// How long it took.
+    pub took_ms: u64,
+    /// The key of the snapshot's manifest.
+    pub key: String,
+    /// Why the snapshot was verified and not restored, or null.
+    pub only_verified: Option<String>,
+}
+
+/// A failed check.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct FailureDocument {
+    /// The member on whose node it ran.
+    pub node: String,
+    /// When it first failed.
+    pub since: u64,
+    /// Its last error.
+    pub text: String,
+}
+
+impl From<CheckSummary> for ChecksDocument {
+    fn from(summary: CheckSummary) -> Self {
+        let failure = |(node, since, text)| FailureDocument { node, since, text };
+        Self {
+            tested: summary.tested.map(|it| TestDocument {
+                at: it.at,
+                node: it.node,
+                took_ms: it.took.0,
+                key: it.key,
+                only_verified: it.only_verified,
+            }),
+            due: summary.due,
+            overdue: summary.is_overdue,
+            failures: summary.failures.into_iter().map(failure).collect(),
+            voters: summary.voters,
+            spare_voters: summary.spare,
+        }
+    }
+}
+
+impl ChecksDocument {
+    /// When a restore was last tested, where, and how long that took.
+    pub fn tested_sentence(&self, now: u64) -> String {
+        let next = match self.due {
+            None => "tests are off on this node (REQUORUM_REHEARSAL_INTERVAL)".into(),
+            Some(_) if self.overdue => "the next test is overdue".into(),
+            Some(due) if due > now => format!("next test in {}", duration(due - now)),
+            Some(_) => {
+                "a test is due, and begins once the cluster has been stable for some minutes".into()
+            }
+        };
+        let Some(TestDocument { at, node, took_ms, only_verified, .. }) = &self.tested else {
+            return format!("never; {next}");
+        };
+        let (when, took) = (ago(*at, now), duration(took_ms.div_ceil(1000)));
+        match only_verified {
+            None => format!("{when} on {node}: a snapshot was restored in {took}; {next}"),
+            Some(why) => {
+                format!("{when} on {node}: a snapshot was only verified, in {took} ({why}); {next}")
+            }
+        }
+    }
+
+    /// Which failures leave the quorum intact.
+    pub fn survives_sentence(&self) -> Option<String> {
+        Some(match (self.spare_voters?, self.voters) {
+            (0, 1) => {
+                "no failure: one voter has no redundancy, so its loss stops etcd until a restore"
+                    .into()
+            }
+            (0, _) => "no further failure: the loss of any healthy member stops etcd".into(),
+            (1, _) => "the loss of 1 member without an outage".into(),
+            (spare, _) => format!("the loss of {spare} members without an outage"),
+        })
+    }
+}

@@ -1,0 +1,219 @@
+//! The checks by which agents test their backups (`docs/protocol/checks.md`), and what they report about them.
+//!
+//! A *look* confirms that the newest snapshot exists and that this node can read it. A *test* downloads it, and restores
+//! it if the node has room. Checks change nothing, so they run beside the coordinator's effects, one at a time.
+
+use crate::{cluster::SeatId, manifest::Manifest, time::Span, version::EtcdVersion};
+use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
+
+/// Bytes of memory that a temporary etcd needs besides its database, which it reads completely at its start.
+const ETCD_MEMORY: u64 = 256 << 20;
+
+/// A check that the agent has to run.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Check {
+    pub(crate) number: u64,
+    pub(crate) kind: CheckKind,
+    pub(crate) targets: Vec<SavedSnapshot>,
+}
+
+/// How thorough a check is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum CheckKind {
+    /// Confirm that all objects exist, and that this node can read and decrypt them.
+    Look,
+    /// The same after a check of etcd's tools, the scratch directory and the identity file.
+    LookWithNode,
+    /// Download the snapshots, and check their digests.
+    Verify,
+    /// Also restore them, and start etcd with each.
+    Rehearse,
+}
+
+impl Check {
+    /// How thorough it is.
+    pub const fn kind(&self) -> CheckKind {
+        self.kind
+    }
+
+    /// Whether it downloads the snapshots.
+    pub const fn is_test(&self) -> bool {
+        matches!(self.kind, CheckKind::Verify | CheckKind::Rehearse)
+    }
+
+    /// The keys of the manifests to check. The first failure ends the check.
+    pub fn snapshots(&self) -> impl Iterator<Item = &str> {
+        self.targets.iter().map(|it| &*it.key)
+    }
+}
+
+/// What a check has found.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CheckResult {
+    /// Nothing is wrong.
+    Passed,
+    /// The snapshots are intact. The text says why they were not restored.
+    Verified(String),
+    /// The kind of fault, the key of the manifest that was being checked, and the error.
+    Failed(Fault, Option<String>, String),
+}
+
+/// Where the cause of a failed check is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Fault {
+    /// In the bucket: an object is missing, or has the wrong content.
+    Damaged,
+    /// Between the bucket and this node, which lacks a key or a permission.
+    Unreadable,
+    /// On this node, or unknown.
+    Unable,
+}
+
+/// What the agent tells the coordinator about checks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CheckInput {
+    /// With `ExchangeVotes`: the report in the last vote of each seat, and the time in seconds since 1970.
+    Reports(BTreeMap<SeatId, CheckReport>, u64),
+    /// With any event: this node's keys.
+    Keys(NodeKeys),
+    /// With any event: the last `snapshot rehearse` that the agent did not start. When it ended, and why it failed.
+    Rehearsed(u64, Option<String>),
+    /// With any event: a check has ended.
+    Ended(Box<Check>, CheckResult),
+}
+
+/// The fingerprints of a node's public keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct NodeKeys {
+    pub(crate) recipients: Vec<u32>,
+    pub(crate) identities: Vec<u32>,
+}
+
+impl NodeKeys {
+    /// The node encrypts for `recipients`, and has the private keys of `identities`.
+    pub const fn new(recipients: Vec<u32>, identities: Vec<u32>) -> Self {
+        Self { recipients, identities }
+    }
+
+    /// Whether this node can decrypt what `writer` saves.
+    pub(crate) fn reads(&self, writer: &Self) -> bool {
+        writer.recipients.is_empty()
+            || writer.recipients.iter().any(|it| self.identities.contains(it))
+    }
+}
+
+/// What an agent reports with its vote. A restarted agent continues from the report in its seat's last vote.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct CheckReport {
+    /// The newest regular snapshot of any agent.
+    pub(crate) regular: Option<SavedSnapshot>,
+    /// The snapshot of any agent that a restore would choose.
+    pub(crate) latest: Option<SavedSnapshot>,
+    /// The last test that any agent passed.
+    pub(crate) tested: Option<RestoreTest>,
+    /// Since when this agent takes turns in tests; `None` if they are off.
+    pub(crate) tests_since: Option<u64>,
+    pub(crate) keys: NodeKeys,
+    pub(crate) failed_look: Option<FailedCheck>,
+    pub(crate) failed_test: Option<FailedCheck>,
+    /// The time of the last [`CheckInput::Rehearsed`].
+    pub(crate) rehearsed: u64,
+}
+
+impl CheckReport {
+    pub(crate) fn failures(&self) -> impl Iterator<Item = &FailedCheck> {
+        self.failed_test.iter().chain(&self.failed_look)
+    }
+}
+
+/// A snapshot that a restore may use.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct SavedSnapshot {
+    /// The key of its manifest.
+    pub(crate) key: String,
+    /// The key of the first object that it needs, which names its chain.
+    pub(crate) base: String,
+    pub(crate) applied: u64,
+    pub(crate) taken: u64,
+}
+
+impl SavedSnapshot {
+    pub(crate) fn of(manifest: &Manifest) -> Self {
+        Self {
+            key: manifest.key(),
+            base: manifest.needs.first().unwrap_or(&manifest.data).clone(),
+            applied: manifest.applied,
+            taken: manifest.taken.unwrap_or(0),
+        }
+    }
+}
+
+/// A failure that no later check of the same kind has cleared.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct FailedCheck {
+    pub(crate) fault: Fault,
+    /// The base of the chain that may be the cause.
+    pub(crate) base: Option<String>,
+    /// When the first of the failures in a row was found.
+    pub(crate) since: u64,
+    pub(crate) why: String,
+}
+
+impl FailedCheck {
+    /// Whether it concerns the chain of one of these snapshots.
+    pub(crate) fn is_of(&self, snapshots: &[SavedSnapshot]) -> bool {
+        snapshots.iter().any(|it| Some(&it.base) == self.base.as_ref())
+    }
+}
+
+/// A test that passed.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct RestoreTest {
+    /// When it ended, in seconds since 1970.
+    pub at: u64,
+    /// The member on whose node it ran.
+    pub node: String,
+    /// How long it took.
+    pub took: Span,
+    /// The key of the snapshot's manifest.
+    pub key: String,
+    /// Why the snapshot was verified and not restored, if so.
+    pub only_verified: Option<String>,
+    /// The oldest and the newest etcd among the nodes at that time.
+    pub(crate) etcd: Option<(EtcdVersion, EtcdVersion)>,
+}
+
+/// The state of the checks of all agents, for operators. Times are seconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct CheckSummary {
+    /// The last test that passed.
+    pub tested: Option<RestoreTest>,
+    /// When the next test is due; `None` if tests are off on this node.
+    pub due: Option<u64>,
+    /// It has been due for so long that the cluster does not count as protected.
+    pub is_overdue: bool,
+    /// The failures that are not cleared, each with its member, its time and its error.
+    pub failures: Vec<(String, u64, String)>,
+    /// The number of voters.
+    pub voters: usize,
+    /// How many more of them may fail before the quorum is lost; `None` without a quorum.
+    pub spare: Option<usize>,
+}
+
+/// Why a snapshot of this size is not restored in a test, if the node has too little `free` memory. The live member's
+/// database would be pushed out of the page cache.
+pub fn lack_of_memory(size: u64, free: Option<u64>) -> Option<String> {
+    let needed = size.saturating_add(ETCD_MEMORY);
+    let free = free.filter(|free| *free < needed)?;
+    Some(format!(
+        "there is too little memory to rehearse a restore: {} MB are available, and {} MB are needed",
+        free / 1_000_000,
+        needed.div_ceil(1_000_000)
+    ))
+}

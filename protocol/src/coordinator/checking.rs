@@ -1,0 +1,301 @@
+//! Decides which check of the backups runs on this node, and when a chain that has failed one is ended
+//! (docs/protocol/checks.md).
+//!
+//! In: the latest view, and the reports of all agents. Out: [`Coordinator::running_check`], pings while a test runs, and
+//! the steps of a repair. The agent that found a failure repeats its check until it passes.
+
+use crate::{
+    checks::{Check, CheckKind, CheckReport, FailedCheck, NodeKeys, SavedSnapshot},
+    cluster::{Seat, SeatId},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        known::checks::{Checks, LookBasis, RunningCheck, Tries},
+        state::Coordinator,
+    },
+    effect::{EtcdEffect, Lane},
+    manifest::{Manifest, SnapshotTrigger},
+    reason::ReasonCode,
+    snapshot_checks, source,
+    time::{Moment, Span},
+    version::EtcdVersion,
+};
+use alloc::{boxed::Box, format, string::String, vec::Vec};
+
+/// The snapshot intervals between two looks. The tenth leaves time to repeat one that has failed.
+const INTERVALS_PER_LOOK: u64 = 9;
+/// The pause between repeated tests or repairs doubles so many times.
+const DOUBLINGS: u32 = 6;
+
+impl Coordinator {
+    /// Makes this coordinator check the backups, and test a restore at this interval unless it is zero.
+    #[must_use]
+    pub fn with_checks(self, interval: Span, keys: NodeKeys) -> Self {
+        Self { checks: Some(Box::new(Checks::new(interval, keys))), ..self }
+    }
+
+    /// The check that must be running. The agent ends any other at once.
+    pub fn running_check(&self) -> Option<&Check> {
+        Some(&self.checks.as_ref()?.running.as_ref()?.check)
+    }
+
+    /// Begins and ends checks and repairs.
+    pub(crate) fn advance_checks(&mut self, now: Moment) {
+        let Some(mut checks) = self.checks.take() else { return };
+        match self.last_view(now) {
+            Ok(view) => checks.advance(&view),
+            Err(_) => (checks.running, checks.steady) = (None, None),
+        }
+        self.checks = Some(checks);
+    }
+}
+
+impl Checks {
+    fn advance(&mut self, view: &ClusterView<'_>) {
+        let known = &view.core.known;
+        let saved = known.saves.last.as_ref().map(|(_, manifest)| manifest);
+        let saved = saved.filter(|it| snapshot_checks::is_trusted(it, &view.ctrl.adopted));
+        let saved = saved.map(|it| (SavedSnapshot::of(it), it.reason == SnapshotTrigger::Timer));
+        let acts = view.owner().is_some() && !view.core.observes;
+        if known.votes.seat_read_at(view.seat_id).is_none() {
+            return;
+        }
+        if !self.has_inherited && !view.core.observes {
+            self.inherit(view.seat_id);
+        }
+        self.merge(view.now, source::lineage(view.ctrl), saved);
+        let healthy = view.allows_tests().then(|| view.healthy_voters()).filter(|_| acts);
+        if self.steady.map(|(count, _)| count) != healthy {
+            self.steady = healthy.map(|count| (count, view.now));
+            self.running.take_if(|it| it.check.is_test());
+        }
+        let is_settled = self.is_steady_for(view, view.timers().calm.half());
+        let is_due = is_settled && self.due(view).is_some_and(|due| due <= self.unix(view.now));
+        self.due_since = self.due_since.or(Some(view.now)).filter(|_| is_due);
+        if acts {
+            let targets = self.targets(view);
+            self.advance_repairs(view, &targets);
+            self.begin_check(view, targets);
+        }
+    }
+
+    /// The newest regular snapshot, whose chain the next one extends, and the snapshot that a restore would choose.
+    pub(crate) fn targets(&self, view: &ClusterView<'_>) -> Vec<SavedSnapshot> {
+        let regular = self.own.regular.iter().filter(|_| view.timers().snapshot.0 > 0);
+        let mut targets = Vec::from_iter(regular.chain(&self.own.latest).cloned());
+        targets.dedup();
+        // Older agents name their snapshots only in their votes.
+        let older = view.ctrl.seats.iter().filter(|seat| !self.read.contains_key(&seat.id));
+        let votes = older.filter_map(|seat| view.core.known.votes.last(seat.id));
+        let voted = votes.filter(|vote| vote.doubt.is_none()).flat_map(|vote| &vote.manifest);
+        let newer = voted.filter(|key| {
+            Manifest::is_key(key, source::lineage(view.ctrl))
+                && targets
+                    .iter()
+                    .all(|it| Manifest::revision_of(&it.key) < Manifest::revision_of(key))
+        });
+        match newer.max().cloned() {
+            Some(key) => {
+                Vec::from([SavedSnapshot { base: key.clone(), key, applied: 0, taken: 0 }])
+            }
+            None => targets,
+        }
+    }
+
+    /// The last report of a seat's agent.
+    pub(crate) fn report_of(&self, view: &ClusterView<'_>, seat: SeatId) -> Option<&CheckReport> {
+        let is_own = seat == view.seat_id && self.has_inherited && view.owner().is_some();
+        if is_own { Some(&self.own) } else { self.read.get(&seat) }
+    }
+
+    /// The failures that count: those of running agents, and all that concern the chain in use.
+    pub(crate) fn failures<'v>(&self, view: &ClusterView<'v>) -> Vec<(&'v Seat, &FailedCheck)> {
+        let reports =
+            view.ctrl.seats.iter().filter_map(|it| Some((it, self.report_of(view, it.id)?)));
+        let all = reports.flat_map(|(seat, report)| report.failures().map(move |it| (seat, it)));
+        all.filter(|(seat, it)| view.vote(seat.id).is_some() || it.is_of(&self.targets(view)))
+            .collect()
+    }
+
+    /// When the next test is due, in seconds since 1970; `None` if tests are off.
+    pub(crate) fn due(&self, view: &ClusterView<'_>) -> Option<u64> {
+        let since = self.own.tests_since?;
+        let Some(tested) = &self.own.tested else { return Some(since) };
+        let regular = tested.at + self.interval.0 / 1000;
+        let is_upgraded = view.etcd_versions().is_some_and(|now| Some(now) != tested.etcd);
+        Some(if is_upgraded { regular.min(self.unix(view.now)) } else { regular })
+    }
+
+    fn is_steady_for(&self, view: &ClusterView<'_>, span: Span) -> bool {
+        self.steady.is_some_and(|(_, since)| view.now.since(since) >= span)
+    }
+
+    fn begin_check(&mut self, view: &ClusterView<'_>, targets: Vec<SavedSnapshot>) {
+        if self.running.is_some() || view.ctrl.inc == 0 {
+            return;
+        }
+        // Without a healthy member the data directory may be a bare mount point, in which nothing must be created.
+        let look = if view.reaches_quorum() { CheckKind::LookWithNode } else { CheckKind::Look };
+        let basis = LookBasis {
+            keys: self.own.keys.clone(),
+            kind: look,
+            inc: view.ctrl.inc,
+            has_targets: !targets.is_empty(),
+            is_replaced: self.own.failed_look.as_ref().is_some_and(|it| is_replaced(it, &targets)),
+        };
+        let kind = if self.looked_with.as_ref() != Some(&basis) || self.is_look_due(view) {
+            self.looked_with = Some(basis);
+            look
+        } else if targets.is_empty() || !self.is_test_due(view, &targets) {
+            return;
+        } else if view.healthy_voters() < view.ctrl.members.len() {
+            CheckKind::Verify
+        } else {
+            CheckKind::Rehearse
+        };
+        self.started += 1;
+        let check = Check { number: self.started, kind, targets };
+        let etcd = view.etcd_versions();
+        self.running = Some(RunningCheck { check, began: view.now, etcd, pinged: None });
+    }
+
+    fn is_look_due(&self, view: &ClusterView<'_>) -> bool {
+        let pause = match (self.looks.failed, &self.own.failed_look) {
+            (0, None) => view.look_period(),
+            (2.., _) | (0, Some(_)) if view.quorum_is_proven() => view.timers().reconcile,
+            (_, _) => view.timers().vote.times(2), // a restore may be waiting
+        };
+        self.looks.ended.is_none_or(|ended| view.now.since(ended) >= pause)
+    }
+
+    fn is_test_due(&self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) -> bool {
+        if let Some(failure) = &self.own.failed_test {
+            let Tries { ended, failed } = self.tests;
+            let pause = view.back_off(failed.saturating_sub(is_replaced(failure, targets).into()));
+            return self.is_steady_for(view, view.timers().lin.times(2))
+                && ended.is_none_or(|ended| view.now.since(ended) >= pause);
+        }
+        // Each node leaves those before it time to test, and to say so at the slow pace.
+        let wait = || view.timers().slow_reread().times(self.nodes_before(view) as u64);
+        self.due_since.is_some_and(|since| view.now.since(since) >= wait())
+    }
+
+    /// How many nodes come before this one. The turn passes on by seat number, with etcd's leader last.
+    fn nodes_before(&self, view: &ClusterView<'_>) -> usize {
+        let last = self.own.tested.as_ref().and_then(|it| view.ctrl.seat_named(&it.node));
+        let first = last.map_or(0, |seat| seat.id.0 + 1);
+        let leader = view.answer().and_then(|status| status.leader);
+        let place = |seat_id: SeatId| {
+            let mut members = view.ctrl.members.iter();
+            let leads = members.any(|it| it.seat_id == seat_id && Some(it.id) == leader);
+            (leads, seat_id.0.wrapping_sub(first))
+        };
+        let tests =
+            |report: &CheckReport| report.tests_since.is_some() && report.failed_test.is_none();
+        let able = view.ctrl.members.iter().map(|it| it.seat_id).filter(|seat_id| {
+            view.votes_healthy(*seat_id) && self.report_of(view, *seat_id).is_some_and(tests)
+        });
+        able.filter(|seat_id| place(*seat_id) < place(view.seat_id)).count()
+    }
+
+    fn advance_repairs(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) {
+        let failures = self.failures(view);
+        let (is_well, is_broken) =
+            (failures.is_empty(), failures.iter().any(|it| it.1.is_of(targets)));
+        let (began, count) = self.repairs.last.map_or((None, 0), |(at, count)| (Some(at), count));
+        let has_rested = began.is_none_or(|at| view.now.since(at) >= view.back_off(count));
+        if is_broken && view.own_claim().is_some() && has_rested && !self.is_repairing(view) {
+            self.repairs.total += 1;
+            self.repairs.last = Some((view.now, count + 1));
+        } else if is_well && has_rested {
+            self.repairs.last = None;
+        }
+    }
+
+    /// Whether a chain was ended, and no save has begun and succeeded since.
+    fn is_repairing(&self, view: &ClusterView<'_>) -> bool {
+        let saves = &view.core.known.saves;
+        self.repairs.last.is_some_and(|(began, _)| {
+            saves.last.as_ref().is_none_or(|(ended, _)| *ended < began + saves.took)
+        })
+    }
+}
+
+/// Whether the chain that has failed is no longer in use.
+fn is_replaced(failure: &FailedCheck, targets: &[SavedSnapshot]) -> bool {
+    failure.base.is_some() && !failure.is_of(targets)
+}
+
+impl<'a> ClusterView<'a> {
+    pub(crate) fn checks(&self) -> Option<&'a Checks> {
+        self.core.checks.as_deref()
+    }
+
+    /// The time between two looks.
+    pub(crate) fn look_period(&self) -> Span {
+        let (snapshot, minute) = (self.timers().snapshot, self.timers().reconcile);
+        (if snapshot.0 == 0 { minute } else { snapshot.min(minute) }).times(INTERVALS_PER_LOOK)
+    }
+
+    /// The pause after so many tries in a row: none, a minute, three, seven, up to about an hour.
+    fn back_off(&self, tries: u32) -> Span {
+        self.timers().reconcile.times((1 << tries.min(DOUBLINGS)) - 1)
+    }
+
+    fn allows_tests(&self) -> bool {
+        let ctrl = self.ctrl;
+        let is_left_alone = ctrl.op.is_none() && ctrl.request.is_none() && ctrl.paused.is_none();
+        self.is_at_rest() && is_left_alone && self.reaches_quorum() && self.draft().is_none()
+    }
+
+    pub(crate) fn healthy_voters(&self) -> usize {
+        self.ctrl.members.iter().filter(|it| self.votes_healthy(it.seat_id)).count()
+    }
+
+    fn etcd_versions(&self) -> Option<(EtcdVersion, EtcdVersion)> {
+        let votes = self.ctrl.seats.iter().filter_map(|it| self.core.known.votes.last(it.id));
+        let versions = votes.filter_map(|vote| vote.versions.etcd);
+        versions.clone().min().zip(versions.max())
+    }
+
+    /// Pings the other members while a test runs. Their votes may take minutes to show a failure.
+    pub(crate) fn ping_for_test(&self) -> Option<Step> {
+        let test = self.checks()?.running.as_ref().filter(|it| it.check.is_test())?;
+        let is_due = test.pinged.is_none_or(|(at, _)| self.now.since(at) >= self.timers().poll);
+        let peers = Some(self.ctrl.peers_of(self.seat_id)).filter(|it| is_due && !it.is_empty())?;
+        Step::act(EtcdEffect::Ping(peers), ReasonCode::AllWell, "tests a restore")
+    }
+
+    /// Whether a check of a chain in use has failed.
+    pub(crate) fn is_backup_broken(&self) -> bool {
+        self.checks().is_some_and(|checks| {
+            checks.failures(self).iter().any(|(_, it)| it.is_of(&checks.targets(self)))
+        })
+    }
+
+    /// Whether this agent has to save a new base at once.
+    pub(crate) fn is_repairing(&self) -> bool {
+        self.own_claim().is_some() && self.checks().is_some_and(|it| it.is_repairing(self))
+    }
+
+    /// The name of the chain that this agent extends under the claim with this chain. Each repair changes it.
+    pub(crate) fn chain_name(&self, claimed: &str) -> String {
+        match self.checks().map_or(0, |it| it.repairs.total) {
+            0 => claimed.into(),
+            repairs => format!("{claimed}+{repairs}"),
+        }
+    }
+
+    /// Changes etcd's database before a snapshot that replaces a damaged one. An unchanged database would give the same
+    /// file, whose manifest exists and names the damaged objects.
+    pub(crate) fn renew_content(&self) -> Option<Step> {
+        let targets = self.checks().filter(|_| self.reaches_quorum())?.targets(self);
+        let is_same =
+            targets.iter().any(|it| self.answer().is_some_and(|now| now.applied <= it.applied));
+        let is_possible = !self.core.known.failures.contains_key(&Lane::Etcd)
+            || self.core.lanes.is_free(Lane::Etcd, self.now);
+        let why =
+            "commits an empty raft entry, so that the next snapshot differs from the damaged one";
+        (is_same && is_possible && self.is_backup_broken())
+            .then(|| Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Saving, why))?
+    }
+}

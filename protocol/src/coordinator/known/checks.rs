@@ -1,0 +1,194 @@
+//! Remembers the checks of this agent, and the reports of the others (`docs/protocol/checks.md`).
+
+use crate::{
+    checks::{
+        Check, CheckInput, CheckKind, CheckReport, CheckResult, FailedCheck, Fault, NodeKeys,
+        RestoreTest, SavedSnapshot,
+    },
+    cluster::SeatId,
+    limits::ETCD_ERROR_MAX,
+    manifest::Manifest,
+    time::{Moment, Span},
+    version::EtcdVersion,
+};
+use alloc::{collections::BTreeMap, string::String, vec::Vec};
+
+/// By how many seconds the clock of a report may be ahead. A later time would hide all tests until then.
+const AHEAD_MAX: u64 = 600;
+
+/// The checks of one agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Checks {
+    /// The time between two tests; zero: there are only those that follow a failure.
+    pub(crate) interval: Span,
+    pub(crate) own: CheckReport,
+    pub(crate) read: BTreeMap<SeatId, CheckReport>,
+    /// `own` continues the report of this seat's previous agent.
+    pub(crate) has_inherited: bool,
+    /// A moment, and the same in seconds since 1970.
+    clock: Option<(Moment, u64)>,
+    pub(crate) running: Option<RunningCheck>,
+    pub(crate) started: u64,
+    pub(crate) looks: Tries,
+    pub(crate) tests: Tries,
+    /// What the last look depended on.
+    pub(crate) looked_with: Option<LookBasis>,
+    /// How many voters are healthy and since when, while the cluster's state allows tests.
+    pub(crate) steady: Option<(usize, Moment)>,
+    /// Since when a regular test could have begun.
+    pub(crate) due_since: Option<Moment>,
+    pub(crate) repairs: Repairs,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct RunningCheck {
+    pub(crate) check: Check,
+    pub(crate) began: Moment,
+    pub(crate) etcd: Option<(EtcdVersion, EtcdVersion)>,
+    /// When the other members were last pinged, and how many answered.
+    pub(crate) pinged: Option<(Moment, usize)>,
+}
+
+/// When the last check of one kind ended, and how many have failed in a row.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Tries {
+    pub(crate) ended: Option<Moment>,
+    pub(crate) failed: u32,
+}
+
+/// A look is repeated at once if any of this changes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct LookBasis {
+    pub(crate) keys: NodeKeys,
+    pub(crate) kind: CheckKind,
+    pub(crate) inc: u64,
+    pub(crate) has_targets: bool,
+    pub(crate) is_replaced: bool,
+}
+
+/// The chains that this agent has ended because a check failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Repairs {
+    pub(crate) total: u32,
+    /// When the last began, and how many there have been since all checks last passed.
+    pub(crate) last: Option<(Moment, u32)>,
+}
+
+impl Checks {
+    pub(crate) fn new(interval: Span, keys: NodeKeys) -> Self {
+        Self { interval, own: CheckReport { keys, ..CheckReport::default() }, ..Self::default() }
+    }
+
+    /// The time in seconds since 1970; 0 until the votes have been read.
+    pub(crate) fn unix(&self, now: Moment) -> u64 {
+        self.clock.map_or(0, |(at, unix)| unix + now.since(at).0 / 1000)
+    }
+
+    /// Returns whether the other agents must learn of the result soon. `name`: this node's.
+    pub(crate) fn take(&mut self, now: Moment, input: CheckInput, name: &str) -> bool {
+        let before = self.news();
+        match input {
+            CheckInput::Reports(read, unix) => (self.read, self.clock) = (read, Some((now, unix))),
+            CheckInput::Keys(keys) => self.own.keys = keys,
+            CheckInput::Rehearsed(at, failure) => self.take_rehearsal(at, failure),
+            CheckInput::Ended(check, result) => {
+                if let Some(running) = self.running.take_if(|it| it.check == *check) {
+                    self.take_result(now, &running, result, name);
+                }
+            }
+        }
+        self.news() != before
+    }
+
+    fn news(&self) -> (NodeKeys, Vec<(Fault, Option<String>)>, bool) {
+        let failures = self.own.failures().map(|it| (it.fault, it.base.clone()));
+        (self.own.keys.clone(), failures.collect(), self.looks.failed > 0)
+    }
+
+    /// An operator may have rehearsed any snapshot. So the result clears nothing, and the agent checks the chain in use.
+    fn take_rehearsal(&mut self, at: u64, failure: Option<String>) {
+        if !self.has_inherited || core::mem::replace(&mut self.own.rehearsed, at) == at {
+            return;
+        }
+        (self.looks.ended, self.tests.ended) = (None, None);
+        if self.own.failed_test.is_none() {
+            let failed =
+                |why| FailedCheck { fault: Fault::Unable, base: None, since: at, why: short(why) };
+            self.own.failed_test = failure.map(failed);
+        }
+    }
+
+    fn take_result(&mut self, now: Moment, ran: &RunningCheck, result: CheckResult, name: &str) {
+        let (unix, check) = (self.unix(now), &ran.check);
+        let (tries, recorded) = match check.is_test() {
+            true => (&mut self.tests, &mut self.own.failed_test),
+            false => (&mut self.looks, &mut self.own.failed_look),
+        };
+        tries.ended = Some(now);
+        let only_verified = match result {
+            CheckResult::Failed(fault, key, why) => {
+                tries.failed = tries.failed.saturating_add(1);
+                // A look may have met a passing error of the store, or used a report that is out of date.
+                if check.is_test() || tries.failed > 1 {
+                    let target = check.targets.iter().find(|it| Some(&it.key) == key.as_ref());
+                    let base = target.filter(|_| fault != Fault::Unable).map(|it| it.base.clone());
+                    let since = recorded.as_ref().map_or(unix, |it| it.since);
+                    *recorded = Some(FailedCheck { fault, base, since, why: short(why) });
+                }
+                return;
+            }
+            CheckResult::Verified(why) => Some(short(why)),
+            CheckResult::Passed => (check.kind == CheckKind::Verify)
+                .then(|| "a member is down, and the others must not be slowed down".into()),
+        };
+        tries.failed = 0;
+        recorded.take_if(|it| it.base.is_none() || !check.targets.is_empty());
+        if let Some(target) = check.targets.first().filter(|_| check.is_test()) {
+            let (node, took, key) = (name.into(), now.since(ran.began), target.key.clone());
+            self.own.tested =
+                Some(RestoreTest { at: unix, node, took, key, only_verified, etcd: ran.etcd });
+        }
+    }
+
+    /// Ends a test if fewer members answer than before.
+    pub(crate) fn take_ping(&mut self, asked: Moment, answering: usize) {
+        let Some(test) = self.running.as_mut().filter(|it| it.check.is_test()) else { return };
+        if test.pinged.replace((asked, answering)).is_some_and(|(_, before)| answering < before) {
+            (self.running, self.steady) = (None, None);
+        }
+    }
+
+    /// Takes over the failures in the last report of this seat.
+    pub(crate) fn inherit(&mut self, seat_id: SeatId) {
+        self.has_inherited = true;
+        let Some(last) = self.read.get(&seat_id).cloned() else { return };
+        // An operator may have turned the tests off because they can't work on this node.
+        let is_kept = |it: &FailedCheck| self.interval.0 > 0 || it.fault == Fault::Damaged;
+        self.own.failed_test = last.failed_test.filter(is_kept);
+        (self.own.failed_look, self.own.rehearsed) = (last.failed_look, last.rehearsed);
+    }
+
+    /// Adopts the newest of what any report says about the cluster. `inc`: the incarnation whose snapshots a restore
+    /// would use. `saved`: this agent's last snapshot, and whether that is a regular one.
+    pub(crate) fn merge(&mut self, now: Moment, inc: u64, saved: Option<(SavedSnapshot, bool)>) {
+        let unix = self.unix(now);
+        let all = || self.read.values().chain([&self.own]);
+        let is_current = |it: &&SavedSnapshot| Manifest::inc_of(&it.key) == Some(inc);
+        let own = |regular: bool| saved.iter().filter(move |it| it.1 || !regular).map(|it| &it.0);
+        let regular = all().flat_map(|it| &it.regular).chain(own(true)).filter(is_current);
+        let regular = regular.max_by_key(|it| (it.applied, it.taken, &it.key)).cloned();
+        let latest = all().flat_map(|it| &it.latest).chain(own(false)).filter(is_current);
+        let latest = latest.max_by_key(|it| (it.applied, &it.key)).cloned();
+        let tested = all().flat_map(|it| &it.tested).filter(|it| it.at <= unix + AHEAD_MAX);
+        let tested = tested.max_by_key(|it| (it.at, &it.node)).cloned();
+        let since = all().filter_map(|it| it.tests_since).fold(unix, u64::min);
+        (self.own.regular, self.own.latest, self.own.tested) = (regular, latest, tested);
+        self.own.tests_since = (self.interval.0 > 0).then_some(since);
+    }
+}
+
+/// The beginning of an error, which has to fit into a vote.
+fn short(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(ETCD_ERROR_MAX));
+    text
+}

@@ -1,0 +1,165 @@
+//! The format of the field `checks` of a vote. Older agents ignore it and write none. One that can't be read counts as
+//! none, and leaves the vote valid.
+
+use crate::{
+    checks::{CheckReport, FailedCheck, Fault, NodeKeys, RestoreTest, SavedSnapshot},
+    limits::VOTE_BYTES,
+    time::Span,
+    version::EtcdVersion,
+};
+use alloc::{
+    string::{String, ToString as _},
+    vec::Vec,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+const FIELD: &str = "checks";
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ChecksV1 {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    regular: Option<SnapshotV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    latest: Option<SnapshotV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tested: Option<TestV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tests_since: Option<u64>,
+    recipients: Vec<u32>,
+    identities: Vec<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_look: Option<FailureV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_test: Option<FailureV1>,
+    rehearsed: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct SnapshotV1 {
+    key: String,
+    base: String,
+    applied: u64,
+    taken: u64,
+}
+
+#[derive(Serialize, Deserialize)]
+struct TestV1 {
+    at: u64,
+    node: String,
+    took_ms: u64,
+    key: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    only_verified: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    etcd: Option<(String, String)>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FailureV1 {
+    fault: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    base: Option<String>,
+    since: u64,
+    why: String,
+}
+
+/// Adds a report to an encoded vote, unless that would make the vote too large to be read.
+pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
+    let Ok(mut fields) = serde_json::from_slice::<Map<String, Value>>(&vote) else { return vote };
+    let report = report.clone();
+    let snapshot =
+        |SavedSnapshot { key, base, applied, taken }| SnapshotV1 { key, base, applied, taken };
+    let failure = |FailedCheck { fault, base, since, why }| FailureV1 {
+        fault: fault.name().into(),
+        base,
+        since,
+        why,
+    };
+    let stored = ChecksV1 {
+        regular: report.regular.map(snapshot),
+        latest: report.latest.map(snapshot),
+        tested: report.tested.map(|it| TestV1 {
+            at: it.at,
+            node: it.node,
+            took_ms: it.took.0,
+            key: it.key,
+            only_verified: it.only_verified,
+            etcd: it.etcd.map(|(oldest, newest)| (oldest.to_string(), newest.to_string())),
+        }),
+        tests_since: report.tests_since,
+        recipients: report.keys.recipients,
+        identities: report.keys.identities,
+        failed_look: report.failed_look.map(failure),
+        failed_test: report.failed_test.map(failure),
+        rehearsed: report.rehearsed,
+    };
+    fields.insert(FIELD.into(), super::row(&stored).into());
+    serde_json::to_vec(&fields).ok().filter(|both| both.len() <= VOTE_BYTES).unwrap_or(vote)
+}
+
+/// The report in an encoded vote.
+pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(vote).ok()?;
+    let stored: ChecksV1 = serde_json::from_value(fields.remove(FIELD)?).ok()?;
+    let snapshot =
+        |SnapshotV1 { key, base, applied, taken }| SavedSnapshot { key, base, applied, taken };
+    let failure = |FailureV1 { fault, base, since, why }| FailedCheck {
+        fault: Fault::parse(&fault).unwrap_or(Fault::Unable),
+        base,
+        since,
+        why,
+    };
+    Some(CheckReport {
+        regular: stored.regular.map(snapshot),
+        latest: stored.latest.map(snapshot),
+        tested: stored.tested.map(|it| RestoreTest {
+            at: it.at,
+            node: it.node,
+            took: Span(it.took_ms),
+            key: it.key,
+            only_verified: it.only_verified,
+            etcd: it.etcd.and_then(|(oldest, newest)| {
+                EtcdVersion::parse(&oldest).zip(EtcdVersion::parse(&newest))
+            }),
+        }),
+        tests_since: stored.tests_since,
+        keys: NodeKeys::new(stored.recipients, stored.identities),
+        failed_look: stored.failed_look.map(failure),
+        failed_test: stored.failed_test.map(failure),
+        rehearsed: stored.rehearsed,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        cluster::SeatId,
+        vote::Health,
+        wire::{encode_vote, parse_vote},
+    };
+
+    const STORED: &str = r#"{"checks":{
+        "regular":{"key":"inc/1/snap/a.json","base":"inc/1/data/a.pack","applied":9,"taken":70},
+        "latest":{"key":"inc/1/snap/b.json","base":"inc/1/data/b.db","applied":10,"taken":71},
+        "tested":{"at":72,"node":"etcd1","took_ms":900,"key":"inc/1/snap/a.json","only_verified":"full",
+            "etcd":["3.5.30","3.6.5"]},
+        "tests_since":60,"recipients":[1,2],"identities":[2],
+        "failed_look":{"fault":"unreadable","base":"inc/1/data/b.db","since":73,"why":"denied"},
+        "failed_test":{"fault":"unable","since":74,"why":"no etcdutl"},"rehearsed":75}}"#;
+
+    #[test]
+    fn a_report_keeps_its_format_and_leaves_the_vote_as_it_is() {
+        let report = parse_checks(STORED.as_bytes()).expect("it is valid");
+        let vote = encode_vote(&crate::example::vote(SeatId(0), Health::Healthy));
+        let both = with_checks(vote.clone(), &report);
+        let field = |bytes| serde_json::from_slice::<Value>(bytes).expect("JSON")[FIELD].clone();
+        assert_eq!(field(&both), field(STORED.as_bytes()));
+        assert_eq!(parse_vote(&both), parse_vote(&vote));
+        assert_eq!((parse_checks(&vote), parse_checks(br#"{"checks":7}"#)), (None, None));
+        let keys = NodeKeys::new(Vec::new(), alloc::vec![u32::MAX; VOTE_BYTES]);
+        assert_eq!(with_checks(vote.clone(), &CheckReport { keys, ..report }), vote);
+    }
+}
