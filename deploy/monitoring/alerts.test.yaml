@@ -102,6 +102,22 @@ tests:
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 12m }
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 16m, exp_samples: [{ labels: '{alertname="RequorumNoSnapshotForLong"}', value: 1 }] }
+  - name: RestoreTestOverdue
+    interval: 1m
+    input_series:
+      - { series: 'requorum_restore_test_overdue{job="requorum",instance="a"}', values: 1x6 }
+      - { series: 'requorum_restore_test_overdue{job="requorum",instance="b"}', values: 1x6 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 4m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 6m, exp_samples: [{ labels: '{alertname="RequorumRestoreTestOverdue"}', value: 1 }] }
+  - name: agents that test weekly need no rehearsal every two days
+    interval: 1m
+    input_series:
+      - { series: 'requorum_incarnation{job="requorum",instance="a"}', values: 1x2882 }
+      - { series: 'requorum_rehearsal_timestamp_seconds{job="requorum",instance="a"}', values: 0x2882 }
+      - { series: 'requorum_restore_test_due_timestamp_seconds{job="requorum",instance="a"}', values: 604800x2882 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 2882m }
   - name: NoRehearsalForTwoDays
     interval: 1m
     input_series:

@@ -63,15 +63,20 @@ groups:
         expr: time() - min without (instance) (requorum_unsaved_since_timestamp_seconds) > 15 * 60
         labels: { severity: critical }
         annotations: { summary: "Writes older than 15 minutes are not in any snapshot", runbook: "docs/reference/snapshots.md#which-member-saves" }
+      - alert: RequorumRestoreTestOverdue
+        expr: max without (instance) (requorum_restore_test_overdue) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations: { summary: "The test of a restore is overdue", runbook: "docs/protocol/checks.md#restorable" }
       - alert: RequorumNoRehearsalForTwoDays
-        expr: time() - max without (instance) (requorum_rehearsal_timestamp_seconds) > 2 * 86400
+        expr: time() - max without (instance) (requorum_rehearsal_timestamp_seconds) > 2 * 86400 unless max without (instance) (requorum_restore_test_due_timestamp_seconds)
         labels: { severity: warning }
         annotations: { summary: "No snapshot was rehearsed for two days", runbook: "docs/reference/monitoring.md#alerts" }
       - alert: RequorumNeverRehearsed
-        expr: max without (instance) (requorum_incarnation) unless max without (instance) (requorum_rehearsal_timestamp_seconds)
+        expr: max without (instance) (requorum_incarnation) unless max without (instance) (requorum_rehearsal_timestamp_seconds or requorum_restore_test_due_timestamp_seconds)
         for: 2d
         labels: { severity: warning }
-        annotations: { summary: "No snapshot was ever rehearsed: enable requorum-rehearse.timer", runbook: "docs/reference/monitoring.md#alerts" }
+        annotations: { summary: "No snapshot was ever rehearsed, and the agents do not test restores", runbook: "docs/reference/monitoring.md#alerts" }
       - alert: RequorumRehearsalFailed
         expr: requorum_rehearsal_passed == 0
         labels: { severity: critical }
