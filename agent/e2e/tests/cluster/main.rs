@@ -2,6 +2,7 @@
 
 mod cluster;
 mod adopt;
+mod checks;
 mod credentials;
 mod diverged;
 mod doctor;

@@ -1,0 +1,240 @@
+//! Harms snapshots, keys and tools, and tests that the agents notice it and repair what they can.
+
+use crate::cluster::{self, bucket, etcd_dir, exits, get, program, put, run};
+use age::{secrecy::ExposeSecret as _, x25519::Identity};
+use agent_ports::object_store::ObjectStore as _;
+use protocol::wire::parse_manifest;
+use serde_json::Value;
+use sim_drill::{
+    cluster::{Cluster, DrillOptions, IDENTITY_FILE, RECIPIENTS},
+    host::{Host, Wipe},
+    status::{self, says},
+    stores::PREFIX,
+};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
+
+type Settings = &'static [(&'static str, &'static str)];
+
+const OFTEN: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "1s");
+const NO_TESTS: (&str, &str) = ("REQUORUM_REHEARSAL_INTERVAL", "off");
+
+async fn start(members: usize, settings: Settings) -> Cluster {
+    let options = DrillOptions { members, settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    cluster
+}
+
+/// Waits until the status of each agent satisfies `holds`, and returns the first.
+async fn until_all(cluster: &Cluster, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    let all = async |it: &Cluster| {
+        let mut all = it.statuses().await?;
+        all.iter().all(|it| holds(&it.0)).then(|| all.remove(0).0)
+    };
+    cluster.until(what, all).await.expect(what)
+}
+
+fn is_protected(status: &Value) -> bool {
+    status["overview"]["protection"]["protected"] == true
+}
+
+/// Writes a value, and waits until `status` says that it is backed up.
+async fn put_and_save(cluster: &Cluster, value: &str) {
+    let saved = |it: &Value| it["overview"]["snapshot"]["revision"].as_u64();
+    let before = until_all(cluster, "all writes are backed up", is_backed_up).await;
+    put(&cluster.hosts[0], value).await;
+    until_all(cluster, "the write is backed up", |it| {
+        saved(it) > saved(&before) && is_backed_up(it)
+    })
+    .await;
+}
+
+fn is_backed_up(status: &Value) -> bool {
+    is_protected(status) && status["overview"]["protection"]["unsaved_seconds"] == 0
+}
+
+async fn until_history_has(cluster: &Cluster, text: &str) {
+    let has = async |it: &Cluster| {
+        run(&it.hosts[0], &["history", "--all"]).await.1.contains(text).then_some(())
+    };
+    cluster.until("the history has the event", has).await.expect(text);
+}
+
+async fn lose_all_disks(cluster: &Cluster) -> String {
+    until_all(cluster, "all writes are backed up", is_backed_up).await;
+    cluster.hosts.iter().try_for_each(Host::pause_agent).expect("they pause");
+    cluster.hosts.iter().try_for_each(Host::kill_etcd).expect("they end");
+    cluster.hosts.iter().try_for_each(|host| host.wipe(Wipe::Data)).expect("they are emptied");
+    cluster.healed(2).await.expect("it is restored");
+    get(&cluster.hosts[0]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_cluster_exports_its_last_write_and_replaces_deleted_snapshots() {
+    let cluster = start(3, &[OFTEN, NO_TESTS, ("REQUORUM_SNAPSHOT_EXPORT_INTERVAL", "10s")]).await;
+    let store = bucket(&cluster).await;
+    put_and_save(&cluster, "the first value").await;
+    put_and_save(&cluster, "the last value").await;
+    let is_exported = async |_: &Cluster| {
+        let file = store.get(&format!("{PREFIX}/snapshot.db"), usize::MAX).await.ok()??;
+        file.bytes.windows(14).any(|it| it == b"the last value").then_some(())
+    };
+    cluster.until("snapshot.db has the last write", is_exported).await.expect("it has");
+
+    for key in store.list(PREFIX).await.expect("listed") {
+        if key.contains("/snap/") || key.contains("/data/") {
+            store.delete(&key).await.expect("deleted");
+        }
+    }
+    until_history_has(&cluster, "is not in the bucket").await;
+    let is_saved = async |it: &Cluster| {
+        (run(&it.hosts[0], &["snapshot", "verify"]).await.0 == 0).then_some(())
+    };
+    cluster.until("a snapshot is saved again", is_saved).await.expect("it is");
+    assert_eq!(lose_all_disks(&cluster).await, "the last value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rehearsal_of_another_snapshot_does_not_excuse_a_damaged_chain() {
+    let cluster = start(3, &[OFTEN, NO_TESTS]).await;
+    let (store, host) = (bucket(&cluster).await, &cluster.hosts[2]);
+    put_and_save(&cluster, "first").await;
+    let all = store.list(PREFIX).await.expect("listed");
+    let newest = all.iter().rfind(|key| key.contains("/snap/")).expect("a manifest");
+    let newest = store.get(newest, usize::MAX).await.expect("read").expect("it exists");
+    let newest = parse_manifest(&newest.bytes).expect("valid");
+    let base = newest.needs.first().unwrap_or(&newest.data);
+    let base = all.iter().find(|key| key.ends_with(base)).expect("it is listed");
+    let mut object = store.get(base, usize::MAX).await.expect("read").expect("it exists");
+    object.bytes[20] ^= 1;
+    store.put_if_match(base, object.bytes, &object.etag).await.expect("written");
+
+    exits(host, "snapshot rehearse", 1).await;
+    until_all(&cluster, "the failure is known", |it| !is_protected(it)).await;
+    put(host, "by hand").await;
+    exits(host, "save", 0).await;
+    exits(host, "snapshot rehearse", 0).await;
+    until_history_has(&cluster, "are damaged").await;
+    put_and_save(&cluster, "last").await;
+    assert_eq!(lose_all_disks(&cluster).await, "last");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_regular_saves_a_missing_snapshot_is_reported_until_an_operator_saves() {
+    let cluster = start(1, &[("REQUORUM_SNAPSHOT_INTERVAL", "0s"), NO_TESTS]).await;
+    let (store, host) = (bucket(&cluster).await, &cluster.hosts[0]);
+    put(host, "value").await;
+    exits(host, "save", 0).await;
+    until_all(&cluster, "it is protected", is_protected).await;
+    assert!(says(&exits(host, "status", 0).await, "one voter has no redundancy"));
+    for key in store.list(PREFIX).await.expect("listed").iter().filter(|it| it.contains("/snap/")) {
+        store.delete(key).await.expect("deleted");
+    }
+    exits(host, "snapshot rehearse", 10).await;
+    let advises_save =
+        |it: &Value| !is_protected(it) && it["overview"]["actions"][0]["argv"][1] == "save";
+    let status = until_all(&cluster, "a save is advised", advises_save).await;
+    assert_eq!(status["rehearsed"]["passed"], false);
+    exits(host, "save", 0).await;
+    assert_eq!(lose_all_disks(&cluster).await, "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_restore_is_committed_to_nodes_that_lack_the_key() {
+    let mut cluster = cluster::cluster().await;
+    let file = |host: &Host| host.data_dir().with_file_name("identity.age");
+    let mut all = String::new();
+    for host in &mut cluster.hosts {
+        let identity = Identity::generate();
+        let line = format!("{}\n", identity.to_string().expose_secret());
+        fs::write(file(host), &line).expect("written");
+        all += &line;
+        host.kill_agent();
+        host.set(RECIPIENTS, &identity.to_public().to_string());
+        host.set(IDENTITY_FILE, &file(host).display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    let names_keys =
+        |it: &Value| it["overview"]["asked"].to_string().matches("can't decrypt the").count() == 3;
+    until_all(&cluster, "the keys are named", |it| names_keys(it) && !is_protected(it)).await;
+    let (code, text) = run(&cluster.hosts[0], &["restore", "--rollback", "--dry-run"]).await;
+    assert!(code != 0 && text.contains("can't decrypt"), "{code}: {text}");
+
+    put(&cluster.hosts[0], "value").await;
+    cluster.hosts[1..].iter().try_for_each(|host| host.wipe(Wipe::Data)).expect("they are emptied");
+    let waits = |it: &Value| it["parked"] == "min-members" && names_keys(it);
+    assert_eq!(until_all(&cluster, "the restore waits", waits).await["inc"], 1);
+    cluster.hosts.iter().try_for_each(|host| fs::write(file(host), &all)).expect("written");
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[1]).await, "value");
+    until_all(&cluster, "it is protected", is_protected).await;
+}
+
+/// Restarts the agents with an etcdutl whose restores wait while the returned file exists. It writes its pid there.
+fn with_waiting_restores(cluster: &mut Cluster) -> PathBuf {
+    let (tools, hold) = (cluster.dir().join("tools"), cluster.dir().join("hold"));
+    let real = etcd_dir().canonicalize().expect("it exists");
+    fs::create_dir(&tools).expect("made");
+    for tool in ["etcd", "etcdctl"] {
+        std::os::unix::fs::symlink(real.join(tool), tools.join(tool)).expect("linked");
+    }
+    let wait =
+        format!("[ \"$2\" = restore -a -e {0} ] && echo $$ >{0} && exec sleep 600", hold.display());
+    fs::write(
+        tools.join("etcdutl"),
+        format!("#!/bin/sh\n{wait}\nexec {}/etcdutl \"$@\"\n", real.display()),
+    )
+    .expect("written");
+    fs::set_permissions(tools.join("etcdutl"), fs::Permissions::from_mode(0o755)).expect("set");
+    for host in &mut cluster.hosts {
+        host.kill_agent();
+        host.set("REQUORUM_ETCD_DIR", &tools.display().to_string());
+        host.start_agent().expect("it starts");
+    }
+    hold
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn followers_take_turns_in_tests_which_yield_and_end_when_a_member_fails() {
+    let mut cluster =
+        start(3, &[("REQUORUM_REHEARSAL_INTERVAL", "1s"), ("REQUORUM_PACE", "fast")]).await;
+    let hold = with_waiting_restores(&mut cluster);
+    let order = cluster.leader_first().await;
+    for follower in order[1..].iter().map(|at| &cluster.hosts[*at]) {
+        let has_tested = |it: &Value| it["checks"]["tested"]["node"] == follower.name.as_str();
+        until_all(&cluster, "it has tested a restore", has_tested).await;
+    }
+    let leader = &cluster.hosts[order[0]];
+    assert!(says(&exits(leader, "status", 0).await, "a snapshot was restored in"));
+    assert!(
+        exits(leader, "metrics", 0)
+            .await
+            .contains("requorum_restore_test_duration_seconds{member=")
+    );
+    assert!(status::ask(&leader.socket()).await.expect("it answers").0["rehearsed"].is_null());
+
+    fs::write(&hold, "").expect("written");
+    let pid = async |_: &Cluster| fs::read_to_string(&hold).ok()?.trim().parse::<u32>().ok();
+    let stat =
+        format!("/proc/{}/stat", cluster.until("a restore waits", pid).await.expect("it does"));
+    assert_eq!(
+        fs::read_to_string(&stat).expect("it runs").split(' ').nth(18),
+        Some("19"),
+        "its nice value"
+    );
+    leader.pause_agent().and_then(|()| leader.kill_etcd()).expect("it fails");
+    let is_clean = async |it: &Cluster| {
+        let is_empty = |host: &Host| {
+            fs::read_dir(host.data_dir().join(".requorum/scratch"))
+                .is_ok_and(|mut all| all.next().is_none())
+        };
+        (fs::metadata(&stat).is_err() && order[1..].iter().all(|at| is_empty(&it.hosts[*at])))
+            .then_some(())
+    };
+    cluster.until("the test has ended", is_clean).await.expect("it has");
+    let only_verifies = async |it: &Cluster| {
+        let text = run(&it.hosts[order[1]], &["status"]).await.1;
+        (says(&text, "only verified") && says(&text, "no further failure")).then_some(())
+    };
+    cluster.until("the next test only verifies", only_verifies).await.expect("it does");
+}
