@@ -4,17 +4,19 @@ use super::{
     histories::{Choice, History, Split},
     loss::{Extent, Ledger},
     operator::Operator,
+    protection::{Exposed, LOOKED_AFTER},
     script::{Episode, Injection, Script},
     state::Round,
 };
 use crate::{
-    host::Host,
+    host::{Host, Wipe},
     status::Status,
     trouble::Trouble,
     verdict::{self, Checks, LoadContent},
     writer::{Ack, key},
 };
 use std::{
+    collections::BTreeSet,
     fs,
     time::{Duration, Instant},
 };
@@ -51,7 +53,75 @@ impl<'a> Player<'a> {
                 None => player.judge(content, serving)?,
             }
         }
+        player.test_protection().await
+    }
+
+    /// S30: once the checks have had their time, a cluster that counts as protected survives the loss of all disks.
+    async fn test_protection(&mut self) -> Result<(), Trouble> {
+        let (harm, exposed) = (&self.script.harm, Exposed::new(self.round).await?);
+        self.recover().await?;
+        self.round.writer.go_on();
+        self.load(UNSAVED, self.deadline()).await?;
+        self.round.writer.rest().await?;
+        self.until("all writes are backed up", self.deadline(), Self::is_backed_up).await?;
+        self.round.print(&format!("harm: {harm:?}"));
+        exposed.harm(self.round, harm).await?;
+        if !self.await_checks().await? {
+            self.round.print("not protected; the operator mends what the agents can't");
+            self.round.count("harm that was reported", 1);
+            exposed.mend(self.round, harm)?;
+        }
+        self.until("all writes are backed up", self.deadline(), Self::is_backed_up).await?;
+        let (before, _) = self.sort_writes(&self.checked.0, &[]);
+        let acks = self.round.writer.so_far().acks;
+        let backed_up =
+            Vec::from_iter(before.iter().chain(&acks[self.checked.1..]).map(|it| it.number));
+        self.round.inc = self.round.latest_inc();
+        self.round.inject(&(Injection::Wipe(self.round.all_but(&[]), Wipe::Data), 0)).await?;
+        let end = self.deadline();
+        self.until("the cluster is restored", end, |it| it.round.latest_inc() > it.round.inc)
+            .await?;
+        exposed.mend_tools(self.round)?; // no test has used those of etcd's leader
+        let (content, _) = self.recover().await?;
+        match backed_up.iter().filter(|it| !content.keys.contains_key(&key(**it))).count() {
+            0 => self.round.count("protected clusters that survived the loss of all disks", 1),
+            lost => {
+                return Err(Trouble(format!("S30: {lost} writes that were backed up are lost")));
+            }
+        }
         Ok(())
+    }
+
+    /// Waits for a look of each agent and a test of each follower. Returns `false` if the harm is reported first.
+    async fn await_checks(&mut self) -> Result<bool, Trouble> {
+        let (looked, mut tests) =
+            (Instant::now() + self.round.seconds(LOOKED_AFTER), BTreeSet::new());
+        let mut is_protected = true;
+        self.until("the checks have had their time", self.deadline(), |it| {
+            tests.extend(
+                it.round.statuses.values().filter_map(|it| it.0["checks"]["tested"]["at"].as_u64()),
+            );
+            is_protected = !it.all_report(|status| {
+                let mut reasons =
+                    status.0["overview"]["protection"]["reasons"].as_array().into_iter().flatten();
+                reasons
+                    .any(|it| it["code"] == "REHEARSAL_FAILED" || it["code"] == "SETTINGS_CONFLICT")
+            });
+            // Two of these tests may have begun before the harm.
+            !is_protected || (Instant::now() >= looked && tests.len() > it.round.machines().len())
+        })
+        .await?;
+        Ok(is_protected)
+    }
+
+    fn is_backed_up(&self) -> bool {
+        let last = self.round.writer.so_far().acks.last().map(|it| it.revision);
+        self.is_well()
+            && self.all_report(|status| {
+                let it = &status.0["overview"];
+                it["protection"]["unsaved_seconds"] == 0
+                    && it["snapshot"]["revision"].as_u64() >= last
+            })
     }
 
     async fn tick(&mut self) -> Result<(), Trouble> {

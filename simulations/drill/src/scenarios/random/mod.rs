@@ -9,6 +9,7 @@ mod script;
 mod backups;
 mod state;
 mod faults;
+mod protection;
 mod manual;
 mod operator;
 mod episode;

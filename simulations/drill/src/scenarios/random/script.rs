@@ -100,6 +100,25 @@ pub(super) enum Others {
     Destroyed,
 }
 
+/// What the last episode harms.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Harm {
+    /// A lifecycle rule deletes all snapshots.
+    Expired,
+    /// The base of the newest snapshot.
+    Base(Damage),
+    /// They get keys of their own.
+    Keys(Machines),
+    /// They may not read the data of snapshots.
+    Permissions(Machines),
+    /// A file takes the place of the scratch directory.
+    Directories(Machines),
+    /// etcdutl is removed.
+    NoTools(Machines),
+    /// etcdutl tells its version, and restores nothing.
+    BrokenTools(Machines),
+}
+
 /// A fault, and the seconds until it ends if it is temporary.
 pub(super) type Timed = (Injection, u64);
 
@@ -120,6 +139,7 @@ pub(super) struct Script {
     /// How many revisions a restore may lose without asking.
     pub(super) max_loss: Option<u64>,
     pub(super) episodes: Vec<Episode>,
+    pub(super) harm: Harm,
 }
 
 impl Script {
@@ -145,7 +165,7 @@ impl Script {
             episodes[at] = dice.diverging(seed.wrapping_add(round), at == 0);
             dice.add_mistakes(&mut episodes[(at + 1) % EPISODES]);
         }
-        Self { point, settings, max_loss, episodes }
+        Self { point, settings, max_loss, episodes, harm: dice.harm(seed.wrapping_add(round)) }
     }
 }
 
@@ -203,6 +223,20 @@ impl Dice {
             left: self.one_of(&states[usize::from(method != Method::Restore)..]),
             others: self.one_of(others),
             wanted: self.one_of(&[History::Recorded, History::Diverged]),
+        }
+    }
+
+    /// Consecutive rounds take the kinds in turn.
+    fn harm(&mut self, turn: u64) -> Harm {
+        let some = self.some();
+        match turn % 9 {
+            0 | 5 => Harm::Expired,
+            1 | 7 => Harm::Base(self.one_of(&EVERY)),
+            2 => Harm::Keys(some),
+            3 => Harm::Permissions(some),
+            4 => Harm::Directories(some),
+            6 => Harm::NoTools(some),
+            _ => Harm::BrokenTools(some),
         }
     }
 
