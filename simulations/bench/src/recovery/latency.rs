@@ -8,6 +8,8 @@ use super::{
     cores::Cores,
 };
 use agent::ports::object_store::ObjectStore as _;
+use agent_host::process::rehearser::RehearseCommand;
+use agent_ports::rehearser::Rehearser as _;
 use protocol::{
     manifest::{Manifest, SnapshotTrigger},
     wire::parse_manifest,
@@ -34,6 +36,7 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("REQUORUM_SNAPSHOT_INTERVAL", "50s"),
     ("REQUORUM_SNAPSHOT_PEER_CHECK", "3600s"),
     ("REQUORUM_SNAPSHOT_EXPORT_INTERVAL", "3600s"),
+    ("REQUORUM_REHEARSAL_INTERVAL", "off"),
 ];
 pub(super) const ROUNDS: usize = 7;
 /// How long each period of a round lasts, at least: one period of votes, and less than a gap in the reads.
@@ -46,16 +49,16 @@ pub(super) const EVERY: Duration = Duration::from_millis(5);
 /// When a write was sent, and how long it took.
 type Write = (Instant, Duration);
 /// The periods of a round: agents paused, and then those of [`Latency::ratios`].
-type Round = [Range<Instant>; 6];
+type Round = [Range<Instant>; 7];
 
 /// The 99th percentile of writes through one member, over all rounds.
 pub(super) struct Latency {
     pub(super) member: &'static str,
     /// With the agents paused, in milliseconds.
     pub(super) without: Spread,
-    /// Each as a ratio to that: paused once more, running, in a regular save, in saves by hand, and while snapshots are
-    /// only read.
-    pub(super) ratios: [Spread; 5],
+    /// Each as a ratio to that: paused once more, running, in a regular save, in saves by hand, in a rehearsal, and while
+    /// snapshots are only read.
+    pub(super) ratios: [Spread; 6],
 }
 
 /// Measures through the leader and through the member that saves; nothing on a machine with one core.
@@ -132,7 +135,32 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
     while began.elapsed() < PERIOD {
         run_command(saver, "save").await?;
     }
-    Ok([without, again, running, regular, began..Instant::now(), reading])
+    let by_hand = began..Instant::now();
+    Ok([without, again, running, regular, by_hand, rehearse(cluster, saver).await?, reading])
+}
+
+/// Runs a rehearsal on the cores of this member, as its agent does. The agents are paused, so that they save nothing.
+async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
+    let store = cluster.stores.bucket().await?;
+    let mut newest = None;
+    for key in store.list(PREFIX).await?.iter().filter(|key| key.contains("/snap/")) {
+        let manifest =
+            parse_manifest(&store.get(key, usize::MAX).await?.ok_or("it is gone")?.bytes)?;
+        newest = Some(manifest).filter(|it| it.reason == SnapshotTrigger::Timer).or(newest);
+    }
+    let key = newest.ok_or("there is no regular snapshot")?.key();
+    let command =
+        RehearseCommand::new(host.env().clone().into_iter().collect()).of_program(host.binary());
+    cluster.hosts.iter().try_for_each(Host::pause_agent)?;
+    let began = Instant::now();
+    let answer = String::from_utf8(command.test(&key, false).await?)?;
+    let period = began..Instant::now();
+    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
+    eprintln!("a rehearsal took {:.0} s", began.elapsed().as_secs_f64());
+    if answer.trim() != "\"Passed\"" {
+        return Err(format!("the rehearsal answered {answer}").into());
+    }
+    Ok(period)
 }
 
 /// Waits for a regular snapshot that appears at least one period from now.
@@ -196,8 +224,12 @@ fn latency(member: &'static str, writes: &[Write], rounds: &[Round]) -> Fallible
         took.sort_unstable();
         took.get(took.len() * 99 / 100).unwrap_or(&TIMEOUT).as_secs_f64() * 1000.0
     };
-    let rounds: Vec<[f64; 6]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
+    let rounds: Vec<[f64; 7]> = rounds.iter().map(|round| round.each_ref().map(p99)).collect();
     let without = Spread::of(rounds.iter().map(|it| it[0])).ok_or("no rounds")?;
     let ratio = |at: usize| Spread::of(rounds.iter().map(|it| it[at] / it[0])).ok_or("no rounds");
-    Ok(Latency { member, without, ratios: [ratio(1)?, ratio(2)?, ratio(3)?, ratio(4)?, ratio(5)?] })
+    Ok(Latency {
+        member,
+        without,
+        ratios: [ratio(1)?, ratio(2)?, ratio(3)?, ratio(4)?, ratio(5)?, ratio(6)?],
+    })
 }

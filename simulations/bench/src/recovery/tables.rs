@@ -79,12 +79,14 @@ pub(super) fn latency_part(all: &[(u64, Vec<latency::Latency>)]) -> Fallible<Str
          - **Agents paused**, and **paused again** to show the noise.\n\
          - **Agents running**, between two saves.\n\
          - **Regular save:** the period ends when its manifest appears. Members are not compared for it.\n\
-         - **Saves by hand:** one full snapshot after the other, each with HashKV.\n\
+         - **Saves by hand:** one full snapshot after the other. Members are not compared for them.\n\
+         - **Rehearsal:** a whole test of a restore on the node of the member that saves, while the agents are paused. All members \
+         share its disk.\n\
          - **Only read:** the agents are paused, and a client reads etcd's snapshots and discards them.\n\n\
          | database | writes through | agents paused, ms |\n|---|---|--:|\n{paused}\n\
          The other periods, as multiples of that latency:\n\n\
-         | database | writes through | paused again | agents running | regular save | saves by hand | only read |\n\
-         |---|---|--:|--:|--:|--:|--:|\n{rows}",
+         | database | writes through | paused again | agents running | regular save | saves by hand | rehearsal | only read |\n\
+         |---|---|--:|--:|--:|--:|--:|--:|\n{rows}",
         page::LATENCY,
         page::machine()?,
         latency::EVERY.as_millis(),
