@@ -72,6 +72,7 @@ pub fn repair_change(facts: &RepairFacts<'_>, unique: String) -> Result<Option<C
 }
 
 /// Like [`repair_change`]. An operator says that the nodes named in `gone` were removed, or have no data any more.
+/// They lose their seats.
 ///
 /// # Errors
 /// As for [`repair_change`].
@@ -100,23 +101,7 @@ pub fn repair_without(
             found.inc, latest.inc
         ));
     }
-    let members = match &facts.serving {
-        Some((_, listed)) => listed_members(facts.records, &found, listed)?,
-        None => recorded_members(facts.records, &found)?,
-    };
-    if let Some(names) = lacking_quorum(&found, &members, gone).filter(|_| facts.serving.is_some())
-    {
-        let unproven = RepairFacts { serving: None, plans: facts.plans.clone(), ..*facts };
-        return repair_change(&unproven, unique).or_else(|_| {
-            refuse(format!(
-                "etcd's member list lacks {}, which may have later writes if it was made with --force-new-cluster: \
-                 start their agents, and run this command again in a moment; if they were removed, or are gone with \
-                 their disks, run `requorum repair-table --without {}`",
-                names.join(", "),
-                [gone, &names[..]].concat().join(",")
-            ))
-        });
-    }
+    let (found, is_compared) = with_members(facts, ctrl, found, gone)?;
     let attempt = latest.attempt.max(found.attempt) + ATTEMPTS;
     let planned = facts.plans.iter().map(|(_, plan)| plan.epoch).max().unwrap_or_default();
     let epoch = planned.max(latest.epoch).max(ctrl.reached().epoch);
@@ -131,7 +116,6 @@ pub fn repair_without(
          table was repaired";
     let after = ClusterRecord {
         version: ctrl.version.max(latest.version) + VERSIONS,
-        members,
         intent: None,
         lease: Some(lease),
         phase: Phase::Healing,
@@ -141,7 +125,7 @@ pub fn repair_without(
         aborted: Some(AttemptId { inc: found.inc, attempt }),
         request: None,
         op: None,
-        drift: facts.serving.is_none().then(|| not_compared.into()),
+        drift: (!is_compared).then(|| not_compared.into()),
         aborts: 0,
         parked: None,
         approved: Vec::new(),
@@ -150,16 +134,48 @@ pub fn repair_without(
     Ok(Some(change::repair(ctrl, after)))
 }
 
-/// The names of the recorded voters whose seats have none of `members`, if they are a quorum.
-fn lacking_quorum(
+/// `found` with its present voters and without the seats in `gone`, and whether those voters are etcd's.
+fn with_members(
+    facts: &RepairFacts<'_>,
     ctrl: &ClusterRecord,
-    members: &[Member],
+    found: ClusterRecord,
     gone: &[String],
-) -> Option<Vec<String>> {
-    let lacking = ctrl.members.iter().filter(|it| members.iter().all(|m| m.seat_id != it.seat_id));
-    let names = lacking.filter_map(|it| Some(ctrl.seat(it.seat_id)?.name.clone()));
-    let names = Vec::from_iter(names.filter(|name| !gone.contains(name)));
-    (names.len() >= quorum(ctrl.members.len())).then_some(names)
+) -> Result<(ClusterRecord, bool), Reason> {
+    let listed = facts.serving.as_ref().map(|(_, it)| listed_members(facts.records, &found, it));
+    let listed = listed.transpose()?;
+    let lacks = |voter: &&Member| {
+        listed.as_ref().is_some_and(|all| all.iter().all(|it| it.seat_id != voter.seat_id))
+    };
+    let lacking = found.members.iter().filter(lacks).filter_map(|it| found.seat(it.seat_id));
+    let names = Vec::from_iter(lacking.clone().map(|seat| seat.name.as_str()));
+    if let Some(other) = gone.iter().find(|name| !names.contains(&name.as_str())) {
+        return refuse(format!(
+            "--without names {other}, which is not a recorded voter that a serving etcd has removed; run this \
+             command without it"
+        ));
+    }
+    let (named, others): (Vec<_>, Vec<_>) = lacking.partition(|seat| gone.contains(&seat.name));
+    let mut rest = named.iter().fold(found.clone(), |ctrl, seat| ctrl.without_seat(seat.id));
+    rest.members.retain(|voter| named.iter().all(|seat| seat.id != voter.seat_id));
+    let recorded = || recorded_members(facts.records, &rest);
+    let (members, is_compared) = match listed {
+        None => (recorded()?, false),
+        Some(listed) if others.is_empty() || names.len() < quorum(found.members.len()) => {
+            (listed, true)
+        }
+        Some(_) => {
+            let members =
+                latest_without_quorum(facts, ctrl, facts.reached()).and_then(|_| recorded());
+            let text = format!(
+                "etcd's member list lacks {}, which may have later writes if it was made with --force-new-cluster: \
+                 start their agents, and run this command again in a moment. Name those that were removed, or are \
+                 gone with their disks, in `requorum repair-table --without NAMES`",
+                Vec::from_iter(others.iter().map(|seat| seat.name.as_str())).join(", ")
+            );
+            (members.or_else(|_| refuse(text))?, false)
+        }
+    };
+    Ok((ClusterRecord { members, ..rest }, is_compared))
 }
 
 fn refuse<T>(text: String) -> Result<T, Reason> {

@@ -24,7 +24,7 @@ pub(super) struct RepairFlags {
     /// Only show what would happen, or what would prevent it
     #[arg(long)]
     dry_run: bool,
-    /// Nodes that etcd no longer lists, and that were removed or are gone with their disks
+    /// Remove the seats of these nodes, which etcd no longer lists. Writes that only they have are lost
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     without: Vec<String>,
 }

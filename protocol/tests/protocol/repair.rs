@@ -15,6 +15,7 @@ use protocol::{
     repair::{RepairFacts, repair_change, repair_without},
     wire,
 };
+use std::borrow::Cow;
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 
@@ -168,18 +169,25 @@ fn a_list_that_lacks_a_quorum_of_the_voters_is_believed_only_if_they_are_gone() 
     assert_eq!(after(&change).members, plan(3).1.members());
     assert!(after(&change).drift.is_some());
 
-    let records = table([3, 1, 1]);
-    let (_, why) = repair(&records, forced.clone(), &[3]).expect_err("b and c are silent");
-    assert!(why.contains("`requorum repair-table --without b,c`"), "{why}");
-    let facts = RepairFacts {
-        records: &records,
-        persistent_state: &memory(),
-        shown: TableState::default(),
-        serving: forced,
-        plans: vec![plan(3)],
+    let seats_after = |stated, gone: &[&str]| {
+        let facts = RepairFacts {
+            records: &table(stated),
+            persistent_state: &memory(),
+            shown: TableState::default(),
+            serving: forced.clone(),
+            plans: vec![plan(3)],
+        };
+        let gone = Vec::from_iter(gone.iter().map(ToString::to_string));
+        let change = repair_without(&facts, "unique".into(), &gone).map_err(|why| why.text)?;
+        let ctrl = after(change.as_ref().expect("older"));
+        assert_eq!(ctrl.seats.len(), ctrl.members.len());
+        Ok::<_, Cow<'_, str>>(String::from_iter(ctrl.seats.iter().map(|seat| seat.name.as_str())))
     };
-    let change = repair_without(&facts, "unique".into(), &["b".into(), "c".into()]);
-    assert_eq!(after(&change.expect("proven").expect("older")).members, plan(3).1.members()[..1]);
+    assert!(seats_after([3, 1, 1], &[]).is_err_and(|why| why.contains("lacks b, c,")));
+    assert!(seats_after([3, 1, 1], &["b"]).is_err_and(|why| why.contains("lacks c,")));
+    assert!(seats_after([3, 1, 1], &["a", "b", "c"]).is_err_and(|why| why.contains("names a,")));
+    assert_eq!(seats_after([3, 1, 3], &["b"]), Ok("ac".into()));
+    assert_eq!(seats_after([3, 1, 1], &["b", "c"]), Ok("a".into()));
 }
 
 #[test]
