@@ -576,6 +576,11 @@ async fn a_longer_log_of_another_copy_does_not_take_the_place_of_the_kept_data()
     assert_eq!(keys(&cluster).await, ["/wanted"]);
     must(&cluster.hosts[1], &["restore", "--undo", "--wait", "--because", "a test"]).await;
     assert_eq!(keys(&cluster).await, ["/other"]);
+    let (_, text) = run(&cluster.hosts[0], &["restore", "--rollback", "--dry-run"]).await;
+    let file = text.split_whitespace().find(|it| it.ends_with("member.~1~/snap/db")).expect(&text);
+    let from = ["restore", "--rollback", "--from", file, "--wait", "--because", "a test"];
+    must(&cluster.hosts[0], &from).await;
+    assert_eq!(keys(&cluster).await, ["/other"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -52,3 +52,18 @@ pub(super) async fn preview(context: &Context<'_>, name: &str) -> Result<(), Pro
     render::message(&text, context.output);
     Ok(())
 }
+
+/// A warning for each member that the advised `mv` has left in this node's data directory.
+pub(super) fn displaced_members(context: &Context<'_>) -> Vec<String> {
+    let entries = context.settings().ok().and_then(|it| std::fs::read_dir(&it.data_dir).ok());
+    let entries = entries.into_iter().flatten().flatten();
+    let displaced = entries.filter(|it| it.file_name().to_string_lossy().starts_with("member.~"));
+    let warning = |entry: std::fs::DirEntry| {
+        format!(
+            "no agent saves {0}, so no choice and no undo has the writes that only it has; to restore them, run `requorum \
+             restore --rollback --from {0}/snap/db --because TEXT`",
+            entry.path().display()
+        )
+    };
+    displaced.map(warning).collect()
+}

@@ -76,6 +76,9 @@ pub(super) async fn run(
     flags: RestoreFlags,
     added: KeepFlag,
 ) -> Result<(), Problem> {
+    if added.keep.is_some() || flags.goes_back() {
+        render::warnings(&keep::displaced_members(context), context.output);
+    }
     match added.keep {
         Some(name) if flags.dry_run => return keep::preview(context, &name).await,
         Some(name) => {
