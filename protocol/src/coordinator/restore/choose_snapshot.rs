@@ -389,11 +389,14 @@ impl ClusterView<'_> {
         if live >= needed {
             return None;
         }
-        let text = alloc::format!(
-            "a restore needs {needed} nodes, and only {live} can take part. {}. To go on without machines \
-             that are permanently gone, run `requorum restore --without NAMES --because TEXT`",
-            self.left_out(source)
+        let left_out = self.left_out(source);
+        let mut text = alloc::format!(
+            "a restore needs {needed} nodes, and only {live} can take part. {left_out}"
         );
+        if self.ctrl.request.is_some() || !self.quorum_is_proven() {
+            text += ". To go on without machines that are permanently gone, run `requorum restore --without NAMES \
+                     --because TEXT`";
+        }
         Some(Reason::new(ReasonCode::MinMembers, text))
     }
 
