@@ -196,7 +196,8 @@ impl HostCluster {
     pub(super) async fn quorum_lost(&mut self) -> Result<(), Trouble> {
         let known = self.lose_a_majority().await?;
         self.restored().await?;
-        self.check_writes(Some(known)).await
+        self.check_writes(Some(known)).await?;
+        self.check_restore_is_tested().await
     }
 
     pub(super) async fn agents_killed(&mut self) -> Result<(), Trouble> {

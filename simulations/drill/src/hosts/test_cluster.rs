@@ -103,6 +103,21 @@ impl HostCluster {
         Ok(())
     }
 
+    /// Checks that a test of a restore passes within the sandbox of the agent's unit.
+    pub(super) async fn check_restore_is_tested(&mut self) -> Result<(), Trouble> {
+        let tested = async |hosts: &Hosts| {
+            let test = hosts.statuses().await?.remove(0).0["checks"]["tested"].take();
+            Some(test).filter(|it| it.is_object())
+        };
+        let test = self.hosts.until("an agent has tested a restore", tested).await?;
+        self.checks.note(
+            "an agent has tested a restore",
+            test["only_verified"].is_null(),
+            test.to_string(),
+        );
+        Ok(())
+    }
+
     /// The main process of this unit on each host; 0: none.
     pub(super) async fn pids(&self, unit: &str) -> Result<Vec<String>, Trouble> {
         let mut pids = Vec::new();

@@ -52,7 +52,8 @@ impl HostCluster {
         let agree = "diff <(sort -u /run/watched) <(kubectl get configmaps -o name | sort); ! grep lost /run/watched";
         self.holds("the watcher agrees with the API, without the lost object", "etcd1", agree)
             .await?;
-        self.scale(1).await
+        self.scale(1).await?;
+        self.check_restore_is_tested().await
     }
 
     pub(super) async fn kubeadm_outage(&mut self) -> Result<(), Trouble> {
