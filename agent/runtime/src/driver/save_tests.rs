@@ -211,7 +211,13 @@ async fn the_longest_chain_is_checked_with_few_requests_and_can_be_restored() {
         assert_eq!(manifest.needs.len(), earlier);
         if earlier == CHAIN_MAX - 1 {
             assert_eq!(fetched(&fakes, &manifest).await, fakes.file());
+            // docs/reference/aws.md prices the checks by these numbers
+            assert!(fakes.reads() <= 4 * CHAIN_MAX && fakes.listings().len() <= 1);
         }
+        drop((fakes.reads(), fakes.listings()));
+        assert_eq!(snapshots.look_at(UID, &manifest.key()).await, Ok(()));
+        let (reads, listings) = (fakes.reads(), fakes.listings().len());
+        assert!(reads + 12 * listings <= 15, "{reads} reads and {listings} listings for a look");
     }
     let next = save_many(&fakes, &snapshots, 1).await;
     assert!(next[0].needs.is_empty(), "released agents read no more than {CHAIN_MAX} packs");
