@@ -91,12 +91,20 @@ pub enum CheckInput {
 pub struct NodeKeys {
     pub(crate) recipients: Vec<u32>,
     pub(crate) identities: Vec<u32>,
+    /// Only the running agent has the identities, because their file is no longer usable. No vote has this.
+    pub(crate) is_file_lost: bool,
 }
 
 impl NodeKeys {
     /// The node encrypts for `recipients`, and has the private keys of `identities`.
     pub const fn new(recipients: Vec<u32>, identities: Vec<u32>) -> Self {
-        Self { recipients, identities }
+        Self { recipients, identities, is_file_lost: false }
+    }
+
+    /// The same keys, with the state of the identity file.
+    #[must_use]
+    pub fn with_file(self, is_usable: bool) -> Self {
+        Self { is_file_lost: !is_usable, ..self }
     }
 
     /// Whether this node can decrypt what `writer` saves.

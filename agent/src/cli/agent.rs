@@ -280,7 +280,8 @@ pub(super) fn node_config_with_keys(settings: &Settings) -> Result<NodeConfig, P
             "REQUORUM_SNAPSHOT_IDENTITY_FILE {file} can't decrypt the snapshots of this node"
         );
         let recipient =
-            format!("age-keygen -y {file}, and add what it prints to REQUORUM_SNAPSHOT_RECIPIENTS");
+            format!("put the right identity into that file; for a new key, add what `age-keygen -y {file}` prints to \
+                     REQUORUM_SNAPSHOT_RECIPIENTS");
         Problem::new(Code::Usage, text).because(why).next(recipient)
     })?;
     Ok(NodeConfig { snapshot_keys: seal, ..node_config })

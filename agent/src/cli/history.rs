@@ -13,6 +13,7 @@ use crate::{
 };
 use agent_runtime::commands::stores::discover;
 use clap::Args;
+use protocol::reason::ReasonCode;
 
 /// Which events are shown.
 #[derive(Debug, Args)]
@@ -43,7 +44,10 @@ pub(super) async fn run(context: &Context<'_>, flags: &HistoryFlags) -> Result<(
     if flags.last {
         history.events = history.last_recovery().to_vec();
     } else if !flags.all {
-        history.events.retain(|event| event.kind != EventKind::Step);
+        let failed_check = Some(ReasonCode::RehearsalFailed.name());
+        history
+            .events
+            .retain(|it| it.kind != EventKind::Step || it.code.as_deref() == failed_check);
     }
     render::history(&history, flags.last, context.output);
     Ok(())

@@ -40,7 +40,14 @@ pub(super) fn timed(env: &Environment, timers: Timers) -> Result<Timers, Problem
 pub(super) fn rehearsals(env: &Environment) -> Result<Span, Problem> {
     match env.get(REHEARSAL_INTERVAL) {
         Some(text) if text == "off" => Ok(Span(0)),
-        Some(_) | None => Ok(duration(env, REHEARSAL_INTERVAL)?.unwrap_or(DAY)),
+        Some(text) => duration(env, REHEARSAL_INTERVAL).map(|it| it.unwrap_or(DAY)).map_err(|_| {
+            wrong(
+                REHEARSAL_INTERVAL,
+                text,
+                "`off`, or a duration such as `30m` or `24h`, at most a week",
+            )
+        }),
+        None => Ok(DAY),
     }
 }
 

@@ -5,7 +5,7 @@
 //! the steps of a repair. The agent that found a failure repeats its check until it passes.
 
 use crate::{
-    checks::{Check, CheckKind, CheckReport, FailedCheck, NodeKeys, SavedSnapshot},
+    checks::{Check, CheckKind, CheckReport, FailedCheck, Fault, NodeKeys, SavedSnapshot},
     cluster::{Seat, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
@@ -73,6 +73,7 @@ impl Checks {
         self.due_since = self.due_since.or(Some(view.now)).filter(|_| is_due);
         if acts {
             let targets = self.targets(view);
+            self.take_over_failure(view, &targets);
             self.advance_repairs(view, &targets);
             self.begin_check(view, targets);
         }
@@ -123,6 +124,23 @@ impl Checks {
         let regular = tested.at + self.interval.0 / 1000;
         let is_upgraded = view.etcd_versions().is_some_and(|now| Some(now) != tested.etcd);
         Some(if is_upgraded { regular.min(self.unix(view.now)) } else { regular })
+    }
+
+    /// Repeats the failed test of an agent that no longer runs, unless its node is the likely cause. Otherwise the
+    /// failure would end with that agent's seat.
+    fn take_over_failure(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) {
+        let is_gone = |id: SeatId| view.ctrl.seat(id).is_none() || view.vote(id).is_none();
+        let tested = self.own.tested.as_ref().map_or(0, |it| it.at);
+        let mut reports = self.read.iter().filter(|(id, _)| **id != view.seat_id && is_gone(**id));
+        let open = reports.find_map(|(_, report)| {
+            let failure = report.failed_test.as_ref().filter(|it| tested <= it.since)?;
+            let is_by_hand = failure.base.is_none() && failure.since == report.rehearsed;
+            (is_by_hand || (failure.fault == Fault::Damaged && failure.is_of(targets)))
+                .then_some(failure)
+        });
+        if self.own.failed_test.is_none() {
+            self.own.failed_test = open.cloned();
+        }
     }
 
     fn is_steady_for(&self, view: &ClusterView<'_>, span: Span) -> bool {
@@ -241,9 +259,9 @@ impl<'a> ClusterView<'a> {
         self.timers().reconcile.times((1 << tries.min(DOUBLINGS)) - 1)
     }
 
+    /// A membership change or a requested restore does not prevent tests, because it may wait for days.
     fn allows_tests(&self) -> bool {
-        let ctrl = self.ctrl;
-        let is_left_alone = ctrl.op.is_none() && ctrl.request.is_none() && ctrl.paused.is_none();
+        let is_left_alone = self.ctrl.paused.is_none();
         self.is_at_rest() && is_left_alone && self.reaches_quorum() && self.draft().is_none()
     }
 

@@ -11,7 +11,7 @@ use sim_drill::{
     status::{self, says},
     stores::PREFIX,
 };
-use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, time::Instant};
 
 type Settings = &'static [(&'static str, &'static str)];
 
@@ -54,9 +54,8 @@ fn is_backed_up(status: &Value) -> bool {
 }
 
 async fn until_history_has(cluster: &Cluster, text: &str) {
-    let has = async |it: &Cluster| {
-        run(&it.hosts[0], &["history", "--all"]).await.1.contains(text).then_some(())
-    };
+    let has =
+        async |it: &Cluster| run(&it.hosts[0], &["history"]).await.1.contains(text).then_some(());
     cluster.until("the history has the event", has).await.expect(text);
 }
 
@@ -140,6 +139,32 @@ async fn without_regular_saves_a_missing_snapshot_is_reported_until_an_operator_
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn damage_stays_reported_after_the_node_that_found_it_is_removed() {
+    let mut cluster = start(3, &[("REQUORUM_SNAPSHOT_INTERVAL", "0s"), NO_TESTS]).await;
+    put(&cluster.hosts[0], "value").await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    until_all(&cluster, "all writes are backed up", is_backed_up).await;
+    let store = bucket(&cluster).await;
+    for key in store.list(PREFIX).await.expect("listed").iter().filter(|it| it.contains("/data/")) {
+        let mut object = store.get(key, usize::MAX).await.expect("read").expect("it exists");
+        object.bytes[20] ^= 1;
+        store.put_if_match(key, object.bytes, &object.etag).await.expect("written");
+    }
+    exits(&cluster.hosts[2], "snapshot verify", 1).await;
+    let is_broken =
+        |it: &Value| !is_protected(it) && it["overview"]["protection"]["unsaved_seconds"].is_null();
+    until_all(&cluster, "no write counts as backed up", is_broken).await;
+    exits(&cluster.hosts[0], "remove etcd3 --wait", 0).await;
+    drop(cluster.hosts.pop());
+    cluster.voters = 2;
+    let is_taken_over =
+        |it: &Value| is_broken(it) && it["checks"]["failures"][0]["node"] == "etcd1";
+    until_all(&cluster, "the others report the damage", is_taken_over).await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    assert_eq!(lose_all_disks(&cluster).await, "value");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn no_restore_is_committed_to_nodes_that_lack_the_key() {
     let mut cluster = cluster::cluster().await;
     let file = |host: &Host| host.data_dir().with_file_name("identity.age");
@@ -168,6 +193,12 @@ async fn no_restore_is_committed_to_nodes_that_lack_the_key() {
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(get(&cluster.hosts[1]).await, "value");
     until_all(&cluster, "it is protected", is_protected).await;
+
+    fs::remove_file(file(&cluster.hosts[1])).expect("removed");
+    let removed = Instant::now();
+    let names_file = |it: &Value| it["checks"]["failures"].to_string().contains("identity.age");
+    until_all(&cluster, "the file is missed", |it| names_file(it) && !is_protected(it)).await;
+    assert!(removed.elapsed().as_secs() < 60, "only the next regular look has noticed it");
 }
 
 /// Restarts the agents with an etcdutl whose restores wait while the returned file exists. It writes its pid there.

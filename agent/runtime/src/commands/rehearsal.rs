@@ -11,6 +11,10 @@ use protocol::{
     manifest::Manifest,
 };
 
+/// What to do after a snapshot has failed a check.
+pub const AFTER_FAILURE: &str = "requorum status: this node's agent now tests the snapshots in use, and has them replaced if \
+                                 they are damaged";
+
 /// Rehearses a snapshot, and stores the result in the state directory for `status`.
 pub async fn rehearse(catalog: &SnapshotCatalog, manifest: &Manifest) -> RehearsalDocument {
     catalog.notice(&format!("restoring {} beside the running member", manifest.key()));
@@ -32,6 +36,21 @@ pub async fn rehearse_named(
         record(catalog, RehearsalDocument::without_snapshot(problem.clause(), when), false);
     }
     Ok(rehearse(catalog, &found?).await)
+}
+
+/// Downloads and checks a snapshot.
+///
+/// # Errors
+/// It can't be read. Unless the store is the cause, that is stored as a failed rehearsal.
+pub async fn verify(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Problem> {
+    catalog.check(manifest).await.map_err(|problem| {
+        if problem.code != Code::Failed {
+            return problem;
+        }
+        let failure = Failure { kind: FailureKind::Bad, text: problem.clause() };
+        record(catalog, document(catalog, manifest, Err(failure)), false);
+        problem.next(AFTER_FAILURE)
+    })
 }
 
 /// Tests a snapshot for the agent. It is only verified if the agent says so, or if this node has no room for more.

@@ -173,7 +173,7 @@ async fn inspect(context: &Context<'_>, key: Option<String>) -> Result<(), Probl
 async fn verify(context: &Context<'_>, key: Option<String>) -> Result<(), Problem> {
     let catalog = context.catalog().await?;
     let manifest = catalog.find(key.as_deref()).await?;
-    catalog.check(&manifest).await?;
+    rehearsal::verify(&catalog, &manifest).await?;
     let text = format!(
         "verified: {} is complete, revision {}, {} bytes",
         manifest.key(),
@@ -215,7 +215,7 @@ async fn rehearse(context: &Context<'_>, key: Option<&str>) -> Result<(), Proble
     };
     Err(Problem::new(Code::Failed, format!("the rehearsal of {} failed", document.key))
         .because(failure)
-        .next("requorum snapshot ls, then rehearse the next older snapshot"))
+        .next(rehearsal::AFTER_FAILURE))
 }
 
 /// Ends early if the agent closes standard input.

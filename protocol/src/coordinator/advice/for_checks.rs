@@ -69,7 +69,7 @@ impl<'a> ClusterView<'a> {
         let lacking = self.ctrl.seats.iter().filter(|seat| self.missing_keys(seat.id).is_some());
         let lacking = Vec::from_iter(lacking.map(|seat| &*seat.name)).join(", ");
         let keys = (!lacking.is_empty())
-            .then(|| format!("{lacking} can't decrypt the snapshots of all other nodes"));
+            .then(|| format!("{lacking} can't decrypt what some other nodes save"));
         let gaps = [(ReasonCode::SettingsConflict, keys), (ReasonCode::RehearsalFailed, failed)];
         gaps.into_iter().filter_map(|(code, text)| Some(Reason::new(code, text?)))
     }
@@ -99,6 +99,8 @@ impl<'a> ClusterView<'a> {
                 Fault::Damaged if self.timers().snapshot.0 == 0 && self.is_backup_broken() => {
                     Some(OperatorAction::new(code, text, &["requorum", "save"]).on(&seat.name))
                 }
+                // no new base counts until the doubt is settled, which has its own action
+                Fault::Damaged if self.report_doubtful_snapshot().is_some() => None,
                 Fault::Damaged if age < self.look_period().0 / 1000 => None,
                 Fault::Damaged | Fault::Unreadable | Fault::Unable => {
                     Some(rehearse(text).once_fixed_on(&seat.name))
