@@ -1,4 +1,4 @@
-//! Reads a file in chunks, or writes one, and hashes the bytes meanwhile.
+//! Reads a file in chunks, or writes one, and hashes the bytes meanwhile. Empties a large one.
 
 use crate::{
     chunk_source::{ChunkSource, SizeAndDigest},
@@ -42,6 +42,21 @@ impl LocalFile {
         let (buffer, running_hash) = (vec![0; CHUNK_SIZE], RunningHash::default());
         Ok(Self { file, path: path.to_owned(), buffer, running_hash })
     }
+}
+
+/// Empties a file that is about to be removed, piece by piece. Freeing a GB at once holds up other syncs on the disk for
+/// a tenth of a second.
+pub async fn empty_gradually(path: &Path) {
+    const PIECE: u64 = 16 << 20;
+    let emptied = async {
+        let file = tokio::fs::File::options().write(true).open(path).await?;
+        for pieces in (0..file.metadata().await?.len() / PIECE).rev() {
+            file.set_len(pieces * PIECE).await?;
+            file.sync_data().await?;
+        }
+        io::Result::Ok(())
+    };
+    drop(emptied.await); // its removal frees the rest
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> String {

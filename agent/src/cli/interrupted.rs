@@ -5,6 +5,7 @@
 
 use crate::exit::{Code, Problem};
 pub use agent_host::process::hangup::hung_up;
+use rustix::process::{Signal, set_parent_process_death_signal};
 use std::{future::Future, io};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -32,8 +33,10 @@ pub(super) async fn unless_interrupted(
         .next("run the command again if it has not taken effect"))
 }
 
-/// Waits until standard input is closed.
+/// Waits until the agent closes standard input, or ends.
 pub(super) async fn input_closed() {
+    // The agent may be killed while it has stopped this process.
+    set_parent_process_death_signal(Some(Signal::CONT)).ok();
     let (closed, notice) = tokio::sync::oneshot::channel::<()>();
     // The runtime would wait for a thread of its own at its end.
     std::thread::spawn(move || {

@@ -11,4 +11,5 @@ pub(crate) mod other_data_dir;
 pub mod hangup;
 pub mod pruner;
 pub mod rehearser;
+mod write_pacer;
 pub(crate) mod stored_start;

@@ -1,8 +1,11 @@
-//! Runs `snapshot rehearse` as a child of the agent, at the lowest priority.
+//! Runs `snapshot rehearse` as a child of the agent, at the lowest priority and with paced writes.
 //!
 //! The child ends when its standard input is closed. So it cleans up and ends also if the agent is killed.
 
-use super::pruner::{PROGRAM, json_command, output};
+use super::{
+    pruner::{PROGRAM, json_command, output},
+    write_pacer::WritePacer,
+};
 use agent_ports::rehearser::Rehearser;
 use async_trait::async_trait;
 use rustix::process::{Pid, setpriority_pgrp};
@@ -11,7 +14,7 @@ use std::{
     process::Stdio,
 };
 
-/// The lowest priority. The disk's scheduler derives its own from it.
+/// The lowest priority.
 const NICE: i32 = 19;
 
 /// The command `requorum snapshot rehearse`, with the hidden flag `--for-agent`.
@@ -36,7 +39,12 @@ impl RehearseCommand {
 
 #[async_trait]
 impl Rehearser for RehearseCommand {
-    async fn test(&self, key: &str, only_verifies: bool) -> Result<Vec<u8>, String> {
+    async fn test(
+        &self,
+        key: &str,
+        only_verifies: bool,
+        scratch: &Path,
+    ) -> Result<Vec<u8>, String> {
         let depth = if only_verifies { "verify" } else { "rehearse" };
         let mut command = json_command(&self.program, &self.variables);
         command.args(["snapshot", "--for-agent", depth, "rehearse", key]);
@@ -49,6 +57,7 @@ impl Rehearser for RehearseCommand {
             if let Some(Err(why)) = group.map(|group| setpriority_pgrp(Some(group), NICE)) {
                 tracing::warn!(%why, "can't lower the priority of a rehearsal");
             }
+            let _pacer = group.map(|group| WritePacer::start(group, scratch.into()));
             child.wait_with_output().await
         };
         output(ended.await)

@@ -5,7 +5,10 @@ use crate::{
     exit::{Code, Problem},
     report::rehearsed::{RehearsalDocument, TestAnswer, store},
 };
-use agent_ports::snapshots::{Comparison, RehearsalResult};
+use agent_ports::{
+    local_file::empty_gradually,
+    snapshots::{Comparison, RehearsalResult},
+};
 use protocol::{
     event::{Failure, FailureKind},
     manifest::Manifest,
@@ -70,6 +73,9 @@ pub async fn test_for_agent(
     let shortage = snapshots.why_no_rehearsal(manifest.size);
     let result = if only_verifies || shortage.is_some() {
         let verified = snapshots.download(uid, &manifest).await;
+        if let Ok(file) = &verified {
+            empty_gradually(file.verified.path()).await;
+        }
         verified.map(|_| shortage.map_or(TestAnswer::Passed, TestAnswer::Verified))
     } else {
         let result = snapshots.rehearse(uid, &manifest).await;

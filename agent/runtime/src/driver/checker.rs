@@ -77,10 +77,10 @@ async fn look(executor: &Executor, uid: &str, check: &Check) -> CheckResult {
 
 async fn test(executor: &Executor, rehearser: &dyn Rehearser, check: &Check) -> CheckResult {
     let _work = executor.snapshots.begin_work("tests a restore", 0);
-    let mut result = CheckResult::Passed;
+    let (scratch, mut result) = (executor.ports.snapshots.scratch(), CheckResult::Passed);
     for key in check.snapshots() {
         tracing::info!(key, "tests a restore");
-        let output = rehearser.test(key, check.kind() == CheckKind::Verify).await;
+        let output = rehearser.test(key, check.kind() == CheckKind::Verify, &scratch).await;
         let parse =
             |output: Vec<u8>| serde_json::from_slice(&output).map_err(|why| why.to_string());
         match output.and_then(parse) {

@@ -149,11 +149,12 @@ async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
         newest = Some(manifest).filter(|it| it.reason == SnapshotTrigger::Timer).or(newest);
     }
     let key = newest.ok_or("there is no regular snapshot")?.key();
+    let scratch = host.data_dir().join(".requorum/scratch");
     let command =
         RehearseCommand::new(host.env().clone().into_iter().collect()).of_program(host.binary());
     cluster.hosts.iter().try_for_each(Host::pause_agent)?;
     let began = Instant::now();
-    let answer = String::from_utf8(command.test(&key, false).await?)?;
+    let answer = String::from_utf8(command.test(&key, false, &scratch).await?)?;
     let period = began..Instant::now();
     cluster.hosts.iter().try_for_each(Host::continue_agent)?;
     eprintln!("a rehearsal took {:.0} s", began.elapsed().as_secs_f64());

@@ -14,7 +14,10 @@ use super::{
     failures::{blocking, io_error, tool_error},
     scratch_member::{FirstRead, NAME, PEER_URL, ScratchDir, ScratchMember, clear, field},
 };
-use agent_ports::snapshots::{Comparison, RecordedContent, RehearsalResult, SnapshotError};
+use agent_ports::{
+    local_file::empty_gradually,
+    snapshots::{Comparison, RecordedContent, RehearsalResult, SnapshotError},
+};
 use protocol::limits::BUMP_MIN;
 use serde::Deserialize;
 use std::{
@@ -107,6 +110,7 @@ impl RehearsalRun<'_> {
             }
         };
         etcd.end().await;
+        empty_gradually(&data.join("member/snap/db")).await;
         compared
     }
 

@@ -4,7 +4,10 @@
 //! It runs next to the live member, so it begins only if the disk has enough space for both.
 
 use crate::driver::snapshot::{SnapshotStore, space::free_and_needed};
-use agent_ports::snapshots::{RecordedContent, RehearsalResult};
+use agent_ports::{
+    local_file::empty_gradually,
+    snapshots::{RecordedContent, RehearsalResult},
+};
 use protocol::{checks::lack_of_memory, event::Failure, manifest::Manifest};
 
 /// Space that is needed, in sizes of the file: the download, the restored database, and as much again for
@@ -43,7 +46,9 @@ impl SnapshotStore {
             live_keys: manifest.live_keys,
         };
         let _work = self.begin_work("restores the snapshot and starts etcd with it", 0);
-        Ok(self.ports.snapshots.rehearse(file.verified.path(), &expected).await?)
+        let result = self.ports.snapshots.rehearse(file.verified.path(), &expected).await;
+        empty_gradually(file.verified.path()).await;
+        Ok(result?)
     }
 }
 
