@@ -75,10 +75,17 @@ pub(super) async fn measure(cluster: &Cluster) -> Fallible<Vec<Latency>> {
     let urls = [leader, saver].map(|host| host.client_url.clone());
     let ((stop, stopped), (ended, written)) = (watch::channel(()), oneshot::channel());
     std::thread::spawn(move || ended.send(run_clients(&shared, &urls, &stopped)));
-    let mut rounds = Vec::new();
+    let (mut of_saves, mut rounds) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        rounds.push(round(cluster, saver).await?);
+        of_saves.push(round(cluster, saver).await?);
     }
+    // The rehearsals come last, because after so long a pause of the agents another member takes over the saves.
+    cluster.hosts.iter().try_for_each(Host::pause_agent)?;
+    for [without, again, running, regular, by_hand, reading] in of_saves {
+        let rehearsal = rehearse(cluster, saver).await?;
+        rounds.push([without, again, running, regular, by_hand, rehearsal, reading]);
+    }
+    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
     drop(stop);
     let (by_leader, by_saver) = written.await??;
     confine(cluster, |_| &all)?;
@@ -109,7 +116,8 @@ fn confine<'a>(cluster: &Cluster, cores: impl Fn(&Host) -> &'a Cores) -> Fallibl
     Ok(())
 }
 
-async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
+/// The periods of a round other than its rehearsal.
+async fn round(cluster: &Cluster, saver: &Host) -> Fallible<[Range<Instant>; 6]> {
     let idle = async || {
         let began = Instant::now();
         sleep(PERIOD).await;
@@ -135,11 +143,10 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<Round> {
     while began.elapsed() < PERIOD {
         run_command(saver, "save").await?;
     }
-    let by_hand = began..Instant::now();
-    Ok([without, again, running, regular, by_hand, rehearse(cluster, saver).await?, reading])
+    Ok([without, again, running, regular, began..Instant::now(), reading])
 }
 
-/// Runs a rehearsal on the cores of this member, as its agent does. The agents are paused, so that they save nothing.
+/// Runs a rehearsal on the cores of this member, as its agent does.
 async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
     let store = cluster.stores.bucket().await?;
     let mut newest = None;
@@ -152,11 +159,9 @@ async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
     let scratch = host.data_dir().join(".requorum/scratch");
     let command =
         RehearseCommand::new(host.env().clone().into_iter().collect()).of_program(host.binary());
-    cluster.hosts.iter().try_for_each(Host::pause_agent)?;
     let began = Instant::now();
     let answer = String::from_utf8(command.test(&key, false, &scratch).await?)?;
     let period = began..Instant::now();
-    cluster.hosts.iter().try_for_each(Host::continue_agent)?;
     eprintln!("a rehearsal took {:.0} s", began.elapsed().as_secs_f64());
     if answer.trim() != "\"Passed\"" {
         return Err(format!("the rehearsal answered {answer}").into());
