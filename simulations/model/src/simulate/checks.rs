@@ -48,7 +48,7 @@ pub(super) struct Backups {
 
 impl Sim {
     pub(super) fn checking(&self, coordinator: Coordinator, machine: usize) -> Coordinator {
-        if !self.options.is_extended() || self.backups.is_unchecked {
+        if !self.options.has_checks() || self.backups.is_unchecked {
             return coordinator;
         }
         let own = Vec::from_iter(u32::try_from(machine).ok().filter(|_| self.backups.has_own_keys));
@@ -142,10 +142,10 @@ impl Sim {
         }
     }
 
-    /// The last part of every fourth extended seed.
+    /// The last part of a quarter of the seeds that have checks.
     pub(super) fn harm_backups(&mut self) {
         let serves = (0..self.machines.len()).any(|at| self.serves(at));
-        if !self.options.is_extended() || !(self.options.seed / 5).is_multiple_of(4) || !serves {
+        if !self.options.has_checks() || !(self.options.seed / 5).is_multiple_of(4) || !serves {
             return;
         }
         self.backups.chains = Some(BTreeMap::new());
@@ -253,13 +253,13 @@ impl Sim {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Options, Sim};
+    use super::super::{Options, Sim, options::CHECKS_FROM};
     use sim_pace::Pace;
 
     #[test]
     fn harmed_backups_count_as_protected_only_without_checks() {
         let broken = |is_unchecked| {
-            let seeds = (0..8).map(|at| 1_000_000_000 + 20 * at);
+            let seeds = (0..8).map(|at| CHECKS_FROM + 20 * at);
             let run = |seed| {
                 let mut sim = Sim::new(
                     Options { lost_for_good: 0, ..Options::drawn(seed, 3, Pace::Quick, 0) },

@@ -185,7 +185,7 @@ impl Sim {
             prepares: !options.is_plain(),
             confirms_early: options.confirms_early(),
             slows: !options.is_plain(),
-            exports: options.is_extended(),
+            exports: options.has_checks(),
             cloud: options.cloud,
             joins: options.has_turnover() && options.seed.is_multiple_of(2),
             ..Policy::new(options.timers(), seats, true)

@@ -21,6 +21,8 @@ const FIRST_FAULT: u64 = 20_000;
 
 /// The first [extended](Options::is_extended) seed.
 const EXTENDED_FROM: u64 = 1_000_000_000;
+/// The first seed in which the agents check their backups.
+pub(super) const CHECKS_FROM: u64 = 1_000_840_000;
 
 /// How many calls in a thousand go wrong, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,6 +145,11 @@ impl Options {
     /// does, so that they remain the runs for which `mutants.txt` and `seeds.txt` name them.
     pub(super) const fn is_extended(&self) -> bool {
         self.seed >= EXTENDED_FROM
+    }
+
+    /// Whether the agents check their backups. Lower seeds remain the runs that once found a fault.
+    pub(super) const fn has_checks(&self) -> bool {
+        self.seed >= CHECKS_FROM
     }
 
     /// Whether operators force, restore and rebuild members by hand, as in about one extended seed of four.
