@@ -36,6 +36,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
         is_seen(test, &format!("requorum_{metric}")).await?;
     }
     test.check_command(0, "resume", 0, "automation is on").await?;
+    is_seen(test, "requorum_restore_test_timestamp_seconds").await?;
     test.settle().await?;
     let (victims, _) = test.majority_and_rest().await;
     test.lose_disks(&victims, Wipe::Data)?;
