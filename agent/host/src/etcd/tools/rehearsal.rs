@@ -7,7 +7,7 @@
 //! What could not be compared is reported as unknown, never as equal.
 //!
 //! Leases continue in the restored etcd as soon as it has a leader. If one expires before the first answer,
-//! the revision is higher than the file's, which proves nothing about the file.
+//! the revision is higher than the file's, so the content is compared at the recorded revisions.
 
 use super::{
     child::run,
@@ -204,14 +204,8 @@ async fn lock(scratch: &Path) -> io::Result<File> {
     Ok(dir)
 }
 
-/// Checks that etcd is at the expected revision.
+/// Checks that etcd has reached the expected revision.
 fn check_revision(shown: u64, head: u64) -> Result<(), SnapshotError> {
-    if shown > head {
-        return Err(SnapshotError::Failed(format!(
-            "{DATA_NAME} is at revision {shown} instead of {head}, probably because a lease expired before the first \
-             read; rehearse it again"
-        )));
-    }
     if shown < head {
         return Err(differs("revision", &format!("{DATA_NAME} shows"), shown, head));
     }
@@ -244,8 +238,7 @@ mod tests {
     #[test]
     fn an_expired_lease_does_not_make_a_file_bad() {
         assert_eq!(check_revision(7, 7), Ok(()));
-        let late = check_revision(8, 7);
-        assert!(matches!(&late, Err(SnapshotError::Failed(why)) if why.contains("8")), "{late:?}");
+        assert_eq!(check_revision(8, 7), Ok(()));
         let lost = check_revision(6, 7);
         assert!(matches!(&lost, Err(SnapshotError::Bad(why)) if why.contains("6")), "{lost:?}");
     }

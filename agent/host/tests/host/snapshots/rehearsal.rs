@@ -1,7 +1,7 @@
 //! Tests rehearsed restores: the restored content must be as recorded, or the snapshot is refused, and no
 //! files or processes are left behind.
 
-use super::common::{Cluster, Member, dirs::Dirs, etcdctl_ok, number, write_script};
+use super::common::{Cluster, Member, dirs::Dirs, etcd_dir, etcdctl_ok, number, write_script};
 use agent_host::etcd::etcdutl::Etcdutl;
 use agent_ports::snapshots::{
     Comparison, RecordedContent, RehearsalResult, SnapshotError, Snapshots as _,
@@ -99,6 +99,35 @@ async fn the_snapshot_of_an_empty_cluster_passes() {
     let expected = RecordedContent { revision: 0, check: None, compact: None, live_keys: Some(0) };
     let result = Dirs::new().tools().rehearse(&file, &expected).await;
     assert_eq!(result.map(|it| it.live_keys), Ok(Comparison::Same));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn leases_that_end_before_the_first_read_do_not_fail_a_rehearsal() {
+    let (cluster, _, before) = recorded();
+    let member = &cluster.members[0];
+    let granted = etcdctl_ok(&member.client, &["lease", "grant", "600"]);
+    let lease = granted.split(' ').nth(1).expect("its id");
+    etcdctl_ok(&member.client, &["put", "key/0", "leased", "--lease", lease]); // revision 15
+    let file = cluster.root.path().join("leased.db");
+    member.save(&file);
+    let check = ContentCheck { revision: 15, hash_kv: hash_kv(member, 15).0, live_keys: 6 };
+    let expected = RecordedContent { revision: 15, check: Some(check), ..before };
+
+    let dirs = Dirs::new();
+    let tools = dirs.root.path();
+    for tool in ["etcd", "etcdutl"] {
+        std::os::unix::fs::symlink(etcd_dir().join(tool), tools.join(tool)).expect("linked");
+    }
+    // etcd revokes a lease that has expired. The first two arguments name the endpoint.
+    let script = format!(
+        r#"{0} "$1" "$2" lease revoke {lease} 2>&1 | grep -q 'lease not found' && exec {0} "$@""#,
+        etcd_dir().join("etcdctl").display()
+    );
+    write_script(&tools.join("etcdctl"), &script);
+    assert_eq!(
+        Etcdutl::new(tools, dirs.data()).rehearse(&file, &expected).await,
+        Ok(RehearsalResult { hash_kv: Comparison::Same, live_keys: Comparison::Same })
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
