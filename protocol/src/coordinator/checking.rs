@@ -160,12 +160,15 @@ impl Checks {
             has_targets: !targets.is_empty(),
             is_replaced: self.own.failed_look.as_ref().is_some_and(|it| is_replaced(it, &targets)),
         };
+        // A verification would clear a failure that only a restore shows.
+        let is_in_doubt =
+            self.own.failed_test.as_ref().is_some_and(|it| !is_replaced(it, &targets));
         let kind = if self.looked_with.as_ref() != Some(&basis) || self.is_look_due(view) {
             self.looked_with = Some(basis);
             look
         } else if targets.is_empty() || !self.is_test_due(view, &targets) {
             return;
-        } else if view.healthy_voters() < view.ctrl.members.len() {
+        } else if view.healthy_voters() < view.ctrl.members.len() && !is_in_doubt {
             CheckKind::Verify
         } else {
             CheckKind::Rehearse

@@ -201,19 +201,22 @@ async fn no_restore_is_committed_to_nodes_that_lack_the_key() {
     assert!(removed.elapsed().as_secs() < 60, "only the next regular look has noticed it");
 }
 
-/// Restarts the agents with an etcdutl whose restores wait while the returned file exists. It writes its pid there.
-fn with_waiting_restores(cluster: &mut Cluster) -> PathBuf {
+/// Restarts the agents with an etcdutl that runs `command` in place of a restore while the returned file exists. It
+/// appends its pid to that file.
+fn instead_of_restores(cluster: &mut Cluster, command: &str) -> PathBuf {
     let (tools, hold) = (cluster.dir().join("tools"), cluster.dir().join("hold"));
     let real = etcd_dir().canonicalize().expect("it exists");
     fs::create_dir(&tools).expect("made");
     for tool in ["etcd", "etcdctl"] {
         std::os::unix::fs::symlink(real.join(tool), tools.join(tool)).expect("linked");
     }
-    let wait =
-        format!("[ \"$2\" = restore -a -e {0} ] && echo $$ >{0} && exec sleep 600", hold.display());
+    let instead = format!(
+        "[ \"$2\" = restore -a -e {0} ] && echo $$ >>{0} && exec {command}",
+        hold.display()
+    );
     fs::write(
         tools.join("etcdutl"),
-        format!("#!/bin/sh\n{wait}\nexec {}/etcdutl \"$@\"\n", real.display()),
+        format!("#!/bin/sh\n{instead}\nexec {}/etcdutl \"$@\"\n", real.display()),
     )
     .expect("written");
     fs::set_permissions(tools.join("etcdutl"), fs::Permissions::from_mode(0o755)).expect("set");
@@ -229,7 +232,7 @@ fn with_waiting_restores(cluster: &mut Cluster) -> PathBuf {
 async fn followers_take_turns_in_tests_which_yield_and_end_when_a_member_fails() {
     let mut cluster =
         start(3, &[("REQUORUM_REHEARSAL_INTERVAL", "1s"), ("REQUORUM_PACE", "fast")]).await;
-    let hold = with_waiting_restores(&mut cluster);
+    let hold = instead_of_restores(&mut cluster, "sleep 600");
     let order = cluster.leader_first().await;
     for follower in order[1..].iter().map(|at| &cluster.hosts[*at]) {
         let has_tested = |it: &Value| it["checks"]["tested"]["node"] == follower.name.as_str();
@@ -245,7 +248,8 @@ async fn followers_take_turns_in_tests_which_yield_and_end_when_a_member_fails()
     assert!(status::ask(&leader.socket()).await.expect("it answers").0["rehearsed"].is_null());
 
     fs::write(&hold, "").expect("written");
-    let pid = async |_: &Cluster| fs::read_to_string(&hold).ok()?.trim().parse::<u32>().ok();
+    let pid =
+        async |_: &Cluster| fs::read_to_string(&hold).ok()?.lines().last()?.parse::<u32>().ok();
     let stat =
         format!("/proc/{}/stat", cluster.until("a restore waits", pid).await.expect("it does"));
     assert_eq!(
@@ -268,4 +272,26 @@ async fn followers_take_turns_in_tests_which_yield_and_end_when_a_member_fails()
         (says(&text, "only verified") && says(&text, "no further failure")).then_some(())
     };
     cluster.until("the next test only verifies", only_verifies).await.expect("it does");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_restore_stays_reported_while_a_member_is_down() {
+    let mut cluster = start(3, &[OFTEN, NO_TESTS]).await;
+    let broken = instead_of_restores(&mut cluster, "false");
+    put_and_save(&cluster, "value").await;
+    let mut down = cluster.hosts.pop().expect("there are three");
+    down.kill_agent();
+    down.kill_etcd().expect("it ends");
+    until_all(&cluster, "a member is down", |it| it["checks"]["spare_voters"] == 0).await;
+
+    fs::write(&broken, "").expect("written");
+    exits(&cluster.hosts[0], "snapshot rehearse", 1).await;
+    let is_tested = |it: &Value| it["checks"]["tested"].is_object();
+    let is_repeated = || fs::read_to_string(&broken).is_ok_and(|pids| pids.lines().count() > 1);
+    let status = until_all(&cluster, "the agent tests", |it| is_repeated() || is_tested(it)).await;
+    assert_eq!(status["checks"]["failures"][0]["node"], "etcd1", "{}", status["checks"]);
+
+    fs::remove_file(&broken).expect("removed");
+    let status = until_all(&cluster, "a test passes", is_tested).await;
+    assert_eq!(status["checks"]["failures"][0], Value::Null);
 }
