@@ -282,6 +282,12 @@ impl VolatileState {
             self.pace.recorded = (ctrl.pace, now);
             self.pace.woken = (ctrl.pace == AgentPace::Fast).then_some(now);
             self.votes.change_pace(now, ctrl.pace);
+            // Votes of the slow pace no longer count, so their agents would seem absent until the next exchange.
+            if self.pace.woken.is_some()
+                && ctrl.seats.iter().any(|it| self.votes.calm(it.id).is_some())
+            {
+                self.asked.votes = None;
+            }
         }
         if self.table.ctrl().is_some_and(|before| before.draft != ctrl.draft) {
             self.preparation.draft_changed = Some(now);
