@@ -56,6 +56,10 @@ impl Goal {
         if let Self::Restored { inc } = self {
             return status.inc < *inc && is_at_rest(status);
         }
+        // etcd promotes a learner that is still applying the leader's database.
+        if matches!(self, Self::Voter(name) if has_state(status, name, MemberState::NoQuorum)) {
+            return false;
+        }
         let step = status.overview.as_ref().map(|overview| overview.next.step.as_str());
         let has_no_work = matches!(step, Some("nothing" | "await-request"));
         has_no_seat(status) || (has_no_work && has_healthy_quorum(status))
@@ -82,8 +86,12 @@ fn is_voter(status: &StatusDocument, name: &str) -> bool {
 }
 
 fn is_healthy(status: &StatusDocument, name: &str) -> bool {
+    has_state(status, name, MemberState::Healthy)
+}
+
+fn has_state(status: &StatusDocument, name: &str, state: MemberState) -> bool {
     let mut members = status.overview.iter().flat_map(|overview| &overview.members);
-    members.any(|it| it.name == name && it.state == MemberState::Healthy.name())
+    members.any(|it| it.name == name && it.state == state.name())
 }
 
 fn has_healthy_quorum(status: &StatusDocument) -> bool {

@@ -61,6 +61,12 @@ impl VolatileState {
     /// Clears the recorded failures that this effect's success resolves.
     pub(crate) fn succeeded(&mut self, effect: &Effect) {
         self.failures.remove(&effect.lane());
+        if *effect == Effect::Machine(MachineEffect::Stop) {
+            // The restart that ends a quarantine interrupts the first save.
+            self.unfinished.retain(|(failed, _)| {
+                !matches!(failed, Effect::Data(DataEffect::Save(it)) if it.reason == SnapshotTrigger::Opened)
+            });
+        }
         if effect.lane() != Lane::Data {
             return;
         }
