@@ -214,6 +214,17 @@ impl LogDir {
                 self.data_dir.display()
             ));
         }
+        // An immutable directory gives EPERM, and one that only this user may not write EACCES.
+        let is_unusable = |dir: &PathBuf| match access(dir.join("."), Access::WRITE_OK) {
+            Err(Errno::NOENT) => dir.is_symlink(),
+            result => matches!(result, Err(Errno::NOTDIR | Errno::LOOP | Errno::PERM)),
+        };
+        if let Some(dir) = self.own_dirs().into_iter().find(is_unusable) {
+            return Some(format!(
+                "a restore needs {} to be a writable directory: make it one",
+                dir.display()
+            ));
+        }
         let refusal = |dir: &Path| access(nearest(dir)?, Access::WRITE_OK).err();
         // `doctor` may run as a user who has no access to the data
         let of_data =
@@ -229,14 +240,16 @@ impl LogDir {
         ))
     }
 
-    /// A directory to which or from which members are renamed, if it is on another file system than the data:
-    /// somebody may have put a link in its place to make room.
+    /// The directories to which or from which members are renamed.
+    fn own_dirs(&self) -> [PathBuf; 2] {
+        ["old", "new"].map(|name| self.data_dir.join(".requorum").join(name))
+    }
+
+    /// One of those that is on another file system than the data: somebody may have put a link in its place to make room.
     fn own_dir_elsewhere(&self) -> Option<PathBuf> {
         let device = |dir: &Path| fs::metadata(dir).ok().map(|found| found.dev());
         let of_data = device(&self.data_dir)?;
-        let mut own =
-            ["old", "new"].map(|name| self.data_dir.join(".requorum").join(name)).into_iter();
-        own.find(|dir| device(dir).is_some_and(|device| device != of_data))
+        self.own_dirs().into_iter().find(|dir| device(dir).is_some_and(|device| device != of_data))
     }
 
     /// Begins the log of a member that joins a cluster, if etcd can't: etcd creates a new directory there,

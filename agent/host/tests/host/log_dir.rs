@@ -279,6 +279,21 @@ async fn a_volume_at_member_is_a_conflict_and_not_lost_while_it_is_away() {
     assert_eq!(Exec::new(dirs.exec_config()).conflict().await, None);
 }
 
+#[tokio::test]
+async fn a_file_or_a_broken_link_in_place_of_a_directory_for_members_is_a_conflict() {
+    let dirs = Dirs::new();
+    let own = dirs.data().join(".requorum");
+    fs::create_dir_all(&own).expect("made");
+    for (name, is_link) in [("old", false), ("old", true), ("new", false), ("new", true)] {
+        let dir = own.join(name);
+        if is_link { symlink("nowhere", &dir) } else { fs::write(&dir, "") }.expect("made");
+        let conflict = Exec::new(dirs.exec_config()).conflict().await;
+        assert!(conflict.is_some_and(|text| text.contains(&format!(".requorum/{name}"))), "{name}");
+        fs::remove_file(dir).expect("removed");
+        assert_eq!(Exec::new(dirs.exec_config()).conflict().await, None);
+    }
+}
+
 /// The old member is renamed into this directory after the restore was committed, which fails between two disks.
 #[tokio::test]
 #[ignore = "needs mount namespaces"]
