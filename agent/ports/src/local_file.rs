@@ -44,6 +44,11 @@ impl LocalFile {
     }
 }
 
+/// The part of the names of scratch files by which those of a killed process are found.
+pub fn owner_tag(pid: u32) -> String {
+    format!("pid{pid}-")
+}
+
 /// Empties a file that is about to be removed, piece by piece. Freeing a GB at once holds up other syncs on the disk for
 /// a tenth of a second.
 pub async fn empty_gradually(path: &Path) {

@@ -1,14 +1,19 @@
 //! Runs `snapshot rehearse` as a child of the agent, at the lowest priority and with paced writes.
 //!
-//! The child ends when its standard input is closed. So it cleans up and ends also if the agent is killed.
+//! The child ends when its standard input is closed. So it cleans up and ends also if the agent is killed. If the
+//! child is killed, the agent cleans up.
 
 use super::{
     pruner::{PROGRAM, json_command, output},
     write_pacer::WritePacer,
 };
+use crate::etcd::tools::rehearsal::clear_after;
 use agent_ports::rehearser::Rehearser;
 use async_trait::async_trait;
-use rustix::process::{Pid, setpriority_pgrp};
+use rustix::{
+    io::Errno,
+    process::{Pid, Signal, kill_process_group, setpriority_pgrp},
+};
 use std::{
     path::{Path, PathBuf},
     process::Stdio,
@@ -52,13 +57,21 @@ impl Rehearser for RehearseCommand {
         let ended = async {
             let mut child = command.spawn()?;
             let _open = child.stdin.take();
+            let pid = child.id().ok_or(Errno::SRCH)?;
             // The group covers all threads that the child has started by now.
-            let group = child.id().and_then(|pid| Pid::from_raw(pid.try_into().ok()?));
-            if let Some(Err(why)) = group.map(|group| setpriority_pgrp(Some(group), NICE)) {
+            let group = Pid::from_raw(pid.cast_signed()).ok_or(Errno::SRCH)?;
+            if let Err(why) = setpriority_pgrp(Some(group), NICE) {
                 tracing::warn!(%why, "can't lower the priority of a rehearsal");
             }
-            let _pacer = group.map(|group| WritePacer::start(group, scratch.into()));
-            child.wait_with_output().await
+            let _pacer = WritePacer::start(group, scratch.into());
+            let ended = child.wait_with_output().await?;
+            if ended.status.code().is_none() {
+                kill_process_group(group, Signal::KILL).ok(); // it may have had no children
+                if let Err(why) = clear_after(pid, scratch).await {
+                    tracing::warn!(%why, "can't remove the files of a killed rehearsal");
+                }
+            }
+            Ok(ended)
         };
         output(ended.await)
     }

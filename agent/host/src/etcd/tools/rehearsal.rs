@@ -15,7 +15,7 @@ use super::{
     scratch_member::{FirstRead, NAME, PEER_URL, ScratchDir, ScratchMember, clear, field},
 };
 use agent_ports::{
-    local_file::empty_gradually,
+    local_file::{empty_gradually, owner_tag},
     snapshots::{Comparison, RecordedContent, RehearsalResult, SnapshotError},
 };
 use protocol::limits::BUMP_MIN;
@@ -88,7 +88,7 @@ impl RehearsalRun<'_> {
 
     /// Restores, starts etcd, compares, and removes all of it.
     async fn trial(&self, how: Restore) -> Result<Comparison, SnapshotError> {
-        let place = ScratchDir::make(self.scratch, PREFIX)?;
+        let place = ScratchDir::make(self.scratch, &prefix_of(std::process::id()))?;
         let data = place.path().join("data");
         self.restore(&data, how).await?;
         let mut etcd = ScratchMember::start(self.etcd_dir, &place, &data, DATA_NAME, &[])?;
@@ -193,6 +193,17 @@ impl RehearsalRun<'_> {
             Err(differs("count of live keys", &format!("{DATA_NAME} has"), counted, expected))
         }
     }
+}
+
+fn prefix_of(pid: u32) -> String {
+    format!("{PREFIX}{}", owner_tag(pid))
+}
+
+/// Removes the download and the restored data of a process that was killed during a rehearsal.
+pub(crate) async fn clear_after(pid: u32, scratch: &Path) -> Result<(), SnapshotError> {
+    let scratch = scratch.to_owned();
+    blocking(move || [owner_tag(pid), prefix_of(pid)].iter().try_for_each(|it| clear(&scratch, it)))
+        .await
 }
 
 /// Waits until no other rehearsal runs in this directory, because each removes the files of earlier ones.

@@ -19,6 +19,7 @@ use crate::{
 use agent_ports::{
     clock::Clock,
     etcd::Etcd,
+    local_file::owner_tag,
     machine::Machine,
     object_store::{ObjectStore, UploadedParts},
     snapshots::Snapshots,
@@ -98,7 +99,8 @@ impl SnapshotStore {
 
     /// A new file name in the scratch directory.
     pub fn scratch(&self) -> TemporaryFile {
-        TemporaryFile(self.ports.snapshots.scratch().join(format!("{}.db", uuid::Uuid::new_v4())))
+        let name = format!("{}{}.db", owner_tag(std::process::id()), uuid::Uuid::new_v4());
+        TemporaryFile(self.ports.snapshots.scratch().join(name))
     }
 
     /// Frees the disk space of the snapshot that was verified last.
