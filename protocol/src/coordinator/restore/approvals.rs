@@ -209,6 +209,9 @@ impl ClusterView<'_> {
         if is_accepted {
             return None;
         }
+        if let Some(why) = self.last_copy().filter(|_| self.returned_seat().is_none()) {
+            return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
+        }
         let is_requested = committed.is_none() && self.ctrl.request.is_some();
         if let Some(shown) = self.shown_restore() {
             if !self.reaches(proposal.revision, shown.revision) {

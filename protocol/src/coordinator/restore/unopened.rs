@@ -14,7 +14,7 @@ use crate::{
     registry::{ObjectRef, Phase, Predecessor, RestoreSource},
     source,
 };
-use alloc::{format, vec::Vec};
+use alloc::{format, string::String, vec::Vec};
 
 /// How to restore a snapshot of an incarnation that has ended.
 pub(crate) const ADOPT_AND_ROLL_BACK: &str = "to go back to a snapshot from before the last restore, run \
@@ -92,6 +92,24 @@ impl<'a> ClusterView<'a> {
             was_back || self.vote(*id).is_some() || self.is_vote_unread(*id)
         };
         predecessor.unsaved.iter().copied().find(is_back)
+    }
+
+    /// Offers the copy of the committed snapshot that a node has restored and not put in place. The next plan deletes it.
+    pub(crate) fn last_copy(&self) -> Option<String> {
+        let plan = self.committed_source().and(self.ctrl.plan.as_ref())?.sha256;
+        let holder = self.ctrl.seats.iter().find(|seat| {
+            let record = self.records.seat(seat.id);
+            record.restore.as_ref().is_some_and(|it| it.plan == plan && !it.failed)
+                && record.ran.as_ref().is_none_or(|ran| ran.inc < self.ctrl.inc)
+                && !self.records.is_attested(seat.id, self.ctrl.inc)
+        })?;
+        Some(format!(
+            "the committed snapshot can't be read, but {} has restored it. To use that copy, run `requorum restore \
+             --from DATA/.requorum/new/{}/member/snap/db --because TEXT` there, with its data directory as DATA. An \
+             approval deletes the copy",
+            holder.name,
+            plan.short()
+        ))
     }
 
     /// Begins an attempt against the unopened incarnation.
