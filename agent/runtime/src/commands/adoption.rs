@@ -54,6 +54,12 @@ impl AdoptionPlan {
         check_incarnation(catalog, of.unwrap_or(0).max(lineage))?;
         let Some(inc) = of else { return Self::of_object(catalog, bucket, key).await };
         let manifest = catalog.find(Some(key)).await?;
+        let snapshots = &catalog.executor.snapshots;
+        let missing = snapshots.first_missing(&catalog.uid, &manifest.needs, &manifest.data).await;
+        if let Some(object) = missing.map_err(|why| failed(why, "looking for its data"))? {
+            let text = format!("{key} can't be restored, because {object} is not in the bucket");
+            return Err(Problem::new(Code::NoSnapshot, text).next("requorum snapshot ls"));
+        }
         check_doubt(catalog, &manifest, force)?;
         Ok(Self(if inc == lineage {
             Adopted::Listed(manifest)

@@ -99,6 +99,11 @@ async fn list_bucket(catalog: &SnapshotCatalog) -> Result<BucketListing, Problem
     for inc in 0..=catalog.ctrl.inc {
         let (read, unreadable) = catalog.manifests(inc, usize::MAX).await?;
         listing.manifests.extend(read);
+        for key in &unreadable {
+            catalog.notice(&format!(
+                "the manifest {key} can't be read, so no data of incarnation {inc} is deleted: repair or delete that object"
+            ));
+        }
         listing.unreadable.extend(unreadable);
     }
     let ages = listed(catalog, Manifest::folder).await?;
