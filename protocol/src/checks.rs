@@ -1,7 +1,7 @@
 //! The checks by which agents test their backups (`docs/protocol/checks.md`), and what they report about them.
 //!
 //! A *look* confirms that the newest snapshot exists and that this node can read it. A *test* downloads it, and restores
-//! it if the node has room. Checks change nothing, so they run beside the coordinator's effects, one at a time.
+//! it if the node has room. Checks change nothing, so they run beside the coordinator's effects and beside each other.
 
 use crate::{cluster::SeatId, manifest::Manifest, time::Span, version::EtcdVersion};
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
@@ -25,6 +25,9 @@ pub enum CheckKind {
     Look,
     /// The same after a check of etcd's tools, the scratch directory and the identity file.
     LookWithNode,
+    /// Read the newest manifests of this incarnation, before a test. Votes may be minutes old, and do not name what a
+    /// command has saved without an agent.
+    List(u64),
     /// Download the snapshots, and check their digests.
     Verify,
     /// Also restore them, and start etcd with each.
@@ -35,6 +38,10 @@ impl Check {
     /// How thorough it is.
     pub const fn kind(&self) -> CheckKind {
         self.kind
+    }
+
+    pub(crate) const fn is_look(&self) -> bool {
+        matches!(self.kind, CheckKind::Look | CheckKind::LookWithNode)
     }
 
     /// Whether it downloads the snapshots.
@@ -54,6 +61,8 @@ impl Check {
 pub enum CheckResult {
     /// Nothing is wrong.
     Passed,
+    /// The answer to [`CheckKind::List`].
+    Listed(Vec<Manifest>),
     /// The snapshots are intact. The text says why they were not restored.
     Verified(String),
     /// The kind of fault, the key of the manifest that was being checked, and the error.
@@ -70,6 +79,8 @@ pub enum Fault {
     Unreadable,
     /// On this node, or unknown.
     Unable,
+    /// An operator's check of some snapshot has failed, and the agent has not tested those in use since.
+    Unconfirmed,
 }
 
 /// What the agent tells the coordinator about checks.
@@ -80,8 +91,10 @@ pub enum CheckInput {
     Reports(BTreeMap<SeatId, CheckReport>, u64),
     /// With any event: this node's keys.
     Keys(NodeKeys),
-    /// With any event: the last `snapshot rehearse` that the agent did not start. When it ended, and why it failed.
-    Rehearsed(u64, Option<String>),
+    /// With any event: when the last `snapshot rehearse` ended that the agent did not start.
+    Rehearsed(u64),
+    /// With any event: when and why an operator's `snapshot rehearse` or `verify` last failed.
+    FailedByHand(u64, String),
     /// With any event: a check has ended.
     Ended(Box<Check>, CheckResult),
 }
@@ -128,7 +141,7 @@ pub struct CheckReport {
     pub(crate) keys: NodeKeys,
     pub(crate) failed_look: Option<FailedCheck>,
     pub(crate) failed_test: Option<FailedCheck>,
-    /// The time of the last [`CheckInput::Rehearsed`].
+    /// The time of the last [`CheckInput::FailedByHand`].
     pub(crate) rehearsed: u64,
 }
 

@@ -150,7 +150,7 @@ pub(crate) fn was_newest(ctrl: &ClusterRecord) -> bool {
 }
 
 /// The snapshots of the [`lineage`] that may be restored, newest first.
-fn of_lineage<'a>(
+pub(crate) fn of_lineage<'a>(
     ctrl: &ClusterRecord,
     catalogue: &'a [Manifest],
     bad: &[Digest],

@@ -1,7 +1,7 @@
-//! Decides which check of the backups runs on this node, and when a chain that has failed one is ended
+//! Decides which checks of the backups run on this node, and when a chain that has failed one is ended
 //! (docs/protocol/checks.md).
 //!
-//! In: the latest view, and the reports of all agents. Out: [`Coordinator::running_check`], pings while a test runs, and
+//! In: the latest view, and the reports of all agents. Out: [`Coordinator::running_checks`], pings while a test runs, and
 //! the steps of a repair. The agent that found a failure repeats its check until it passes.
 
 use crate::{
@@ -33,28 +33,34 @@ impl Coordinator {
         Self { checks: Some(Box::new(Checks::new(interval, keys))), ..self }
     }
 
-    /// The check that must be running. The agent ends any other at once.
-    pub fn running_check(&self) -> Option<&Check> {
-        Some(&self.checks.as_ref()?.running.as_ref()?.check)
+    /// The checks that must be running. The agent ends any other at once.
+    pub fn running_checks(&self) -> impl Iterator<Item = &Check> + Clone {
+        let running = self.checks.iter().flat_map(|it| it.looking.iter().chain(&it.testing));
+        running.map(|it| &it.check)
     }
 
     /// Begins and ends checks and repairs.
     pub(crate) fn advance_checks(&mut self, now: Moment) {
         let Some(mut checks) = self.checks.take() else { return };
+        let listed = checks.listed.take();
         match self.last_view(now) {
-            Ok(view) => checks.advance(&view),
-            Err(_) => (checks.running, checks.steady) = (None, None),
+            Ok(view) => checks.advance(&view, listed.as_deref()),
+            Err(_) => (checks.looking, checks.testing, checks.steady) = (None, None, None),
         }
         self.checks = Some(checks);
     }
 }
 
 impl Checks {
-    fn advance(&mut self, view: &ClusterView<'_>) {
+    fn advance(&mut self, view: &ClusterView<'_>, listed: Option<&[Manifest]>) {
         let known = &view.core.known;
         let saved = known.saves.last.as_ref().map(|(_, manifest)| manifest);
         let saved = saved.filter(|it| snapshot_checks::is_trusted(it, &view.ctrl.adopted));
-        let saved = saved.map(|it| (SavedSnapshot::of(it), it.reason == SnapshotTrigger::Timer));
+        let usable = source::of_lineage(view.ctrl, listed.unwrap_or_default(), &[]);
+        let saved = saved
+            .into_iter()
+            .chain(usable)
+            .map(|it| (SavedSnapshot::of(it), it.reason == SnapshotTrigger::Timer));
         let acts = view.owner().is_some() && !view.core.observes;
         if known.votes.seat_read_at(view.seat_id).is_none() {
             return;
@@ -62,11 +68,11 @@ impl Checks {
         if !self.has_inherited && !view.core.observes {
             self.inherit(view.seat_id);
         }
-        self.merge(view.now, source::lineage(view.ctrl), saved);
+        self.merge(view.now, source::lineage(view.ctrl), &Vec::from_iter(saved));
         let healthy = view.allows_tests().then(|| view.healthy_voters()).filter(|_| acts);
         if self.steady.map(|(count, _)| count) != healthy {
             self.steady = healthy.map(|count| (count, view.now));
-            self.running.take_if(|it| it.check.is_test());
+            self.testing = None;
         }
         let is_settled = self.is_steady_for(view, view.timers().calm.half());
         let is_due = is_settled && self.due(view).is_some_and(|due| due <= self.unix(view.now));
@@ -75,7 +81,8 @@ impl Checks {
             let targets = self.targets(view);
             self.take_over_failure(view, &targets);
             self.advance_repairs(view, &targets);
-            self.begin_check(view, targets);
+            self.begin_look(view, &targets);
+            self.begin_test(view, &targets, listed.is_some());
         }
     }
 
@@ -134,7 +141,7 @@ impl Checks {
         let mut reports = self.read.iter().filter(|(id, _)| **id != view.seat_id && is_gone(**id));
         let open = reports.find_map(|(_, report)| {
             let failure = report.failed_test.as_ref().filter(|it| tested <= it.since)?;
-            let is_by_hand = failure.base.is_none() && failure.since == report.rehearsed;
+            let is_by_hand = failure.fault == Fault::Unconfirmed;
             (is_by_hand || (failure.fault == Fault::Damaged && failure.is_of(targets)))
                 .then_some(failure)
         });
@@ -147,36 +154,50 @@ impl Checks {
         self.steady.is_some_and(|(_, since)| view.now.since(since) >= span)
     }
 
-    fn begin_check(&mut self, view: &ClusterView<'_>, targets: Vec<SavedSnapshot>) {
-        if self.running.is_some() || view.ctrl.inc == 0 {
+    fn begin_look(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) {
+        if self.looking.is_some() || view.ctrl.inc == 0 {
             return;
         }
         // Without a healthy member the data directory may be a bare mount point, in which nothing must be created.
-        let look = if view.reaches_quorum() { CheckKind::LookWithNode } else { CheckKind::Look };
+        let kind = if view.reaches_quorum() { CheckKind::LookWithNode } else { CheckKind::Look };
         let basis = LookBasis {
             keys: self.own.keys.clone(),
-            kind: look,
+            kind,
             inc: view.ctrl.inc,
             has_targets: !targets.is_empty(),
-            is_replaced: self.own.failed_look.as_ref().is_some_and(|it| is_replaced(it, &targets)),
+            is_replaced: self.own.failed_look.as_ref().is_some_and(|it| is_replaced(it, targets)),
         };
-        // A verification would clear a failure that only a restore shows.
-        let is_in_doubt =
-            self.own.failed_test.as_ref().is_some_and(|it| !is_replaced(it, &targets));
-        let kind = if self.looked_with.as_ref() != Some(&basis) || self.is_look_due(view) {
+        if self.looked_with.as_ref() != Some(&basis) || self.is_look_due(view) {
             self.looked_with = Some(basis);
-            look
-        } else if targets.is_empty() || !self.is_test_due(view, &targets) {
+            self.looking = Some(self.begin(view, kind, targets));
+        }
+    }
+
+    fn begin_test(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot], is_listed: bool) {
+        if self.testing.is_some() || !self.is_test_due(view, targets) || targets.is_empty() {
             return;
-        } else if view.healthy_voters() < view.ctrl.members.len() && !is_in_doubt {
+        }
+        // A verification would clear a failure that only a restore shows.
+        let repeats = self.own.failed_test.as_ref().is_some_and(|it| !is_replaced(it, targets));
+        let kind = if !is_listed {
+            CheckKind::List(source::lineage(view.ctrl))
+        } else if view.healthy_voters() < view.ctrl.members.len() && !repeats {
             CheckKind::Verify
         } else {
             CheckKind::Rehearse
         };
+        self.testing = Some(self.begin(view, kind, targets));
+    }
+
+    fn begin(
+        &mut self,
+        view: &ClusterView<'_>,
+        kind: CheckKind,
+        targets: &[SavedSnapshot],
+    ) -> RunningCheck {
         self.started += 1;
-        let check = Check { number: self.started, kind, targets };
-        let etcd = view.etcd_versions();
-        self.running = Some(RunningCheck { check, began: view.now, etcd, pinged: None });
+        let check = Check { number: self.started, kind, targets: targets.into() };
+        RunningCheck { check, began: view.now, etcd: view.etcd_versions(), pinged: None }
     }
 
     fn is_look_due(&self, view: &ClusterView<'_>) -> bool {
@@ -220,11 +241,23 @@ impl Checks {
 
     fn advance_repairs(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) {
         let failures = self.failures(view);
-        let (is_well, is_broken) =
-            (failures.is_empty(), failures.iter().any(|it| it.1.is_of(targets)));
+        let is_well = failures.is_empty();
+        // A node without this agent's key could not read a new base either.
+        let is_broken = failures.iter().any(|(seat, it)| {
+            let reads =
+                self.report_of(view, seat.id).is_some_and(|it| it.keys.reads(&self.own.keys));
+            it.is_of(targets) && (reads || it.fault != Fault::Unreadable)
+        });
         let (began, count) = self.repairs.last.map_or((None, 0), |(at, count)| (Some(at), count));
         let has_rested = began.is_none_or(|at| view.now.since(at) >= view.back_off(count));
-        if is_broken && view.own_claim().is_some() && has_rested && !self.is_repairing(view) {
+        // Each further base would be doubtful too, and change the key that an operator is told to adopt.
+        let can_help = count == 0 || view.report_doubtful_snapshot().is_none();
+        if is_broken
+            && can_help
+            && view.own_claim().is_some()
+            && has_rested
+            && !self.is_repairing(view)
+        {
             self.repairs.total += 1;
             self.repairs.last = Some((view.now, count + 1));
         } else if is_well && has_rested {
@@ -280,7 +313,7 @@ impl<'a> ClusterView<'a> {
 
     /// Pings the other members while a test runs. Their votes may take minutes to show a failure.
     pub(crate) fn ping_for_test(&self) -> Option<Step> {
-        let test = self.checks()?.running.as_ref().filter(|it| it.check.is_test())?;
+        let test = self.checks()?.testing.as_ref()?;
         let is_due = test.pinged.is_none_or(|(at, _)| self.now.since(at) >= self.timers().poll);
         let peers = Some(self.ctrl.peers_of(self.seat_id)).filter(|it| is_due && !it.is_empty())?;
         Step::act(EtcdEffect::Ping(peers), ReasonCode::AllWell, "tests a restore")
@@ -291,6 +324,14 @@ impl<'a> ClusterView<'a> {
         self.checks().is_some_and(|checks| {
             checks.failures(self).iter().any(|(_, it)| it.is_of(&checks.targets(self)))
         })
+    }
+
+    /// The same, or an operator's failed check may concern such a chain.
+    pub(crate) fn is_backup_suspect(&self) -> bool {
+        self.is_backup_broken()
+            || self.checks().is_some_and(|checks| {
+                checks.failures(self).iter().any(|(_, it)| it.fault == Fault::Unconfirmed)
+            })
     }
 
     /// Whether this agent has to save a new base at once.
@@ -316,7 +357,7 @@ impl<'a> ClusterView<'a> {
             || self.core.lanes.is_free(Lane::Etcd, self.now);
         let why =
             "commits an empty raft entry, so that the next snapshot differs from the damaged one";
-        (is_same && is_possible && self.is_backup_broken())
+        (is_same && is_possible && self.is_backup_suspect())
             .then(|| Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Saving, why))?
     }
 }

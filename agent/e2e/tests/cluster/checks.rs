@@ -3,7 +3,7 @@
 use crate::cluster::{self, bucket, etcd_dir, exits, get, program, put, run};
 use age::{secrecy::ExposeSecret as _, x25519::Identity};
 use agent_ports::object_store::ObjectStore as _;
-use protocol::wire::parse_manifest;
+use protocol::{manifest::Manifest, wire::parse_manifest};
 use serde_json::Value;
 use sim_drill::{
     cluster::{Cluster, DrillOptions, IDENTITY_FILE, RECIPIENTS},
@@ -11,11 +11,12 @@ use sim_drill::{
     status::{self, says},
     stores::PREFIX,
 };
-use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, time::Instant};
+use std::{fs, os::unix::fs::PermissionsExt as _, path::PathBuf, process::Command, time::Instant};
 
 type Settings = &'static [(&'static str, &'static str)];
 
 const OFTEN: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "1s");
+const NO_SAVES: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "0s");
 const NO_TESTS: (&str, &str) = ("REQUORUM_REHEARSAL_INTERVAL", "off");
 
 async fn start(members: usize, settings: Settings) -> Cluster {
@@ -49,6 +50,17 @@ async fn put_and_save(cluster: &Cluster, value: &str) {
     .await;
 }
 
+/// Writes a value, saves a snapshot by hand, and returns its key.
+async fn save(host: &Host, value: &str) -> String {
+    put(host, value).await;
+    let printed = exits(host, "save -o json", 0).await;
+    printed.split('"').find(|it| it.contains("/snap/")).expect("its key").to_owned()
+}
+
+fn advises_save(status: &Value) -> bool {
+    !is_protected(status) && status["overview"]["actions"][0]["argv"][1] == "save"
+}
+
 fn is_backed_up(status: &Value) -> bool {
     is_protected(status) && status["overview"]["protection"]["unsaved_seconds"] == 0
 }
@@ -57,6 +69,33 @@ async fn until_history_has(cluster: &Cluster, text: &str) {
     let has =
         async |it: &Cluster| run(&it.hosts[0], &["history"]).await.1.contains(text).then_some(());
     cluster.until("the history has the event", has).await.expect(text);
+}
+
+/// Changes a bit in one object of the newest snapshot.
+async fn damage_newest(cluster: &Cluster, object_of: fn(&Manifest) -> &String) {
+    let store = bucket(cluster).await;
+    let all = store.list(PREFIX).await.expect("listed");
+    let newest = all.iter().rfind(|key| key.contains("/snap/")).expect("a manifest");
+    let newest = store.get(newest, usize::MAX).await.expect("read").expect("it exists");
+    let newest = parse_manifest(&newest.bytes).expect("valid");
+    let key = all.iter().find(|key| key.ends_with(object_of(&newest))).expect("it is listed");
+    let mut object = store.get(key, usize::MAX).await.expect("read").expect("it exists");
+    object.bytes[20] ^= 1;
+    store.put_if_match(key, object.bytes, &object.etag).await.expect("written");
+}
+
+async fn delete_snapshots_and_await_repair(cluster: &Cluster) {
+    let store = bucket(cluster).await;
+    for key in store.list(PREFIX).await.expect("listed") {
+        if key.contains("/snap/") || key.contains("/data/") {
+            store.delete(&key).await.expect("deleted");
+        }
+    }
+    until_history_has(cluster, "is not in the bucket").await;
+    let is_saved = async |it: &Cluster| {
+        (run(&it.hosts[0], &["snapshot", "verify"]).await.0 == 0).then_some(())
+    };
+    cluster.until("a snapshot is saved again", is_saved).await.expect("it is");
 }
 
 async fn lose_all_disks(cluster: &Cluster) -> String {
@@ -80,39 +119,21 @@ async fn an_idle_cluster_exports_its_last_write_and_replaces_deleted_snapshots()
     };
     cluster.until("snapshot.db has the last write", is_exported).await.expect("it has");
 
-    for key in store.list(PREFIX).await.expect("listed") {
-        if key.contains("/snap/") || key.contains("/data/") {
-            store.delete(&key).await.expect("deleted");
-        }
-    }
-    until_history_has(&cluster, "is not in the bucket").await;
-    let is_saved = async |it: &Cluster| {
-        (run(&it.hosts[0], &["snapshot", "verify"]).await.0 == 0).then_some(())
-    };
-    cluster.until("a snapshot is saved again", is_saved).await.expect("it is");
+    delete_snapshots_and_await_repair(&cluster).await;
     assert_eq!(lose_all_disks(&cluster).await, "the last value");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rehearsal_of_another_snapshot_does_not_excuse_a_damaged_chain() {
     let cluster = start(3, &[OFTEN, NO_TESTS]).await;
-    let (store, host) = (bucket(&cluster).await, &cluster.hosts[2]);
+    let host = &cluster.hosts[2];
     put_and_save(&cluster, "first").await;
-    let all = store.list(PREFIX).await.expect("listed");
-    let newest = all.iter().rfind(|key| key.contains("/snap/")).expect("a manifest");
-    let newest = store.get(newest, usize::MAX).await.expect("read").expect("it exists");
-    let newest = parse_manifest(&newest.bytes).expect("valid");
-    let base = newest.needs.first().unwrap_or(&newest.data);
-    let base = all.iter().find(|key| key.ends_with(base)).expect("it is listed");
-    let mut object = store.get(base, usize::MAX).await.expect("read").expect("it exists");
-    object.bytes[20] ^= 1;
-    store.put_if_match(base, object.bytes, &object.etag).await.expect("written");
+    damage_newest(&cluster, |it| it.needs.first().unwrap_or(&it.data)).await;
 
     exits(host, "snapshot rehearse", 1).await;
     until_all(&cluster, "the failure is known", |it| !is_protected(it)).await;
-    put(host, "by hand").await;
-    exits(host, "save", 0).await;
-    exits(host, "snapshot rehearse", 0).await;
+    let intact = save(host, "by hand").await;
+    exits(host, &format!("snapshot rehearse {intact}"), 0).await;
     until_history_has(&cluster, "are damaged").await;
     put_and_save(&cluster, "last").await;
     assert_eq!(lose_all_disks(&cluster).await, "last");
@@ -120,7 +141,7 @@ async fn a_rehearsal_of_another_snapshot_does_not_excuse_a_damaged_chain() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_regular_saves_a_missing_snapshot_is_reported_until_an_operator_saves() {
-    let cluster = start(1, &[("REQUORUM_SNAPSHOT_INTERVAL", "0s"), NO_TESTS]).await;
+    let cluster = start(1, &[NO_SAVES, NO_TESTS]).await;
     let (store, host) = (bucket(&cluster).await, &cluster.hosts[0]);
     put(host, "value").await;
     exits(host, "save", 0).await;
@@ -130,8 +151,6 @@ async fn without_regular_saves_a_missing_snapshot_is_reported_until_an_operator_
         store.delete(key).await.expect("deleted");
     }
     exits(host, "snapshot rehearse", 10).await;
-    let advises_save =
-        |it: &Value| !is_protected(it) && it["overview"]["actions"][0]["argv"][1] == "save";
     let status = until_all(&cluster, "a save is advised", advises_save).await;
     assert_eq!(status["rehearsed"]["passed"], false);
     exits(host, "save", 0).await;
@@ -140,7 +159,7 @@ async fn without_regular_saves_a_missing_snapshot_is_reported_until_an_operator_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_stays_reported_after_the_node_that_found_it_is_removed() {
-    let mut cluster = start(3, &[("REQUORUM_SNAPSHOT_INTERVAL", "0s"), NO_TESTS]).await;
+    let mut cluster = start(3, &[NO_SAVES, NO_TESTS]).await;
     put(&cluster.hosts[0], "value").await;
     exits(&cluster.hosts[0], "save", 0).await;
     until_all(&cluster, "all writes are backed up", is_backed_up).await;
@@ -294,4 +313,122 @@ async fn a_failed_restore_stays_reported_while_a_member_is_down() {
     fs::remove_file(&broken).expect("removed");
     let status = until_all(&cluster, "a test passes", is_tested).await;
     assert_eq!(status["checks"]["failures"][0], Value::Null);
+}
+
+/// At the slow pace the same holds for the regular snapshots of the last minutes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_verification_leads_to_a_test_of_a_snapshot_that_no_vote_names() {
+    let mut cluster = start(1, &[NO_SAVES, NO_TESTS]).await;
+    let intact = save(&cluster.hosts[0], "first").await;
+    until_all(&cluster, "all writes are backed up", is_backed_up).await;
+    cluster.hosts[0].kill_agent();
+    save(&cluster.hosts[0], "last").await;
+    damage_newest(&cluster, |it| &it.data).await;
+    exits(&cluster.hosts[0], "snapshot verify", 1).await;
+    exits(&cluster.hosts[0], &format!("snapshot rehearse {intact}"), 0).await;
+    cluster.hosts[0].start_agent().expect("it starts");
+
+    until_all(&cluster, "a save is advised", advises_save).await;
+    until_history_has(&cluster, "a check by an operator failed").await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    assert_eq!(lose_all_disks(&cluster).await, "last");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_verification_restarts_a_test_and_a_killed_test_leaves_nothing() {
+    let mut cluster = start(1, &[NO_SAVES]).await;
+    save(&cluster.hosts[0], "first").await;
+    until_all(&cluster, "all writes are backed up", is_backed_up).await;
+    let hold = instead_of_restores(&mut cluster, "sleep 600");
+    fs::write(&hold, "").expect("written");
+    let host = &cluster.hosts[0];
+    let held = async |count: usize| {
+        let pid = async |_: &Cluster| {
+            Some(format!("/proc/{}", fs::read_to_string(&hold).ok()?.lines().nth(count - 1)?))
+        };
+        PathBuf::from(cluster.until("a restore waits", pid).await.expect("it does"))
+    };
+
+    let etcdutl = held(1).await;
+    let scratch = fs::read_dir(host.data_dir().join(".requorum/scratch")).expect("listed");
+    let files = Vec::from_iter(scratch.flatten().map(|entry| entry.path()));
+    let stat = fs::read_to_string(etcdutl.join("stat")).expect("it runs");
+    let kill = format!("kill -KILL {}", stat.split(' ').nth(3).expect("its parent"));
+    assert!(Command::new("sh").args(["-c", &kill]).status().expect("it runs").success());
+    held(2).await;
+    assert!(!etcdutl.join("exe").exists(), "etcdutl still runs");
+    assert!(files.len() >= 2 && !files.iter().any(|it| it.exists()), "{files:?}");
+
+    save(host, "last").await;
+    damage_newest(&cluster, |it| &it.data).await;
+    exits(host, "snapshot verify", 1).await;
+    until_all(&cluster, "a save is advised", advises_save).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_copy_of_a_snapshot_that_is_damaged_after_the_commit_is_offered() {
+    let mut cluster = start(3, &[NO_SAVES, NO_TESTS, ("REQUORUM_PREPARE", "off")]).await;
+    save(&cluster.hosts[0], "first").await;
+    save(&cluster.hosts[0], "last").await;
+    cluster.hosts.iter_mut().try_for_each(Host::power_off).expect("they are off");
+    for host in &mut cluster.hosts {
+        host.wipe(Wipe::Data).expect("it is emptied");
+        host.set("REQUORUM_HOLD", "committed");
+        host.start_agent().expect("it starts");
+        host.unset("REQUORUM_HOLD");
+    }
+    let is_held = |host: &Host| host.state_dir().join("hold").exists();
+    let leader = async |it: &Cluster| it.hosts.iter().position(is_held);
+    let leader = cluster.until("the restore is committed", leader).await.expect("it is");
+    cluster.hosts.iter_mut().for_each(Host::kill_agent);
+    cluster.hosts.swap(0, leader);
+    cluster.hosts[0].start_agent().expect("it starts");
+    let is_ready = async |it: &Cluster| {
+        says(&run(&it.hosts[0], &["explain"]).await.1, "1 of 3 members are ready").then_some(())
+    };
+    cluster.until("one node has restored the snapshot", is_ready).await.expect("it has");
+    damage_newest(&cluster, |it| &it.data).await;
+    cluster.hosts[1..].iter_mut().try_for_each(Host::start_agent).expect("they start");
+
+    let offered = |it: &Value| {
+        let text = it["overview"].to_string();
+        Some(text.split('`').find(|it| it.contains("--from DATA/"))?.to_owned())
+    };
+    let has_decided = |it: &Value| offered(it).is_some() || it["inc"] == 3;
+    let command = offered(&until_all(&cluster, "the leader decides", has_decided).await);
+    let command = command.expect("the copy is offered").replacen("requorum ", "", 1);
+    let host = &cluster.hosts[0];
+    exits(host, &command.replace("DATA", &host.data_dir().display().to_string()), 0).await;
+    cluster.healed(3).await.expect("it is restored");
+    assert_eq!(get(host).await, "last");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adopt_and_prune_name_an_object_that_they_cannot_read() {
+    let cluster = start(1, &[NO_SAVES, NO_TESTS]).await;
+    let (store, host) = (bucket(&cluster).await, &cluster.hosts[0]);
+    let key = save(host, "value").await;
+    let all = store.list(PREFIX).await.expect("listed");
+    for data in all.iter().filter(|it| it.contains("/data/")) {
+        store.delete(data).await.expect("deleted");
+    }
+    let refusal = exits(host, &format!("snapshot adopt {key} --because test"), 10).await;
+    assert!(says(&refusal, "is not in the bucket"), "{refusal}");
+
+    let manifest = all.iter().find(|it| it.ends_with(&key)).expect("it is listed");
+    store.delete(manifest).await.expect("deleted");
+    store.put_if_absent(manifest, b"{".to_vec()).await.expect("written");
+    let printed = exits(host, "snapshot prune --dry-run", 0).await;
+    assert!(says(&printed, &format!("{key} can't be read")), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_snapshots_are_replaced_while_a_test_hangs() {
+    let mut cluster = start(1, &[OFTEN]).await;
+    let hold = instead_of_restores(&mut cluster, "sleep 600");
+    fs::write(&hold, "").expect("written");
+    put_and_save(&cluster, "value").await;
+    let hangs = async |_: &Cluster| fs::read(&hold).ok().filter(|pids| !pids.is_empty());
+    cluster.until("a restore waits", hangs).await.expect("it does");
+    delete_snapshots_and_await_repair(&cluster).await;
 }

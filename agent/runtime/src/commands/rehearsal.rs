@@ -3,7 +3,10 @@
 use super::catalog::SnapshotCatalog;
 use crate::{
     exit::{Code, Problem},
-    report::rehearsed::{RehearsalDocument, TestAnswer, store},
+    report::{
+        history::EventKind,
+        rehearsed::{RehearsalDocument, TestAnswer, store},
+    },
 };
 use agent_ports::{
     local_file::empty_gradually,
@@ -12,17 +15,18 @@ use agent_ports::{
 use protocol::{
     event::{Failure, FailureKind},
     manifest::Manifest,
+    reason::ReasonCode,
 };
 
 /// What to do after a snapshot has failed a check.
-pub const AFTER_FAILURE: &str = "requorum status: this node's agent now tests the snapshots in use, and has them replaced if \
-                                 they are damaged";
+pub const AFTER_FAILURE: &str = "requorum status: on a member's node, the agent now tests the snapshots in use, and has \
+                                 damaged ones replaced. From any other machine, repeat this command on such a node";
 
 /// Rehearses a snapshot, and stores the result in the state directory for `status`.
 pub async fn rehearse(catalog: &SnapshotCatalog, manifest: &Manifest) -> RehearsalDocument {
     catalog.notice(&format!("restoring {} beside the running member", manifest.key()));
     let result = catalog.executor.snapshots.rehearse(&catalog.uid, manifest).await;
-    record(catalog, document(catalog, manifest, result), false)
+    record(catalog, document(catalog, manifest, result), false).await
 }
 
 /// Rehearses the snapshot with this name or, for `None`, the one that a restore would choose.
@@ -36,7 +40,7 @@ pub async fn rehearse_named(
     let found = catalog.find(name).await;
     if let (Err(problem), None | Some("latest")) = (&found, name) {
         let when = catalog.executor.ports.clock.unix();
-        record(catalog, RehearsalDocument::without_snapshot(problem.clause(), when), false);
+        record(catalog, RehearsalDocument::without_snapshot(problem.clause(), when), false).await;
     }
     Ok(rehearse(catalog, &found?).await)
 }
@@ -46,14 +50,14 @@ pub async fn rehearse_named(
 /// # Errors
 /// It can't be read. Unless the store is the cause, that is stored as a failed rehearsal.
 pub async fn verify(catalog: &SnapshotCatalog, manifest: &Manifest) -> Result<(), Problem> {
-    catalog.check(manifest).await.map_err(|problem| {
-        if problem.code != Code::Failed {
-            return problem;
+    match catalog.check(manifest).await {
+        Err(problem) if problem.code == Code::Failed => {
+            let failure = Failure { kind: FailureKind::Bad, text: problem.clause() };
+            record(catalog, document(catalog, manifest, Err(failure)), false).await;
+            Err(problem.next(AFTER_FAILURE))
         }
-        let failure = Failure { kind: FailureKind::Bad, text: problem.clause() };
-        record(catalog, document(catalog, manifest, Err(failure)), false);
-        problem.next(AFTER_FAILURE)
-    })
+        result => result,
+    }
 }
 
 /// Tests a snapshot for the agent. It is only verified if the agent says so, or if this node has no room for more.
@@ -79,7 +83,7 @@ pub async fn test_for_agent(
         verified.map(|_| shortage.map_or(TestAnswer::Passed, TestAnswer::Verified))
     } else {
         let result = snapshots.rehearse(uid, &manifest).await;
-        record(catalog, document(catalog, &manifest, result.clone()), true);
+        record(catalog, document(catalog, &manifest, result.clone()), true).await;
         result.map(|_| TestAnswer::Passed)
     };
     result.unwrap_or_else(|Failure { kind, text }| match kind {
@@ -105,7 +109,7 @@ fn document(
     document
 }
 
-fn record(
+async fn record(
     catalog: &SnapshotCatalog,
     document: RehearsalDocument,
     by_agent: bool,
@@ -113,6 +117,15 @@ fn record(
     if let Err(error) = store(&catalog.executor.config.state_dir, &document, by_agent) {
         catalog
             .notice(&format!("the result can't be stored, so `status` will not show it: {error}"));
+    }
+    if let Some(why) = document.failure.as_ref().filter(|_| !by_agent) {
+        let SnapshotCatalog { executor, ctrl, .. } = catalog;
+        let text = format!("a check by an operator failed: {why}");
+        let code = ReasonCode::RehearsalFailed.name();
+        let node = executor.config.name.clone();
+        if let Err(error) = executor.record_event(ctrl, EventKind::Step, code, node, text).await {
+            catalog.notice(&format!("the failure can't be added to the history: {error}"));
+        }
     }
     document
 }

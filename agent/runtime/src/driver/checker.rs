@@ -1,13 +1,16 @@
-//! Runs the check of the backups that the coordinator asks for (docs/protocol/checks.md), and ends any other.
+//! Runs the checks of the backups that the coordinator asks for (docs/protocol/checks.md), and ends any other.
 
 use super::executor::Executor;
 use crate::report::rehearsed::TestAnswer;
 use agent_ports::rehearser::Rehearser;
 use protocol::checks::{Check, CheckKind, CheckResult, Fault};
 use std::{sync::Arc, time::Duration};
-use tokio::{task::JoinSet, time::timeout};
+use tokio::{
+    task::{AbortHandle, JoinSet},
+    time::timeout,
+};
 
-/// How long a look may take.
+/// How long a look or a listing may take.
 const LOOK_TIMEOUT: Duration = Duration::from_mins(2);
 /// How long a test may take. It gets little of a busy machine, and 8 GB take hours at the lowest rate of a download.
 const TEST_TIMEOUT: Duration = Duration::from_hours(4);
@@ -16,45 +19,67 @@ const TEST_TIMEOUT: Duration = Duration::from_hours(4);
 pub(super) struct Checker {
     /// `None` in an observer.
     pub(super) rehearser: Option<Arc<dyn Rehearser>>,
-    running: Option<Check>,
-    tasks: JoinSet<(Check, CheckResult)>,
+    running: Vec<(Check, AbortHandle)>,
+    tasks: JoinSet<CheckResult>,
 }
 
 impl Checker {
-    pub(super) fn follow(&mut self, wanted: Option<&Check>, executor: &Executor, uid: &str) {
-        let Some(rehearser) = self.rehearser.clone().filter(|_| self.running.as_ref() != wanted)
-        else {
-            return;
-        };
-        if self.running.as_ref().is_some_and(Check::is_test) {
-            tracing::info!(
-                "ends the test of a restore, because the state of the cluster has changed"
-            );
+    pub(super) fn follow<'a>(
+        &mut self,
+        wanted: impl Iterator<Item = &'a Check> + Clone,
+        executor: &Executor,
+        uid: &str,
+    ) {
+        let Some(rehearser) = &self.rehearser else { return };
+        for (check, task) in
+            self.running.extract_if(.., |(check, _)| wanted.clone().all(|it| it != check))
+        {
+            task.abort();
+            if check.is_test() {
+                tracing::info!(
+                    "ends the test of a restore: the cluster has changed, or an operator's check has failed"
+                );
+            }
         }
-        (self.running, self.tasks) = (wanted.cloned(), JoinSet::new());
-        let Some(check) = wanted.cloned() else { return };
-        let (executor, uid) = (executor.clone(), uid.to_owned());
-        self.tasks.spawn(async move {
-            let (limit, work) = match check.is_test() {
-                true => (
-                    TEST_TIMEOUT,
-                    timeout(TEST_TIMEOUT, test(&executor, &*rehearser, &check)).await,
-                ),
-                false => (LOOK_TIMEOUT, timeout(LOOK_TIMEOUT, look(&executor, &uid, &check)).await),
-            };
-            let late =
-                |_| unable(format!("it did not end within {} minutes", limit.as_secs() / 60));
-            let result = work.unwrap_or_else(late);
-            (check, result)
-        });
+        for check in wanted {
+            if self.running.iter().all(|(running, _)| running != check) {
+                let work = run(check.clone(), executor.clone(), uid.into(), Arc::clone(rehearser));
+                self.running.push((check.clone(), self.tasks.spawn(work)));
+            }
+        }
     }
 
-    /// Waits for the running check; `None` if there is none.
+    /// Waits until a running check ends; `None` if there is none.
     pub(super) async fn ended(&mut self) -> Option<(Check, CheckResult)> {
-        let ended = self.tasks.join_next().await?.ok()?;
-        self.running = None;
-        Some(ended)
+        loop {
+            if let Ok((id, result)) = self.tasks.join_next_with_id().await?
+                && let Some(at) = self.running.iter().position(|(_, task)| task.id() == id)
+            {
+                return Some((self.running.swap_remove(at).0, result));
+            }
+        }
     }
+}
+
+async fn run(
+    check: Check,
+    executor: Executor,
+    uid: String,
+    rehearser: Arc<dyn Rehearser>,
+) -> CheckResult {
+    let limit = if check.is_test() { TEST_TIMEOUT } else { LOOK_TIMEOUT };
+    let work = async {
+        if let CheckKind::List(inc) = check.kind() {
+            let listed = executor.snapshots.manifests(&uid, inc, &[]).await;
+            listed.map_or_else(|failure| unable(failure.text), CheckResult::Listed)
+        } else if check.is_test() {
+            test(&executor, &*rehearser, &check).await
+        } else {
+            look(&executor, &uid, &check).await
+        }
+    };
+    let late = |_| unable(format!("it did not end within {} minutes", limit.as_secs() / 60));
+    timeout(limit, work).await.unwrap_or_else(late)
 }
 
 const fn unable(why: String) -> CheckResult {

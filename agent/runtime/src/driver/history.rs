@@ -57,13 +57,25 @@ impl Executor {
         by: String,
         text: String,
     ) -> Result<(), StoreError> {
+        self.record_event(ctrl, EventKind::Command, verb, by, text).await
+    }
+
+    /// Adds an event without the help of an agent.
+    pub(crate) async fn record_event(
+        &self,
+        ctrl: &ClusterRecord,
+        kind: EventKind,
+        code: &str,
+        by: String,
+        text: String,
+    ) -> Result<(), StoreError> {
         let event = HistoryEvent {
             id: uuid::Uuid::new_v4().simple().to_string(),
             at: self.ports.clock.unix(),
-            kind: EventKind::Command,
+            kind,
             by,
             text,
-            code: Some(verb.into()),
+            code: Some(code.into()),
             inc: ctrl.inc,
             attempt: ctrl.attempt,
             version: ctrl.version,

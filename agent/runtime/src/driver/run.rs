@@ -175,7 +175,9 @@ impl Agent {
             if let Some(watchdog) = &self.watchdog {
                 watchdog.keep_alive();
             }
-            let rest = Duration::from_millis(output.turn.wake_at.since(self.now()).0.max(1));
+            let has_facts = !self.executor.reports.lock().check_inputs.is_empty();
+            let rest = if has_facts { 0 } else { output.turn.wake_at.since(self.now()).0 };
+            let rest = Duration::from_millis(rest.max(1));
             let input = tokio::select! {
                 biased;
                 _ = &mut stop => return,
@@ -211,6 +213,9 @@ impl Agent {
     }
 
     fn record_check(&mut self, check: &Check, result: &CheckResult) {
+        if matches!(result, CheckResult::Listed(_)) {
+            return; // the test follows
+        }
         let text = events::of_check(check, result);
         let is_new = std::mem::replace(&mut self.checked, text.clone()) != text;
         let (Some(text), Ok(status)) = (text.filter(|_| is_new), self.core.status(self.now()))
@@ -243,7 +248,7 @@ impl Agent {
             canceller.send(()).ok(); // the effect may have ended just now
         }
         self.checker.follow(
-            self.core.running_check(),
+            self.core.running_checks(),
             &self.executor,
             self.core.uid().unwrap_or_default(),
         );

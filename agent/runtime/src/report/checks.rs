@@ -79,7 +79,8 @@ impl ChecksDocument {
             Some(_) if self.overdue => "the next test is overdue".into(),
             Some(due) if due > now => format!("next test in {}", duration(due - now)),
             Some(_) => {
-                "a test is due, and begins once the cluster has been stable for some minutes".into()
+                "a test is running, or begins once the cluster has been stable for some minutes"
+                    .into()
             }
         };
         let Some(TestDocument { at, node, took_ms, only_verified, .. }) = &self.tested else {

@@ -1,10 +1,14 @@
 //! Stores the result of the last rehearsal on this machine in `<state dir>/rehearsed.json`. `snapshot
-//! rehearse` writes it, and `status` shows it. After a failure the agent tests the chain in use.
+//! rehearse` writes it, and `status` shows it. An operator's last failure is also stored in
+//! `rehearsal-failed.json`, where no later result replaces it before the agent has read it.
 
 use agent_ports::limits::{self, FILE_MAX};
-use protocol::manifest::Manifest;
+use protocol::{checks::CheckInput, manifest::Manifest};
 use serde::{Deserialize, Serialize};
 use std::{fs, io, path::Path};
+
+const LAST: &str = "rehearsed.json";
+const LAST_FAILURE: &str = "rehearsal-failed.json";
 
 /// `requorum.rehearsal/1`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,23 +89,32 @@ pub(crate) fn store(
     rehearsal: &RehearsalDocument,
     by_agent: bool,
 ) -> io::Result<()> {
-    let file = state_dir.join("rehearsed.json");
-    let fresh = file.with_extension("new");
-    fs::write(
-        &fresh,
-        serde_json::to_vec_pretty(&Stored { rehearsal: rehearsal.clone(), by_agent })?,
-    )?;
-    fs::rename(fresh, file)
+    let bytes = serde_json::to_vec_pretty(&Stored { rehearsal: rehearsal.clone(), by_agent })?;
+    let of_failure = (!by_agent && !rehearsal.passed).then_some(LAST_FAILURE);
+    of_failure.into_iter().chain([LAST]).try_for_each(|name| {
+        let file = state_dir.join(name);
+        let fresh = file.with_extension("new");
+        fs::write(&fresh, &bytes)?;
+        fs::rename(fresh, file)
+    })
 }
 
 /// Reads the last result; `None` if there is none. A file that can't be read counts as none too, because
 /// `status` must work without it.
 pub fn read(state_dir: &Path) -> Option<RehearsalDocument> {
-    read_with_origin(state_dir).map(|(rehearsal, _)| rehearsal)
+    read_file(&state_dir.join(LAST)).map(|it| it.rehearsal)
 }
 
-/// The same, and whether the agent started it.
-pub(crate) fn read_with_origin(state_dir: &Path) -> Option<(RehearsalDocument, bool)> {
-    let bytes = limits::read(&state_dir.join("rehearsed.json"), FILE_MAX).ok()?;
-    serde_json::from_slice(&bytes).ok().map(|it: Stored| (it.rehearsal, it.by_agent))
+/// What the coordinator must know about the checks that operators have run.
+pub(crate) fn by_hand(state_dir: &Path) -> Vec<CheckInput> {
+    let last = read_file(&state_dir.join(LAST)).filter(|it| !it.by_agent);
+    let rehearsed = last.as_ref().map(|it| CheckInput::Rehearsed(it.rehearsal.when));
+    // Version 0.3.0 writes only the last result.
+    let failed = read_file(&state_dir.join(LAST_FAILURE)).or(last).map(|it| it.rehearsal);
+    let failed = failed.and_then(|it| Some(CheckInput::FailedByHand(it.when, it.failure?)));
+    rehearsed.into_iter().chain(failed).collect()
+}
+
+fn read_file(file: &Path) -> Option<Stored> {
+    serde_json::from_slice(&limits::read(file, FILE_MAX).ok()?).ok()
 }

@@ -56,7 +56,7 @@ impl ClusterView<'_> {
             ClusterState::Unknown => gap(ReasonCode::Blind, "no agent reports a quorum"),
         };
         let unsaved = self.unsaved_for(&reports.backup, reports.unix_time);
-        let unsaved = unsaved.filter(|_| !self.is_backup_broken());
+        let unsaved = unsaved.filter(|_| !self.is_backup_suspect());
         Protection { gaps, needs_approval: self.policy().mode == Mode::Ask, unsaved }
     }
 

@@ -27,8 +27,14 @@ pub(crate) struct Checks {
     pub(crate) has_inherited: bool,
     /// A moment, and the same in seconds since 1970.
     clock: Option<(Moment, u64)>,
-    pub(crate) running: Option<RunningCheck>,
+    pub(crate) looking: Option<RunningCheck>,
+    /// A test, or the listing before it.
+    pub(crate) testing: Option<RunningCheck>,
     pub(crate) started: u64,
+    /// The manifests of a listing that has just ended.
+    pub(crate) listed: Option<Vec<Manifest>>,
+    /// The time of the last [`CheckInput::Rehearsed`].
+    rehearsed: u64,
     pub(crate) looks: Tries,
     pub(crate) tests: Tries,
     /// What the last look depended on.
@@ -90,9 +96,11 @@ impl Checks {
         match input {
             CheckInput::Reports(read, unix) => (self.read, self.clock) = (read, Some((now, unix))),
             CheckInput::Keys(keys) => self.own.keys = keys,
-            CheckInput::Rehearsed(at, failure) => self.take_rehearsal(at, failure),
+            CheckInput::Rehearsed(at) => self.take_rehearsal(at),
+            CheckInput::FailedByHand(at, why) => self.take_failure_by_hand(at, why),
             CheckInput::Ended(check, result) => {
-                if let Some(running) = self.running.take_if(|it| it.check == *check) {
+                let slot = if check.is_look() { &mut self.looking } else { &mut self.testing };
+                if let Some(running) = slot.take_if(|it| it.check == *check) {
                     self.take_result(now, &running, result, name);
                 }
             }
@@ -106,30 +114,37 @@ impl Checks {
     }
 
     /// An operator may have rehearsed any snapshot. So the result clears nothing, and the agent checks the chain in use.
-    fn take_rehearsal(&mut self, at: u64, failure: Option<String>) {
-        if !self.has_inherited || core::mem::replace(&mut self.own.rehearsed, at) == at {
+    fn take_rehearsal(&mut self, at: u64) {
+        if core::mem::replace(&mut self.rehearsed, at) != at {
+            (self.looks.ended, self.tests.ended) = (None, None);
+        }
+    }
+
+    /// Ends the running test, which may cover an older snapshot and so must not clear this failure.
+    fn take_failure_by_hand(&mut self, since: u64, why: String) {
+        if !self.has_inherited || core::mem::replace(&mut self.own.rehearsed, since) == since {
             return;
         }
-        (self.looks.ended, self.tests.ended) = (None, None);
-        if self.own.failed_test.is_none() {
-            let failed =
-                |why| FailedCheck { fault: Fault::Unable, base: None, since: at, why: short(why) };
-            self.own.failed_test = failure.map(failed);
-        }
+        (self.testing, self.looks.ended, self.tests.ended) = (None, None, None);
+        let failure = FailedCheck { fault: Fault::Unconfirmed, base: None, since, why: short(why) };
+        self.own.failed_test.get_or_insert(failure);
     }
 
     fn take_result(&mut self, now: Moment, ran: &RunningCheck, result: CheckResult, name: &str) {
         let (unix, check) = (self.unix(now), &ran.check);
-        let (tries, recorded) = match check.is_test() {
-            true => (&mut self.tests, &mut self.own.failed_test),
-            false => (&mut self.looks, &mut self.own.failed_look),
+        let (tries, recorded) = match check.is_look() {
+            true => (&mut self.looks, &mut self.own.failed_look),
+            false => (&mut self.tests, &mut self.own.failed_test),
         };
-        tries.ended = Some(now);
         let only_verified = match result {
+            CheckResult::Listed(manifests) => {
+                self.listed = Some(manifests);
+                return;
+            }
             CheckResult::Failed(fault, key, why) => {
-                tries.failed = tries.failed.saturating_add(1);
+                *tries = Tries { ended: Some(now), failed: tries.failed.saturating_add(1) };
                 // A look may have met a passing error of the store, or used a report that is out of date.
-                if check.is_test() || tries.failed > 1 {
+                if !check.is_look() || tries.failed > 1 {
                     let target = check.targets.iter().find(|it| Some(&it.key) == key.as_ref());
                     let base = target.filter(|_| fault != Fault::Unable).map(|it| it.base.clone());
                     let since = recorded.as_ref().map_or(unix, |it| it.since);
@@ -141,7 +156,7 @@ impl Checks {
             CheckResult::Passed => (check.kind == CheckKind::Verify)
                 .then(|| "a member is down, and the others must not be slowed down".into()),
         };
-        tries.failed = 0;
+        *tries = Tries { ended: Some(now), failed: 0 };
         recorded.take_if(|it| it.base.is_none() || !check.targets.is_empty());
         if let Some(target) = check.targets.first().filter(|_| check.is_test()) {
             let (node, took, key) = (name.into(), now.since(ran.began), target.key.clone());
@@ -152,9 +167,9 @@ impl Checks {
 
     /// Ends a test if fewer members answer than before.
     pub(crate) fn take_ping(&mut self, asked: Moment, answering: usize) {
-        let Some(test) = self.running.as_mut().filter(|it| it.check.is_test()) else { return };
+        let Some(test) = &mut self.testing else { return };
         if test.pinged.replace((asked, answering)).is_some_and(|(_, before)| answering < before) {
-            (self.running, self.steady) = (None, None);
+            (self.testing, self.steady) = (None, None);
         }
     }
 
@@ -163,14 +178,14 @@ impl Checks {
         self.has_inherited = true;
         let Some(last) = self.read.get(&seat_id).cloned() else { return };
         // An operator may have turned the tests off because they can't work on this node.
-        let is_kept = |it: &FailedCheck| self.interval.0 > 0 || it.fault == Fault::Damaged;
+        let is_kept = |it: &FailedCheck| self.interval.0 > 0 || it.fault != Fault::Unable;
         self.own.failed_test = last.failed_test.filter(is_kept);
         (self.own.failed_look, self.own.rehearsed) = (last.failed_look, last.rehearsed);
     }
 
     /// Adopts the newest of what any report says about the cluster. `inc`: the incarnation whose snapshots a restore
-    /// would use. `saved`: this agent's last snapshot, and whether that is a regular one.
-    pub(crate) fn merge(&mut self, now: Moment, inc: u64, saved: Option<(SavedSnapshot, bool)>) {
+    /// would use. `saved`: further snapshots, each with whether it is a regular one.
+    pub(crate) fn merge(&mut self, now: Moment, inc: u64, saved: &[(SavedSnapshot, bool)]) {
         let unix = self.unix(now);
         let all = || self.read.values().chain([&self.own]);
         let is_current = |it: &&SavedSnapshot| Manifest::inc_of(&it.key) == Some(inc);

@@ -38,8 +38,8 @@ pub(super) struct Agent {
     pub(super) votes: ReadVotes,
     /// The lanes whose effects it no longer needs.
     pub(super) cancelled: Vec<Lane>,
-    /// The check of the backups that runs.
-    pub(super) check: Option<Check>,
+    /// The checks of the backups that run.
+    pub(super) checks: Vec<Check>,
     pub(super) observed_quorum: bool,
     pub(super) observed_branch: bool,
     /// Settings override what the agent decides for a start of etcd.
@@ -88,7 +88,7 @@ impl Sim {
             read_asked: Moment::default(),
             votes: ReadVotes::default(),
             cancelled: Vec::new(),
-            check: None,
+            checks: Vec::new(),
             observed_quorum: false,
             observed_branch: false,
             observed_conflict: false,

@@ -68,17 +68,20 @@ impl Sim {
         Reading::Checks(CheckInput::Reports(self.backups.reports.clone(), self.now / 1000))
     }
 
-    /// Begins the check that an agent asks for, unless it runs.
+    /// Begins the checks that an agent asks for, unless they run.
     pub(super) fn follow_check(&mut self, index: usize) {
         let agent = &mut self.agents[index];
-        if agent.coordinator.running_check() == agent.check.as_ref() {
+        if agent.coordinator.running_checks().eq(&agent.checks) {
             return;
         }
-        agent.check = agent.coordinator.running_check().cloned();
-        let (process, Some(check)) = (agent.process, agent.check.clone()) else { return };
-        let longest = if check.is_test() { 3_000 * self.options.pace.stretch() } else { 300 };
-        let after = self.rng.u64(1..longest);
-        self.schedule(after, ScheduledEvent::CheckEnds { process, check: check.into() });
+        let wanted = Vec::from_iter(agent.coordinator.running_checks().cloned());
+        let running = std::mem::replace(&mut agent.checks, wanted.clone());
+        let process = agent.process;
+        for check in wanted.into_iter().filter(|it| !running.contains(it)) {
+            let longest = if check.is_test() { 3_000 * self.options.pace.stretch() } else { 300 };
+            let after = self.rng.u64(1..longest);
+            self.schedule(after, ScheduledEvent::CheckEnds { process, check: check.into() });
+        }
     }
 
     pub(super) fn end_check(&mut self, process: u64, check: Box<Check>) {
@@ -97,6 +100,9 @@ impl Sim {
             || (needs_tools && self.backups.without_tools.contains(&machine))
         {
             return CheckResult::Failed(Fault::Unable, None, "no bucket, or no tools".into());
+        }
+        if let CheckKind::List(inc) = check.kind() {
+            return CheckResult::Listed(self.bucket.manifests(inc, u64::MAX, &[]));
         }
         let failure = check.snapshots().find_map(|key| {
             let fault = match self.bucket.manifest(key) {

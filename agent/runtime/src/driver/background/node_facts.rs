@@ -33,14 +33,12 @@ fn look(task: &BackgroundTask) {
     task.executor.reports.lock().local_reasons = reason.into_iter().chain(gate).collect();
     let keys = &task.executor.config.snapshot_keys;
     let is_usable = keys.reload().is_ok(); // a change begins a look, which reports the cause
-    let rehearsal = rehearsed::read_with_origin(&task.executor.config.state_dir);
-    let by_hand = rehearsal.iter().filter(|(_, by_agent)| !by_agent);
-    let by_hand = by_hand.map(|(it, _)| CheckInput::Rehearsed(it.when, it.failure.clone()));
-    let inputs =
-        by_hand.chain([CheckInput::Keys(keys.fingerprints().with_file(is_usable))]).collect();
+    let rehearsal = rehearsed::read(&task.executor.config.state_dir);
+    let mut inputs = rehearsed::by_hand(&task.executor.config.state_dir);
+    inputs.push(CheckInput::Keys(keys.fingerprints().with_file(is_usable)));
     let free = task.executor.ports.snapshots.free_space();
     let shared = &mut *task.executor.reports.lock();
     (shared.check_inputs, shared.disk.free) = (inputs, free);
-    shared.disk.rehearsed = rehearsal.as_ref().map(|(it, _)| it.when);
-    shared.disk.rehearsal_failure = rehearsal.and_then(|(it, _)| it.failure);
+    shared.disk.rehearsed = rehearsal.as_ref().map(|it| it.when);
+    shared.disk.rehearsal_failure = rehearsal.and_then(|it| it.failure);
 }
