@@ -79,6 +79,8 @@ pub enum Fault {
     Unreadable,
     /// On this node, or unknown.
     Unable,
+    /// On this node, whose etcd or etcdutl failed on an intact download.
+    Tools,
     /// An operator's check of some snapshot has failed, and the agent has not tested those in use since.
     Unconfirmed,
 }
@@ -185,6 +187,11 @@ pub(crate) struct FailedCheck {
 }
 
 impl FailedCheck {
+    /// Whether one of these snapshots is damaged, or may be the one that failed an operator's check.
+    pub(crate) fn may_be_damage_of(&self, snapshots: &[SavedSnapshot]) -> bool {
+        self.fault == Fault::Unconfirmed || (self.fault == Fault::Damaged && self.is_of(snapshots))
+    }
+
     /// Whether it concerns the chain of one of these snapshots.
     pub(crate) fn is_of(&self, snapshots: &[SavedSnapshot]) -> bool {
         snapshots.iter().any(|it| Some(&it.base) == self.base.as_ref())

@@ -43,6 +43,7 @@ names!(Fault {
     Damaged = "damaged",
     Unreadable = "unreadable",
     Unable = "unable",
+    Tools = "tools",
     Unconfirmed = "unconfirmed",
 });
 

@@ -55,12 +55,12 @@ impl Checks {
     fn advance(&mut self, view: &ClusterView<'_>, listed: Option<&[Manifest]>) {
         let known = &view.core.known;
         let saved = known.saves.last.as_ref().map(|(_, manifest)| manifest);
+        // Salvaged and adopted snapshots may have the indexes of another log.
+        let mut usable = source::of_lineage(view.ctrl, listed.unwrap_or_default(), &[]);
+        usable.retain(|it| matches!(it.reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand));
+        let saved = saved.into_iter().chain(usable);
         let saved = saved.filter(|it| snapshot_checks::is_trusted(it, &view.ctrl.adopted));
-        let usable = source::of_lineage(view.ctrl, listed.unwrap_or_default(), &[]);
-        let saved = saved
-            .into_iter()
-            .chain(usable)
-            .map(|it| (SavedSnapshot::of(it), it.reason == SnapshotTrigger::Timer));
+        let saved = saved.map(|it| (SavedSnapshot::of(it), it.reason == SnapshotTrigger::Timer));
         let acts = view.owner().is_some() && !view.core.observes;
         if known.votes.seat_read_at(view.seat_id).is_none() {
             return;
@@ -137,16 +137,16 @@ impl Checks {
     /// failure would end with that agent's seat.
     fn take_over_failure(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) {
         let is_gone = |id: SeatId| view.ctrl.seat(id).is_none() || view.vote(id).is_none();
-        let tested = self.own.tested.as_ref().map_or(0, |it| it.at);
+        // A test that began before the failure may have covered an older snapshot.
+        let tested =
+            self.own.tested.as_ref().map_or(0, |it| it.at.saturating_sub(it.took.0.div_ceil(1000)));
         let mut reports = self.read.iter().filter(|(id, _)| **id != view.seat_id && is_gone(**id));
         let open = reports.find_map(|(_, report)| {
             let failure = report.failed_test.as_ref().filter(|it| tested <= it.since)?;
-            let is_by_hand = failure.fault == Fault::Unconfirmed;
-            (is_by_hand || (failure.fault == Fault::Damaged && failure.is_of(targets)))
-                .then_some(failure)
+            failure.may_be_damage_of(targets).then_some(failure)
         });
-        if self.own.failed_test.is_none() {
-            self.own.failed_test = open.cloned();
+        if self.own.failed_test.is_none() && open.is_some() {
+            (self.own.failed_test, self.testing) = (open.cloned(), None);
         }
     }
 
@@ -178,7 +178,7 @@ impl Checks {
             return;
         }
         // A verification would clear a failure that only a restore shows.
-        let repeats = self.own.failed_test.as_ref().is_some_and(|it| !is_replaced(it, targets));
+        let repeats = self.own.failed_test.is_some();
         let kind = if !is_listed {
             CheckKind::List(source::lineage(view.ctrl))
         } else if view.healthy_voters() < view.ctrl.members.len() && !repeats {
@@ -249,15 +249,11 @@ impl Checks {
             it.is_of(targets) && (reads || it.fault != Fault::Unreadable)
         });
         let (began, count) = self.repairs.last.map_or((None, 0), |(at, count)| (Some(at), count));
-        let has_rested = began.is_none_or(|at| view.now.since(at) >= view.back_off(count));
-        // Each further base would be doubtful too, and change the key that an operator is told to adopt.
-        let can_help = count == 0 || view.report_doubtful_snapshot().is_none();
-        if is_broken
-            && can_help
-            && view.own_claim().is_some()
-            && has_rested
-            && !self.is_repairing(view)
-        {
+        // A further base would be doubtful too, and change the key that an operator is told to adopt.
+        let tries =
+            if is_broken && view.report_doubtful_snapshot().is_some() { DOUBLINGS } else { count };
+        let has_rested = began.is_none_or(|at| view.now.since(at) >= view.back_off(tries));
+        if is_broken && view.own_claim().is_some() && has_rested && !self.is_repairing(view) {
             self.repairs.total += 1;
             self.repairs.last = Some((view.now, count + 1));
         } else if is_well && has_rested {

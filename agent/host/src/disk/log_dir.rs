@@ -214,10 +214,10 @@ impl LogDir {
                 self.data_dir.display()
             ));
         }
-        // An immutable directory gives EPERM, and one that only this user may not write EACCES.
         let is_unusable = |dir: &PathBuf| match access(dir.join("."), Access::WRITE_OK) {
             Err(Errno::NOENT) => dir.is_symlink(),
-            result => matches!(result, Err(Errno::NOTDIR | Errno::LOOP | Errno::PERM)),
+            // `doctor` may run as a user who can write none of the agent's files
+            result => result.is_err() && access(dir.with_file_name(""), Access::WRITE_OK).is_ok(),
         };
         if let Some(dir) = self.own_dirs().into_iter().find(is_unusable) {
             return Some(format!(

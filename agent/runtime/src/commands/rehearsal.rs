@@ -29,20 +29,17 @@ pub async fn rehearse(catalog: &SnapshotCatalog, manifest: &Manifest) -> Rehears
     record(catalog, document(catalog, manifest, result), false).await
 }
 
-/// Rehearses the snapshot with this name or, for `None`, the one that a restore would choose.
+/// Finds the snapshot to check: the one with this name or, for `None`, the one that a restore would choose.
 ///
 /// # Errors
 /// There is no such snapshot. Unless an operator named it, that is stored as a failed rehearsal.
-pub async fn rehearse_named(
-    catalog: &SnapshotCatalog,
-    name: Option<&str>,
-) -> Result<RehearsalDocument, Problem> {
+pub async fn find(catalog: &SnapshotCatalog, name: Option<&str>) -> Result<Manifest, Problem> {
     let found = catalog.find(name).await;
     if let (Err(problem), None | Some("latest")) = (&found, name) {
         let when = catalog.executor.ports.clock.unix();
         record(catalog, RehearsalDocument::without_snapshot(problem.clause(), when), false).await;
     }
-    Ok(rehearse(catalog, &found?).await)
+    found
 }
 
 /// Downloads and checks a snapshot.
@@ -75,19 +72,21 @@ pub async fn test_for_agent(
         Err(problem) => return TestAnswer::Damaged(problem.clause()),
     };
     let shortage = snapshots.why_no_rehearsal(manifest.size);
+    let verified = snapshots.download(uid, &manifest).await;
+    let is_intact = verified.is_ok();
     let result = if only_verifies || shortage.is_some() {
-        let verified = snapshots.download(uid, &manifest).await;
         if let Ok(file) = &verified {
             empty_gradually(file.verified.path()).await;
         }
         verified.map(|_| shortage.map_or(TestAnswer::Passed, TestAnswer::Verified))
     } else {
-        let result = snapshots.rehearse(uid, &manifest).await;
+        let result = async { snapshots.rehearse_download(verified?, &manifest).await }.await;
         record(catalog, document(catalog, &manifest, result.clone()), true).await;
         result.map(|_| TestAnswer::Passed)
     };
     result.unwrap_or_else(|Failure { kind, text }| match kind {
         FailureKind::Bad => TestAnswer::Damaged(text),
+        FailureKind::Unavailable if is_intact => TestAnswer::Tools(text),
         FailureKind::Unavailable | FailureKind::NoSpace => TestAnswer::Unable(text),
     })
 }
@@ -118,7 +117,9 @@ async fn record(
         catalog
             .notice(&format!("the result can't be stored, so `status` will not show it: {error}"));
     }
-    if let Some(why) = document.failure.as_ref().filter(|_| !by_agent) {
+    // Without the records this may be a copy of the bucket, which must stay as it is.
+    let has_history = !by_agent && catalog.records.ctrl.is_some();
+    if let Some(why) = document.failure.as_ref().filter(|_| has_history) {
         let SnapshotCatalog { executor, ctrl, .. } = catalog;
         let text = format!("a check by an operator failed: {why}");
         let code = ReasonCode::RehearsalFailed.name();

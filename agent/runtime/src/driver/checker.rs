@@ -114,6 +114,7 @@ async fn test(executor: &Executor, rehearser: &dyn Rehearser, check: &Check) -> 
             Ok(TestAnswer::Damaged(why)) => {
                 return CheckResult::Failed(Fault::Damaged, Some(key.into()), why);
             }
+            Ok(TestAnswer::Tools(why)) => return CheckResult::Failed(Fault::Tools, None, why),
             Ok(TestAnswer::Unable(why)) | Err(why) => return unable(why),
         }
     }

@@ -52,6 +52,8 @@ pub enum TestAnswer {
     Verified(String),
     /// The snapshot can't be restored.
     Damaged(String),
+    /// The download is intact, but this node's etcd or etcdutl failed.
+    Tools(String),
     /// Nothing is known about the snapshot.
     Unable(String),
 }

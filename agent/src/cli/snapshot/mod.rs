@@ -172,7 +172,7 @@ async fn inspect(context: &Context<'_>, key: Option<String>) -> Result<(), Probl
 
 async fn verify(context: &Context<'_>, key: Option<String>) -> Result<(), Problem> {
     let catalog = context.catalog().await?;
-    let manifest = catalog.find(key.as_deref()).await?;
+    let manifest = rehearsal::find(&catalog, key.as_deref()).await?;
     rehearsal::verify(&catalog, &manifest).await?;
     let text = format!(
         "verified: {} is complete, revision {}, {} bytes",
@@ -208,7 +208,8 @@ async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<(), Problem
 
 async fn rehearse(context: &Context<'_>, key: Option<&str>) -> Result<(), Problem> {
     let catalog = context.catalog().await?;
-    let document = rehearsal::rehearse_named(&catalog, key).await?;
+    let manifest = rehearsal::find(&catalog, key).await?;
+    let document = rehearsal::rehearse(&catalog, &manifest).await;
     let Some(failure) = &document.failure else {
         render::rehearsal(&document, context.output);
         return Ok(());

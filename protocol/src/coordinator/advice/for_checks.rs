@@ -102,9 +102,11 @@ impl<'a> ClusterView<'a> {
                 // no new base counts until the doubt is settled, which has its own action
                 Fault::Damaged if self.report_doubtful_snapshot().is_some() => None,
                 Fault::Damaged | Fault::Unconfirmed if age < self.look_period().0 / 1000 => None,
-                Fault::Damaged | Fault::Unreadable | Fault::Unable | Fault::Unconfirmed => {
-                    Some(rehearse(text).once_fixed_on(&seat.name))
-                }
+                Fault::Damaged
+                | Fault::Unreadable
+                | Fault::Unable
+                | Fault::Tools
+                | Fault::Unconfirmed => Some(rehearse(text).once_fixed_on(&seat.name)),
             });
         }
         actions.extend(self.failed_by_hand(reports).filter(|_| has_quorum).map(|(node, _)| {

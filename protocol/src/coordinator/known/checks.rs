@@ -11,7 +11,7 @@ use crate::{
     time::{Moment, Span},
     version::EtcdVersion,
 };
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 
 /// By how many seconds the clock of a report may be ahead. A later time would hide all tests until then.
 const AHEAD_MAX: u64 = 600;
@@ -127,6 +127,7 @@ impl Checks {
         }
         (self.testing, self.looks.ended, self.tests.ended) = (None, None, None);
         let failure = FailedCheck { fault: Fault::Unconfirmed, base: None, since, why: short(why) };
+        self.own.failed_test.take_if(|it| it.fault == Fault::Unable);
         self.own.failed_test.get_or_insert(failure);
     }
 
@@ -148,9 +149,26 @@ impl Checks {
                     let target = check.targets.iter().find(|it| Some(&it.key) == key.as_ref());
                     let base = target.filter(|_| fault != Fault::Unable).map(|it| it.base.clone());
                     let since = recorded.as_ref().map_or(unix, |it| it.since);
+                    // A check that could not be made refutes nothing.
+                    let is_known = |it: &FailedCheck| {
+                        it.fault == Fault::Tools || it.may_be_damage_of(&check.targets)
+                    };
+                    let kept = recorded.take().filter(|it| fault == Fault::Unable && is_known(it));
+                    let (fault, base) = kept.map_or((fault, base), |it| (it.fault, it.base));
                     *recorded = Some(FailedCheck { fault, base, since, why: short(why) });
                 }
                 return;
+            }
+            CheckResult::Verified(why)
+                if recorded.as_ref().is_some_and(|it| it.fault == Fault::Tools) =>
+            {
+                let why = format!("the last restore failed, and can't be repeated: {why}");
+                return self.take_result(
+                    now,
+                    ran,
+                    CheckResult::Failed(Fault::Tools, None, why),
+                    name,
+                );
             }
             CheckResult::Verified(why) => Some(short(why)),
             CheckResult::Passed => (check.kind == CheckKind::Verify)
@@ -178,7 +196,9 @@ impl Checks {
         self.has_inherited = true;
         let Some(last) = self.read.get(&seat_id).cloned() else { return };
         // An operator may have turned the tests off because they can't work on this node.
-        let is_kept = |it: &FailedCheck| self.interval.0 > 0 || it.fault != Fault::Unable;
+        let is_kept = |it: &FailedCheck| {
+            self.interval.0 > 0 || !matches!(it.fault, Fault::Unable | Fault::Tools)
+        };
         self.own.failed_test = last.failed_test.filter(is_kept);
         (self.own.failed_look, self.own.rehearsed) = (last.failed_look, last.rehearsed);
     }
@@ -206,4 +226,46 @@ impl Checks {
 fn short(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(ETCD_ERROR_MAX));
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The failure that is left after tests of one snapshot with these results.
+    fn left_after(mut checks: Checks, results: &[CheckResult]) -> Option<Fault> {
+        let target = SavedSnapshot { key: "key".into(), base: "base".into(), applied: 1, taken: 1 };
+        let check = Check { number: 1, kind: CheckKind::Rehearse, targets: [target].into() };
+        let ran = RunningCheck { check, began: Moment(0), etcd: None, pinged: None };
+        for result in results {
+            checks.take_result(Moment(1), &ran, result.clone(), "a");
+        }
+        checks.own.failed_test.map(|it| it.fault)
+    }
+
+    fn failed(fault: Fault) -> CheckResult {
+        CheckResult::Failed(fault, Some("key".into()), "an error".into())
+    }
+
+    #[test]
+    fn a_test_that_could_not_be_made_leaves_what_is_known() {
+        for fault in [Fault::Damaged, Fault::Tools] {
+            assert_eq!(
+                left_after(Checks::default(), &[failed(fault), failed(Fault::Unable)]),
+                Some(fault)
+            );
+        }
+        let mut checks = Checks { has_inherited: true, ..Checks::default() };
+        checks.take_failure_by_hand(1, "an error".into());
+        assert_eq!(left_after(checks, &[failed(Fault::Unable)]), Some(Fault::Unconfirmed));
+    }
+
+    #[test]
+    fn only_a_restore_clears_a_failure_of_the_tools() {
+        let left = |fault, then| left_after(Checks::default(), &[failed(fault), then]);
+        let verified = || CheckResult::Verified("too little memory".into());
+        assert_eq!(left(Fault::Tools, verified()), Some(Fault::Tools));
+        assert_eq!(left(Fault::Tools, CheckResult::Passed), None);
+        assert_eq!(left(Fault::Unable, verified()), None);
+    }
 }

@@ -3,7 +3,9 @@
 //!
 //! It runs next to the live member, so it begins only if the disk has enough space for both.
 
-use crate::driver::snapshot::{SnapshotStore, space::free_and_needed};
+use crate::driver::snapshot::{
+    SnapshotStore, space::free_and_needed, temporary_file::DownloadedSnapshot,
+};
 use agent_ports::{
     local_file::empty_gradually,
     snapshots::{RecordedContent, RehearsalResult},
@@ -38,7 +40,14 @@ impl SnapshotStore {
         manifest: &Manifest,
     ) -> Result<RehearsalResult, Failure> {
         self.has_space(space_needed(manifest.size), "to rehearse a restore")?;
-        let file = self.download(uid, manifest).await?;
+        self.rehearse_download(self.download(uid, manifest).await?, manifest).await
+    }
+
+    pub(crate) async fn rehearse_download(
+        &self,
+        file: DownloadedSnapshot,
+        manifest: &Manifest,
+    ) -> Result<RehearsalResult, Failure> {
         let expected = RecordedContent {
             revision: manifest.revision,
             check: manifest.check,
