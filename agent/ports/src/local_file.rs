@@ -52,7 +52,7 @@ pub fn owner_tag(pid: u32) -> String {
 /// Empties a file that is about to be removed, piece by piece. Freeing a GB at once holds up other syncs on the disk for
 /// a tenth of a second.
 pub async fn empty_gradually(path: &Path) {
-    const PIECE: u64 = 16 << 20;
+    const PIECE: u64 = 4 << 20;
     let emptied = async {
         let file = tokio::fs::File::options().write(true).open(path).await?;
         for pieces in (0..file.metadata().await?.len() / PIECE).rev() {

@@ -2,7 +2,7 @@
 //!
 //! etcdutl writes a whole database and then syncs it. etcd's own syncs wait meanwhile, for about half a second per GB. No
 //! priority applies to buffered writes, and the agent may not make cgroups. So the group is stopped whenever it has written
-//! something, until that is on the disk, and for as long again.
+//! something, until that is on the disk, and for at least as long again.
 
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::{
@@ -15,8 +15,14 @@ use std::{
 
 /// For how long the group may write at a time.
 const STEP: Duration = Duration::from_millis(3);
+/// Bytes a second by which its files may grow or shrink. Discarding blocks also keeps a disk busy, and so may returning
+/// their cached pages to a hypervisor.
+const RATE: u64 = 64_000_000;
 /// Smaller files are left to their writers.
 const LARGE: u64 = 16 << 20;
+
+/// A path, the size of that file, and the time of its last change.
+type LargeFile = (PathBuf, u64, Option<SystemTime>);
 
 /// Paces a group until it is dropped.
 pub(super) struct WritePacer {
@@ -38,8 +44,8 @@ impl WritePacer {
                 for (path, ..) in written.iter().filter(|it| !synced.contains(*it)) {
                     drop(File::open(path).and_then(|file| file.sync_data())); // it may be gone
                 }
+                runs_after(began.elapsed().max(pause_after(&synced, &written)));
                 synced = written;
-                runs_after(began.elapsed());
                 kill_process_group(group, Signal::CONT).ok(); // it may have ended
             }
         });
@@ -47,8 +53,16 @@ impl WritePacer {
     }
 }
 
-/// The large files below `dir`, each with its size and the time of its last change.
-fn large_files(dir: &Path) -> Vec<(PathBuf, u64, Option<SystemTime>)> {
+/// How long a change of sizes takes at [`RATE`]. It is a second at most, because a jump is only reserved space.
+fn pause_after(before: &[LargeFile], after: &[LargeFile]) -> Duration {
+    let changes = after.iter().filter_map(|(path, size, _)| {
+        let (_, earlier, _) = before.iter().find(|(same, ..)| same == path)?;
+        Some(size.abs_diff(*earlier))
+    });
+    Duration::from_millis(changes.sum::<u64>().min(RATE) * 1000 / RATE)
+}
+
+fn large_files(dir: &Path) -> Vec<LargeFile> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let below = entries.flat_map(|entry| match entry.metadata() {
         Ok(it) if it.is_dir() => large_files(&entry.path()),
@@ -63,6 +77,16 @@ mod tests {
     use super::*;
     use rustix::process::{WaitOptions, waitpid};
     use std::{os::unix::process::CommandExt as _, process::Command};
+
+    #[test]
+    fn growing_and_shrinking_are_paced_alike() {
+        let file = |size| [(PathBuf::from("db"), size, None)];
+        for (before, after, millis) in
+            [(RATE / 2, RATE, 500), (RATE, RATE / 2, 500), (RATE, 9 * RATE, 1000)]
+        {
+            assert_eq!(pause_after(&file(before), &file(after)).as_millis(), millis);
+        }
+    }
 
     #[test]
     fn a_writer_is_stopped_and_runs_again_when_the_pacer_ends() {
