@@ -2,11 +2,13 @@
 
 use super::{
     Context,
+    confirm::confirm,
     direct::connection::{self, not_allowed},
     without_agent::open_founded_cluster,
 };
 use crate::{
     exit::{Code, Problem},
+    local::operator_name,
     render,
 };
 use agent_runtime::commands::lock_table::repair::{RepairPlan, ServingCluster};
@@ -27,17 +29,37 @@ pub(super) struct RepairFlags {
     /// Remove the seats of these nodes, which etcd no longer lists. Writes that only they have are lost
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     without: Vec<String>,
+    /// With --without: do not ask for confirmation
+    #[arg(long)]
+    yes: bool,
 }
 
 pub(super) async fn repair_table(
     context: &Context<'_>,
-    RepairFlags { dry_run, without }: RepairFlags,
+    RepairFlags { dry_run, without, mut yes }: RepairFlags,
 ) -> Result<(), Problem> {
     let (executor, uid, memory) = open_founded_cluster(context, context.settings()?).await?;
     for _ in 0..TRIES {
         let plan = RepairPlan::new(&executor, &uid, &memory, &without, serving(context)).await?;
-        if dry_run || plan.execute(&executor).await? {
-            render::message(&plan.sentence(!dry_run), context.output);
+        let loss = plan.loss().map(|loss| format!(". Warning: {loss}")).unwrap_or_default();
+        if dry_run {
+            render::message(&(plan.sentence(false) + &loss), context.output);
+            return Ok(());
+        }
+        if let Some(loss) = plan.loss().filter(|_| !yes) {
+            render::notice(&loss, context.output);
+            let question =
+                "were these nodes removed on purpose, or are they gone with their disks?";
+            confirm(question, "nothing was changed", context.output).await?;
+            yes = true;
+            continue; // the plan may be outdated by now
+        }
+        if plan.execute(&executor).await? {
+            if let Err(problem) = plan.record(&executor, operator_name()).await {
+                let text = format!("the repair is not in the history: {}", problem.clause());
+                render::notice(&text, context.output);
+            }
+            render::message(&(plan.sentence(true) + &loss), context.output);
             return Ok(());
         }
         sleep(PAUSE).await;

@@ -14,4 +14,5 @@ mod leased_keys;
 mod members;
 mod new_cluster;
 mod released_stores;
+mod repair_table;
 mod storage;

@@ -6,9 +6,10 @@
 //! they decide nothing until the table is up to date.
 
 use crate::{
-    commands::stores::{failed, plans, read_records, read_votes, unread},
+    commands::stores::{failed, plans, read_records, read_votes, store_problem, unread},
     driver::{Executor, perform},
     exit::{Code, Problem},
+    report::units,
 };
 use protocol::{
     cluster::ClusterId,
@@ -37,6 +38,8 @@ pub struct RepairPlan {
     /// The latest state of which there is evidence.
     reached: TableState,
     has_quorum: bool,
+    /// The nodes that lose their seats.
+    gone: Vec<String>,
 }
 
 impl RepairPlan {
@@ -74,7 +77,29 @@ impl RepairPlan {
             return Err(refused(refusal));
         }
         let (reached, has_quorum) = (facts.reached(), facts.serving.is_some());
-        Ok(Self { uid: uid.into(), save_row, change, reached, has_quorum })
+        let gone = if matches!(change, Ok(Some(_))) { gone.into() } else { Vec::new() };
+        Ok(Self { uid: uid.into(), save_row, change, reached, has_quorum, gone })
+    }
+
+    /// What an operator has to accept before the plan is executed.
+    pub fn loss(&self) -> Option<String> {
+        (!self.gone.is_empty()).then(|| {
+            format!(
+                "this removes the seats of {}, and gives up any writes that only those nodes have",
+                units::listed(&self.gone)
+            )
+        })
+    }
+
+    /// Adds the executed plan to the history, if it has changed the cluster record. `by`: the operator.
+    pub async fn record(&self, executor: &Executor, by: String) -> Result<(), Problem> {
+        let Ok(Some(_)) = self.change else { return Ok(()) };
+        let records = read_records(executor, self.uid.clone()).await?;
+        let Some(ctrl) = &records.ctrl else { return Ok(()) };
+        let loss = self.loss().map(|loss| format!("; {loss}")).unwrap_or_default();
+        let text = format!("repairs the lock table{loss}");
+        let recorded = executor.record_command(ctrl, "repair-table", by, text).await;
+        recorded.map_err(|error| store_problem("the history", &error))
     }
 
     /// Writes the plan. Returns `false` if the table has changed or an answer was lost, so that a new plan is needed.
