@@ -90,7 +90,9 @@ fn unreadable(why: impl std::fmt::Display) -> Failure {
 
 fn next_chunk(from: &mut dyn Read) -> Result<Vec<u8>, Failure> {
     let mut chunk = Vec::new();
-    from.take(CHUNK).read_to_end(&mut chunk).map_err(unreadable)?;
+    from.take(CHUNK)
+        .read_to_end(&mut chunk)
+        .map_err(|why| unreadable(format!("{why}; if it is compressed, try to unpack it first")))?;
     Ok(chunk)
 }
 
@@ -182,10 +184,7 @@ impl Search<'_> {
         let invalid = |why| bad(format!("invalid zip file: {why}"));
         let mut archive = zip::ZipArchive::new(file).map_err(invalid)?;
         archive.file_names().try_for_each(refuse_log)?;
-        let mut entries = Vec::from_iter(0..archive.len());
-        entries.sort_by_cached_key(|at| archive.by_index_raw(*at).map_or(0, |entry| entry.size()));
-        // RKE stores its cluster state beside the snapshot, and scripts their logs
-        while let Some(at) = entries.pop().filter(|_| self.found.is_none()) {
+        for at in 0..archive.len() {
             let mut entry = archive.by_index(at).map_err(invalid)?;
             let name = entry.name().to_owned();
             self.in_stream(&mut entry, Some(&name), 1)?;
@@ -288,7 +287,7 @@ mod tests {
             zstd::encode_all(plain, 1).expect("written to memory"),
             all_of(liblzma::read::XzEncoder::new(plain, 1)),
             all_of(bzip2::read::BzEncoder::new(plain, bzip2::Compression::fast())),
-            zip(&[b"{}", &plain[..4096], plain, larger]),
+            zip(&[b"{}", plain, larger]),
             gzip(&tar(&[larger, plain, &gzip(&tar(&[b"ca.crt"])), &zip(&[b"{}"])])),
             tar(&[&gzip(plain)]),
         ];
@@ -311,7 +310,7 @@ mod tests {
             header.set_cksum();
             [header.as_bytes(), &tar(&[&plain])[..]].concat()
         };
-        let cases: [(&[u8], &str, usize); 11] = [
+        let cases: [(&[u8], &str, usize); 12] = [
             (&beside("member/wal/0000000000000001-00000000000000af.wal", 0), "etcd's log", 0),
             (&beside("images", ARCHIVE_MAX + 1), "more than 100 GiB", 0),
             (b"", "no etcd database", 0),
@@ -321,6 +320,7 @@ mod tests {
             (b"\x04\x22\x4d\x18", "packed with lz4", 0),
             (&gzip(&gzip(&gzip(&packed))), "more than 4 times", 0),
             (&packed[..packed.len() - 6], "can't be read", whole),
+            (&zip(&[&plain, &plain]), "several databases", whole),
             (&tar(&[&plain, &plain]), r#""backup/0" and "backup/1""#, whole),
             (&[&gzip(&plain)[..], &gigabyte_of_zeros].concat(), "much longer", 65 << 20),
         ];
