@@ -197,6 +197,13 @@ impl LogDir {
     /// Why a restore can't replace the member or its log: a mount point can't be renamed, and systemd lets the
     /// agent write to a few directories only.
     pub(crate) fn conflict(&self) -> Option<String> {
+        if let (Ok(target), Ok(false)) = (fs::read_link(&self.data_dir), self.data_dir.try_exists())
+        {
+            let (link, target) = (self.data_dir.display(), target.display());
+            return Some(format!(
+                "{link} links to {target}, which does not exist: mount its volume"
+            ));
+        }
         let member = self.member();
         if !member.is_symlink() && durable::is_mount(&member).unwrap_or(false) {
             return Some(format!(

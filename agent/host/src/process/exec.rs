@@ -174,6 +174,13 @@ impl Service for Exec {
         if let Some(found) = self.inner.config.conflict().or(conflict) {
             return Some(found);
         }
+        let program = self.inner.config.etcd_dir.join("etcd");
+        if program.is_absolute() && program.try_exists().is_ok_and(|exists| !exists) {
+            return Some(format!(
+                "{} does not exist: install etcd, or set REQUORUM_ETCD_DIR",
+                program.display()
+            ));
+        }
         self.inner.etcd.conflict(&self.inner.config.extra_args, "REQUORUM_ETCD_ARGS").await
     }
 

@@ -294,6 +294,16 @@ async fn a_file_or_a_broken_link_in_place_of_a_directory_for_members_is_a_confli
     }
 }
 
+#[tokio::test]
+async fn a_broken_link_as_the_data_directory_is_a_conflict() {
+    let dirs = Dirs::new();
+    let mut config = dirs.exec_config();
+    config.data_dir = dirs.root.path().join("link");
+    symlink("volume", &config.data_dir).expect("a link");
+    let conflict = Exec::new(config).conflict().await;
+    assert!(conflict.is_some_and(|text| text.contains("links to volume")));
+}
+
 /// The old member is renamed into this directory after the restore was committed, which fails between two disks.
 #[tokio::test]
 #[ignore = "needs mount namespaces"]

@@ -7,7 +7,7 @@ mod pod;
 use agent_host::process::exec::Exec;
 use agent_ports::{machine::Machine, service::Service};
 use common::{
-    dirs::{Supervised, exec_config, founding},
+    dirs::{Dirs, Supervised, exec_config, founding},
     etcd_dir, etcdctl_ok, free_url, retry_etcdctl, tool, write_script,
 };
 use pod::Managed;
@@ -354,4 +354,13 @@ fn is_in_arguments(dir: &Path) -> bool {
         let arguments = fs::read(entry.path().join("cmdline")).unwrap_or_default();
         String::from_utf8_lossy(&arguments).contains(name)
     })
+}
+
+#[tokio::test]
+async fn a_missing_program_is_a_conflict() {
+    let dirs = Dirs::new();
+    let mut config = dirs.exec_config();
+    config.etcd_dir = dirs.root.path().into();
+    let conflict = Exec::new(config).conflict().await;
+    assert!(conflict.is_some_and(|text| text.contains("etcd does not exist")));
 }
