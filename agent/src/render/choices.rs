@@ -50,12 +50,17 @@ fn rank(action: &ActionDocument) -> u8 {
     let Some(PreconditionDocument { kind, .. }) = &action.precondition else {
         return if matches!(verb, "doctor" | "history" | "explain") { 3 } else { 0 };
     };
-    let is_any = |kinds: [Kind; 3]| kinds.iter().any(|it| it.name() == kind);
+    let is_any = |kinds: &[Kind]| kinds.iter().any(|it| it.name() == kind);
     if verb == "resume" {
         1 // it may start a restore, which other choices can make needless
-    } else if is_any([Kind::CauseFixed, Kind::MaintenanceOver, Kind::MachineReplaced]) {
+    } else if is_any(&[Kind::CauseFixed, Kind::MaintenanceOver]) {
         0
-    } else if is_any([Kind::MemberBroken, Kind::MemberUnwanted, Kind::VolumeGone]) {
+    } else if is_any(&[
+        Kind::MachineReplaced,
+        Kind::MemberBroken,
+        Kind::MemberUnwanted,
+        Kind::VolumeGone,
+    ]) {
         1
     } else {
         2

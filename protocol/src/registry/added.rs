@@ -164,6 +164,9 @@ impl Diverged {
         match self.given_up(name) {
             Some(given_up) if self.is_missing() => given_up,
             Some(given_up) => format!("{saved}; {given_up}"),
+            None if self.data.directory.is_some() => {
+                format!("{saved}, once you have moved it into the data directory")
+            }
             None => saved,
         }
     }

@@ -79,8 +79,11 @@ pub(super) async fn perform_with(
 ) -> (Outcome, Option<Reading>) {
     let bound = deadline(effect.lane(), size_of_data(executor, effect).await);
     let done = tokio::time::timeout(bound, dispatch(executor, context, effect, addition)).await;
-    let done = done
-        .unwrap_or_else(|_| Err(unavailable(format!("no answer within {} s", bound.as_secs()))));
+    let stores = [(Lane::LockTable, " from the lock table"), (Lane::Votes, " from the bucket")];
+    let from = stores.iter().find(|(lane, _)| *lane == effect.lane()).map_or("", |it| it.1);
+    let done = done.unwrap_or_else(|_| {
+        Err(unavailable(format!("no answer{from} within {} s", bound.as_secs())))
+    });
     done.unwrap_or_else(|failure| {
         tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
         (Outcome::Failed(failure), None)

@@ -201,7 +201,8 @@ async fn restore_without(
     let file = plan.unstored_name();
     let mut source = plan.preview_key(catalog).await?;
     if let Some((folder, file)) = source.as_mut().zip(file.as_ref()) {
-        *folder += &format!("... (a copy of {file})");
+        let summary = plan.summary.as_ref().unwrap_or(file);
+        *folder += &format!("... ({summary})");
     }
     render::warnings(&plan.warnings, context.output);
     let request = |source, dry_run| AgentRequest::RestoreWithout {

@@ -160,10 +160,25 @@ impl ClusterView<'_> {
             voted.chain(self.saved_revision()).chain(latest).max().filter(|revision| *revision > 0);
         let reached =
             reached.map(|revision| format!(", which had reached revision {revision} or later"));
-        let text = format!(
+        let mut text = format!(
             "or go back to the backup of the recorded cluster{}",
             reached.unwrap_or_default()
         );
+        // The votes lack what a member wrote while its agent was down.
+        let with_data = self.ctrl.seats.iter().filter(|seat| {
+            let health = self.vote(seat.id).map(|vote| vote.health);
+            self.diverged_at(seat.id).is_none()
+                && self.ctrl.is_member(seat.id)
+                && matches!(
+                    health,
+                    Some(Health::NoQuorum | Health::Stopped | Health::StoppedByOperator)
+                )
+        });
+        let names = Vec::from_iter(with_data.map(|seat| seat.name.as_str())).join(", ");
+        if !names.is_empty() {
+            text +=
+                &format!("; this also keeps the writes on {names}, which may be newer than shown");
+        }
         let condition = "the diverged data and the writes since that backup may be given up, and clients still have the CA and \
                          keys of that cluster";
         OperatorAction::new(ReasonCode::Foreign, text, &GO_BACK).only_if(

@@ -91,10 +91,12 @@ impl ClusterView<'_> {
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
         let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
         if self.ctrl.is_member(seat.id) || is_awaited {
+            let then =
+                self.too_few_nodes(None).map_or("", |_| "; a restore then waits for new nodes");
             actions.extend(self.attest_action(
                 seat,
                 code,
-                format!("or declare that {name} will not come back"),
+                format!("or declare that {name} will not come back{then}"),
             ));
         }
         actions
@@ -126,6 +128,7 @@ impl ClusterView<'_> {
         let is_missing = |seat: &&Seat| {
             let state = self.member_state(seat.id);
             self.vote(seat.id).is_none()
+                && (seat.id != self.seat_id || self.core.observes)
                 && matches!(state, MemberState::Unreachable | MemberState::Dead)
         };
         self.too_few_nodes(None).filter(|_| self.ctrl.inc > 0 && !self.quorum_is_proven())?;

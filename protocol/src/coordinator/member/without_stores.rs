@@ -89,7 +89,7 @@ impl Coordinator {
             return None;
         }
         let text = alloc::format!(
-            "the stores are unreachable, and this machine's own record allows it to run incarnation {}",
+            "the lock table is unreachable or unusable, and this machine's own record allows it to run incarnation {}",
             may.inc
         );
         let observation = &self.known.machine.observation.as_ref()?.1;

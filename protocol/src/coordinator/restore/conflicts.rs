@@ -64,6 +64,9 @@ impl<'a> ClusterView<'a> {
             if seat_id == self.seat_id && !self.core.observes {
                 return Some("its agent is running, but has not voted yet".into());
             }
+            if self.records.is_attested(seat_id, self.ctrl.inc) {
+                return Some("its machine was declared gone: start the agent on a new one".into());
+            }
             if self.core.known.votes.unchanged_for(seat_id) < self.timers().lin {
                 return Some("no vote of its agent has been read yet".into());
             }

@@ -334,7 +334,7 @@ fn unavailable(source: &str, revision: u64, nearest: &Nearest) -> Problem {
             side(nearest.below),
             side(nearest.above)
         ))
-        .next("name one of these with --revision")
+        .next("name one of these with --revision; a snapshot of diverged data is read only if --from names it")
 }
 
 /// The failure of a command that needs the running etcd.
