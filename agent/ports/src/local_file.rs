@@ -44,9 +44,10 @@ impl LocalFile {
     }
 }
 
-/// The part of the names of scratch files by which those of a killed process are found.
+/// The part of the names of scratch files by which those of a killed process are found. It has the form of the first
+/// group of a UUID, because an agent that starts removes only files that are named by one.
 pub fn owner_tag(pid: u32) -> String {
-    format!("pid{pid}-")
+    format!("{pid:08x}-")
 }
 
 /// Empties a file that is about to be removed, piece by piece. Freeing a GB at once holds up other syncs on the disk for

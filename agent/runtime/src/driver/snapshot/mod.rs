@@ -99,7 +99,8 @@ impl SnapshotStore {
 
     /// A new file name in the scratch directory.
     pub fn scratch(&self) -> TemporaryFile {
-        let name = format!("{}{}.db", owner_tag(std::process::id()), uuid::Uuid::new_v4());
+        let tag = owner_tag(std::process::id());
+        let name = format!("{tag}{}.db", &uuid::Uuid::new_v4().to_string()[tag.len()..]);
         TemporaryFile(self.ports.snapshots.scratch().join(name))
     }
 
