@@ -156,6 +156,10 @@ impl Sim {
         }
         self.backups.chains = Some(BTreeMap::new());
         self.run_for(WRITING);
+        // A pause may have outlasted the faults, and no test runs during one.
+        if self.records().ctrl.as_ref().is_some_and(|ctrl| ctrl.paused.is_some()) {
+            self.send_command(Command::Resume);
+        }
         let all =
             [Harm::Deleted, Harm::DamagedBase, Harm::DamagedBase, Harm::OwnKeys, Harm::BrokenTools];
         let harm = all[self.rng.usize(..all.len())];
