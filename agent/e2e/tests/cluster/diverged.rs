@@ -53,7 +53,10 @@ async fn choose(cluster: &Cluster, count: usize, word: &str) {
         texts.find(|it| {
             it.starts_with("data has diverged") && it.matches(", revision").count() == count
         })?;
-        status["members"].as_array()?.iter().all(|it| it["fresh"] == true).then_some(())?;
+        let members = status["members"].as_array()?;
+        members.iter().all(|it| it["fresh"] == true).then_some(())?;
+        // The last vote of a killed agent stays fresh for a while.
+        members.iter().find(|it| it["vote"] != "healthy")?;
         let actions = status["overview"]["actions"].as_array()?.iter();
         let mut all =
             actions.filter_map(|it| serde_json::from_value::<Vec<String>>(it["argv"].clone()).ok());

@@ -268,6 +268,16 @@ impl ClusterView<'_> {
             return refuse(text.into());
         }
         if self.vote(seat_id).is_none() {
+            // The first vote of a restarted agent does not count. The code `Pace` tells the caller to retry.
+            let votes = &self.core.known.votes;
+            if votes.seat_read_at(seat_id) == votes.read_at()
+                && votes.unchanged_for(seat_id) < self.timers().lin
+            {
+                let name = self.name(seat_id);
+                let text =
+                    alloc::format!("{name} has no current vote yet: run this again in a moment");
+                return Some(Reason::new(ReasonCode::Pace, text));
+            }
             let text = alloc::format!(
                 "no agent votes for {}: start the agent there first, and wait until `requorum status` shows it",
                 self.name(seat_id)
