@@ -37,6 +37,9 @@ pub struct RaisedAlarm {
     pub by_hand: bool,
 }
 
+/// Begins the reason of an agent that disarms alarms. It has their code, but needs no operator.
+pub(crate) const DISARMS: &str = "disarms";
+
 /// For a CORRUPT alarm that came with the snapshot.
 const CAME_WITH_SNAPSHOT: &str = "the alarm was part of the snapshot that this incarnation was restored from, \
                                   and members restored from one file always agree: check your data, then run \
@@ -66,12 +69,11 @@ impl ClusterView<'_> {
         over.retain(|alarm| stays.iter().all(|other| other.kind == alarm.kind));
         let first = over.first()?;
         let compared = over.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
-        let text = match first.kind {
-            AlarmKind::NoSpace if !compared => "disarms NOSPACE, because space is available again",
-            AlarmKind::NoSpace | AlarmKind::Corrupt => {
-                "disarms CORRUPT if all members have the same data"
-            }
+        let what = match first.kind {
+            AlarmKind::NoSpace if !compared => "NOSPACE, because space is available again",
+            AlarmKind::NoSpace | AlarmKind::Corrupt => "CORRUPT if all members have the same data",
         };
+        let text = alloc::format!("{DISARMS} {what}");
         let same_as = if compared { self.ctrl.peers_of(self.seat_id) } else { Vec::new() };
         Step::act(EtcdEffect::Disarm { alarms: over, same_as }, ReasonCode::EtcdAlarm, text)
     }

@@ -82,3 +82,13 @@ pub(crate) async fn get(host: &Host) -> String {
         connect(&host.client_url).await.expect("etcd").get("key", None).await.expect("read");
     found.kvs()[0].value_str().expect("text").into()
 }
+
+/// Repeats a command on the first host until it succeeds and prints `text`.
+pub(crate) async fn until_prints(cluster: &Cluster, line: &str, text: &str) -> String {
+    let words = Vec::from_iter(line.split(' '));
+    let prints = async |it: &Cluster| {
+        let (code, said) = run(&it.hosts[0], &words).await;
+        (code == 0 && sim_drill::status::says(&said, text)).then_some(said)
+    };
+    cluster.until(&format!("`{line}` prints {text}"), prints).await.expect("in time")
+}

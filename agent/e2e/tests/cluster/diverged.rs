@@ -245,6 +245,13 @@ async fn members_in_new_directories_are_kept(mut cluster: Cluster) {
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     let moves = async |it: &Cluster| thrice(it, "mv").await;
     let moves = cluster.until("status offers to move the data", moves).await.expect("it does");
+    let is_one_choice = async |it: &Cluster| {
+        let text = run(&it.hosts[0], &["status"]).await.1;
+        assert!(text.lines().count() <= 30, "{text}");
+        (count_in(&text, "move that data") == 1 && count_in(&text, "mv --backup") == 3)
+            .then_some(())
+    };
+    cluster.until("the text shows all moves as one choice", is_one_choice).await.expect("it does");
     assert_eq!(keys(&cluster).await, ["/early", "/new"]);
     for words in [&["restore", "--keep", "etcd1"][..], &["restore", "--rollback"], &["replace"]] {
         let (code, text) =
@@ -438,7 +445,8 @@ async fn data_in_other_directories_is_not_moved_away_from_its_log() {
     }
     let advises = async |it: &Cluster| {
         let text = run(&it.hosts[0], &["status"]).await.1;
-        (text.matches("ETCD_WAL_DIR").count() == 3).then_some(text)
+        let is_named = |dir: &PathBuf| text.contains(&dir.display().to_string());
+        (text.contains("ETCD_WAL_DIR") && dirs.iter().all(is_named)).then_some(text)
     };
     let text = cluster.until("status names the settings", advises).await.expect("it does");
     assert!(!text.contains("mv "), "{text}");

@@ -95,31 +95,33 @@ impl ClusterView<'_> {
     }
 
     /// The first step for data in another directory. `mv` keeps the data that it replaces as `member.~1~`.
+    /// The text has no path, so that `status` shows the steps of all nodes as one choice.
     fn move_in_place(&self, seat: &Seat, diverged: &Diverged) -> Option<OperatorAction> {
         let OtherDataDir { path: other, is_movable, .. } = diverged.data.directory.as_ref()?;
         let name = &seat.name;
         if !is_movable {
             let text = format!(
-                "etcd was started in {other} on {name}: give its agent the ETCD_DATA_DIR and ETCD_WAL_DIR of that etcd, \
-                 and then choose what to keep"
+                "etcd was started in another directory on {name}: give its agent the ETCD_DATA_DIR and \
+                 ETCD_WAL_DIR of that etcd, and then choose what to keep"
             );
             let argv = ["systemctl", "restart", "requorum"];
-            return Some(OperatorAction::new(ReasonCode::Foreign, text, &argv).once_fixed_on(name));
+            let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
+            let condition = format!("its settings are those of the etcd in {other}");
+            return Some(action.only_if(PreconditionKind::CauseFixed, Some(name), condition));
         }
         let own = self.core.me.location.as_ref().filter(|_| seat.id == self.seat_id);
         let recorded = || self.records.seat(seat.id).owner.as_ref()?.location.as_ref();
         // The record has the previous setting until a restarted agent has claimed its seat.
         let data_dir = &own.or_else(recorded).filter(|it| it.data_dir != *other)?.data_dir;
         let text = format!(
-            "etcd was started in {other} on {name}: move that data into place, or give it up by renaming its `member`; \
-             then choose what to keep"
+            "etcd was started in another directory on {name}: move that data into place, or give it up by renaming \
+             its `member`; then choose what to keep"
         );
         let (from, to) = (format!("{other}/member"), format!("{data_dir}/member"));
         let argv = ["mv", "--backup=numbered", "--no-target-directory", &from, &to];
         let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
-        let condition = format!(
-            "that etcd is stopped, and its data is to replace that in {data_dir}, which stays as `member.~1~` and is not saved"
-        );
+        let condition = "that etcd is stopped, and its data is to replace the old data, which stays as `member.~1~` \
+                         and is not saved";
         Some(action.only_if(PreconditionKind::CauseFixed, Some(name), condition))
     }
 

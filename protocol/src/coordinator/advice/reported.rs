@@ -5,7 +5,7 @@ use super::{
     backup::BackupState,
 };
 use crate::{
-    coordinator::state::Coordinator,
+    coordinator::{alarms::DISARMS, state::Coordinator},
     observation::LogState,
     reason::{EndedBy, Reason, ReasonCode, Remedy},
 };
@@ -43,7 +43,12 @@ pub(super) fn add_remedies(actions: &mut Vec<OperatorAction>, reasons: &[(String
     let covered: Vec<ReasonCode> = actions.iter().map(|action| action.code).collect();
     for (node, Reason { code, text }) in reasons.iter().filter(|it| !covered.contains(&it.1.code)) {
         let EndedBy::Operator(remedy) = code.ended_by() else { continue };
-        let is_repeated = actions.iter().any(|action| action.text == *text);
+        if text.starts_with(DISARMS) {
+            continue;
+        }
+        // Each node has its own credentials for etcd.
+        let is_repeated =
+            *code != ReasonCode::EtcdRefuses && actions.iter().any(|action| action.text == *text);
         let action = |argv| OperatorAction::new(*code, text.clone(), argv);
         actions.extend(match remedy {
             Remedy::FromRecords => None,
@@ -88,5 +93,19 @@ impl Coordinator {
         } else {
             &["requorum", "doctor"]
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_that_alarms_are_being_disarmed_asks_for_nothing() {
+        for (text, count) in [("disarms NOSPACE", 0), ("etcd accepts no writes", 1)] {
+            let mut actions = Vec::new();
+            add_remedies(&mut actions, &[("a".into(), Reason::new(ReasonCode::EtcdAlarm, text))]);
+            assert_eq!(actions.len(), count, "{text}");
+        }
     }
 }

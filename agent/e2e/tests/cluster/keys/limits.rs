@@ -1,7 +1,7 @@
 //! Tests `keys` at etcd's limits: a user who may read few keys, and a value of the largest size.
 
 use super::read;
-use crate::cluster::{self, exits};
+use crate::cluster::{self, exits, until_prints};
 use etcd_client::{DeleteOptions, Permission};
 use sim_drill::verdict::connect_patiently;
 
@@ -22,6 +22,9 @@ async fn a_user_needs_permission_only_for_the_selected_keys() {
         etcd.role_grant_permission("app", keys).await.expect("granted");
     }
     etcd.auth_enable().await.expect("enabled");
+    // The agents have no password.
+    let status = until_prints(&cluster, "status", "run on etcd1, etcd2 and etcd3:").await;
+    assert!(status.contains("ETCDCTL_USER") && !status.contains("grpc"), "{status}");
     let host = &mut cluster.hosts[0];
     for (user, line, code, text) in [
         ("app:secret", "get /one -o json", 0, r#""source": "etcd""#),

@@ -1,7 +1,7 @@
 //! Tests commands where the records and settings mislead: members run without their agents, or another etcd answers
 //! at a member's address.
 
-use crate::cluster::{self, etcd_dir, exits, get, put, run, value_at};
+use crate::cluster::{self, etcd_dir, exits, get, put, run, until_prints, value_at};
 use serde_json::{Value, json};
 use sim_drill::{
     cluster::Cluster,
@@ -10,16 +10,6 @@ use sim_drill::{
     writer::connect,
 };
 use std::net::TcpListener;
-
-/// Repeats a command on the first host until it succeeds and prints `text`.
-async fn until_prints(cluster: &Cluster, line: &str, text: &str) -> String {
-    let words = Vec::from_iter(line.split(' '));
-    let prints = async |it: &Cluster| {
-        let (code, said) = run(&it.hosts[0], &words).await;
-        (code == 0 && says(&said, text)).then_some(said)
-    };
-    cluster.until(&format!("`{line}` prints {text}"), prints).await.expect("in time")
-}
 
 async fn until_serves(cluster: &Cluster, index: usize) {
     let serves = async |it: &Cluster| it.serves(index).await.then_some(());

@@ -46,13 +46,19 @@ impl From<CallError> for EtcdError {
 
 impl CallError {
     pub(crate) fn of(address: &MemberEndpoint, what: &str, error: &(dyn Error + 'static)) -> Self {
-        let described = at(address, &format!("{what} failed"), &chain(error));
+        let described = at(address, &format!("{what} failed"), &cause(error));
         match status_in(error) {
             Some(status) if is_denied(status) => Self::Denied(described),
             Some(_) | None if is_refusal(error) => Self::Refused(described),
             Some(_) | None => Self::NoAnswer(described),
         }
     }
+}
+
+/// The text of an error. If etcd refuses the user, its own message says all, and gRPC's details are omitted.
+pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
+    let denied = status_in(error).filter(|status| is_denied(status));
+    denied.map_or_else(|| chain(error), |status| status.message().into())
 }
 
 /// Whether etcd refuses the user. It has read the request then.
@@ -94,11 +100,18 @@ pub(crate) async fn in_time<T, E: Error>(
 
 /// An error that names the member.
 pub(crate) fn at(address: &MemberEndpoint, what: &str, why: &dyn std::fmt::Display) -> EtcdError {
+    EtcdError(format!("{}{what}: {why}", prefix(address)))
+}
+
+/// The text of an error for a caller that knows the member, so that one cause reads the same on all nodes.
+pub(crate) fn without_address(address: &MemberEndpoint, error: &EtcdError) -> String {
+    error.0.trim_start_matches(&prefix(address)).into()
+}
+
+fn prefix(address: &MemberEndpoint) -> String {
     match address {
-        MemberEndpoint::Client(url) => EtcdError(format!("etcd at {url}: {what}: {why}")),
-        MemberEndpoint::Socket(path) => {
-            EtcdError(format!("etcd at {}: {what}: {why}", path.display()))
-        }
+        MemberEndpoint::Client(url) => format!("etcd at {url}: "),
+        MemberEndpoint::Socket(path) => format!("etcd at {}: ", path.display()),
     }
 }
 

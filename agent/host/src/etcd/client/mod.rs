@@ -16,7 +16,7 @@ mod live_keys;
 mod stored_users;
 
 use crate::etcd::client::{
-    errors::{CallError, SLOW, at, in_time, is_denied, late},
+    errors::{CallError, SLOW, at, in_time, is_denied, late, without_address},
     snapshot::Stream,
     user::PROOF_KEY,
 };
@@ -82,7 +82,8 @@ impl EtcdClient {
                 let quorum = Some(self.is_linearizable(&mut client).await);
                 let login_error =
                     self.session.as_ref().and_then(|session| session.refusal(address));
-                return Ok(ProbeResult::Refused { why: login_error.unwrap_or(error.0), quorum });
+                let why = login_error.unwrap_or_else(|| without_address(address, &error));
+                return Ok(ProbeResult::Refused { why, quorum });
             }
             answer => answer?,
         };
@@ -144,7 +145,7 @@ impl Etcd for EtcdClient {
         match self.try_probe(address).await {
             Ok(answer) => answer,
             Err(CallError::Refused(error) | CallError::Denied(error)) => {
-                ProbeResult::Refused { why: error.0, quorum: None }
+                ProbeResult::Refused { why: without_address(address, &error), quorum: None }
             }
             Err(CallError::NoAnswer(error)) => {
                 tracing::debug!(%error, "etcd did not answer");
