@@ -146,6 +146,17 @@ impl Coordinator {
         let state = if is_outdated { ClusterState::Unknown } else { state };
         Ok(Outlook { state, is_lost_long, members, is_mute, next, due })
     }
+
+    /// Whether this node's voter has just answered that it has no quorum. This is known without the stores.
+    pub fn own_member_lacks_quorum(&self, now: Moment) -> bool {
+        let observed = self.known.machine.observation.as_ref();
+        let current = observed.filter(|(at, _)| now.since(*at) <= self.policy.timers.lin);
+        current.is_some_and(|(_, it)| match &it.etcd {
+            ProbeResult::Status(status) => !status.linearizable && !status.learner,
+            ProbeResult::Refused { quorum, .. } => *quorum == Some(false),
+            ProbeResult::NoAnswer => false,
+        })
+    }
 }
 
 impl ClusterView<'_> {

@@ -397,6 +397,9 @@ impl Agent {
             action.text.extend(warning.map(|text| format!(". Warning: {text}")));
         }
         let mut overview = overview.map(|it| it.with_advice(&advice));
+        if self.core.own_member_lacks_quorum(now) {
+            overview.iter_mut().for_each(OverviewDocument::mark_without_quorum);
+        }
         if self.core.is_starting(now, now.since(self.started)) {
             overview.iter_mut().for_each(OverviewDocument::mark_starting);
         }

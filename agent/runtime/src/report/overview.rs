@@ -196,6 +196,16 @@ impl OverviewDocument {
         }
     }
 
+    /// Says that this node's member has no quorum, if nothing else is known about the cluster.
+    pub(crate) fn mark_without_quorum(&mut self) {
+        if self.next.step == "unknown" {
+            self.summary =
+                "this node's member has no quorum, and the state of the others is unknown; \
+                            `requorum check` asks them directly"
+                    .into();
+        }
+    }
+
     /// Says that the agent has just started, unless it knows of a problem already.
     pub(crate) fn mark_starting(&mut self) {
         let is_unsettled = matches!(

@@ -98,6 +98,19 @@ async fn an_empty_member_joins_only_the_restored_cluster(mut cluster: Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_knows_without_the_stores_that_its_member_has_no_quorum() {
+    let mut cluster = cluster::cluster().await;
+    cluster.stores.objects.cut(true);
+    cluster.stores.tables.cut(true);
+    until_prints(&cluster, "status", "etcd may be fine").await;
+    cluster.hosts[1..].iter_mut().try_for_each(Host::power_off).expect("they stop");
+    until_prints(&cluster, "status", "UNKNOWN: this node's member has no quorum").await;
+    cluster.hosts[0].kill_agent();
+    cluster.hosts[0].start_agent().expect("it starts");
+    until_prints(&cluster, "status", "UNKNOWN: this node's member has no quorum").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_names_diverged_data_with_and_without_a_quorum() {
     let mut cluster = cluster::cluster().await;
     found_another_cluster(&mut cluster, 2).await;

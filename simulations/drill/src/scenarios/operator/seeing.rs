@@ -28,7 +28,8 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     let (victims, _) = test.majority_and_rest().await;
     test.lose_disks(&victims, Wipe::Data)?;
     let quorum = format!("unless {} members answer", test.majority());
-    test.all_show("status", &["QUORUM LOST", "from its newest data in ", &quorum, "dead"]).await?;
+    test.all_show("status", &["QUORUM LOST", "from its newest data within ", &quorum, "dead"])
+        .await?;
     same_overview(test).await?;
     // within one second the history has events in the order in which they reach the bucket
     test.all_show("history", &["quorum-lost"]).await?;
