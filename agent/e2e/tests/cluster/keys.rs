@@ -162,6 +162,7 @@ async fn deleted_keys_come_back_and_others_stay() {
     assert!(diff.contains("changed  /app/mode") && !diff.contains("old"), "{diff}");
     let restore = format!("keys restore --prefix /app/ --revision {revision} --because oops");
     ok(host, &format!("{restore} --dry-run")).await;
+    ok(host, &format!("{restore} --dry-run --overwrite")).await;
     assert_eq!(run(host, &Vec::from_iter(restore.split(' '))).await.0, 2, "it has to ask");
     assert_eq!(read(&mut etcd).await.0, revision + 2, "nothing was written");
 

@@ -9,16 +9,21 @@ use sim_drill::verdict::connect_patiently;
 async fn a_user_needs_permission_only_for_the_selected_keys() {
     let mut cluster = cluster::cluster().await;
     let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
-    for key in ["/app/a", "/one", "/other"] {
+    for key in ["/app/a", "/one", "/read/a"] {
         etcd.put(key, "old", None).await.expect("written");
     }
     etcd.delete("/app/a", None).await.expect("deleted");
+    etcd.delete("/read/a", None).await.expect("deleted");
     for name in ["root", "app"] {
         etcd.role_add(name).await.expect("added");
         etcd.user_add(name, "secret", None).await.expect("added");
         etcd.user_grant_role(name, name).await.expect("granted");
     }
-    for keys in [Permission::read_write("/app/").with_prefix(), Permission::read("/one")] {
+    for keys in [
+        Permission::read_write("/app/").with_prefix(),
+        Permission::read("/one"),
+        Permission::read("/read/").with_prefix(),
+    ] {
         etcd.role_grant_permission("app", keys).await.expect("granted");
     }
     etcd.auth_enable().await.expect("enabled");
@@ -30,6 +35,7 @@ async fn a_user_needs_permission_only_for_the_selected_keys() {
         ("app:secret", "get /one -o json", 0, r#""source": "etcd""#),
         ("app:secret", "diff --prefix /app/", 0, "/app/a"),
         ("app:secret", "restore --prefix /app/ --yes --because test -o json", 0, r#""written": 1"#),
+        ("app:secret", "restore --prefix /read/ --dry-run", 1, "may not write"),
         ("app:secret", "diff --prefix /other", 1, "permission denied"),
         ("app:wrong", "diff --prefix /app/", 1, "authentication failed"),
     ] {

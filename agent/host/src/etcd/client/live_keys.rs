@@ -1,8 +1,7 @@
 //! Reads past states from a running member, and writes keys back.
 
-use super::errors::{SLOW, at, is_denied, late};
+use super::errors::{SLOW, at, cause, is_denied, late};
 use agent_ports::{
-    errors::chain,
     etcd::MemberEndpoint,
     keys::{KeyChange, KeyHistory, KeySelection, KeyWrite, KeysError, LiveKeys, StoredKey},
 };
@@ -51,7 +50,7 @@ impl MemberKeys {
             Err(Error::GRpcStatus(it)) if is_too_large(&it) => {
                 Err(KeysError::TooLarge(text(it.message().into())))
             }
-            Err(error) => Err(KeysError::Failed(text(chain(&error)))),
+            Err(error) => Err(KeysError::Failed(text(cause(&error)))),
         }
     }
 
@@ -198,6 +197,16 @@ impl LiveKeys for MemberKeys {
     async fn cluster_id(&self, keys: &KeySelection) -> Result<Option<ClusterId>, KeysError> {
         let answer = self.get(&range(keys).0, GetOptions::new().with_count_only()).await?;
         Ok(answer.header().map(|it| ClusterId(it.cluster_id())))
+    }
+
+    /// etcd checks the permissions for both branches of a transaction, and never runs the second one if there is no
+    /// condition. A deletion needs the same permission as a put, but does not count towards the quota.
+    async fn write_refusal(&self, keys: &[&[u8]]) -> Option<String> {
+        let never_run = Vec::from_iter(keys.iter().map(|key| TxnOp::delete(*key, None)));
+        match timeout(SLOW, self.kv.clone().txn(Txn::new().or_else(never_run))).await {
+            Ok(Err(Error::GRpcStatus(it))) if is_denied(&it) => Some(it.message().into()),
+            _ => None,
+        }
     }
 
     async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError> {

@@ -40,7 +40,7 @@ impl KeyRestorePlan {
         point: &PastPoint,
         overwrite: bool,
     ) -> Result<Self, Problem> {
-        sources.live()?;
+        let live = sources.live()?;
         let past = sources.find(point).await?;
         if let Some((manifest, _)) = &past.snapshot {
             check_trusted(sources.catalog().await?, manifest, true)?;
@@ -60,6 +60,7 @@ impl KeyRestorePlan {
             }
         }
         let writes = for_kubernetes(writes, &past, &present, &mut document).await?;
+        check_permission(&*live, &writes).await?;
         document.keys.extend(writes.iter().map(|(then, over)| KeyDocument {
             since: Some(if *over == 0 { "deleted" } else { "changed" }),
             ..KeyDocument::new(then, None)
@@ -99,6 +100,19 @@ impl KeyRestorePlan {
             .for_each(|_| document.skip("changed-meanwhile"));
         Ok((document, writer.finish(past.revision).err()))
     }
+}
+
+async fn check_permission(live: &dyn LiveKeys, writes: &[Planned]) -> Result<(), Problem> {
+    for part in writes.chunks(WRITES_MAX) {
+        let keys = Vec::from_iter(part.iter().map(|(it, _)| it.key.as_slice()));
+        if let Some(why) = live.write_refusal(&keys).await {
+            let text = "nothing was written: this etcd user may not write all of these keys";
+            return Err(Problem::new(Code::Failed, text)
+                .because(why)
+                .next("set ETCDCTL_USER to a user who may"));
+        }
+    }
+    Ok(())
 }
 
 /// Leaves out the objects that would do harm, and puts namespaces first and owned objects last. The garbage collector
