@@ -7,6 +7,7 @@ use crate::{
     },
     report::units::moment,
 };
+use protocol::limits::BUMP_MIN;
 
 /// How many keys the plan of `keys restore` names.
 const PLANNED_MAX: usize = 20;
@@ -62,7 +63,13 @@ pub(super) fn log_text(log: &KeyLogDocument) -> String {
         }
     }];
     let missing = |[first, last]: &[u64; 2]| {
-        format!("no source has the changes of revisions {first} to {last}")
+        if last - first < BUMP_MIN / 2 {
+            return format!("no source has the changes of revisions {first} to {last}");
+        }
+        format!(
+            "no source has revisions {first} to {last}; a restore skips this many numbers, so most or all of them \
+             may never have existed"
+        )
     };
     lines.extend(log.missing.iter().map(missing));
     lines.join("\n")

@@ -194,6 +194,7 @@ async fn deleted_keys_come_back_and_others_stay() {
     assert!(said.contains("their lease had ended by then: 1"), "{said}");
     cluster.healed(2).await.expect("it is restored");
     assert!(read(&mut client(&cluster).await).await.1 == wanted);
+    assert!(ok(host, "keys log --since 1h").await.contains("a restore skips this many"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,6 +248,10 @@ async fn a_revision_that_no_source_has_is_not_replaced_by_another() {
         serde_json::json!([[saved + 1, saved + 3]])
     );
     assert_eq!(run(host, &["keys", "ls", "--at", "2001-01-01T00:00:00Z"]).await.0, 10);
+    for verb in ["keys ls", "restore --rollback --dry-run", "restore --rollback --because test"] {
+        let said = cluster::exits(host, &format!("{verb} --from 2026-01-31T12:00:00Z"), 10).await;
+        assert!(said.contains("use --at"), "{said}");
+    }
 
     // each compaction causes another snapshot of the last revision, and only the first has the one before it
     for round in 0..4 {

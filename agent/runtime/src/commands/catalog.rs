@@ -247,10 +247,7 @@ impl SnapshotCatalog {
         found.ok_or_else(|| {
             Problem::new(Code::NoSnapshot, format!("there is no snapshot {key}"))
                 .because(format!("the bucket has no object {full}"))
-                .next(match key.starts_with("s3://") {
-                    true => format!("requorum snapshot adopt {key} --because TEXT"),
-                    false => "requorum snapshot ls".into(),
-                })
+                .next(names::hint(key))
         })
     }
 

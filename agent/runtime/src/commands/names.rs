@@ -3,7 +3,10 @@
 
 use crate::{
     exit::{Code, Problem},
-    report::units::{duration, seconds},
+    report::{
+        advice::quoted,
+        units::{duration, seconds},
+    },
 };
 
 /// The fewest digits of an id.
@@ -35,6 +38,17 @@ impl SnapshotName {
         } else {
             Self::Key(text.into())
         }
+    }
+}
+
+/// What to do if no snapshot has this name. No key has a colon, but a time of day has.
+pub(crate) fn hint(name: &str) -> String {
+    if name.starts_with("s3://") {
+        format!("requorum snapshot adopt {} --because TEXT", quoted(name))
+    } else if name.contains(':') {
+        "requorum snapshot ls; for a time, use --at with `keys` or `restore --rollback`".into()
+    } else {
+        "requorum snapshot ls".into()
     }
 }
 

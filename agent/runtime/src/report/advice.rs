@@ -109,7 +109,7 @@ impl ActionDocument {
 }
 
 /// A word that can be pasted into a shell.
-fn quoted(word: &str) -> String {
+pub(crate) fn quoted(word: &str) -> String {
     let is_plain = word.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:@=,".contains(c));
     if is_plain && !word.is_empty() {
         word.into()

@@ -382,15 +382,13 @@ fn finish_restore(dir: &Path, name: &str) -> io::Result<()> {
 
 /// Compares a file with its own trailer. If they do not match, the kind of the error is `InvalidData`.
 fn check_trailer(file: &Path) -> io::Result<Trailer> {
-    let bad = |why: &str| {
-        io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", file.display()))
-    };
+    let bad = |why: &str| io::Error::new(io::ErrorKind::InvalidData, why);
     let opened = File::open(file)?;
     let size = opened.metadata()?.len();
     match size % 512 {
         0 if size > 0 => return Ok(Trailer::Absent),
         TRAILER if size > TRAILER => {}
-        _ => return Err(bad("it is not a snapshot, or it is truncated")),
+        _ => return Err(bad("the file is not a snapshot, or it is truncated")),
     }
     let mut reader = BufReader::with_capacity(1 << 20, opened);
     let mut sha = Sha256::new();
@@ -398,7 +396,7 @@ fn check_trailer(file: &Path) -> io::Result<Trailer> {
     let mut trailer = Vec::new();
     reader.read_to_end(&mut trailer)?;
     if sha.finalize().as_slice() != trailer {
-        return Err(bad("its content does not match its checksum"));
+        return Err(bad("the file does not match its checksum"));
     }
     Ok(Trailer::Valid)
 }

@@ -75,6 +75,9 @@ impl RestorePlan {
         };
         let (catalog, manifest) = match found.await {
             Ok(found) => found,
+            Err(problem) if problem.code == Code::NoSnapshot && name.contains(':') => {
+                return Err(problem);
+            }
             Err(_) if is_key => return named(name.into()), // the agent needs no settings for that
             Err(problem) => return Err(problem),
         };
