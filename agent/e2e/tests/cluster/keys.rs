@@ -200,6 +200,8 @@ async fn deleted_keys_come_back_and_others_stay() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_to_a_revision_that_no_snapshot_has_needs_no_quorum() {
     let mut cluster = cluster::cluster().await;
+    cluster::put(&cluster.hosts[0], "saved").await;
+    ok(&cluster.hosts[0], "save").await;
     for host in &mut cluster.hosts {
         host.kill_agent();
         host.set("REQUORUM_SNAPSHOT_INTERVAL", "0s");
@@ -218,6 +220,12 @@ async fn a_rollback_to_a_revision_that_no_snapshot_has_needs_no_quorum() {
     let (_, plan) =
         cluster.until("the new agents have voted", is_planned).await.expect("they have");
     assert!(plan.contains(&format!("{revision}, from a snapshot that is saved first")), "{plan}");
+    for written in 2..5 {
+        etcd.put("key", "later", None).await.expect("written");
+        let plan = json(&cluster.hosts[0], "restore --rollback --from latest --dry-run").await;
+        let reached = plan["revision"].as_i64().zip(plan["revisions_lost"].as_i64());
+        assert_eq!(reached.map(|(saved, lost)| saved + lost), Some(revision + written), "{plan}");
+    }
 
     cluster.hosts[1..].iter().try_for_each(Host::pause_etcd).expect("they pause");
     ok(&cluster.hosts[0], &format!("{rollback} --because test --wait")).await;

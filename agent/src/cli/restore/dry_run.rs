@@ -6,6 +6,7 @@ use crate::{
     cli::{
         Context,
         cluster_client::{ClusterClient, WatchTime},
+        keys::live_sources,
     },
     driver::snapshot::space,
     exit::{Code, Problem},
@@ -52,9 +53,9 @@ pub(super) async fn show(
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
     let age = source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
-    let behind = source
-        .is_comparable
-        .then(|| preview.highest_revision.max(plan.reached).saturating_sub(source.revision));
+    let reached =
+        preview.highest_revision.max(plan.reached).max(live_revision(context, lazy, &status).await);
+    let behind = source.is_comparable.then(|| reached.saturating_sub(source.revision));
     let survivors: Vec<&MemberDocument> = status.members.iter().filter(|it| has_data(it)).collect();
     // unless a snapshot is named, a newer one is made from the members' data
     let salvages = named.is_none() && source.is_comparable && !survivors.is_empty();
@@ -109,6 +110,18 @@ pub(super) async fn show(
                 .because(&first.code))
         }
     }
+}
+
+/// The revision that etcd serves, or 0. The votes lack the writes of the last seconds.
+async fn live_revision(
+    context: &Context<'_>,
+    lazy: &LazyCatalog<'_>,
+    status: &StatusDocument,
+) -> u64 {
+    if status.verdict != "quorum-alive" {
+        return 0;
+    }
+    live_sources(context, lazy).await.present_revision().await
 }
 
 fn has_data(member: &MemberDocument) -> bool {

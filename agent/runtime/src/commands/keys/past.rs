@@ -122,6 +122,11 @@ impl<'a, 'c> Sources<'a, 'c> {
         Ok(Past { history, revision: *revisions.end(), revisions, snapshot: None })
     }
 
+    /// The revision of the running etcd, or 0 if it can't be read.
+    pub async fn present_revision(&self) -> u64 {
+        self.present().await.map_or(0, |it| it.revision)
+    }
+
     /// The revision of the running etcd, or 0 if it can't be read. Fails if its history is known to lack `revision`.
     pub(in crate::commands) async fn check_present(&self, revision: u64) -> Result<u64, Problem> {
         // An agent can save a snapshot without a quorum, and with a login that this command lacks.
