@@ -22,7 +22,7 @@ use crate::{
     observation::{AttemptId, PersistentState, TableState},
     plan::Plan,
     reason::{Reason, ReasonCode},
-    registry::{Change, ClusterRecord, Lease, ObjectRef, Phase, Records},
+    registry::{Change, ClusterRecord, Lease, ObjectRef, Phase, RecordChange, Records},
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -112,8 +112,8 @@ pub fn repair_without(
         rvn: unique,
         released: true,
     };
-    let not_compared = "etcd's members could not be compared with the record: no quorum answered when the lock \
-         table was repaired";
+    let not_compared = "etcd's members could not be compared with the record: no quorum of the recorded voters \
+         answered when the lock table was repaired";
     let after = ClusterRecord {
         version: ctrl.version.max(latest.version) + VERSIONS,
         intent: None,
@@ -132,6 +132,12 @@ pub fn repair_without(
         ..found
     };
     Ok(Some(change::repair(ctrl, after)))
+}
+
+/// Whether the record shows a repair whose answer was lost. No other write skips so many versions.
+pub fn is_applied(repair: &Change, now: &ClusterRecord) -> bool {
+    let RecordChange::Ctrl { after, .. } = &*repair.record else { return false };
+    now.version >= after.version && now.seats == after.seats
 }
 
 /// `found` with its present voters and without the seats in `gone`, and whether those voters are etcd's.

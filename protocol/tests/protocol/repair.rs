@@ -12,7 +12,7 @@ use protocol::{
         Change, ClusterRecord, Fence, Lease, ObjectRef, Phase, RecordChange, Records,
         RestoreSource, SeatRecord, WriteOutcome,
     },
-    repair::{RepairFacts, repair_change, repair_without},
+    repair::{RepairFacts, is_applied, repair_change, repair_without},
     wire,
 };
 use std::borrow::Cow;
@@ -121,6 +121,16 @@ fn the_serving_cluster_is_put_on_record() {
         assert_eq!(ctrl.drift.is_some(), serving.is_none(), "the members could not be compared");
         assert!(!ctrl.reached().is_behind(memory().reached()));
     }
+}
+
+#[test]
+fn a_repair_whose_answer_was_lost_is_told_from_other_writes() {
+    let records = table([3; 3]);
+    let change = repair(&records, None, &[2, 3]).expect("proven").expect("older");
+    let next = |ctrl: &ClusterRecord| ClusterRecord { version: ctrl.version + 1, ..ctrl.clone() };
+    assert!(is_applied(&change, after(&change)) && is_applied(&change, &next(after(&change))));
+    assert!(!is_applied(&change, &next(records.ctrl.as_ref().expect("there is one"))));
+    assert!(!is_applied(&change, &ClusterRecord { seats: Vec::new(), ..after(&change).clone() }));
 }
 
 #[test]

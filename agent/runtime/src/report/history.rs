@@ -20,6 +20,9 @@ const RECENT: usize = 200;
 const TEXT_BYTES: usize = 1024;
 /// How many seconds later than its successors an event may arrive and still get its place.
 const LATE: u64 = 120;
+/// By how many seconds the times of two machines may differ. Beyond that they order events better than the version,
+/// which goes back if the lock table is restored.
+const SKEW: u64 = 5;
 
 /// `requorum.history/1`. Times are seconds since 1970, by the stores' clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -181,11 +184,12 @@ impl HistoryDocument {
             call.map(|(_, name)| WebhookCall { event: name.into(), ..WebhookCall::default() });
         let is_later = |it: &&HistoryEvent| {
             let is_ahead = (it.version, it.at) > (event.version, event.at);
+            // An incident would look resolved by the end of an earlier one.
+            let would_resolve = it.kind == EventKind::Resolved && event.webhook.is_some();
             is_ahead
-                && it.at.abs_diff(event.at) < LATE
+                && (event.at.saturating_sub(SKEW)..event.at.saturating_add(LATE)).contains(&it.at)
                 && !(it.kind.is_state() && event.kind.is_state())
-// it would look resolved by the end of an earlier incident
-&& !(it.kind == EventKind::Resolved && event.webhook.is_some())
+                && !would_resolve
         };
         let later = self.events.iter().rev().take_while(is_later).count();
         self.events.insert(self.events.len() - later, event);
@@ -280,6 +284,13 @@ pub(crate) mod tests {
             .into_iter()
             .for_each(|(kind, version)| history.add(event(kind, version)));
         assert_eq!(history.events.iter().map(|it| it.version).collect::<Vec<_>>(), [4, 5, 6, 7]);
+    }
+
+    #[test]
+    fn an_event_after_the_lock_table_went_back_comes_last() {
+        let mut history = history(&[Healthy, Command, Replacement]);
+        history.add(HistoryEvent { at: 1030, ..event(Degraded, 0) });
+        assert_eq!(kinds(&history.events), [Healthy, Command, Replacement, Degraded]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use protocol::{
     observation::{PersistentState, TableState},
     reason,
     registry::{Change, ClusterRecord, Row, WriteOutcome},
-    repair::{RepairFacts, repair_without},
+    repair::{RepairFacts, is_applied, repair_without},
     wire::{WireChange, WireError, parse_records, repair_save, row_name},
 };
 
@@ -102,7 +102,7 @@ impl RepairPlan {
         recorded.map_err(|error| store_problem("the history", &error))
     }
 
-    /// Writes the plan. Returns `false` if the table has changed or an answer was lost, so that a new plan is needed.
+    /// Writes the plan. Returns `false` if the table has changed or the write was lost, so that a new plan is needed.
     pub async fn execute(&self, executor: &Executor) -> Result<bool, Problem> {
         if let Some(write) = self.save_row.clone() {
             let written = executor.ports.registry.write(&self.uid, write).await;
@@ -114,9 +114,18 @@ impl RepairPlan {
         }
         let Some(change) = self.change.as_ref().map_err(refused)?.clone() else { return Ok(true) };
         let cluster = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
-        let effect = Effect::Table(TableEffect::Write(change));
-        Ok(perform::perform(executor, &cluster, &effect).await
-            == Outcome::Written(WriteOutcome::Applied))
+        let effect = Effect::Table(TableEffect::Write(change.clone()));
+        if perform::perform(executor, &cluster, &effect).await
+            == Outcome::Written(WriteOutcome::Applied)
+        {
+            return Ok(true);
+        }
+        let records = read_records(executor, self.uid.clone()).await.map_err(|problem| {
+            problem.next(
+                "the repair may have been written: run this again once the lock table answers",
+            )
+        })?;
+        Ok(records.ctrl.as_ref().is_some_and(|now| is_applied(&change, now)))
     }
 
     /// What the plan does, or has done.
