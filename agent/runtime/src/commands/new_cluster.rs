@@ -183,8 +183,9 @@ impl<'a> Founder<'a> {
             }
         };
         let import = async |file: &Path| {
-            let imported = self.executor.snapshots.import(file).await.map_err(unusable)?;
-            Ok(Source { imported, highest: 0, warnings: Vec::new() })
+            let (imported, warning) =
+                self.executor.snapshots.import_with_warning(file).await.map_err(unusable)?;
+            Ok(Source { imported, highest: 0, warnings: Vec::from_iter(warning) })
         };
         let only_a_file = || match &self.request.snapshot {
             Some(_) => Err(Problem::new(

@@ -2,7 +2,7 @@
 
 use crate::{
     commands::{names::SnapshotName, stores::failed},
-    driver::{Executor, ImportedFile},
+    driver::{Executor, ImportedFile, snapshot::restore::import::refuse_several},
     exit::{Code, Problem},
     report::units::size,
 };
@@ -20,7 +20,8 @@ pub(super) fn is_path(from: &str) -> bool {
 
 /// A checked copy of the file.
 pub(super) async fn import(executor: &Executor, path: &str) -> Result<ImportedFile, Problem> {
-    let imported = executor.snapshots.import(Path::new(path)).await;
+    let imported = executor.snapshots.import_with_warning(Path::new(path)).await;
+    let imported = imported.and_then(|(file, warning)| refuse_several(warning).map(|()| file));
     imported.map_err(|failure| match failure.kind {
         FailureKind::Bad => Problem::new(Code::NoSnapshot, format!("{path} can't be used"))
             .because(failure.text)

@@ -2,7 +2,7 @@
 //! and `restore` each add one kind of operation.
 
 pub(super) mod save;
-pub(super) mod restore;
+pub(crate) mod restore;
 pub(super) mod format;
 pub mod catalogue;
 mod look;

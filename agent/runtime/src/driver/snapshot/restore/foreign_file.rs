@@ -62,7 +62,8 @@ impl SnapshotStore {
     /// Replaces a packed file by the database in it.
     pub async fn unpack_foreign(&self, found: &mut ForeignFile) -> Result<(), Failure> {
         if found.packer.is_some() {
-            let (file, _) = self.unpacked(found.path()).await?;
+            let (file, noticed) = self.unpacked(found.path()).await?;
+            super::import::refuse_several(noticed.warning)?;
             found.sha256 = self.hash_file(&file.0).await?.sha256;
             found.file = file;
             found.packer = None;

@@ -2,7 +2,7 @@
 
 use super::{
     foreign_file::{NO_REVISION, append},
-    unpack::unpack,
+    unpack::{Unpacked, unpack},
 };
 use crate::driver::{
     failures::{bad, disk_failed, unavailable},
@@ -30,9 +30,14 @@ pub struct ImportedFile {
     pub is_kubernetes: bool,
 }
 
+/// Turns the warning about several databases into a failure. A guess must not replace the data of a cluster.
+pub(crate) fn refuse_several(warning: Option<String>) -> Result<(), Failure> {
+    warning.map_or(Ok(()), |text| Err(bad(format!("{text}: unpack one"))))
+}
+
 impl SnapshotStore {
-    /// The database in a file as a copy in the scratch directory, and whether it seems to be that of Kubernetes.
-    pub(crate) async fn unpacked(&self, from: &Path) -> Result<(TemporaryFile, bool), Failure> {
+    /// The database in a file as a copy in the scratch directory.
+    pub(crate) async fn unpacked(&self, from: &Path) -> Result<(TemporaryFile, Unpacked), Failure> {
         let file = self.scratch();
         // etcd may run on the same disk
         let room = self.ports.snapshots.free_space().map_or(BYTES_MAX, |free| free / 2);
@@ -44,8 +49,16 @@ impl SnapshotStore {
 
     /// Copies or unpacks a file into the scratch directory, and checks it with etcd's tools.
     pub async fn import(&self, from: &Path) -> Result<ImportedFile, Failure> {
+        Ok(self.import_with_warning(from).await?.0)
+    }
+
+    /// The same, with a warning if the file has other databases too.
+    pub(crate) async fn import_with_warning(
+        &self,
+        from: &Path,
+    ) -> Result<(ImportedFile, Option<String>), Failure> {
         let _work = self.begin_work("copies and checks the file", 0);
-        let (file, is_kubernetes) = self.unpacked(from).await?;
+        let (file, Unpacked { is_kubernetes, warning }) = self.unpacked(from).await?;
         let inspected = self.ports.snapshots.inspect(&file.0).await?;
         if inspected.revision == 0 {
             return Err(bad(NO_REVISION));
@@ -59,6 +72,9 @@ impl SnapshotStore {
             whole = self.hash_file(&file.0).await?;
         }
         let (revision, min_etcd) = (inspected.revision, inspected.min_etcd);
-        Ok(ImportedFile { file, sha256: whole.sha256, revision, min_etcd, is_kubernetes })
+        Ok((
+            ImportedFile { file, sha256: whole.sha256, revision, min_etcd, is_kubernetes },
+            warning,
+        ))
     }
 }

@@ -58,11 +58,19 @@ fn declared_size(head: &[u8]) -> Option<u64> {
     (9..=16).map(|power| 1 << power).chain([0]).filter_map(size).max()
 }
 
-/// Writes the one database in `from` to `to`, at most `room` bytes. `-` is standard input. Returns whether the database
-/// has [`KUBERNETES`] in it.
-pub(crate) fn unpack(from: &Path, to: &Path, room: u64) -> Result<bool, Failure> {
+/// What was noticed while a database was copied.
+#[derive(Debug, Default)]
+pub(crate) struct Unpacked {
+    /// It has [`KUBERNETES`] in it.
+    pub(crate) is_kubernetes: bool,
+    /// Says that a zip file has other databases too, which may be newer.
+    pub(crate) warning: Option<String>,
+}
+
+/// Writes the one database in `from` to `to`, at most `room` bytes; of a zip file, the largest. `-` is standard input.
+pub(crate) fn unpack(from: &Path, to: &Path, room: u64) -> Result<Unpacked, Failure> {
     let mut file = open(from).map_err(unreadable)?;
-    let mut search = Search { to, room, archived: 0, found: None, is_kubernetes: false };
+    let mut search = Search { to, room, archived: 0, found: None, noticed: Unpacked::default() };
     match packer(&file) {
         Ok(Some("zip")) => search.in_zip(file)?,
         _ => search.in_stream(&mut file, None, 0)?,
@@ -70,7 +78,7 @@ pub(crate) fn unpack(from: &Path, to: &Path, room: u64) -> Result<bool, Failure>
     search
         .found
         .ok_or_else(|| bad("the file contains no etcd database in a format that is supported"))?;
-    Ok(search.is_kubernetes)
+    Ok(search.noticed)
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -116,7 +124,7 @@ struct Search<'a> {
     archived: u64,
     /// The name of the database that was written; empty outside an archive.
     found: Option<String>,
-    is_kubernetes: bool,
+    noticed: Unpacked,
 }
 
 impl Search<'_> {
@@ -184,20 +192,32 @@ impl Search<'_> {
         let invalid = |why| bad(format!("invalid zip file: {why}"));
         let mut archive = zip::ZipArchive::new(file).map_err(invalid)?;
         archive.file_names().try_for_each(refuse_log)?;
-        for at in 0..archive.len() {
-            let mut entry = archive.by_index(at).map_err(invalid)?;
-            let name = entry.name().to_owned();
-            self.in_stream(&mut entry, Some(&name), 1)?;
+        let mut entries = Vec::from_iter(0..archive.len());
+        entries.sort_by_cached_key(|at| archive.by_index_raw(*at).map_or(0, |entry| entry.size()));
+        for at in entries.into_iter().rev() {
+            let is_needed = self.found.is_none();
+            let read = archive.by_index(at).map_err(invalid).and_then(|mut entry| {
+                let name = entry.name().to_owned();
+                self.in_stream(&mut entry, Some(&name), 1)
+            });
+            // Smaller entries are read only to warn of another database.
+            if is_needed {
+                read?;
+            }
         }
         Ok(())
     }
 
     fn copy(&mut self, from: &mut dyn Read, name: &str, declared: u64) -> Result<(), Failure> {
-        if let Some(first) = self.found.replace(name.into()) {
+        if let Some(first) = &self.found {
+            self.noticed.warning = Some(format!(
+                "the archive has several databases; the choice by size is {first:?}, but {name:?} may be newer"
+            ));
             return Err(bad(format!(
                 "the archive has several databases, such as {first:?} and {name:?}: unpack one"
             )));
         }
+        self.found = Some(name.into());
         let unwritable = |why: io::Error| disk_failed(&why, "copying the file");
         let mut to = File::create_new(self.to).map_err(unwritable)?;
         let mut size = 0;
@@ -218,8 +238,8 @@ impl Search<'_> {
                 return Ok(());
             }
             // chunks end at the borders of pages, where no key begins
-            self.is_kubernetes =
-                self.is_kubernetes || chunk.windows(KUBERNETES.len()).any(|it| it == KUBERNETES);
+            self.noticed.is_kubernetes = self.noticed.is_kubernetes
+                || chunk.windows(KUBERNETES.len()).any(|it| it == KUBERNETES);
             to.write_all(&chunk).map_err(unwritable)?;
         }
     }
@@ -269,7 +289,7 @@ mod tests {
     }
 
     /// The result, and what was written.
-    fn unpacked(file: &[u8]) -> (Result<bool, Failure>, Vec<u8>) {
+    fn unpacked(file: &[u8]) -> (Result<Unpacked, Failure>, Vec<u8>) {
         let dir = tempfile::tempdir().expect("a scratch directory");
         let [from, to] = ["from", "to"].map(|name| dir.path().join(name));
         std::fs::write(&from, file).expect("written");
@@ -288,13 +308,24 @@ mod tests {
             all_of(liblzma::read::XzEncoder::new(plain, 1)),
             all_of(bzip2::read::BzEncoder::new(plain, bzip2::Compression::fast())),
             zip(&[b"{}", plain, larger]),
+            zip(&[b"\x1f\x8b damaged", plain]),
             gzip(&tar(&[larger, plain, &gzip(&tar(&[b"ca.crt"])), &zip(&[b"{}"])])),
             tar(&[&gzip(plain)]),
         ];
         for (at, file) in files.iter().enumerate() {
-            assert!(unpacked(file) == (Ok(true), plain.to_vec()), "{at}");
+            let (result, written) = unpacked(file);
+            assert!(result.is_ok_and(|it| it.is_kubernetes && it.warning.is_none()), "{at}");
+            assert!(written == plain, "{at}");
         }
-        assert_eq!(unpacked(&database(64, b"/app/")).0, Ok(false));
+        assert!(unpacked(&database(64, b"/app/")).0.is_ok_and(|it| !it.is_kubernetes));
+    }
+
+    #[test]
+    fn of_several_databases_in_a_zip_file_the_largest_is_used_with_a_warning() {
+        let [small, large] = [database(64, b"a"), [database(64, b"b"), vec![0; 32]].concat()];
+        let (result, written) = unpacked(&zip(&[&small, &large, &small]));
+        let warning = result.expect("a database").warning.expect("a warning");
+        assert!(written == large && warning.contains(r#"is "1", but "0""#), "{warning}");
     }
 
     #[test]
@@ -310,7 +341,7 @@ mod tests {
             header.set_cksum();
             [header.as_bytes(), &tar(&[&plain])[..]].concat()
         };
-        let cases: [(&[u8], &str, usize); 12] = [
+        let cases: [(&[u8], &str, usize); 11] = [
             (&beside("member/wal/0000000000000001-00000000000000af.wal", 0), "etcd's log", 0),
             (&beside("images", ARCHIVE_MAX + 1), "more than 100 GiB", 0),
             (b"", "no etcd database", 0),
@@ -320,7 +351,6 @@ mod tests {
             (b"\x04\x22\x4d\x18", "packed with lz4", 0),
             (&gzip(&gzip(&gzip(&packed))), "more than 4 times", 0),
             (&packed[..packed.len() - 6], "can't be read", whole),
-            (&zip(&[&plain, &plain]), "several databases", whole),
             (&tar(&[&plain, &plain]), r#""backup/0" and "backup/1""#, whole),
             (&[&gzip(&plain)[..], &gigabyte_of_zeros].concat(), "much longer", 65 << 20),
         ];
