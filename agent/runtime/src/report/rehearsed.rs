@@ -97,7 +97,9 @@ pub(crate) fn store(
         let file = state_dir.join(name);
         let fresh = file.with_extension("new");
         fs::write(&fresh, &bytes)?;
-        fs::rename(fresh, file)
+        fs::File::open(&fresh)?.sync_all()?;
+        fs::rename(fresh, file)?;
+        fs::File::open(state_dir)?.sync_all()
     })
 }
 
