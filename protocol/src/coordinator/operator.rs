@@ -85,6 +85,11 @@ impl Coordinator {
             }
         };
         if pending.command == Command::Save {
+            // One slow answer of a running etcd must not fail a backup script.
+            let is_slow = view.observation.etcd == ProbeResult::NoAnswer && !view.is_stopped();
+            if is_slow && now.since(pending.received_at) < COMMAND_TIMEOUT.half() {
+                return None;
+            }
             let refused = view.why_no_save();
             self.known.saves.requested = refused.is_none();
             pending.state = CommandState::Saving;

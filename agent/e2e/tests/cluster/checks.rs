@@ -17,6 +17,7 @@ type Settings = &'static [(&'static str, &'static str)];
 
 const OFTEN: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "1s");
 const NO_SAVES: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "0s");
+const NO_ATTEMPTS: (&str, &str) = ("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "600");
 const NO_TESTS: (&str, &str) = ("REQUORUM_REHEARSAL_INTERVAL", "off");
 
 async fn start(members: usize, settings: Settings) -> Cluster {
@@ -313,6 +314,20 @@ async fn a_failed_restore_stays_reported_while_a_member_is_down() {
     fs::remove_file(&broken).expect("removed");
     let status = until_all(&cluster, "a test passes", is_tested).await;
     assert_eq!(status["checks"]["failures"][0], Value::Null);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_save_waits_for_an_etcd_that_was_slow_a_moment_ago() {
+    let cluster = start(1, &[NO_SAVES, NO_TESTS, NO_ATTEMPTS]).await;
+    let host = &cluster.hosts[0];
+    save(host, "first").await;
+    host.pause_etcd().expect("it pauses");
+    until_all(&cluster, "a probe has failed", |it| it["members"][0]["vote"] != "healthy").await;
+    let resumes = async {
+        exits(host, "history", 0).await; // it takes longer than `save` needs to reach the agent
+        host.resume_etcd().expect("it resumes");
+    };
+    tokio::join!(exits(host, "save", 0), resumes);
 }
 
 /// At the slow pace the same holds for the regular snapshots of the last minutes.
