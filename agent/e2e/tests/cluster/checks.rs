@@ -59,7 +59,8 @@ async fn save(host: &Host, value: &str) -> String {
 }
 
 fn advises_save(status: &Value) -> bool {
-    !is_protected(status) && status["overview"]["actions"][0]["argv"][1] == "save"
+    let has_failed = status["checks"]["failures"][0].is_object();
+    has_failed && !is_protected(status) && status["overview"]["actions"][0]["argv"][1] == "save"
 }
 
 fn is_backed_up(status: &Value) -> bool {
@@ -250,8 +251,13 @@ fn instead_of_restores(cluster: &mut Cluster, command: &str) -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_take_turns_in_tests_which_yield_and_end_when_a_member_fails() {
-    let mut cluster =
-        start(3, &[("REQUORUM_REHEARSAL_INTERVAL", "1s"), ("REQUORUM_PACE", "fast")]).await;
+    let settings = &[
+        ("REQUORUM_REHEARSAL_INTERVAL", "1s"),
+        ("REQUORUM_PACE", "fast"),
+        ("ETCD_ELECTION_TIMEOUT", "3000"), // the leader must stay the same
+        NO_ATTEMPTS,
+    ];
+    let mut cluster = start(3, settings).await;
     let hold = instead_of_restores(&mut cluster, "sleep 600");
     let order = cluster.leader_first().await;
     for follower in order[1..].iter().map(|at| &cluster.hosts[*at]) {

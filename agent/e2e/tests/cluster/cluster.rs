@@ -11,7 +11,7 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
     stores::{BUCKET, Client},
-    writer::connect,
+    verdict::connect_patiently,
 };
 use std::path::{Path, PathBuf};
 
@@ -73,13 +73,22 @@ pub(crate) async fn value_at(host: &Host, key: &str, revision: i64) -> String {
 
 /// Writes `key` through this host's etcd.
 pub(crate) async fn put(host: &Host, value: &str) {
-    connect(&host.client_url).await.expect("etcd").put("key", value, None).await.expect("written");
+    connect_patiently(&host.client_url)
+        .await
+        .expect("etcd")
+        .put("key", value, None)
+        .await
+        .expect("written");
 }
 
 /// Reads it.
 pub(crate) async fn get(host: &Host) -> String {
-    let found =
-        connect(&host.client_url).await.expect("etcd").get("key", None).await.expect("read");
+    let found = connect_patiently(&host.client_url)
+        .await
+        .expect("etcd")
+        .get("key", None)
+        .await
+        .expect("read");
     found.kvs()[0].value_str().expect("text").into()
 }
 

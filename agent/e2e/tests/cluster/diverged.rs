@@ -8,6 +8,7 @@ use sim_drill::{
     process::{etcd_on, kill_and_await},
     status::{count_in, says},
     stores::{BUCKET, PREFIX},
+    verdict::connect_patiently,
     writer::connect,
 };
 use std::{
@@ -660,7 +661,7 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
     let mut cluster = founded_by_hand().await;
     put(&cluster, 0, "/old").await;
     // Leases add entries and no revision, so that only the raft index tells the two histories apart.
-    let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd serves");
+    let mut client = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd serves");
     for _ in 0..60 {
         client.lease_grant(600, None).await.expect("it is granted");
     }
@@ -772,7 +773,9 @@ async fn rollback_of_differing_members() -> Cluster {
     restart_from_snapshot(&mut cluster);
     protect(&mut cluster).await;
     restore_one_member(&mut cluster).await;
-    let mut client = connect(&cluster.hosts[0].client_url).await.expect("etcd serves");
+    let serves = async |it: &Cluster| it.serves(0).await.then_some(());
+    cluster.until("the first member has started", serves).await.expect("it has");
+    let mut client = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd serves");
     let revision = client
         .put("/old", "", None)
         .await

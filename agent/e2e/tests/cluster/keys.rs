@@ -14,7 +14,7 @@ use serde_json::Value;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
-    writer::connect,
+    verdict::connect_patiently,
 };
 use std::{collections::BTreeMap, process::Stdio};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -23,7 +23,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 type State = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
 
 async fn client(cluster: &Cluster) -> Client {
-    connect(&cluster.hosts[0].client_url).await.expect("etcd answers")
+    connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers")
 }
 
 /// The present revision and state.
@@ -205,6 +205,7 @@ async fn a_rollback_to_a_revision_that_no_snapshot_has_needs_no_quorum() {
     for host in &mut cluster.hosts {
         host.kill_agent();
         host.set("REQUORUM_SNAPSHOT_INTERVAL", "0s");
+        host.set("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "600"); // only the request begins an attempt
         host.start_agent().expect("it starts");
     }
     cluster.healed(1).await.expect("the agents run");

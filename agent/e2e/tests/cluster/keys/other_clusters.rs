@@ -7,7 +7,7 @@ use sim_drill::{
     cluster::Cluster,
     host::{Host, Wipe},
     status::says,
-    writer::connect,
+    verdict::connect_patiently,
 };
 use std::net::TcpListener;
 
@@ -92,7 +92,7 @@ async fn an_empty_member_joins_only_the_restored_cluster(mut cluster: Cluster) {
     second.power_off().expect("it stops");
     assert!(exits(third, "reconfigure", 1).await.contains("awaits a new member"));
     // From here on the quorum depends on the new voter.
-    let mut etcd = connect(&first.client_url).await.expect("etcd");
+    let mut etcd = connect_patiently(&first.client_url).await.expect("etcd");
     etcd.member_add([third.peer_url.clone()], None).await.expect("added");
     exits(third, "reconfigure", 0).await;
 }
