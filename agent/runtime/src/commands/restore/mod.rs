@@ -7,3 +7,4 @@ mod earlier;
 mod undo;
 pub mod trial;
 pub mod plan;
+pub mod forecast;

@@ -1,0 +1,105 @@
+//! Says what the restore of a plan would lose, and how long it would take.
+
+use super::{
+    plan::RestorePlan,
+    trial::{TriedSource, diverged_data, newer_doubtful},
+};
+use crate::{commands::catalog::LazyCatalog, exit::Problem, report::units::duration};
+use protocol::{
+    limits::{Timers, time_to_start},
+    reason::{Reason, ReasonCode},
+};
+
+/// The snapshot is downloaded and checked by the leader, then downloaded and restored by all nodes at once. Each of
+/// the three takes about as long as the check.
+const PASSES: u64 = 3;
+/// Reads of the lock table that the agents wait for between the first fence and the first write.
+const ROUNDS: u64 = 6;
+
+/// What a restore would do to the data.
+#[non_exhaustive]
+pub struct RestoreForecast {
+    /// The age of the source in seconds.
+    pub age: Option<u64>,
+    /// The minimum number of revisions lost; `None` if revisions can't be compared.
+    pub revisions_lost: Option<u64>,
+    /// What would be lost, in one sentence.
+    pub loses: String,
+    /// The nodes whose data would be set aside.
+    pub with_data: Vec<String>,
+    /// Why the source would not be restored.
+    pub obstacles: Vec<Reason>,
+    /// What speaks against the restore without preventing it.
+    pub warnings: Vec<String>,
+}
+
+impl RestorePlan {
+    /// `reached`: the highest revision that the cluster is known to have. `survivors`: the name and revision of each
+    /// member that reports data.
+    pub async fn forecast(
+        &self,
+        lazy: &LazyCatalog<'_>,
+        source: &TriedSource,
+        rollback: bool,
+        reached: u64,
+        survivors: &[(&str, u64)],
+    ) -> Result<RestoreForecast, Problem> {
+        let catalog = lazy.get().await?;
+        let is_named = self.preview_key(lazy).await?.is_some();
+        // unless a snapshot is named, a newer one is made from the members' data
+        let salvages = !is_named && source.is_comparable && !survivors.is_empty();
+        let needs_snapshot = !salvages || source.size > 0;
+        let mut obstacles = Vec::from_iter(source.tried.clone().err().filter(|_| needs_snapshot));
+        let refusal =
+            source.login_refusal.clone().filter(|_| rollback && !salvages && catalog.ctrl.opened);
+        obstacles.extend(refusal.map(|why| Reason::new(ReasonCode::EtcdRefuses, why)));
+        if !is_named {
+            obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
+        }
+        let diverged = diverged_data(catalog).await?;
+        let set_aside = diverged.iter().map(|(name, data)| data.fate(name));
+        let age =
+            source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
+        let behind =
+            source.is_comparable.then(|| reached.max(self.reached).saturating_sub(source.revision));
+        let known = behind.filter(|it| *it > 0 || diverged.is_empty());
+        let names = survivors.iter().map(|(name, _)| (*name).to_owned());
+        Ok(RestoreForecast {
+            age,
+            revisions_lost: if salvages { Some(0) } else { behind }.filter(|_| diverged.is_empty()),
+            loses: loses(source.revision, known, age, salvages.then_some(survivors)),
+            with_data: names.chain(diverged.keys().cloned()).collect(),
+            obstacles,
+            warnings: set_aside.chain(self.warnings.iter().cloned()).collect(),
+        })
+    }
+}
+
+impl TriedSource {
+    /// The estimated seconds from the first fence until clients are let in; `None` if the check failed.
+    pub fn outage_seconds(&self, timers: &Timers) -> Option<u64> {
+        let checks = self.tried.as_ref().ok()?.times(PASSES);
+        Some((timers.poll.times(ROUNDS) + checks + time_to_start(self.size)).0.div_ceil(1000))
+    }
+}
+
+fn loses(
+    revision: u64,
+    behind: Option<u64>,
+    age: Option<u64>,
+    survivors: Option<&[(&str, u64)]>,
+) -> String {
+    let since = age.map(|age| format!(" from the last {}", duration(age))).unwrap_or_default();
+    match (survivors, behind) {
+        (Some(survivors), _) => format!(
+            "no write that is on {}: the restore reaches revision {} or later, because data newer than the snapshot is saved first",
+            survivors.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" or "),
+            survivors.iter().map(|(_, revision)| *revision).fold(revision, u64::max)
+        ),
+        (None, Some(0)) => format!("any writes{since}; none are known"),
+        (None, Some(1)) => format!("the writes{since}: at least 1 revision"),
+        (None, Some(behind)) if age.is_none() => format!("at least {behind} revisions"),
+        (None, Some(behind)) => format!("the writes{since}: at least {behind} revisions"),
+        (None, None) => "all current data, which is set aside and replaced by this state".into(),
+    }
+}
