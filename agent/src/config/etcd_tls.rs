@@ -49,8 +49,8 @@ pub(super) fn certificates(
     })?;
     let own = match (path(env, CERTIFICATE)?, path(env, KEY)?) {
         (Some(certificate), Some(key)) => Some((certificate, key)),
-        // An etcd with this CA asks each client for a certificate, also itself: so its own is one for clients
-        // ([SRC] client/pkg/transport/listener.go `ServerConfig`; server/embed/serve.go).
+        // An etcd with this CA asks each client for a certificate, also itself, so etcd's certificate permits client
+        // authentication ([SRC] client/pkg/transport/listener.go `ServerConfig`; server/embed/serve.go).
         (None, None) => {
             let pair = |certificate: &str, key: &str| Some((of_etcd(certificate)?, of_etcd(key)?));
             let own = pair("ETCD_CLIENT_CERT_FILE", "ETCD_CLIENT_KEY_FILE");

@@ -180,7 +180,7 @@ mod tests {
     use crate::{cluster::DrillOptions, recording::RecordedLane, report::Lost};
 
     #[test]
-    fn what_a_drill_saw_stays_text_and_nothing_is_loaded() {
+    fn report_is_escaped_and_self_contained() {
         let hostile = "<script src=\"//x\">";
         let mut report =
             Report::empty(hostile.into(), hostile, &DrillOptions::new("e".into(), "r".into()));

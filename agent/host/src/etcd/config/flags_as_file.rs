@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 /// The values of a flag that Go reads as false.
 pub(crate) const GO_FALSE: [&str; 6] = ["false", "False", "FALSE", "f", "F", "0"];
 
-/// How the file has a value. From the fields of `Config` ([SRC] server/embed/config.go of 3.5.30, 3.6.14 and 3.7.1).
+/// The value's YAML type. From the fields of `Config` ([SRC] server/embed/config.go of 3.5.30, 3.6.14 and 3.7.1).
 #[derive(Clone, Copy)]
 enum Kind {
     Text,

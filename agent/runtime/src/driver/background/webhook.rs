@@ -9,13 +9,13 @@ use agent_ports::object_store::StoreError;
 use protocol::time::Span;
 
 /// For how many seconds a call is tried. After that it would only confuse.
-const TRIED_FOR: u64 = 3600;
+const RETRY_WINDOW_SECS: u64 = 3600;
 
 /// The oldest event whose call was not answered yet.
 pub(super) fn next_call(history: &HistoryDocument, now: u64) -> Option<&HistoryEvent> {
     history.events.iter().find(|event| {
         let is_open = event.webhook.as_ref().is_some_and(|call| call.answer.is_none());
-        is_open && now.saturating_sub(event.at) < TRIED_FOR
+        is_open && now.saturating_sub(event.at) < RETRY_WINDOW_SECS
     })
 }
 
