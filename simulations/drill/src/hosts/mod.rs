@@ -144,7 +144,13 @@ impl Hosts {
             node.must(&["systemctl", "enable", "--now", AGENT]).await?;
         }
         let inc = self.until("the cluster is adopted", async |hosts| hosts.idle().await).await?;
-        self.healed(inc).await.map(|()| inc)
+        self.healed(inc).await?;
+        // Each agent records its member after the adoption. Until then, only that agent can start etcd.
+        for node in &self.nodes {
+            let may_start = async |_: &Self| node.shell("/opt/bin/requorum reconfigure").await.ok();
+            self.until("etcd may start without its agent", may_start).await?;
+        }
+        Ok(inc)
     }
 
     const fn stores(&self) -> &Stores {
