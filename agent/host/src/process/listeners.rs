@@ -4,7 +4,8 @@
 use protocol::url::MemberUrl;
 use std::{
     collections::BTreeSet,
-    fs, io,
+    fs::{self, File},
+    io::{self, BufRead as _, BufReader, Read},
     net::{IpAddr, Ipv6Addr, SocketAddr},
     path::Path,
 };
@@ -30,21 +31,26 @@ pub(crate) fn of(pid: i32) -> io::Result<Listeners> {
     let dir = format!("/proc/{pid}");
     let dir = Path::new(&dir);
     let own = sockets(&dir.join("fd"))?;
-    let table = |name: &str| match fs::read_to_string(dir.join("net").join(name)) {
-        Err(why) if why.kind() == io::ErrorKind::NotFound => Ok(String::new()), // no IPv6 here
-        read => read,
-    };
     let mut found = Listeners::default();
-    for text in [table("tcp")?, table("tcp6")?] {
-        found.tcp.extend(
-            text.lines()
-                .skip(1)
-                .filter_map(tcp)
-                .filter_map(|(inode, address)| own.contains(&inode).then_some(address)),
-        );
+    for name in ["net/tcp", "net/tcp6"] {
+        let all = match File::open(dir.join(name)) {
+            Err(why) if why.kind() == io::ErrorKind::NotFound => continue, // no IPv6 here
+            table => listening(table?)?,
+        };
+        found.tcp.extend(all.iter().filter(|(inode, _)| own.contains(inode)).map(|(_, at)| at));
     }
-    found.unix = table("unix")?.lines().skip(1).filter_map(unix).any(|inode| own.contains(&inode));
+    // Any user may give a socket a name that is not UTF-8.
+    let table = fs::read(dir.join("net/unix"))?;
+    let table = String::from_utf8_lossy(&table);
+    found.unix = table.lines().skip(1).filter_map(unix).any(|inode| own.contains(&inode));
     Ok(found)
+}
+
+/// The listening sockets of a TCP table. They come first (Linux, `Documentation/networking/proc_net_tcp.rst`). The
+/// connections of a busy machine would take so long to read that each observation is outdated at its end.
+fn listening(table: impl Read) -> io::Result<Vec<(u64, SocketAddr)>> {
+    let lines = BufReader::new(table).lines().skip(1);
+    lines.map_while(|line| line.map(|line| tcp(&line)).transpose()).collect()
 }
 
 /// The inodes of all sockets that a process has open.
@@ -104,14 +110,19 @@ pub(crate) fn is_at(address: SocketAddr, url: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{net::TcpListener, os::unix::net::UnixListener};
+    use std::{
+        ffi::OsStr,
+        net::TcpListener,
+        os::unix::{ffi::OsStrExt as _, net::UnixListener},
+    };
 
     #[test]
     fn the_listening_sockets_of_a_process_are_found() {
         let dir = tempfile::tempdir().expect("a directory");
         let own = i32::try_from(std::process::id()).expect("a pid");
         let sockets = ["127.0.0.1:0", "0.0.0.0:0", "[::1]:0"].map(TcpListener::bind);
-        let unix = UnixListener::bind(dir.path().join("a.sock")).expect("a socket");
+        let unix =
+            UnixListener::bind(dir.path().join(OsStr::from_bytes(b"\xe4.sock"))).expect("a socket");
         let found = of(own).expect("our own files can be read");
         for socket in sockets.into_iter().flatten() {
             let address = socket.local_addr().expect("it is bound");
@@ -121,6 +132,15 @@ mod tests {
         }
         assert!(found.unix);
         drop(unix);
+    }
+
+    #[test]
+    fn connections_are_not_read() {
+        let line = |state| format!("0: 00000000:094C 00000000:0000 {state} 0:0 0:0 0 0 0 7\n");
+        let table = format!("sl\n{}{}", line(LISTENS), line("06").repeat(10_000));
+        let mut rest = table.as_bytes();
+        assert_eq!(listening(&mut rest).expect("read"), [(7, ([0; 4], 2380).into())]);
+        assert!(rest.len() > table.len() * 9 / 10);
     }
 
     #[test]
