@@ -15,6 +15,7 @@ pub struct Check {
     pub(crate) number: u64,
     pub(crate) kind: CheckKind,
     pub(crate) targets: Vec<SavedSnapshot>,
+    pub(crate) is_urgent: bool,
 }
 
 /// How thorough a check is.
@@ -47,6 +48,11 @@ impl Check {
     /// Whether it downloads the snapshots.
     pub const fn is_test(&self) -> bool {
         matches!(self.kind, CheckKind::Verify | CheckKind::Rehearse)
+    }
+
+    /// Whether a test has failed, so that the cluster is not protected until one passes.
+    pub const fn is_urgent(&self) -> bool {
+        self.is_urgent
     }
 
     /// The keys of the manifests to check. The first failure ends the check.

@@ -196,7 +196,8 @@ impl Checks {
         targets: &[SavedSnapshot],
     ) -> RunningCheck {
         self.started += 1;
-        let check = Check { number: self.started, kind, targets: targets.into() };
+        let is_urgent = self.own.failed_test.is_some();
+        let check = Check { number: self.started, kind, targets: targets.into(), is_urgent };
         RunningCheck { check, began: view.now, etcd: view.etcd_versions(), pinged: None }
     }
 

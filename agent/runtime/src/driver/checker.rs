@@ -105,7 +105,7 @@ async fn test(executor: &Executor, rehearser: &dyn Rehearser, check: &Check) -> 
     let (scratch, mut result) = (executor.ports.snapshots.scratch(), CheckResult::Passed);
     for key in check.snapshots() {
         tracing::info!(key, "tests a restore");
-        let output = rehearser.test(key, check.kind() == CheckKind::Verify, &scratch).await;
+        let output = rehearser.test(key, check.into(), &scratch).await;
         let parse =
             |output: Vec<u8>| serde_json::from_slice(&output).map_err(|why| why.to_string());
         match output.and_then(parse) {

@@ -235,7 +235,12 @@ mod tests {
     /// The failure that is left after tests of one snapshot with these results.
     fn left_after(mut checks: Checks, results: &[CheckResult]) -> Option<Fault> {
         let target = SavedSnapshot { key: "key".into(), base: "base".into(), applied: 1, taken: 1 };
-        let check = Check { number: 1, kind: CheckKind::Rehearse, targets: [target].into() };
+        let check = Check {
+            number: 1,
+            kind: CheckKind::Rehearse,
+            targets: [target].into(),
+            is_urgent: false,
+        };
         let ran = RunningCheck { check, began: Moment(0), etcd: None, pinged: None };
         for result in results {
             checks.take_result(Moment(1), &ran, result.clone(), "a");

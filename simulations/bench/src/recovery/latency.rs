@@ -160,7 +160,7 @@ async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
     let command =
         RehearseCommand::new(host.env().clone().into_iter().collect()).of_program(host.binary());
     let began = Instant::now();
-    let answer = String::from_utf8(command.test(&key, false, &scratch).await?)?;
+    let answer = String::from_utf8(command.test(&key, Default::default(), &scratch).await?)?;
     let period = began..Instant::now();
     eprintln!("a rehearsal took {:.0} s", began.elapsed().as_secs_f64());
     if answer.trim() != "\"Passed\"" {
