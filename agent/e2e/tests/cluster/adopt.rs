@@ -9,7 +9,10 @@ use agent::{
     ports::object_store::{ObjectStore as _, PutOutcome},
 };
 use protocol::wire::Keys;
-use sim_drill::{host::Host, stores::PREFIX};
+use sim_drill::{
+    host::Host,
+    stores::{BUCKET, PREFIX},
+};
 use std::process::Command;
 
 /// Length of the digest at the end of a snapshot from etcd's API.
@@ -81,4 +84,11 @@ async fn foreign_snapshot_stays_in_place_until_it_is_adopted_or_refused() {
     let aside: Vec<&String> = aside.iter().filter(|key| **key != at).collect();
     assert_eq!(aside.len(), 2, "both files are kept: {aside:?}");
     assert!(aside.iter().all(|key| text.contains(*key)), "{text}");
+
+    bucket.put_if_absent(&format!("{PREFIX}/other.db"), snapshot(host)).await.expect("reachable");
+    let url = format!("s3://{BUCKET}/{PREFIX}/other.db");
+    let hint = format!("snapshot adopt {url} --because TEXT");
+    let (_, text) = run(host, &["snapshot", "verify", &url]).await;
+    assert!(text.contains(&hint), "{text}");
+    cluster::exits(host, &hint, 0).await;
 }

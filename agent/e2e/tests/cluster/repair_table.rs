@@ -30,6 +30,13 @@ async fn giving_up_a_node_is_shown_confirmed_and_recorded() {
     store.delete(&key).await.expect("deleted");
     store.put_if_absent(&key, backup).await.expect("written");
 
+    let declines = r#"echo n | script -qec "$0 repair-table --without etcd3" /dev/null"#;
+    let mut terminal = tokio::process::Command::new("sh");
+    terminal.args(["-c", declines]).arg(program()).envs(cluster.hosts[0].env());
+    let shown = terminal.output().await.expect("util-linux has `script`").stdout;
+    let shown = String::from_utf8_lossy(&shown);
+    assert!(says(&shown, "[y/N]") && says(&shown, "nothing was changed"), "{shown}");
+
     for (flag, code) in [(" --dry-run", 0), ("", 2), (" --yes", 0)] {
         let printed =
             exits(&cluster.hosts[0], &format!("repair-table --without etcd3{flag}"), code).await;

@@ -3,12 +3,24 @@
 use crate::cluster::{self, etcd_dir, exits, get, put};
 use serde_json::Value;
 use sim_drill::host::Host;
-use std::{path::Path, process::Command};
+use std::{fs::File, path::Path, process::Command};
 
 /// The lines of `snapshot ls` and `explain` about adopted snapshots.
 async fn adoptions(host: &Host) -> usize {
     let shown = exits(host, "snapshot ls --all", 0).await + &exits(host, "explain", 0).await;
     shown.lines().filter(|line| line.contains("adopted")).count()
+}
+
+/// Writes a zip file with two copies of a snapshot, and returns its path.
+fn zipped_twice(file: &str) -> String {
+    let path = format!("{file}.zip");
+    let mut archive = zip::ZipWriter::new(File::create(&path).expect("created"));
+    for name in ["a.db", "b.db"] {
+        archive.start_file(name, zip::write::SimpleFileOptions::default()).expect("added");
+        std::io::copy(&mut File::open(file).expect("saved"), &mut archive).expect("written");
+    }
+    archive.finish().expect("written");
+    path
 }
 
 /// `dir` has the snapshot `saved.db`.
@@ -73,6 +85,7 @@ async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
     for (flags, code, text) in [
         ("./missing.db --rollback".into(), 10, "can't be read"),
         (format!("{cut} --rollback"), 10, "can't be used"),
+        (format!("{} --rollback", zipped_twice(&file)), 10, "several databases"),
         (format!("{file} --rollback --revision 2"), 2, "is a file"),
         (file.clone(), 12, "etcd has a quorum"),
         (format!("{file} --rollback --dry-run"), 0, "all current data"),

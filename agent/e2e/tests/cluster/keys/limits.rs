@@ -14,6 +14,13 @@ async fn a_user_needs_permission_only_for_the_selected_keys() {
     }
     etcd.delete("/app/a", None).await.expect("deleted");
     etcd.delete("/read/a", None).await.expect("deleted");
+    // Together these keys are too large for one request.
+    for letter in ["a", "b"] {
+        etcd.put(format!("/read/long/{}", letter.repeat(900_000)), "", None)
+            .await
+            .expect("written");
+    }
+    etcd.delete("/read/long/", Some(DeleteOptions::new().with_prefix())).await.expect("deleted");
     for name in ["root", "app"] {
         etcd.role_add(name).await.expect("added");
         etcd.user_add(name, "secret", None).await.expect("added");
@@ -43,6 +50,9 @@ async fn a_user_needs_permission_only_for_the_selected_keys() {
         let said = exits(host, &format!("keys {line} --revision 4"), code).await;
         assert!(said.contains(text), "{line}: {said}");
     }
+    host.set("ETCDCTL_USER", "app:secret");
+    let said = exits(host, "keys restore --prefix /read/long/ --dry-run --revision 8", 1).await;
+    assert!(said.contains("may not write"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

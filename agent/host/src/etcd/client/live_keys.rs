@@ -201,12 +201,15 @@ impl LiveKeys for MemberKeys {
 
     /// etcd checks the permissions for both branches of a transaction, and never runs the second one if there is no
     /// condition. A deletion needs the same permission as a put, but does not count towards the quota.
-    async fn write_refusal(&self, keys: &[&[u8]]) -> Option<String> {
+    async fn write_refusal(&self, keys: &[&[u8]]) -> Result<Option<String>, KeysError> {
         let never_run = Vec::from_iter(keys.iter().map(|key| TxnOp::delete(*key, None)));
-        match timeout(SLOW, self.kv.clone().txn(Txn::new().or_else(never_run))).await {
-            Ok(Err(Error::GRpcStatus(it))) if is_denied(&it) => Some(it.message().into()),
-            _ => None,
-        }
+        let refusal = async {
+            match self.kv.clone().txn(Txn::new().or_else(never_run)).await {
+                Err(Error::GRpcStatus(it)) if is_denied(&it) => Ok(Some(it.message().into())),
+                answer => answer.map(|_| None),
+            }
+        };
+        self.call("checking permissions", refusal).await
     }
 
     async fn write(&self, writes: &[KeyWrite]) -> Result<bool, KeysError> {

@@ -103,9 +103,18 @@ impl KeyRestorePlan {
 }
 
 async fn check_permission(live: &dyn LiveKeys, writes: &[Planned]) -> Result<(), Problem> {
-    for part in writes.chunks(WRITES_MAX) {
+    let mut open = Vec::from_iter(writes.chunks(WRITES_MAX));
+    while let Some(part) = open.pop() {
         let keys = Vec::from_iter(part.iter().map(|(it, _)| it.key.as_slice()));
-        if let Some(why) = live.write_refusal(&keys).await {
+        let refusal = match live.write_refusal(&keys).await {
+            Err(KeysError::TooLarge(_)) => {
+                // A single key that is too large is reported when it is written.
+                open.extend(part.chunks(part.len().div_ceil(2)).filter(|_| part.len() > 1));
+                continue;
+            }
+            answer => answer.map_err(problem)?,
+        };
+        if let Some(why) = refusal {
             let text = "nothing was written: this etcd user may not write all of these keys";
             return Err(Problem::new(Code::Failed, text)
                 .because(why)

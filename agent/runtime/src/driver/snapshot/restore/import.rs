@@ -30,9 +30,9 @@ pub struct ImportedFile {
     pub is_kubernetes: bool,
 }
 
-/// Turns the warning about several databases into a failure. A guess must not replace the data of a cluster.
+/// Turns the warning that a zip file may have several databases into a failure. A guess must not replace the data of a cluster.
 pub(crate) fn refuse_several(warning: Option<String>) -> Result<(), Failure> {
-    warning.map_or(Ok(()), |text| Err(bad(format!("{text}: unpack one"))))
+    warning.map_or(Ok(()), |text| Err(bad(text)))
 }
 
 impl SnapshotStore {

@@ -63,7 +63,7 @@ fn declared_size(head: &[u8]) -> Option<u64> {
 pub(crate) struct Unpacked {
     /// It has [`KUBERNETES`] in it.
     pub(crate) is_kubernetes: bool,
-    /// Says that a zip file has other databases too, which may be newer.
+    /// Why a smaller entry of a zip file may have newer data.
     pub(crate) warning: Option<String>,
 }
 
@@ -195,14 +195,20 @@ impl Search<'_> {
         let mut entries = Vec::from_iter(0..archive.len());
         entries.sort_by_cached_key(|at| archive.by_index_raw(*at).map_or(0, |entry| entry.size()));
         for at in entries.into_iter().rev() {
-            let is_needed = self.found.is_none();
-            let read = archive.by_index(at).map_err(invalid).and_then(|mut entry| {
-                let name = entry.name().to_owned();
-                self.in_stream(&mut entry, Some(&name), 1)
-            });
-            // Smaller entries are read only to warn of another database.
-            if is_needed {
-                read?;
+            let largest = self.found.clone();
+            let name = archive.name_for_index(at).unwrap_or_default().to_owned();
+            let read = archive
+                .by_index(at)
+                .map_err(invalid)
+                .and_then(|mut entry| self.in_stream(&mut entry, Some(&name), 1));
+            match (read, largest) {
+                // Smaller entries are read only to warn of newer data.
+                (Err(Failure { text, .. }), Some(largest)) => {
+                    self.noticed.warning = Some(format!(
+                        "the largest database is {largest:?}, but {name:?} may be newer: {text}"
+                    ));
+                }
+                (read, _) => read?,
             }
         }
         Ok(())
@@ -210,9 +216,6 @@ impl Search<'_> {
 
     fn copy(&mut self, from: &mut dyn Read, name: &str, declared: u64) -> Result<(), Failure> {
         if let Some(first) = &self.found {
-            self.noticed.warning = Some(format!(
-                "the archive has several databases; the choice by size is {first:?}, but {name:?} may be newer"
-            ));
             return Err(bad(format!(
                 "the archive has several databases, such as {first:?} and {name:?}: unpack one"
             )));
@@ -308,7 +311,6 @@ mod tests {
             all_of(liblzma::read::XzEncoder::new(plain, 1)),
             all_of(bzip2::read::BzEncoder::new(plain, bzip2::Compression::fast())),
             zip(&[b"{}", plain, larger]),
-            zip(&[b"\x1f\x8b damaged", plain]),
             gzip(&tar(&[larger, plain, &gzip(&tar(&[b"ca.crt"])), &zip(&[b"{}"])])),
             tar(&[&gzip(plain)]),
         ];
@@ -321,11 +323,22 @@ mod tests {
     }
 
     #[test]
-    fn of_several_databases_in_a_zip_file_the_largest_is_used_with_a_warning() {
+    fn the_largest_database_of_a_zip_file_is_used_with_a_warning_of_what_may_be_newer() {
         let [small, large] = [database(64, b"a"), [database(64, b"b"), vec![0; 32]].concat()];
-        let (result, written) = unpacked(&zip(&[&small, &large, &small]));
-        let warning = result.expect("a database").warning.expect("a warning");
-        assert!(written == large && warning.contains(r#"is "1", but "0""#), "{warning}");
+        let mut log = tar::Builder::new(Vec::new());
+        let (mut header, name) = (tar::Header::new_gnu(), "0000000000000001-00000000000000af.wal");
+        header.set_size(0);
+        log.append_data(&mut header, name, io::empty()).expect("added");
+        for (other, cause) in [
+            (&small[..], "several databases"),
+            (&gzip(&small)[..30], "can't be read"),
+            (&log.into_inner().expect("written to memory"), "etcd's log"),
+        ] {
+            let (result, written) = unpacked(&zip(&[other, &large]));
+            let warning = result.expect(cause).warning.expect(cause);
+            assert!(written == large && warning.contains(cause), "{warning}");
+            assert!(warning.contains(r#"is "1", but "0""#), "{warning}");
+        }
     }
 
     #[test]
