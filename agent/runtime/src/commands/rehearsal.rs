@@ -24,7 +24,10 @@ pub const AFTER_FAILURE: &str = "requorum status: on a member's node, the agent 
 
 /// Rehearses a snapshot, and stores the result in the state directory for `status`.
 pub async fn rehearse(catalog: &SnapshotCatalog, manifest: &Manifest) -> RehearsalDocument {
-    catalog.notice(&format!("restoring {} beside the running member", manifest.key()));
+    catalog.notice(&format!(
+        "restoring {} beside the running member, once no other rehearsal runs here",
+        manifest.key()
+    ));
     let result = catalog.executor.snapshots.rehearse(&catalog.uid, manifest).await;
     record(catalog, document(catalog, manifest, result), false).await
 }

@@ -209,11 +209,7 @@ pub(crate) async fn clear_after(pid: u32, scratch: &Path) -> Result<(), Snapshot
 /// Waits until no other rehearsal runs in this directory, because each removes the files of earlier ones.
 async fn lock(scratch: &Path) -> io::Result<File> {
     let dir = File::open(scratch)?;
-    let is_taken = || matches!(dir.try_lock(), Err(TryLockError::WouldBlock));
-    if is_taken() {
-        tracing::warn!("waiting for another rehearsal on this node, such as the agent's test");
-    }
-    while is_taken() {
+    while matches!(dir.try_lock(), Err(TryLockError::WouldBlock)) {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     Ok(dir)
