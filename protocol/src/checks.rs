@@ -238,6 +238,8 @@ pub struct CheckSummary {
     pub voters: usize,
     /// How many more of them may fail before the quorum is lost; `None` without a quorum.
     pub spare: Option<usize>,
+    /// What may fail, in witness mode.
+    pub witness: Option<crate::witness::WitnessSummary>,
 }
 
 /// Why a snapshot of this size is not restored in a test, if the node has too little `free` memory. The live member's

@@ -34,6 +34,8 @@ pub enum Reading {
     OtherDataDir(OtherDataDir),
     /// About the checks of the backups. Each kind names its event.
     Checks(CheckInput),
+    /// With `CommitEmptyEntry`: its [`Addition::Seal`] was committed too.
+    Sealed,
 }
 
 /// What the agent must do in addition when it performs an effect.
@@ -49,6 +51,8 @@ pub enum Addition {
     PeerCheck(Box<PeerCheck>),
     /// With `ExchangeVotes`: store this report in the vote.
     Checks(Box<CheckReport>),
+    /// With `CommitEmptyEntry`: first commit an update of this node's member that changes nothing.
+    Seal,
 }
 
 impl Input {

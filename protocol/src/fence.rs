@@ -11,7 +11,7 @@
 use crate::{
     closure::{Closure, ids_of},
     cluster::{Member, MemberId, SeatId, quorum},
-    mutant::{self, Mutant},
+    mutant::{self, Mutant, WitnessMutant},
     observation::{EntryId, LogSummary},
     registry::{ClusterRecord, Evidence, Fence, Records},
 };
@@ -51,6 +51,18 @@ pub struct FenceStatus {
 /// Evaluates the fence records of the present attempt. A seat counts if its member is recorded or intended,
 /// or if it is being replaced, because etcd may count it as a voter already.
 pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
+    evaluate(ctrl, records).0
+}
+
+/// Whether the intact members are no quorum, but block every active configuration by themselves. Then their logs have
+/// every entry that is ever committed.
+pub(crate) fn is_intact_half(ctrl: &ClusterRecord, records: &Records) -> bool {
+    let (status, intact_block) = evaluate(ctrl, records);
+    status.blocks && !status.recoverable && (intact_block || WitnessMutant::LostDisksCount.is_on())
+}
+
+/// The status, and whether the intact members alone block every active configuration.
+fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
     let seats = seats_concerned(ctrl);
     let fences: Vec<(SeatId, &Fence)> = seats
         .iter()
@@ -101,12 +113,11 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
     unread.retain(|seat_id| votes(seat_id) && !records.is_attested(*seat_id, ctrl.inc));
     // A committed membership change is in the logs of a quorum. Operators can't change members before the incarnation
     // is open to clients.
-    let would_show_it =
-        !ctrl.opened || configs.iter().all(|config| is_blocked(config, &intact_ids));
+    let intact_block = configs.iter().all(|config| is_blocked(config, &intact_ids));
     let is_in_doubt = (!unread.is_empty() && seats.iter().any(may_run))
         || (ctrl.drift.is_some() && !missing.is_empty());
-    FenceStatus {
-        may_hide_a_change: !would_show_it && is_in_doubt,
+    let status = FenceStatus {
+        may_hide_a_change: ctrl.opened && !intact_block && is_in_doubt,
         missing,
         unread,
         blocks: !ctrl.members.is_empty() && open_configs.is_empty(),
@@ -117,7 +128,8 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
         survivors,
         awaited: waited,
         unblocked_configs: open_configs,
-    }
+    };
+    (status, intact_block)
 }
 
 /// Whether `seat_id` denotes a voter without an agent that etcd listed as never started. Nobody can fence it, and it

@@ -218,6 +218,11 @@ impl Timers {
         slow_vote: Span::seconds(20),
     };
 
+    /// These timers with the shortest failure period, which is the default in witness mode.
+    pub(crate) fn for_witness(self) -> Self {
+        Self { confirm: self.confirm.min(self.lin), ..self }
+    }
+
     /// How long the data of members must have been lost before an early attempt (one that does not wait for `confirm`).
     pub const fn confirm_early(&self) -> Span {
         self.vote.times(2)

@@ -12,14 +12,14 @@
 
 /// Declares the faults with their names and descriptions.
 macro_rules! mutants {
-    ($($variant:ident $name:literal $what:literal,)+) => {
-        /// A fault that can be switched on.
+    ($(#[$meta:meta])* $type:ident: $($variant:ident $name:literal $what:literal,)+) => {
+        $(#[$meta])*
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum Mutant {
+        pub enum $type {
             $(#[doc = $what] $variant,)+
         }
 
-        impl Mutant {
+        impl $type {
             /// All faults.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
@@ -41,6 +41,8 @@ macro_rules! mutants {
 }
 
 mutants! {
+    /// A fault that can be switched on.
+    Mutant:
     RecordBeforeMarker "record-before-marker" "the fence is put on record before the fence marker is on disk",
     CommitUnconditional "commit-unconditional" "a leader's write does not check epoch, version, phase or attempt",
     UnmarkUnasked "unmark-unasked" "a fence marker is removed although its attempt was not aborted",
@@ -112,6 +114,36 @@ mutants! {
     SlowIsSilent "slow-is-silent" "silence counts although the agents are not at the fast pace",
     OldRecordUsed "old-record-used" "an agent at the slow pace acts on the records that it read last",
     EarlyWithoutLoss "early-without-loss" "an attempt begins early although too few members have lost their data",
+}
+
+mutants! {
+    /// A fault in one rule of witness mode.
+    #[non_exhaustive]
+    WitnessMutant:
+    NoHalfNamed "no-half-named" "an attempt names no half in a partition",
+    BothHalvesFence "both-halves-fence" "members outside the named half fence too",
+    LostDisksCount "lost-disks-count" "a half fails over although it has lost a log",
+    SilentLogGivenUp "silent-log-given-up" "a failover goes on without the log of a machine that fell silent",
+    SealAssumed "seal-assumed" "a half needs to block only the configurations that its members use",
+    LoserRestored "loser-restored" "the nodes behind a broken link become voters of the restored cluster",
+}
+
+impl WitnessMutant {
+    /// Switches this fault on for the whole process, until [`Mutant::switch`] is called.
+    #[cfg(debug_assertions)]
+    pub fn switch_on(self) {
+        ACTIVE.store(Mutant::ALL.len() + self as usize, core::sync::atomic::Ordering::Relaxed);
+    }
+
+    #[cfg(debug_assertions)]
+    pub(crate) fn is_on(self) -> bool {
+        ACTIVE.load(core::sync::atomic::Ordering::Relaxed) == Mutant::ALL.len() + self as usize
+    }
+
+    #[cfg(not(debug_assertions))]
+    pub(crate) const fn is_on(self) -> bool {
+        false
+    }
 }
 
 #[cfg(debug_assertions)]

@@ -49,10 +49,11 @@ impl Step {
 
     pub(crate) fn act_with(
         effect: impl Into<Effect>,
-        addition: Addition,
+        addition: impl Into<Option<Addition>>,
         code: ReasonCode,
         text: impl Into<Cow<'static, str>>,
     ) -> Option<Self> {
+        let Some(addition) = addition.into() else { return Self::act(effect, code, text) };
         Some(Self::DoWith(effect.into(), addition, Reason::new(code, text)))
     }
 
@@ -79,8 +80,9 @@ pub(crate) struct ClusterView<'a> {
 }
 
 impl<'a> ClusterView<'a> {
-    pub(crate) const fn timers(&self) -> &'a Timers {
-        &self.core.policy.timers
+    pub(crate) fn timers(&self) -> &'a Timers {
+        let is_short = self.added().has_witness() && self.policy().confirms_early;
+        if is_short { &self.core.witness_timers } else { &self.core.policy.timers }
     }
 
     pub(crate) const fn policy(&self) -> &'a Policy {

@@ -259,10 +259,12 @@ impl ClusterView<'_> {
         }
         let text =
             alloc::format!("begins restore attempt {}: {}", self.ctrl.attempt + 1, self.cause());
-        Step::act(
+        let (half, about_half) = self.name_half().unzip();
+        Step::act_with(
             TableEffect::Write(change::start_fencing(self.ctrl)),
+            half,
             ReasonCode::QuorumLost,
-            text,
+            text + &about_half.unwrap_or_default(),
         )
     }
 
@@ -290,12 +292,15 @@ impl ClusterView<'_> {
     /// clock.
     pub(crate) fn cool_down_window(&self) -> Option<(Moment, Span)> {
         let aborts = self.ctrl.aborts;
-        if aborts == 0 || self.ctrl.request.is_some() {
+        let since = self.core.known.since.phase.map(|(_, since)| since)?;
+        // The wait lets restarted members form a quorum, which half of them can't. It still spaces out failed failovers.
+        let is_new = aborts == 1 || self.core.known.etcd.reached.is_some_and(|(_, at)| at > since);
+        if aborts == 0 || self.ctrl.request.is_some() || (is_new && self.is_half_alone()) {
             return None;
         }
         let doublings = aborts.min(ABORTS_PER_WINDOW + 1);
         let window = self.timers().recover.times(1 << (doublings - 1));
-        Some((self.core.known.since.phase.map(|(_, since)| since)?, window))
+        Some((since, window))
     }
 
     fn cool_down(&self) -> Option<Step> {

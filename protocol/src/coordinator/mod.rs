@@ -8,7 +8,8 @@
 //!
 //! `known/` is what an agent remembers, and `cluster_view` what a turn decides from. `member/` runs this machine's
 //! etcd, `leading` holds the lease, `restore/` restores the whole cluster, `replace/` replaces one member, `saving`
-//! takes snapshots, `checking` tests them, and `pacing` sets how often the stores are polled.
+//! takes snapshots, `checking` tests them, and `pacing` sets how often the stores are polled. `witness/` lets half
+//! of the voters go on alone.
 
 mod policy;
 pub(crate) mod known;
@@ -34,6 +35,7 @@ pub mod model;
 pub(crate) mod member;
 pub(crate) mod restore;
 pub(crate) mod replace;
+mod witness;
 
 use crate::{
     change::ACQUIRE,
@@ -69,7 +71,18 @@ impl Coordinator {
     pub fn new(policy: Policy, me: Identity) -> Self {
         let (known, commands, lanes) =
             (VolatileState::default(), PendingCommands::default(), Lanes::default());
-        Self { policy, me, known, commands, lanes, checks: None, counter: 0, observes: false }
+        let witness_timers = policy.timers.for_witness();
+        Self {
+            policy,
+            witness_timers,
+            me,
+            known,
+            commands,
+            lanes,
+            checks: None,
+            counter: 0,
+            observes: false,
+        }
     }
 
     /// A coordinator without a seat, for a command on a machine without an agent. It reports, and records
@@ -86,10 +99,14 @@ impl Coordinator {
     /// [`Self::step`] without readings and additions, so diverged data goes unnoticed. A command is refused in
     /// the same turn, without another read of the lock table.
     pub fn handle(&mut self, now: Moment, event: Event) -> Turn {
+        self.step_at_once(now, event).turn
+    }
+
+    fn step_at_once(&mut self, now: Moment, event: Event) -> Output {
         self.commands.refuses_at_once = true;
-        let turn = self.step(now, event.into()).turn;
+        let output = self.step(now, event.into());
         self.commands.refuses_at_once = false;
-        turn
+        output
     }
 
     /// Takes one input at `now` and returns what to do.
@@ -106,7 +123,7 @@ impl Coordinator {
         match event {
             Event::Tick => {}
             Event::Done { lane, asked, outcome } => {
-                self.known.take_reading(&outcome, reading);
+                self.known.take_reading(asked, &outcome, reading);
                 self.take_outcome(now, lane, asked, outcome);
             }
             Event::Operator(ticket, command) => {

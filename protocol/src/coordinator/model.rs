@@ -9,6 +9,7 @@
 //! clocks allow.
 
 use crate::{
+    coordinator::turn::Output,
     coordinator::{
         known::{machine::FenceProgress, stores::Discovery},
         state::Coordinator,
@@ -20,10 +21,12 @@ use crate::{
     limits::Timers,
     observation::{AttemptId, NodeObservation},
     received_votes::ReceivedVotes,
+    registry::added::AddedFields,
     registry::{Lease, Phase},
     time::{Moment, Span},
     vote::Vote,
 };
+use alloc::sync::Arc;
 
 /// The time at which everything happens.
 pub const NOW: Moment = Moment(1_000_000);
@@ -82,7 +85,7 @@ const fn windows(window: Span) -> Timers {
 impl Coordinator {
     /// Sets the timers, votes and lease for the turn that begins.
     pub fn begin_turn(&mut self, occasion: &TurnInput<'_>) {
-        self.policy.timers = occasion.timers;
+        (self.policy.timers, self.witness_timers) = (occasion.timers, occasion.timers);
         self.counter = occasion.seed;
         let known = &mut self.known;
         known.votes = ReceivedVotes::default();
@@ -110,6 +113,18 @@ impl Coordinator {
         table: Outcome,
         observation: NodeObservation,
     ) -> Turn {
+        self.read_all_and_step(command, table, Arc::default(), observation).turn
+    }
+
+    /// The same with the table's added attributes, and with the additions of the effects.
+    pub fn read_all_and_step(
+        &mut self,
+        command: Option<Command>,
+        table: Outcome,
+        added: Arc<AddedFields>,
+        observation: NodeObservation,
+    ) -> Output {
+        self.known.added = added;
         if let Some(command) = command {
             self.commands.add(NOW, Ticket(0), command);
         }
@@ -121,7 +136,12 @@ impl Coordinator {
         // Time stands still, so the turn's timers alone decide whether a seat was claimed long enough ago.
         self.known.since.owner.values_mut().for_each(|(_, since)| *since = Moment(0));
         self.lanes.begin(&Effect::Observe { check_at: None });
-        self.handle(NOW, Event::Done { lane, asked: NOW, outcome: Outcome::Observed(observation) })
+        self.take_outcome_in_turn(lane, Outcome::Observed(observation))
+    }
+
+    /// Takes an outcome within a turn, and decides.
+    pub fn take_outcome_in_turn(&mut self, lane: Lane, outcome: Outcome) -> Output {
+        self.step_at_once(NOW, Event::Done { lane, asked: NOW, outcome })
     }
 
     /// Takes an outcome between two turns. It decides nothing, because the agent must read the table
@@ -165,7 +185,7 @@ impl Coordinator {
 
     /// Forgets what the next turn reads again, and all points in time.
     pub fn end_turn(&mut self) {
-        self.policy.timers = PATIENT;
+        (self.policy.timers, self.witness_timers) = (PATIENT, PATIENT);
         self.counter = 0;
         self.lanes.forget_failures();
         self.forget_what_is_over();

@@ -179,7 +179,7 @@ impl ClusterView<'_> {
     }
 
     /// The health in a fresh vote about the present incarnation.
-    fn health_of(&self, seat_id: SeatId) -> Option<Health> {
+    pub(crate) fn health_of(&self, seat_id: SeatId) -> Option<Health> {
         self.vote(seat_id).filter(|vote| vote.inc == self.ctrl.inc).map(|vote| vote.health)
     }
 
@@ -194,10 +194,11 @@ impl ClusterView<'_> {
         self.voters().filter(is_so).map(|seat_id| self.name(seat_id)).collect()
     }
 
-    /// Whether the members that report intact data form a quorum.
+    /// Whether the members that report intact data form a quorum, and no half of them goes on alone.
     pub(crate) fn is_restart_enough(&self) -> bool {
         let intact = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         self.voters_that_are(&intact).len() >= quorum(self.ctrl.members.len())
+            && self.winning_half().is_none()
     }
 
     /// When this machine's member last had quorum, if it runs without one now.
@@ -208,7 +209,7 @@ impl ClusterView<'_> {
 
     /// Like [`Self::member_state`], but a healthy vote that may be older than this member's loss of quorum shows
     /// nothing: its machine may have lost power since. A vote can take two periods to be written and read.
-    fn current_state(&self, seat_id: SeatId) -> MemberState {
+    pub(crate) fn current_state(&self, seat_id: SeatId) -> MemberState {
         let state = self.member_state(seat_id);
         let Some(lost) = self.lost_quorum_at().filter(|_| state == MemberState::Healthy) else {
             return state;
@@ -223,10 +224,14 @@ impl ClusterView<'_> {
         }
     }
 
+    pub(crate) fn is_fenced(&self, seat_id: SeatId) -> bool {
+        let (ctrl, fence) = (self.ctrl, self.records.seat(seat_id).fence.as_ref());
+        ctrl.phase == Phase::Fencing
+            && fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt))
+    }
+
     pub(crate) fn member_state(&self, seat_id: SeatId) -> MemberState {
         let ctrl = self.ctrl;
-        let fence = self.records.seat(seat_id).fence.as_ref();
-        let is_fenced = fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt));
         let Some(vote) = self.vote(seat_id) else {
             let (unchanged, timers) = (self.core.known.votes.unchanged_for(seat_id), self.timers());
             // Agents may restart together, and each watches its seat for two vote periods before it votes.
@@ -240,7 +245,7 @@ impl ClusterView<'_> {
                 MemberState::Unknown
             };
         };
-        if ctrl.phase == Phase::Fencing && is_fenced {
+        if self.is_fenced(seat_id) {
             return MemberState::Fenced;
         }
         if self.is_new_member(vote) {
@@ -454,7 +459,8 @@ impl ClusterView<'_> {
                 return (NextStep::AwaitOperator, None);
             }
             let due = left(timers.fence, self.in_phase());
-            return (NextStep::AwaitFences(names(&standing.missing)), due);
+            let missing = standing.missing.iter().copied().filter(|id| !self.stands_by(*id));
+            return (NextStep::AwaitFences(names(&Vec::from_iter(missing))), due);
         }
         let waited = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
         let may_recover =
@@ -466,7 +472,7 @@ impl ClusterView<'_> {
         } else {
             (&standing.missing, timers.gather)
         };
-        if late.is_empty() || waited >= window {
+        if late.is_empty() || waited >= window || self.awaits_nobody(&standing) {
             return (NextStep::Commit, None);
         }
         (NextStep::AwaitLate(names(late)), left(window, waited))

@@ -128,7 +128,12 @@ impl Coordinator {
             Some(why) => alloc::format!("wakes the other agents: {why}"),
             None => "records that all running agents are at the fast pace".into(),
         };
-        Step::act(TableEffect::Write(change::pace(ctrl, next)), ReasonCode::Pace, text)
+        Step::act_with(
+            TableEffect::Write(change::pace(ctrl, next)),
+            known.added.keeping_layout(),
+            ReasonCode::Pace,
+            text,
+        )
     }
 }
 
@@ -169,8 +174,9 @@ impl ClusterView<'_> {
         let poll = self.ctrl.seats.iter().map(|seat| calm(seat.id)).min()??;
         let poll = poll.min(self.timers().longest_slow_poll()).max(self.timers().poll);
         let change = change::pace(self.ctrl, AgentPace::Slow(poll));
-        Step::act(
+        Step::act_with(
             TableEffect::Write(change),
+            self.added().keeping_layout(),
             ReasonCode::Pace,
             "the cluster is healthy, so the agents switch to the slow pace",
         )

@@ -15,6 +15,8 @@ use alloc::boxed::Box;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Coordinator {
     pub(crate) policy: Policy,
+    /// The timers in witness mode, unless an operator has set the failure period.
+    pub(crate) witness_timers: crate::limits::Timers,
     pub(crate) me: Identity,
     pub(crate) known: VolatileState,
     pub(crate) commands: PendingCommands,

@@ -7,6 +7,7 @@ use crate::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
     provenance::LogSamples,
     version::EtcdVersion,
+    witness::Witness,
 };
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
 use core::fmt;
@@ -15,6 +16,7 @@ use core::fmt;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct AddedFields {
     pub(crate) confirmed: Option<Confirmation>,
+    pub(crate) witness: Option<Witness>,
     pub(crate) origins: BTreeMap<SeatId, RecordedOrigin>,
     pub(crate) diverged: BTreeMap<SeatId, Diverged>,
 }
@@ -27,6 +29,7 @@ pub struct FieldChange(pub(crate) Box<Field>);
 #[expect(clippy::large_enum_variant, reason = "`FieldChange` has it in a box")]
 pub(crate) enum Field {
     Confirmed(Option<Confirmation>),
+    Witness(Option<Witness>),
     Origin(RecordedOrigin),
     Diverged(Option<Diverged>),
 }

@@ -21,7 +21,7 @@ pub struct Predecessor {
     pub survivors: Vec<Survivor>,
     /// The other seats that may still have the predecessor's data. No operator has given that data up.
     pub unsaved: Vec<SeatId>,
-    /// The predecessor ended with an intact quorum, by a rollback or a move.
+    /// The predecessor ended with an intact quorum, by a rollback or a move, or in a failover.
     pub was_intact: bool,
     /// A lower bound on the number of the predecessor's revisions that the source lacks.
     pub loss: u64,

@@ -1,8 +1,9 @@
-//! The format of the [`AddedFields`]: `confirmed` in the row `ctrl`, `origin` and `diverged` in the rows of seats.
+//! The format of the [`AddedFields`]: `confirmed` and `witness` in the row `ctrl`, `origin` and `diverged` in the rows of seats.
 //! Conditions use `diverged.id` and `diverged.v`, so their type and meaning never change.
 
 use super::{
     WireError,
+    ctrl_v1::{LAYOUT, LAYOUT_WITH_WITNESS},
     fields::{Fields, Node},
     names::parse_row,
     registry_v1::WireChange,
@@ -18,6 +19,7 @@ use crate::{
             RecordedOrigin,
         },
     },
+    witness::{NamedHalf, Witness},
 };
 use alloc::{
     format,
@@ -45,7 +47,10 @@ pub fn parse_added<'a>(
         let record = format!("row `{name}`");
         let at = Fields::of(&record, attributes);
         match parse_row(name)? {
-            Some(Row::Ctrl) => added.confirmed = at.get("confirmed").optional(read_confirmation)?,
+            Some(Row::Ctrl) => {
+                added.confirmed = at.get("confirmed").optional(read_confirmation)?;
+                added.witness = at.get("witness").optional(read_witness)?;
+            }
             Some(Row::Seat(id)) => {
                 added.origins.extend(at.get("origin").optional(read_origin)?.map(|it| (id, it)));
                 added
@@ -65,6 +70,11 @@ impl WireChange {
         let Some(Addition::Field(field)) = addition else { return self };
         let (name, value) = match &*field.0 {
             Field::Confirmed(it) => ("confirmed", it.as_ref().map(confirmation)),
+            Field::Witness(it) => {
+                let layout = if it.is_some() { LAYOUT_WITH_WITNESS } else { LAYOUT };
+                self.set.insert("layout".into(), layout.into());
+                ("witness", it.as_ref().map(witness))
+            }
             Field::Origin(it) => ("origin", Some(origin(it))),
             Field::Diverged(it) => ("diverged", it.as_ref().map(diverged)),
         };
@@ -93,6 +103,36 @@ fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
         })?,
         diverged: at.get("diverged").list(Node::text)?,
         kept: at.get("kept").optional(Node::text)?,
+    })
+}
+
+fn witness(it: &Witness) -> Value {
+    let half = it.half.as_ref().map(|half| {
+        let slots = Vec::from_iter(half.seats.iter().map(|id| id.0));
+        json!({ "attempt": half.attempt, "slots": slots, "withdrawn": half.is_withdrawn })
+    });
+    json!({
+        "prefer": Vec::from_iter(it.prefer.iter().map(|id| id.0)),
+        "half": half,
+        "sealed": Vec::from_iter(it.sealed.iter().map(ToString::to_string)),
+        "failovers": it.failovers,
+    })
+}
+
+fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
+    let at = node.map()?;
+    Ok(Witness {
+        prefer: at.get("prefer").list(Node::slot)?,
+        half: at.get("half").optional(|half| {
+            let at = half.map()?;
+            Ok(NamedHalf {
+                attempt: at.get("attempt").number()?,
+                seats: at.get("slots").list(Node::slot)?,
+                is_withdrawn: at.get("withdrawn").flag()?,
+            })
+        })?,
+        sealed: at.get("sealed").list(Node::member_id)?,
+        failovers: at.get("failovers").number32()?,
     })
 }
 
@@ -216,10 +256,12 @@ mod tests {
         let mut expected = AddedFields::default();
         match field {
             Field::Confirmed(it) => expected.confirmed = it,
+            Field::Witness(it) => expected.witness = it,
             Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
             Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
         }
-        let row = if expected.confirmed.is_some() { "ctrl" } else { "slot#1" };
+        let row =
+            if expected.confirmed.is_some() || expected.has_witness() { "ctrl" } else { "slot#1" };
         assert_eq!(parse_added([(row, stored)]), Ok(expected), "{name}");
     }
 
@@ -232,6 +274,15 @@ mod tests {
         check("confirmed_full", Field::Confirmed(Some(it.clone())));
         it.kept = Some("b".into());
         check("confirmed_kept", Field::Confirmed(Some(it)));
+    }
+
+    #[test]
+    fn the_witness_keeps_its_stored_format() {
+        let it = Witness { prefer: [SeatId(1)].into(), ..Witness::default() };
+        check("witness_minimal", Field::Witness(Some(it.clone())));
+        let half = Some(NamedHalf { attempt: 4, seats: [SeatId(0)].into(), is_withdrawn: true });
+        let it = Witness { half, sealed: [MEMBER].into(), failovers: 2, ..it };
+        check("witness_full", Field::Witness(Some(it)));
     }
 
     #[test]

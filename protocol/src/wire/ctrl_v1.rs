@@ -2,6 +2,7 @@
 //! record and is used in conditions. So the version of the format has another name, `layout`.
 //!
 //! Layout 3 is the same with `pace`. The first release refuses it, because it would take slow agents for dead.
+//! Layout 4 is either with `witness`. Releases up to 0.3.0 refuse it.
 
 use super::{
     WireError,
@@ -22,8 +23,9 @@ use alloc::{boxed::Box, format, string::String, vec::Vec};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-const LAYOUT: u64 = 1;
+pub(super) const LAYOUT: u64 = 1;
 const LAYOUT_WITH_PACE: u64 = 3;
+pub(super) const LAYOUT_WITH_WITNESS: u64 = 4;
 
 #[derive(Serialize)]
 struct CtrlV1<'a> {
@@ -242,7 +244,14 @@ pub fn encode_ctrl(ctrl: &ClusterRecord) -> Map<String, Value> {
 /// A sentence that names the attribute that is missing or wrong.
 pub fn parse_ctrl(attributes: &Map<String, Value>) -> Result<ClusterRecord, WireError> {
     let layout = if attributes.contains_key("pace") { LAYOUT_WITH_PACE } else { LAYOUT };
-    parse_row_of("row `ctrl`", attributes, layout, read)
+    let is_raised =
+        attributes.contains_key("witness") && attributes.get("layout") != Some(&layout.into());
+    parse_row_of(
+        "row `ctrl`",
+        attributes,
+        if is_raised { LAYOUT_WITH_WITNESS } else { layout },
+        read,
+    )
 }
 
 fn read(at: &Fields<'_>) -> Result<ClusterRecord, WireError> {

@@ -6,6 +6,7 @@
 use super::{
     WireChange, WireError,
     cluster_v1::AddressV1,
+    ctrl_v1::LAYOUT_WITH_WITNESS,
     fields::{Node, Rows, parse_row_of},
     row, row_name, row_names,
 };
@@ -93,7 +94,9 @@ pub fn record_state(old: &Rows, op_id: impl Fn() -> String) -> WireChange {
         // null stands for a value of a type that no record uses
         attributes.retain(|name, value| name != MOVED_TO && !value.is_null());
         if *name == row_name(Row::Ctrl) {
-            attributes.extend(one(LAYOUT, OPEN_LAYOUT));
+            let has_witness = attributes.contains_key("witness");
+            attributes
+                .extend(one(LAYOUT, if has_witness { LAYOUT_WITH_WITNESS } else { OPEN_LAYOUT }));
         }
         state.insert(name.clone(), attributes.into());
     }

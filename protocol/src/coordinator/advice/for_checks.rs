@@ -29,6 +29,7 @@ impl Coordinator {
                 .collect(),
             voters,
             spare: (view.ctrl.opened && view.quorum_is_proven()).then_some(spare),
+            witness: view.witness_summary(),
         })
     }
 }

@@ -90,7 +90,9 @@ impl ClusterView<'_> {
         let mut actions =
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
         let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
-        if self.ctrl.is_member(seat.id) || is_awaited {
+        // A failover waits for a silent machine only to save its fenced log.
+        let is_needless = self.expects_failover() && !self.is_fenced(seat.id);
+        if (self.ctrl.is_member(seat.id) && !is_needless) || is_awaited {
             let then =
                 self.too_few_nodes(None).map_or("", |_| "; a restore then waits for new nodes");
             actions.extend(self.attest_action(

@@ -53,7 +53,11 @@ impl ClusterView<'_> {
         let (_, since) = self.core.known.since.milestone?;
         // These states have their own advice.
         let asks = ctrl.parked.is_some() || (ctrl.op.is_none() && self.open_choice().is_some());
-        if ctrl.phase == Phase::Genesis || asks || self.pause().is_some() {
+        if ctrl.phase == Phase::Genesis
+            || asks
+            || self.pause().is_some()
+            || self.delay_promotion().is_some()
+        {
             return None;
         }
         if let Some(op) = ctrl.op.as_ref().filter(|_| self.is_at_rest()) {
@@ -69,6 +73,12 @@ impl ClusterView<'_> {
         }
         let operation = match (ctrl.phase, &ctrl.request) {
             (Phase::Idle, None) => return None,
+            // The other site may be away for days.
+            (Phase::Healing, None)
+                if self.witness().is_some() && self.healthy_voters() == ctrl.members.len() =>
+            {
+                return None;
+            }
             (Phase::Idle, Some(_)) => "the requested restore".into(),
             (phase, _) if ctrl.attempt == 0 => format!("the new cluster (phase {})", phase.name()),
             (phase, _) => format!("the restore (phase {})", phase.name()),

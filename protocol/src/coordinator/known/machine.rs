@@ -70,6 +70,8 @@ pub(crate) struct EtcdHistory {
     pub(crate) disarmed: Option<Moment>,
     /// When this agent last committed an empty entry.
     pub(crate) empty_entry: Option<Moment>,
+    /// When the last seal that succeeded began.
+    pub(crate) sealed: Option<Moment>,
 }
 
 impl EtcdHistory {

@@ -99,13 +99,19 @@ impl VolatileState {
     }
 
     /// Records what an effect has read besides this outcome.
-    pub(crate) fn take_reading(&mut self, outcome: &Outcome, reading: Option<Reading>) {
+    pub(crate) fn take_reading(
+        &mut self,
+        asked: Moment,
+        outcome: &Outcome,
+        reading: Option<Reading>,
+    ) {
         if matches!(outcome, Outcome::Observed(_)) && self.other_data_dir.take().is_some() {
             // What that etcd has answered says nothing about the member.
             (self.etcd.progress, self.etcd.revision) = Default::default();
         }
         match reading {
             Some(Reading::Fields(added)) => self.added = added,
+            Some(Reading::Sealed) if *outcome == Outcome::Ok => self.etcd.sealed = Some(asked),
             Some(Reading::OtherDataDir(dir)) => {
                 (self.provenance, self.rewind) = Default::default();
                 self.other_data_dir = Some(dir);
@@ -124,7 +130,7 @@ impl VolatileState {
             None if matches!(outcome, Outcome::Observed(_)) => {
                 (self.provenance, self.rewind) = Default::default()
             }
-            Some(Reading::Checks(_)) | None => {}
+            Some(Reading::Checks(_) | Reading::Sealed) | None => {}
         }
     }
 

@@ -174,10 +174,7 @@ impl ClusterView<'_> {
         };
         let start = MachineEffect::Start(StartEtcd { quarantined, member, join });
         let text = "starts etcd with its data";
-        match self.peer_check() {
-            Some(check) => Step::act_with(start, check, ReasonCode::Restarting, text),
-            None => Step::act(start, ReasonCode::Restarting, text),
-        }
+        Step::act_with(start, self.peer_check(), ReasonCode::Restarting, text)
     }
 
     /// Whether etcd serves clients before the restored members were compared. Another attempt would lose the clients'

@@ -27,7 +27,7 @@ impl ClusterView<'_> {
         }
         if let Some(after) = self.compared() {
             if after == *self.ctrl {
-                return None;
+                return self.seal();
             }
             if let Some(text) = self.describe_moves(&after) {
                 let change = change::operator_command(self.ctrl, after);

@@ -308,6 +308,9 @@ impl ClusterView<'_> {
             let text = alloc::format!("waits until {} has started as a learner", seat.name);
             return Step::wait(ReasonCode::Replacing, text);
         };
+        if let Some(wait) = self.delay_promotion() {
+            return Some(wait);
+        }
         let new = Member { seat_id: op.seat_id, id: learner.id };
         let intent = Some(self.others(op).chain(core::iter::once(new)).collect());
         let intent = intent.filter(|_| !mutant::is(Mutant::PromoteUnintended));

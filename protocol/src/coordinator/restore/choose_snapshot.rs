@@ -372,6 +372,7 @@ impl ClusterView<'_> {
     pub(crate) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
         let mut seats = self.present_seats();
         seats.retain(|seat| self.why_left_out(seat.id, source).is_none());
+        self.keep_one_side(&mut seats);
         if seats.len() > self.members_needed() {
             seats.retain(|seat| self.ctrl.leaving() != Some(seat.id));
         }
@@ -428,11 +429,12 @@ impl ClusterView<'_> {
             );
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
             let commit = change::unless_diverged_since(commit, self.ctrl, self.added());
-            return Step::act(
+            return Step::act_with(
                 TableEffect::Write(change::with_predecessor(
                     commit,
                     self.predecessor_of(plan, standing),
                 )),
+                self.count_failover(),
                 ReasonCode::Restoring,
                 text,
             );

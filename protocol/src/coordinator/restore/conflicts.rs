@@ -97,7 +97,9 @@ impl<'a> ClusterView<'a> {
     /// an operator says that it should.
     pub(crate) fn members_needed(&self) -> usize {
         let ctrl = self.ctrl;
-        if ctrl.request.as_ref().is_some_and(RestoreRequest::accepts_fewer) {
+        if ctrl.request.as_ref().is_some_and(RestoreRequest::accepts_fewer)
+            || self.is_one_node_enough()
+        {
             return 1;
         }
         let has_diverged = self.diverged_seats().next().is_some();

@@ -35,7 +35,7 @@ impl ClusterView<'_> {
     /// This machine's steps in the open attempt.
     pub(crate) fn fencing_part(&self) -> Option<Step> {
         let concerned = fence::seats_concerned(self.ctrl).contains(&self.seat_id);
-        if self.ctrl.paused.is_some() {
+        if self.ctrl.paused.is_some() || self.stands_by(self.seat_id) {
             return None;
         }
         if !concerned || !self.may_fence_seat() {
@@ -338,7 +338,8 @@ impl ClusterView<'_> {
         if let Some(wait) = self.paused().or_else(|| self.why_choice_is_needed().map(Step::Wait)) {
             return Some(wait);
         }
-        if let Some(step) = self.fence_attested(&standing).or_else(|| self.log_is_back(&standing)) {
+        let step = self.withdraw_half(&standing).or_else(|| self.fence_attested(&standing));
+        if let Some(step) = step.or_else(|| self.log_is_back(&standing)) {
             return Some(step);
         }
         if self.needs_more_fences(&standing) {
@@ -479,7 +480,8 @@ impl ClusterView<'_> {
         };
         let is_held_up = standing.may_hide_a_change && self.ctrl.phase == Phase::Fencing;
         let unread = standing.unread.iter().filter(|_| is_held_up).map(hides);
-        let lacking: Vec<String> = standing.missing.iter().map(lacks).chain(unread).collect();
+        let missing = standing.missing.iter().filter(|id| !self.stands_by(**id));
+        let lacking: Vec<String> = missing.map(lacks).chain(unread).collect();
         if !lacking.is_empty() {
             return lacking;
         }
@@ -489,6 +491,9 @@ impl ClusterView<'_> {
     /// The fences block every quorum already. The leader still waits for `timers.gather`, in case another
     /// member has newer data, and for `timers.permanent`, if a silent machine may make a restart enough.
     fn wait_to_gather(&self, standing: &FenceStatus) -> Option<Step> {
+        if self.awaits_nobody(standing) {
+            return None;
+        }
         let blocking = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
         let may_recover = self.ctrl.is_guarded()
             && standing.may_recover

@@ -320,7 +320,9 @@ impl ClusterView<'_> {
             );
         }
         let late = self.in_phase() >= self.timers().restore.times(2);
-        let hopeless = late || (all - failed < quorum(all) && !self.needs_only_space(&reports));
+        let hopeless = late
+            || self.is_winner_gone()
+            || (all - failed < quorum(all) && !self.needs_only_space(&reports));
         if hopeless && !mutant::is(Mutant::NoReplan) {
             return self.replan();
         }
@@ -355,7 +357,8 @@ impl ClusterView<'_> {
             return Some(test);
         }
         let seats = self.new_seats(Some(&source));
-        if seats.len() < quorum(self.ctrl.seats.len()).min(self.ctrl.members.len()) {
+        let usual = quorum(self.ctrl.seats.len()).min(self.ctrl.members.len());
+        if seats.len() < if self.is_one_node_enough() { 1 } else { usual } {
             let text = alloc::format!(
                 "too few nodes can restore the plan. {}",
                 self.left_out(Some(&source))

@@ -19,7 +19,7 @@ use crate::{
     limits::FAILURES_OF_A_LEADER,
     manifest::{Manifest, SnapshotTrigger},
     member_data::DataState,
-    mutant::{self, Mutant},
+    mutant::{self, Mutant, WitnessMutant},
     observation::LogSummary,
     reason::ReasonCode,
     registry::{Phase, RestoreSource, Salvage, Survivor},
@@ -130,7 +130,7 @@ impl ClusterView<'_> {
 
     /// Waits for the salvage if the best log ends later than any snapshot. If the data can't be saved, an operator
     /// decides whether to restore without it. Only a machine that stopped voting is given up after `timers.fence`, and
-    /// not in a rollback or a restore for changed addresses.
+    /// not in a rollback, a failover or a restore for changed addresses.
     pub(crate) fn await_salvage(&self, standing: &FenceStatus) -> Option<Step> {
         if mutant::is(Mutant::SalvageSkipped) {
             return None;
@@ -342,12 +342,14 @@ impl ClusterView<'_> {
             || (silent && !self.ends_an_intact_quorum() && self.salvage_of(seat_id).is_none())
     }
 
-    /// Whether the attempt is a rollback, or restores members only because they have moved.
+    /// Whether the attempt is a rollback or a failover, or restores members only because they have moved.
     pub(crate) fn ends_an_intact_quorum(&self) -> bool {
         if !self.ctrl.opened {
             return self.ctrl.predecessor().is_some_and(|it| it.was_intact);
         }
-        self.is_rollback() || fence::fence_status(self.ctrl, self.records).recoverable
+        self.is_rollback()
+            || fence::fence_status(self.ctrl, self.records).recoverable
+            || (self.is_failover() && !WitnessMutant::SilentLogGivenUp.is_on())
     }
 
     /// Whether a recorded salvage was neither listed nor asked for by name. The bucket's LIST may not show it

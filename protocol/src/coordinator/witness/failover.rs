@@ -1,0 +1,216 @@
+//! Rules 1 to 4: which half fences, and when an attempt may commit without the other.
+
+use crate::{
+    change,
+    cluster::{Seat, SeatId, blocking},
+    coordinator::cluster_view::{ClusterView, Step},
+    effect::TableEffect,
+    extension::Addition,
+    fence::{self, FenceStatus},
+    mutant::WitnessMutant,
+    reason::ReasonCode,
+    registry::{ApprovalReason, Phase, WaitingFor},
+    vote::Health,
+    witness::{NamedHalf, Witness, allows_failover},
+};
+use alloc::{format, string::String, vec::Vec};
+
+impl<'a> ClusterView<'a> {
+    pub(crate) fn witness(&self) -> Option<&'a Witness> {
+        self.added().witness.as_ref()
+    }
+
+    fn may_fail_over(&self) -> bool {
+        self.witness().is_some()
+            && allows_failover(self.ctrl)
+            && self.diverged_seats().next().is_none()
+    }
+
+    /// Sorts seats so that the first half is the preferred site.
+    pub(super) fn preferred_first(&self, mut seats: Vec<SeatId>) -> Vec<SeatId> {
+        seats.sort_by_key(|id| (self.witness().is_none_or(|it| !it.prefer.contains(id)), *id));
+        seats
+    }
+
+    /// The voters, if they have halves. A learner whose promotion may have succeeded counts.
+    fn even_voters(&self) -> Option<Vec<SeatId>> {
+        let ctrl = Some(self.ctrl).filter(|_| self.may_fail_over())?;
+        let intent = ctrl.intent.as_ref().filter(|it| it.len() > ctrl.members.len());
+        let voters = intent.unwrap_or(&ctrl.members).iter().map(|it| it.seat_id);
+        let voters = self.preferred_first(voters.collect());
+        voters.len().is_multiple_of(2).then_some(voters)
+    }
+
+    /// Whether nothing is known that keeps a node from restoring.
+    pub(super) fn can_restore(&self, seat_id: SeatId) -> bool {
+        self.why_left_out(seat_id, None).is_none() && self.shortage_of(seat_id).is_none()
+    }
+
+    /// Rule 1: the half that the open attempt has named, or that the next one would.
+    pub(crate) fn winning_half(&self) -> Option<Vec<SeatId>> {
+        if self.ctrl.phase == Phase::Fencing {
+            return self.added().named_half(self.ctrl).map(Into::into);
+        }
+        let voters = self.even_voters().filter(|_| !WitnessMutant::NoHalfNamed.is_on())?;
+        let reports = Vec::from_iter(voters.iter().filter_map(|id| self.health_of(*id)));
+        let count = |health| reports.iter().filter(|it| **it == health).count();
+        let size = voters.len() / 2;
+        // Members that are down get one restart first. A half that operators have stopped is theirs to start.
+        let is_broken =
+            self.ctrl.aborts > 0 && reports.len() > size && count(Health::StoppedByOperator) < size;
+        if count(Health::NoQuorum) <= size && !is_broken {
+            return None;
+        }
+        let last = self.witness()?.half.as_ref();
+        let failed = last.filter(|it| {
+            it.is_withdrawn && it.attempt == self.ctrl.attempt && self.ctrl.aborts > 0
+        });
+        let is_able = |id: &SeatId| {
+            self.ctrl.is_member(*id)
+                && self.health_of(*id) == Some(Health::NoQuorum)
+                && self.can_restore(*id)
+        };
+        let able = voters.chunks(size).filter(|half| half.iter().all(is_able));
+        able.min_by_key(|half| failed.is_some_and(|it| it.seats == *half)).map(Into::into)
+    }
+
+    /// Whether half of the voters report that they have data but no quorum, and the others are silent.
+    pub(crate) fn is_half_alone(&self) -> bool {
+        self.even_voters().is_some_and(|voters| {
+            let reports =
+                Vec::from_iter(voters.iter().filter_map(|id| Some((*id, self.health_of(*id)?))));
+            reports.len() * 2 == voters.len()
+                && reports.iter().all(|(id, health)| {
+                    self.ctrl.is_member(*id) && matches!(health, Health::NoQuorum | Health::Stopped)
+                })
+        })
+    }
+
+    /// What the write that begins an attempt adds to the record, and to its reason.
+    pub(crate) fn name_half(&self) -> Option<(Addition, String)> {
+        let seats = self.winning_half()?;
+        let text =
+            format!("; it will restore the cluster on {} alone", self.names(&seats).join(", "));
+        let half = Some(NamedHalf { attempt: self.ctrl.attempt + 1, seats, is_withdrawn: false });
+        Some((Witness { half, ..self.witness()?.clone() }.written(), text))
+    }
+
+    pub(super) fn names(&self, seats: &[SeatId]) -> Vec<String> {
+        seats.iter().map(|id| self.name(*id)).collect()
+    }
+
+    /// Rule 2: whether a seat takes no part in the open attempt.
+    pub(crate) fn stands_by(&self, seat_id: SeatId) -> bool {
+        self.added().named_half(self.ctrl).is_some_and(|half| !half.contains(&seat_id))
+            && !WitnessMutant::BothHalvesFence.is_on()
+    }
+
+    /// Rule 2: lets all voters fence if the named half can't finish alone.
+    pub(crate) fn withdraw_half(&self, standing: &FenceStatus) -> Option<Step> {
+        let half = self.added().named_half(self.ctrl)?;
+        let is_fenced = half.iter().all(|id| !standing.missing.contains(id));
+        let lacks_data = match self.ctrl.parked {
+            None | Some(WaitingFor::Approval(ApprovalReason::Ask)) => false,
+            // Once both halves have been tried, the question stays open for an operator.
+            Some(WaitingFor::Approval(ApprovalReason::Doubt | ApprovalReason::Loss)) => {
+                self.ctrl.aborts < 2
+            }
+            Some(_) => true,
+        };
+        let why = if half.iter().any(|id| self.has_fallen_silent(*id)) {
+            "an agent there is not voting"
+        } else if !is_fenced && self.in_phase() >= self.timers().gather {
+            "a member there is not fenced yet"
+        } else if is_fenced && !self.is_failover() {
+            "its logs may lack acknowledged writes"
+        } else if lacks_data {
+            "its data can't be restored"
+        } else {
+            return None;
+        };
+        let mut witness = self.witness()?.clone();
+        witness.half.as_mut()?.is_withdrawn = true;
+        let text = format!(
+            "lets all members be fenced, because the site of {} can't go on alone: {why}",
+            self.names(half).join(", ")
+        );
+        let write = TableEffect::Write(change::park(self.ctrl, None));
+        Step::act_with(write, witness.written(), ReasonCode::Fencing, text)
+    }
+
+    /// Rule 3: whether the fenced logs hold every write that is ever acknowledged, and none was given up.
+    pub(crate) fn is_failover(&self) -> bool {
+        self.ctrl.phase == Phase::Fencing
+            && self.may_fail_over()
+            && self.ctrl.approved.iter().all(|it| it.about.is_none())
+            && fence::is_intact_half(self.ctrl, self.records)
+    }
+
+    /// Rule 3: whether no further fence is to be expected, or needed.
+    pub(crate) fn awaits_nobody(&self, standing: &FenceStatus) -> bool {
+        standing.missing.iter().all(|id| self.vote(*id).is_none() || self.stands_by(*id))
+            && self.is_failover()
+    }
+
+    /// Whether the outage ends in a failover: by the fences once they allow a commit, and until then by the votes.
+    pub(crate) fn expects_failover(&self) -> bool {
+        if self.witness().is_none() {
+            return false;
+        }
+        if self.ctrl.phase != Phase::Fencing {
+            return self.winning_half().is_some() || self.is_half_alone();
+        }
+        let standing = fence::fence_status(self.ctrl, self.records);
+        let is_coming = standing.missing.iter().any(|id| self.vote(*id).is_some());
+        self.is_failover() || (!standing.blocks && is_coming && self.is_half_alone())
+    }
+
+    /// Rule 6: leaves the nodes that may be behind a broken link out of a plan, if enough remain. They join as learners.
+    pub(crate) fn keep_one_side(&self, seats: &mut Vec<Seat>) {
+        if self.witness().is_none() || WitnessMutant::LoserRestored.is_on() {
+            return;
+        }
+        let half = match self.is_failover() {
+            true => Some(fence::fence_status(self.ctrl, self.records).intact),
+            false => self.winning_half(),
+        };
+        let plan = self.ctrl.plan.as_ref().filter(|_| !self.ctrl.opened).map(|it| it.sha256);
+        let has_not_failed = |id| {
+            self.records
+                .seat(id)
+                .restore
+                .as_ref()
+                .is_none_or(|it| !it.failed || Some(it.plan) != plan)
+        };
+        let is_inside =
+            |id| half.as_ref().map_or_else(|| self.ctrl.is_member(id), |it| it.contains(&id));
+        for stays in [&has_not_failed as &dyn Fn(SeatId) -> bool, &is_inside] {
+            if seats.iter().filter(|it| stays(it.id)).count() >= self.members_needed() {
+                seats.retain(|it| stays(it.id));
+            }
+        }
+    }
+
+    /// Whether a restore needs no minimum of nodes, because no absent one has anything that is wanted.
+    pub(crate) fn is_one_node_enough(&self) -> bool {
+        self.witness().is_some() && (!self.ctrl.is_guarded() || self.expects_failover())
+    }
+
+    /// Whether the nodes of the committed plan are too silent to start it. Others can restore the same source.
+    pub(crate) fn is_winner_gone(&self) -> bool {
+        let silent = self.ctrl.members.iter().filter(|it| self.has_fallen_silent(it.seat_id));
+        self.witness().is_some() && silent.count() >= blocking(self.ctrl.members.len())
+    }
+
+    fn has_fallen_silent(&self, seat_id: SeatId) -> bool {
+        self.core.known.votes.unchanged_for(seat_id) >= self.timers().lin
+    }
+
+    /// What the commit of a failover adds to the record.
+    pub(crate) fn count_failover(&self) -> Option<Addition> {
+        let witness = self.witness().filter(|_| self.is_failover())?;
+        Some(
+            Witness { failovers: witness.failovers.saturating_add(1), ..witness.clone() }.written(),
+        )
+    }
+}

@@ -1,0 +1,5 @@
+//! Witness mode: either half of an even cluster goes on without the other (docs/protocol/witness.md).
+
+mod failover;
+mod rejoining;
+mod summary;

@@ -1,0 +1,70 @@
+//! Prepares for the next failover: delays promotions over a flapping link, and seals the voters (rule 5).
+
+use crate::{
+    change,
+    closure::ids_of,
+    coordinator::cluster_view::{ClusterView, Step},
+    effect::{EtcdEffect, TableEffect},
+    extension::Addition,
+    reason::ReasonCode,
+    registry::{ClusterRecord, Phase, Stage},
+    witness::Witness,
+};
+use alloc::format;
+
+/// The delay of a promotion doubles so many times.
+const DOUBLINGS: u32 = 3;
+
+impl ClusterView<'_> {
+    /// Waits before a promotion that makes the quorum depend on a link that has failed repeatedly.
+    pub(crate) fn delay_promotion(&self) -> Option<Step> {
+        let failovers = self.witness()?.failovers;
+        let delay = self.timers().recover.times(1 << failovers.checked_sub(2)?.min(DOUBLINGS));
+        let op = self.ctrl.op.as_ref().filter(|op| op.stage == Stage::Added)?;
+        let (id, since) = *self.core.known.since.ran.get(&op.seat_id)?;
+        if op.added != Some(id)
+            || self.ctrl.members.len().is_multiple_of(2)
+            || self.now.since(since) >= delay
+        {
+            return None;
+        }
+        let (name, seconds) = (self.name(op.seat_id), delay.0 / 1000);
+        let text =
+            format!("{name} stays a learner for {seconds} s, after {failovers} failovers in a row");
+        Step::wait(ReasonCode::Replacing, text)
+    }
+
+    pub(super) fn is_sealed(&self) -> bool {
+        self.ctrl.intent.is_none()
+            && self.witness().is_some_and(|it| it.sealed == ids_of(&self.ctrl.members))
+    }
+
+    /// The steps of the agent that has found etcd's members to match the records.
+    pub(crate) fn seal(&self) -> Option<Step> {
+        let (witness, ctrl, known) = (self.witness()?, self.ctrl, &self.core.known);
+        if ctrl.op.is_some() || ctrl.drift.is_some() || ctrl.members.len() < 2 {
+            return None;
+        }
+        let record = |witness: Witness, text| {
+            let after = ClusterRecord { intent: None, ..ctrl.clone() };
+            let write = TableEffect::Write(change::operator_command(ctrl, after));
+            Step::act_with(write, witness.written(), ReasonCode::AllWell, text)
+        };
+        if self.is_sealed() {
+            let is_stable = ctrl.phase == Phase::Idle && self.in_phase() >= self.timers().permanent;
+            let text = "resets the count of failovers, because the cluster is stable";
+            return (witness.failovers > 0 && is_stable)
+                .then(|| record(Witness { failovers: 0, ..witness.clone() }, text))?;
+        }
+        // A seal that began before this record was read may precede the last change of the voters.
+        if known.etcd.sealed > Some(known.since.version?.1) {
+            let sealed = ids_of(&ctrl.members);
+            return record(
+                Witness { sealed, ..witness.clone() },
+                "records that the voters are sealed",
+            );
+        }
+        let text = "seals the voters, so that either half can go on alone";
+        Step::act_with(EtcdEffect::CommitEmptyEntry, Addition::Seal, ReasonCode::AllWell, text)
+    }
+}

@@ -1,0 +1,79 @@
+//! Tells operators which machines and sites may fail now. No decision depends on it.
+
+use crate::{
+    cluster::{SeatId, quorum},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        outlook::MemberState,
+        policy::Mode,
+    },
+    witness::WitnessSummary,
+};
+use alloc::{format, string::String, vec::Vec};
+
+impl ClusterView<'_> {
+    pub(crate) fn witness_summary(&self) -> Option<WitnessSummary> {
+        self.witness()?;
+        let seats = self.preferred_first(self.ctrl.seats.iter().map(|it| it.id).collect());
+        let sites: [&[SeatId]; 2] = seats.split_at(seats.len().div_ceil(2)).into();
+        let spare = seats.iter().filter(|id| self.why_needed(&[**id]).is_none());
+        Some(WitnessSummary {
+            sites: sites.map(|site| (self.names(site), self.why_needed(site).is_none())),
+            may_fail: spare.map(|id| self.name(*id)).collect(),
+            obstacle: sites.into_iter().find_map(|site| self.why_needed(site)),
+        })
+    }
+
+    /// Why the cluster would not go on without these seats.
+    fn why_needed(&self, lost: &[SeatId]) -> Option<String> {
+        if self.why_unknown().is_some() {
+            return Some("this agent can't read the stores".into());
+        }
+        if !self.ctrl.opened || !self.quorum_is_proven() {
+            return Some("the cluster does not serve clients".into());
+        }
+        let others = self.ctrl.seats.iter().map(|it| it.id).filter(|id| !lost.contains(id));
+        let (left, away): (Vec<_>, Vec<_>) = others.partition(|id| {
+            self.ctrl.is_member(*id) && self.current_state(*id) == MemberState::Healthy
+        });
+        let voters = self.ctrl.members.len();
+        if left.len() >= quorum(voters) {
+            None
+        } else if left.len() * 2 == voters {
+            self.why_no_failover(&left)
+        } else if let Some(Step::Wait(delay)) = self.delay_promotion() {
+            Some(delay.text.into())
+        } else if away.is_empty() {
+            Some("the sites do not have half of the voters each".into())
+        } else {
+            Some(format!("no healthy voter is known on {}", self.names(&away).join(", ")))
+        }
+    }
+
+    fn why_no_failover(&self, half: &[SeatId]) -> Option<String> {
+        let failures = self.checks().map(|it| it.failures(self)).unwrap_or_default();
+        let is_unable = |id: &&SeatId| {
+            !self.can_restore(**id)
+                || self.missing_keys(**id).is_some()
+                || failures.iter().any(|(seat, _)| seat.id == **id)
+        };
+        if let Some(id) = half.iter().find(is_unable) {
+            return Some(format!("{} may be unable to restore", self.name(*id)));
+        }
+        let preferred = self.witness()?.prefer.iter().filter_map(|id| self.ctrl.seat(*id));
+        let obstacles = [
+            (self.pause().is_some(), "automation is paused"),
+            (self.policy().mode != Mode::Automatic, "REQUORUM_MODE requires an operator"),
+            (
+                preferred.count() * 2 != self.ctrl.seats.len(),
+                "the nodes have changed; run `requorum witness on --prefer NAMES` again",
+            ),
+            (self.ctrl.request.is_some(), "a requested restore is waiting"),
+            (self.ctrl.drift.is_some(), "etcd's voters differ from the records"),
+            (self.diverged_seats().next().is_some(), "data has diverged"),
+            (self.report_doubtful_snapshot().is_some(), "the latest snapshot is doubtful"),
+            (!self.is_sealed(), "the voters are not sealed yet"),
+        ];
+        obstacles.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why.into())
+    }
+}

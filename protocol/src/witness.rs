@@ -1,0 +1,133 @@
+//! The record of witness mode, and the commands that turn it on and off (`docs/protocol/witness.md`).
+
+use crate::{
+    change,
+    cluster::{MemberId, SeatId},
+    extension::Addition,
+    pace::AgentPace,
+    reason::{Reason, ReasonCode},
+    registry::{
+        Change, ClusterRecord, Phase,
+        added::{AddedFields, Field},
+    },
+};
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
+
+/// The attribute `witness` of the cluster record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Witness {
+    pub(crate) prefer: Vec<SeatId>,
+    pub(crate) half: Option<NamedHalf>,
+    /// The sorted voters of the last seal.
+    pub(crate) sealed: Vec<MemberId>,
+    /// The failovers since the cluster was last stable.
+    pub(crate) failovers: u32,
+}
+
+/// The half that an attempt has named.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct NamedHalf {
+    pub(crate) attempt: u64,
+    pub(crate) seats: Vec<SeatId>,
+    pub(crate) is_withdrawn: bool,
+}
+
+/// What a cluster in witness mode survives now. Members are identified by name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WitnessSummary {
+    /// The preferred site and the other one, each with whether it may fail as a whole.
+    pub sites: [(Vec<String>, bool); 2],
+    /// The members of which any one may fail.
+    pub may_fail: Vec<String>,
+    /// Why a site may not fail.
+    pub obstacle: Option<String>,
+}
+
+impl Witness {
+    pub(crate) fn written(self) -> Addition {
+        Addition::Field(Field::Witness(Some(self)).change())
+    }
+}
+
+impl AddedFields {
+    /// Whether witness mode is on.
+    pub const fn has_witness(&self) -> bool {
+        self.witness.is_some()
+    }
+
+    /// The only seats that may fence in the open attempt, if it has named a half.
+    pub fn named_half(&self, ctrl: &ClusterRecord) -> Option<&[SeatId]> {
+        let half = self.witness.as_ref()?.half.as_ref()?;
+        let is_open = ctrl.phase == Phase::Fencing && half.attempt == ctrl.attempt;
+        (is_open && !half.is_withdrawn && allows_failover(ctrl)).then_some(&half.seats)
+    }
+
+    /// The addition for a write that may change the pace. That also writes the record's layout, which must stay raised.
+    pub fn keeping_layout(&self) -> Option<Addition> {
+        self.witness.clone().map(Witness::written)
+    }
+}
+
+/// Whether the incarnation has served clients, and no operator has asked for a restore that may lose writes.
+pub(crate) fn allows_failover(ctrl: &ClusterRecord) -> bool {
+    ctrl.is_guarded()
+        && ctrl.request.as_ref().is_none_or(|it| it.source.is_none() && it.scope.is_empty())
+}
+
+/// The write of `witness on`. `supports`: whether a seat's last vote is from an agent that knows the mode.
+///
+/// # Errors
+/// Why the command is refused.
+pub fn turn_on(
+    ctrl: &ClusterRecord,
+    prefer: &[String],
+    supports: impl Fn(SeatId) -> bool,
+) -> Result<(Change, Addition), Reason> {
+    let seat =
+        |name: &String| Ok(ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?.id);
+    let prefer = prefer.iter().map(seat).collect::<Result<BTreeSet<SeatId>, Reason>>()?;
+    let seats = ctrl.seats.len();
+    let why = if !seats.is_multiple_of(2) {
+        format!(
+            "the cluster has {seats} nodes, and only an even number has halves: add or remove one"
+        )
+    } else if prefer.len() * 2 != seats {
+        format!("--prefer must name the nodes of one site, {} of {seats}", seats / 2)
+    } else if let Some(old) = ctrl.seats.iter().find(|it| !supports(it.id)) {
+        format!(
+            "the agent of {} has not voted, or is too old for witness mode: upgrade and start it",
+            old.name
+        )
+    } else {
+        return switch(
+            ctrl,
+            Some(Witness { prefer: Vec::from_iter(prefer), ..Witness::default() }),
+        );
+    };
+    Err(Reason::new(ReasonCode::SettingsConflict, why))
+}
+
+/// The write of `witness off`.
+///
+/// # Errors
+/// Why the command is refused.
+pub fn turn_off(ctrl: &ClusterRecord) -> Result<(Change, Addition), Reason> {
+    switch(ctrl, None)
+}
+
+fn switch(ctrl: &ClusterRecord, to: Option<Witness>) -> Result<(Change, Addition), Reason> {
+    if !matches!(ctrl.phase, Phase::Idle | Phase::Healing) {
+        let text =
+            format!("the cluster is in phase {}: wait until it serves clients", ctrl.phase.name());
+        return Err(Reason::new(ReasonCode::Restoring, text));
+    }
+    // The slow pace has a layout of its own, and a poll interval that depends on the failure period.
+    if ctrl.pace != AgentPace::Fast {
+        return Err(Reason::new(
+            ReasonCode::Pace,
+            "the agents are at the slow pace: run this again",
+        ));
+    }
+    Ok((change::operator_command(ctrl, ctrl.clone()), Addition::Field(Field::Witness(to).change())))
+}
