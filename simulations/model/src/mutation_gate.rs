@@ -11,7 +11,7 @@ use crate::{
     },
     simulate::{Options, run},
 };
-use protocol::mutant::Mutant;
+use protocol::mutant::{Mutant, WitnessMutant};
 use sim_pace::Pace;
 use std::panic::catch_unwind;
 
@@ -63,6 +63,16 @@ pub fn attack(mutant: Mutant, seeds: u64) -> Option<MutantFound> {
             Some(MutantFound { after: seed + 1, ..kill })
         })
     })
+}
+
+/// Searches for an invariant that a fault in witness mode breaks.
+pub(crate) fn attack_witness(mutant: WitnessMutant) -> Option<MutantFound> {
+    let sub = explore::witness::model_for(mutant)?;
+    mutant.switch_on();
+    let attacked = explored(sub);
+    Mutant::switch(None);
+    let (broken, after) = attacked?;
+    explored(sub).is_none().then_some(MutantFound { by: Layer::Explore(sub.name), after, broken })
 }
 
 /// Where `mutants.txt` says that the mutant was noticed. A line is `NAME explore SUB-MODEL` or `NAME simulate

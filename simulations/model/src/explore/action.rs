@@ -83,6 +83,8 @@ pub(super) enum TurnConditions {
     FalseVotes,
     /// All timeouts have passed, and no vote of another agent arrives.
     NoVotes,
+    /// The same, and the agent's own etcd does not answer in time.
+    Alone,
     /// Neither store has answered for longer than any timeout.
     NoStores,
 }

@@ -15,15 +15,18 @@ use super::{
 };
 use protocol::{
     cluster::{Digest, Instance},
+    coordinator::Output,
     coordinator::{
         Coordinator,
-        model::{EARLY, HASTY, NOW, PATIENT, TurnInput},
+        model::{EARLY, HASTY, PATIENT, TurnInput},
     },
     effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
-    event::{Command, Event, Failure, FailureKind, Outcome},
+    event::{Command, Failure, FailureKind, Outcome},
+    extension::Addition,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{EntryId, InstanceState, NodeObservation},
     plan::Plan,
+    registry::added::AddedFields,
     registry::{ClusterRecord, Records},
     vote::Vote,
 };
@@ -35,6 +38,8 @@ pub(super) struct ModelAgent {
     pub(super) core: Coordinator,
     /// The effects that it asked for and that are not done yet, in the order of lanes.
     pub(super) pending: Vec<Effect>,
+    /// The addition of the pending write. Only witness mode needs it.
+    pub(super) addition: Option<Addition>,
 }
 
 impl ModelAgent {
@@ -42,6 +47,7 @@ impl ModelAgent {
     pub(super) fn with_outcome(&self, index: usize, outcome: Outcome) -> Self {
         let mut answered = self.clone();
         let effect = answered.pending.remove(index);
+        answered.addition.take_if(|_| effect.lane() == Lane::LockTable);
         answered.core.take_outcome_between_turns(effect.lane(), outcome);
         answered
     }
@@ -50,6 +56,7 @@ impl ModelAgent {
 /// What a turn reads.
 pub(super) struct TurnView<'a> {
     pub(super) records: &'a Arc<Records>,
+    pub(super) added: &'a Arc<AddedFields>,
     /// Whether a quorum answers the agent's own member.
     pub(super) has_quorum: bool,
     pub(super) votes: &'a [Vote],
@@ -108,16 +115,21 @@ impl TurnState<'_> {
         let read = Outcome::Records(Arc::clone(view.records));
         let table = if no_stores { failed(FailureKind::Unavailable) } else { read };
         let look = self.look(view, None);
-        let turn = self.agent.core.read_all_and_decide(view.command.clone(), table, look);
-        effects.extend(turn.effects.into_iter().map(|requested| requested.effect));
+        let added = Arc::clone(view.added);
+        let output = self.agent.core.read_all_and_step(view.command.clone(), table, added, look);
+        self.take(output, &mut effects);
         self.run_effects(view, &mut effects);
         self.agent.pending.sort_by_key(Effect::lane);
+        let writes = self.agent.pending.iter().any(|it| it.lane() == Lane::LockTable);
+        self.agent.addition.take_if(|_| !writes || !view.added.has_witness());
         self.agent.core.end_turn();
     }
 
-    fn handle(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let turn = self.agent.core.handle(NOW, event);
-        effects.extend(turn.effects.into_iter().map(|requested| requested.effect));
+    fn take(&mut self, output: Output, effects: &mut Vec<Effect>) {
+        if output.turn.effects.iter().any(|it| it.effect.lane() == Lane::LockTable) {
+            self.agent.addition = output.addition(Lane::LockTable).cloned();
+        }
+        effects.extend(output.turn.effects.into_iter().map(|requested| requested.effect));
     }
 
     /// Answers all effects that can be answered now. The lock table comes first and the observation last,
@@ -130,7 +142,10 @@ impl TurnState<'_> {
             assert!(count < 300, "a turn must end, but asks for {} again", effect.name());
             let lane = effect.lane();
             match self.answer(view, &effect) {
-                Some(outcome) => self.handle(Event::Done { lane, asked: NOW, outcome }, effects),
+                Some(outcome) => {
+                    let output = self.agent.core.take_outcome_in_turn(lane, outcome);
+                    self.take(output, effects);
+                }
                 None => {
                     self.requested.push(effect.clone());
                     self.agent.pending.push(effect);
@@ -253,6 +268,7 @@ impl TurnState<'_> {
             cluster: plan.cluster_id(),
             id: me.id,
             voters,
+            other_voters: None,
             base: content,
             revision: plan.agreed_revision(),
             entries: 0,
@@ -273,7 +289,10 @@ impl TurnState<'_> {
         let entries = if salvage { member.entries } else { member.commit };
         let (content, revision) = (member.base + entries, member.revision + u64::from(entries));
         let EntryId { term, index: applied } = Member::entry_id(entries);
-        let text = format!("{}/{}/{revision}/{applied}/{content}", member.inc, member.cluster);
+        // A salvage is another file than a later snapshot of the same entries.
+        let tail = if entries > member.commit { "+" } else { "" };
+        let text =
+            format!("{}/{}/{revision}/{applied}/{content}{tail}", member.inc, member.cluster);
         let manifest = Manifest {
             uid: view.records.ctrl.as_ref().map(|ctrl| ctrl.uid.clone()).unwrap_or_default(),
             inc: member.inc,

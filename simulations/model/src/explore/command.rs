@@ -10,9 +10,9 @@ use super::{
     SearchReport, run,
     submodels::{self, SubModel},
 };
-use crate::mutation_gate::{Layer, MutantFound, attack};
+use crate::mutation_gate::{Layer, MutantFound, attack, attack_witness};
 use clap::Parser;
-use protocol::mutant::Mutant;
+use protocol::mutant::{Mutant, WitnessMutant};
 use std::{
     process::ExitCode,
     sync::{
@@ -40,7 +40,7 @@ const STATES: [(&str, u64); 9] = [
 #[derive(Debug, Parser)]
 #[command(name = "explore")]
 struct Cli {
-    /// Number of seats.
+    /// Number of seats. The sub-models of witness mode have their own.
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u8).range(3..=5))]
     members: u8,
     /// Accepted and ignored: every sub-model runs with its own faults.
@@ -115,13 +115,15 @@ fn has_known_size(report: &SearchReport, sub: &SubModel) -> bool {
 /// Checks that each mutant is found by the explorer or the simulator.
 fn check_mutants(name: &str, seeds: u64) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {})); // the output below reports a panic as what broke
-    let meant = |mutant: &Mutant| name == "all" || mutant.name() == name;
-    let chosen = Mutant::ALL.iter().filter(|mutant| meant(mutant));
+    let meant = |other: &str| name == "all" || other == name;
+    let general = Mutant::ALL.iter().filter(|it| meant(it.name()));
+    let general = general.map(|it| (it.name(), it.what(), attack(*it, seeds)));
+    let of_witness = WitnessMutant::ALL.iter().filter(|it| meant(it.name()));
+    let of_witness = of_witness.map(|it| (it.name(), it.what(), attack_witness(*it)));
     let (mut killed, mut survived) = (0, Vec::new());
-    for mutant in chosen {
-        let name = mutant.name();
-        let Some(MutantFound { by, after, broken }) = attack(*mutant, seeds) else {
-            println!("{name:<26} SURVIVED: {}", mutant.what());
+    for (name, what, found) in general.chain(of_witness) {
+        let Some(MutantFound { by, after, broken }) = found else {
+            println!("{name:<26} SURVIVED: {what}");
             survived.push(name);
             continue;
         };
@@ -145,7 +147,8 @@ const HEAD: &str = "sub-model        states  generated depth   turns  seconds  e
 fn chosen(cli: &Cli) -> Vec<SubModel> {
     let named = |sub: &&SubModel| cli.model.as_ref().is_none_or(|name| *name == sub.name);
     let sized = |sub: &SubModel| sub.clone().with_members(usize::from(cli.members));
-    submodels::ALL.iter().filter(named).map(sized).collect()
+    let of_witness = super::witness::ALL.iter().filter(named).cloned();
+    submodels::ALL.iter().filter(named).map(sized).chain(of_witness).collect()
 }
 
 /// Runs on two threads, and prints the reports in the order of the table.

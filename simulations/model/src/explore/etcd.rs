@@ -27,6 +27,8 @@ pub(super) struct Member {
     pub(super) cluster: ClusterId,
     pub(super) id: MemberId,
     pub(super) voters: Vec<MemberId>,
+    /// Another configuration that its log shows.
+    pub(super) other_voters: Option<Vec<MemberId>>,
     /// The number of writes that the data held at the beginning of the log, and their revision.
     pub(super) base: u8,
     pub(super) revision: u64,
@@ -63,13 +65,14 @@ impl Member {
             terms.append(index, term);
         }
         let commit = Self::entry_id(self.commit).index;
+        let configs = Vec::from_iter(self.other_voters.iter().chain([&self.voters]).cloned());
         LogSummary {
             last_term: TERM,
             last_index: Self::entry_id(self.entries).index,
             commit,
             in_force: self.voters.clone(),
-            configs: vec![self.voters.clone()],
-            config_indexes: vec![commit],
+            config_indexes: vec![commit; configs.len()],
+            configs,
             settled: true,
             terms,
         }

@@ -103,6 +103,11 @@ impl World {
         if old_quorum(&machines, ctrl.inc) {
             return Some(OLD_QUORUM);
         }
+        if self.sub.has_witness()
+            && let Some(broken) = self.check_failover(state)
+        {
+            return Some(broken);
+        }
         if self.lost_entry(state, &machines) {
             return Some(LOG_COVERAGE);
         }
@@ -130,8 +135,8 @@ impl World {
         content == Some(member.base) && member.revision == source.revision + source.bump
     }
 
-    /// S2: whether a write of the first incarnation was acknowledged and no fenced member has it. Disks are
-    /// lost before clients write or not at all, so no log that had the write can be missing.
+    /// S2: whether a write of the first incarnation was acknowledged and no fenced member has it. Only in
+    /// witness mode is a disk lost after clients have written. With two voters it had every acknowledged write.
     fn lost_entry(&self, state: &State, machines: &[&ModelMachine]) -> bool {
         let ctrl = self.ctrl(state);
         if ctrl.inc == 1 || state.acked == 0 {
@@ -140,7 +145,7 @@ impl World {
         let has = |fence: &Fence| {
             let machine = machines.iter().find(|machine| machine.instance == fence.instance);
             let member = machine.and_then(|machine| machine.member());
-            member.is_some_and(|member| member.entries >= state.acked)
+            member.map_or_else(|| self.sub.has_witness(), |member| member.entries >= state.acked)
         };
         !fences(self.records(state), 1, ctrl.attempt).iter().any(|(_, fence)| has(fence))
     }
@@ -232,11 +237,23 @@ pub(super) fn turn(
     for effect in &turn.requested {
         let begins =
             matches!(effect, Effect::Table(TableEffect::Write(it)) if it.name == "start fencing");
+        let is_split = view.votes.iter().filter(|it| it.health == Health::NoQuorum).count()
+            == ctrl.members.len();
+        if begins && is_split && view.added.has_witness() && turn.agent.addition.is_none() {
+            return Some(super::witness::NO_HALF);
+        }
         if begins && view.only_early && may_wait {
             return Some(TOO_EARLY);
         }
         if let Effect::Machine(MachineEffect::WriteFenceMarker(marker)) = effect {
             let known = before.marker().is_some_and(|kept| kept >= *marker);
+            let stands_by = view
+                .added
+                .named_half(ctrl)
+                .is_some_and(|half| half.iter().all(|id| usize::from(id.0) != before.seat));
+            if stands_by && marker.attempt == ctrl.attempt {
+                return Some(super::witness::OTHER_HALF);
+            }
             if consents && !known && !adopts(marker.attempt) {
                 return Some(HEALTHY);
             }

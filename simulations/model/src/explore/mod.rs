@@ -22,6 +22,7 @@ pub mod submodels;
 mod trace;
 mod transitions;
 mod votes;
+pub(crate) mod witness;
 mod world;
 mod writes;
 

@@ -35,7 +35,7 @@ impl World {
     fn of_agent(&self, state: &State, at: usize, into: &mut Vec<Action>) {
         let left = &state.left;
         if state.agents[at] == 0 {
-            if !self.machine(state, at).gone {
+            if !self.machine(state, at).gone && !self.sub.lacks_agent(at) {
                 into.push(Action::StartAgent(at));
             }
             return;
@@ -60,6 +60,7 @@ impl World {
             Action::Turn(at, TurnConditions::Patient),
             Action::Turn(at, TurnConditions::Hasty),
         ]);
+        into.extend(self.sub.has_silence().then_some(Action::Turn(at, TurnConditions::Alone)));
         into.extend(
             left.has(FaultKind::FalseVotes).then_some(Action::Turn(at, TurnConditions::FalseVotes)),
         );

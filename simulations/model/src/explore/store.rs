@@ -6,8 +6,10 @@
 use crate::explore::interning::{Interned, Memo};
 use protocol::{
     cluster::Digest,
+    extension::Addition,
     manifest::Manifest,
     plan::Plan,
+    registry::added::AddedFields,
     registry::{Change, Guard, ObjectRef, Records, WriteOutcome},
     wire,
 };
@@ -15,9 +17,9 @@ use std::sync::Arc;
 
 /// All tables that have occurred, and the result of each write to each of them.
 pub(super) struct Tables {
-    records: Interned<Arc<Records>>,
+    records: Interned<(Arc<Records>, Arc<AddedFields>)>,
     rows: Vec<wire::InMemoryTable>,
-    pub(super) changes: Interned<Change>,
+    pub(super) changes: Interned<(Change, Option<Addition>)>,
     checked: Memo<(u32, u32), (u32, WriteOutcome)>,
 }
 
@@ -33,7 +35,11 @@ impl Tables {
 
     /// The records of a table.
     pub(super) fn records(&self, table: u32) -> &Arc<Records> {
-        self.records.get(table)
+        &self.records.get(table).0
+    }
+
+    pub(super) fn added(&self, table: u32) -> &Arc<AddedFields> {
+        &self.records.get(table).1
     }
 
     /// Adds a table with these records.
@@ -51,7 +57,8 @@ impl Tables {
 
     fn number(&mut self, rows: wire::InMemoryTable) -> u32 {
         let records = wire::parse_records(rows.read()).expect("the table can parse what it wrote");
-        let number = self.records.put(Arc::new(records));
+        let added = wire::parse_added(rows.read()).expect("the table can parse what it wrote");
+        let number = self.records.put((Arc::new(records), Arc::new(added)));
         if number as usize > self.rows.len() {
             self.rows.push(rows);
         }
@@ -64,7 +71,8 @@ impl Tables {
             return *checked;
         }
         let mut rows = self.rows[table as usize - 1].clone();
-        let tagged = wire::changed(self.changes.get(change), "the explorer's");
+        let (write, addition) = &**self.changes.get(change);
+        let tagged = wire::changed(write, "the explorer's").with(addition.as_ref());
         let written = rows.write(&tagged);
         let after =
             if written == WriteOutcome::Applied { self.number(untagged(&rows)) } else { table };

@@ -160,13 +160,13 @@ impl SubModel {
 }
 
 /// Up to the commit only, and with what old members may do after it.
-const fn decision(attempts: u64, leaders: u64) -> Bounds {
+pub(super) const fn decision(attempts: u64, leaders: u64) -> Bounds {
     Bounds { attempts, leaders, restores: false, drafts: 0 }
 }
 
 const EARLY: &str = "early";
 
-const BASE: SubModel = SubModel {
+pub(super) const BASE: SubModel = SubModel {
     name: "",
     covers: "",
     members: 3,

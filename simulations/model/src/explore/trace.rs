@@ -126,7 +126,7 @@ const fn how(conditions: TurnConditions) -> &'static str {
         TurnConditions::Patient => "",
         TurnConditions::Hasty => ", all timeouts have passed",
         TurnConditions::FalseVotes => ", all votes report a failure",
-        TurnConditions::NoVotes => ", without a vote of the others",
+        TurnConditions::NoVotes | TurnConditions::Alone => ", without a vote of the others",
         TurnConditions::NoStores => ", the stores do not answer",
     }
 }

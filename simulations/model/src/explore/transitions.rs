@@ -69,9 +69,10 @@ impl World {
         command: Option<OperatorCommand>,
     ) -> After {
         let mut state = match conditions {
-            TurnConditions::Patient | TurnConditions::Hasty | TurnConditions::NoVotes => {
-                before.clone()
-            }
+            TurnConditions::Patient
+            | TurnConditions::Hasty
+            | TurnConditions::NoVotes
+            | TurnConditions::Alone => before.clone(),
             TurnConditions::FalseVotes => spend(before, FaultKind::FalseVotes)?,
             TurnConditions::NoStores => spend(before, FaultKind::NoStores)?,
         };
@@ -148,9 +149,9 @@ impl World {
         if let Some(change) = self.pending_writes.get(&key) {
             return *change;
         }
-        let effect = &self.agents.get(state.agents[at]).pending[index];
-        let change = if let Effect::Table(TableEffect::Write(change)) = effect {
-            Some(change.clone())
+        let agent = self.agents.get(state.agents[at]);
+        let change = if let Effect::Table(TableEffect::Write(change)) = &agent.pending[index] {
+            Some((change.clone(), agent.addition.clone()))
         } else {
             None
         };

@@ -28,7 +28,9 @@ impl World {
         let Some(member) = self.machine(state, at).running() else { return false };
         let voters = &member.voters;
         let running = voters.iter().filter(|id| self.runs(state, **id)).count();
-        running >= quorum(voters.len()) && conditions != TurnConditions::FalseVotes
+        running >= quorum(voters.len())
+            && !self.sub.is_link_cut()
+            && !matches!(conditions, TurnConditions::FalseVotes | TurnConditions::Alone)
     }
 
     /// The terminated machines, one bit each.
@@ -58,7 +60,8 @@ impl World {
             let owner = record.and_then(|record| record.owner.as_ref());
             let votes = state.agents[at] != 0
                 && owner.is_some_and(|owner| owner.nonce == machine.nonce)
-                && (conditions != TurnConditions::NoVotes || at == reader);
+                && (!matches!(conditions, TurnConditions::NoVotes | TurnConditions::Alone)
+                    || at == reader);
             if let Some(record) = record.filter(|_| votes) {
                 let quorum = self.has_quorum(state, at, conditions);
                 let health = health(machine, record, self.ctrl(state).inc, quorum);

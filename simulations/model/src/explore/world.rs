@@ -168,6 +168,9 @@ impl World {
             self.tables.add(&Records { ctrl: Some(ctrl), seats, ..Records::default() });
         self.first.bucket = self.first_snapshot(cluster);
         self.take_first_turns();
+        if self.sub.has_witness() {
+            self.turn_witness_on();
+        }
         let allowed = self.first.left;
         if self.sub.begins_slow {
             let mut records = self.records(&self.first).clone();
@@ -214,6 +217,7 @@ impl World {
             cluster,
             id: members[at].id,
             voters,
+            other_voters: None,
             base: 1,
             revision: 10,
             entries: 0,
@@ -283,7 +287,7 @@ impl World {
         };
         let mut core = Coordinator::new(policy, me);
         core.end_turn();
-        self.agents.put(ModelAgent { core, pending: Vec::new() })
+        self.agents.put(ModelAgent { core, pending: Vec::new(), addition: None })
     }
 
     pub(super) fn machine(&self, state: &State, at: usize) -> &ModelMachine {
@@ -304,7 +308,7 @@ impl World {
     }
 
     pub(super) fn change(&self, number: u32) -> &Change {
-        self.tables.changes.get(number)
+        &self.tables.changes.get(number).0
     }
 
     /// Lets the agent on machine `at` take a turn. Equal input is computed only once.
@@ -349,6 +353,7 @@ impl World {
         };
         let view = TurnView {
             records,
+            added: self.tables.added(key.table),
             has_quorum: key.has_quorum,
             votes: &votes,
             conditions: key.conditions,

@@ -57,6 +57,7 @@ impl Sim {
 
     /// L2: if members that are silent or show no log could make a plain restart possible, together with the
     /// intact ones, they are waited for during `timers.permanent`. A clock that jumps may shorten that.
+    /// In witness mode an intact half waits for nobody, and S31 applies instead.
     fn check_waited(&mut self, before: &Records, after: &Records) {
         let (Some(old), Some(new)) = (&before.ctrl, &after.ctrl) else { return };
         let mut faults = self.options.faults.iter().map(|planned| planned.fault);
@@ -77,11 +78,12 @@ impl Sim {
                 None => silent += 1,
                 Some(fence) if fence.kind != Evidence::Consent => {}
                 Some(fence) if fence.log.is_none() => silent += 1,
-                Some(_) if record.attest.is_some() => {}
+                Some(_) if after.is_attested(member.seat_id, old.inc) => {}
                 Some(_) => intact += 1,
             }
         }
-        if silent > 0 && intact + silent >= quorum(old.members.len()) {
+        let is_failover = self.has_witness() && intact * 2 >= old.members.len();
+        if !is_failover && silent > 0 && intact + silent >= quorum(old.members.len()) {
             let text =
                 format!("{silent} silent and {intact} intact voters of {}", old.members.len());
             self.fail(format!(

@@ -77,7 +77,12 @@ impl Sim {
             return;
         }
         let machine = living[planned.pick as usize % living.len()];
-        self.inject(machine, planned);
+        let is_of_site = super::sites::OF_SITES.contains(&planned.fault) && planned.pick % 5 < 4;
+        if self.options.has_sites() && is_of_site {
+            self.strike_site(machine, planned)
+        } else {
+            self.inject(machine, planned)
+        }
     }
 
     /// Injects a fault into this machine.
@@ -256,21 +261,7 @@ impl Sim {
     /// Whether the fault may happen now. Agents can't restore a running etcd cluster before they have adopted
     /// it, so until then it loses no disk.
     fn is_allowed(&self, fault: Fault) -> bool {
-        let passes = matches!(
-            fault,
-            Fault::AgentKilled
-                | Fault::AgentPaused
-                | Fault::EtcdKilled
-                | Fault::PowerCut
-                | Fault::Blackout
-                | Fault::Frozen
-                | Fault::ClockJumps
-                | Fault::CutFromPeers
-                | Fault::CutFromStores
-                | Fault::TableDown
-                | Fault::BucketDown
-        );
-        passes || self.options.adopted.is_none() || self.present() > 0
+        fault.is_outage() || self.options.adopted.is_none() || self.present() > 0
     }
 
     /// Until a cluster is adopted, no agent starts etcd. Its own unit does, if the gate allows it.

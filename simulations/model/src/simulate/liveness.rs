@@ -35,6 +35,7 @@ impl Sim {
     pub(super) fn end_faults(&mut self) {
         self.say("", "-- from here on nothing goes wrong");
         self.faults_ended = true;
+        self.sites.link_cut_until = 0;
         self.history.last_fault_at = self.now;
         self.operator_acted_at = self.now;
         self.finish_table_restore();
@@ -497,7 +498,7 @@ impl Sim {
     }
 
     /// The state of each machine and its agent's reasons, for the message.
-    fn reasons(&self) -> String {
+    pub(super) fn reasons(&self) -> String {
         let each = self.machines.iter().enumerate().filter(|(_, machine)| !machine.terminated);
         let lines = each.map(|(at, machine)| {
             let etcd = machine.etcd.as_ref().map_or("stopped", |etcd| match etcd.role {

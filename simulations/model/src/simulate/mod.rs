@@ -28,6 +28,7 @@ mod manual_work;
 mod diverged;
 mod operators;
 mod turnover;
+mod sites;
 mod history;
 mod closure;
 mod safety;
@@ -159,6 +160,7 @@ pub struct Sim {
     history: History,
     branches: diverged::Branches,
     backups: checks::Backups,
+    sites: sites::Sites,
     hash: DefaultHasher,
     events: u64,
     event_log: Option<Vec<String>>,
@@ -216,6 +218,7 @@ impl Sim {
             history: History::default(),
             branches: diverged::Branches::default(),
             backups: checks::Backups::default(),
+            sites: sites::Sites::default(),
             hash: DefaultHasher::new(),
             events: 0,
             event_log: keep_log.then(Vec::new),
@@ -318,7 +321,10 @@ impl Sim {
             }
             ScheduledEvent::RaftRound => self.raft_round(),
             ScheduledEvent::Message { to, message } => self.deliver(to, *message),
-            ScheduledEvent::ClientWrite => self.write_as_client(),
+            ScheduledEvent::ClientWrite => {
+                self.turn_witness_on();
+                self.write_as_client();
+            }
             ScheduledEvent::StartFault(index) => self.start_fault(index),
             ScheduledEvent::FollowUp(follow_up) => self.run_follow_up(*follow_up),
             ScheduledEvent::CheckScenario => self.check_scenario(),

@@ -24,6 +24,9 @@ const EXTENDED_FROM: u64 = 1_000_000_000;
 /// The first seed in which the agents check their backups.
 pub(super) const CHECKS_FROM: u64 = 1_000_840_000;
 
+/// The first seed in witness mode.
+const SITES_FROM: u64 = 2_000_000_000_000;
+
 /// How many calls in a thousand go wrong, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rates {
@@ -108,8 +111,11 @@ pub struct Options {
 }
 
 impl Options {
-    /// The number of seats: three, four or five, by the seed.
+    /// The number of seats: three, four or five, by the seed; two or four in witness mode.
     pub fn seats(seed: u64) -> usize {
+        if seed >= SITES_FROM {
+            return if seed % 4 < 2 { 2 } else { 4 };
+        }
         3 + usize::try_from(seed % 3).unwrap_or(0)
     }
 
@@ -152,11 +158,22 @@ impl Options {
         self.seed >= CHECKS_FROM
     }
 
+    /// Whether the machines stand at two sites, and witness mode is turned on.
+    pub(super) const fn has_sites(&self) -> bool {
+        self.seed >= SITES_FROM
+    }
+
+    /// Whether that is so, and no fault loses data or needs an operator.
+    pub(super) const fn has_only_outages(&self) -> bool {
+        has_only_outages(self.seed)
+    }
+
     /// Whether operators force, restore and rebuild members by hand, as in about one extended seed of four.
     pub fn has_manual_work(&self) -> bool {
         self.is_extended()
             && !has_scenario(self.seed)
             && !self.has_turnover()
+            && !self.has_only_outages()
             && fastrand::Rng::with_seed(self.seed ^ 0x4A2D).bool()
     }
 
@@ -191,6 +208,7 @@ impl Options {
         let faults = faults(&mut rng, safety);
         let faults = with_second_cluster(seed, safety, with_rarer(seed, safety, faults));
         let faults = with_turnover(seed, safety, faults);
+        let faults = with_sites(seed, safety, faults);
         let slower = |planned: Planned| Planned {
             at: planned.at * stretch,
             duration: planned.duration * stretch,
@@ -222,6 +240,10 @@ impl Options {
             scenario: None,
             lock: LockKind::DynamoDb,
         };
+        if drawn.has_only_outages() {
+            (drawn.lost_for_good, drawn.adopted, drawn.max_loss) = (0, None, None);
+            drawn.rates.forged = 0; // a forged revision would make a failover ask
+        }
         if drawn.has_manual_work() {
             drawn.faults.retain(|it| goes_with_manual_work(it.fault));
         }
@@ -258,7 +280,7 @@ fn rare_scenario(seed: u64) -> Option<Kind> {
 
 /// Whether a seed has a scenario.
 fn has_scenario(seed: u64) -> bool {
-    takes_turn(seed) || rare_scenario(seed).is_some()
+    seed < SITES_FROM && (takes_turn(seed) || rare_scenario(seed).is_some())
 }
 
 /// Adds a scenario to the options of a seed. It has random numbers of its own, so that all other seeds stay
@@ -329,6 +351,7 @@ fn has_turnover(seed: u64) -> bool {
     // the few seeds with a second cluster need machines that stay
     !has_scenario(seed)
         && !has_second_cluster(seed)
+        && !has_only_outages(seed)
         && fastrand::Rng::with_seed(seed ^ 0x70E2).u8(0..10) < 3
 }
 
@@ -340,6 +363,26 @@ fn with_turnover(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec<Plann
             let most = if matches!(fault, Fault::Join | Fault::Attest) { 30 } else { 4 };
             for _ in 0..rng.usize(0..most) {
                 let (at, duration) = (rng.u64(FIRST_FAULT..safety), 50 << rng.u64(0..11));
+                planned.push(Planned { at, fault, pick: rng.u64(..), duration });
+            }
+        }
+        planned.sort_by_key(|planned| planned.at);
+    }
+    planned
+}
+
+const fn has_only_outages(seed: u64) -> bool {
+    seed >= SITES_FROM && seed % 2 == 1
+}
+
+/// Adds outages that are long enough for a failover, with random numbers of their own.
+fn with_sites(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
+    let mut rng = fastrand::Rng::with_seed(seed ^ 0x517E);
+    planned.retain(|it| it.fault.is_outage() || !has_only_outages(seed));
+    if seed >= SITES_FROM && safety > FIRST_FAULT {
+        for fault in super::sites::OF_SITES {
+            for _ in 0..rng.usize(0..8) {
+                let (at, duration) = (rng.u64(FIRST_FAULT..safety), rng.u64(2_000..40_000));
                 planned.push(Planned { at, fault, pick: rng.u64(..), duration });
             }
         }

@@ -34,6 +34,7 @@ impl Sim {
         }
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
+        let seals = addition == Some(Addition::Seal);
         let result = self.carry_out(process, machine, &uid, effect, addition);
         let reading = match &result {
             _ if !self.options.is_extended() => None,
@@ -43,6 +44,7 @@ impl Sim {
             Deferred::Ready(Outcome::Records(_)) | Deferred::Torn { .. } => {
                 Some(Reading::Fields(self.table.added(&uid)))
             }
+            Deferred::Proposed { .. } if seals => Some(Reading::Sealed),
             Deferred::Ready(Outcome::Votes { .. }) => Some(self.read_reports()),
             _ => None,
         };
@@ -142,6 +144,7 @@ impl Sim {
             Effect::Data(effect) => self.work_on_data(machine, uid, effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Etcd(EtcdEffect::Ping(urls)) => self.ping(machine, &urls),
+            Effect::Etcd(_) if addition == Some(Addition::Seal) => return self.seal(machine),
             Effect::Etcd(effect) => return self.call_etcd(process, machine, &effect),
             Effect::ReadInstanceStates(doubted) => self.call_cloud(&doubted),
         };
@@ -203,6 +206,9 @@ impl Sim {
         if before != after {
             self.changed(change, &before, &after);
             self.check_new_fence(change, &before, &after);
+            if let Some(old) = before.ctrl.as_ref().filter(|_| added.has_witness()) {
+                self.note_failover(old, addition.is_some());
+            }
         }
         written
     }

@@ -100,6 +100,24 @@ pub enum Fault {
 }
 
 impl Fault {
+    /// Whether it passes, and leaves all data as it is.
+    pub(super) const fn is_outage(self) -> bool {
+        matches!(
+            self,
+            Self::AgentKilled
+                | Self::AgentPaused
+                | Self::EtcdKilled
+                | Self::PowerCut
+                | Self::Blackout
+                | Self::Frozen
+                | Self::ClockJumps
+                | Self::CutFromPeers
+                | Self::CutFromStores
+                | Self::TableDown
+                | Self::BucketDown
+        )
+    }
+
     /// Whether the fault may destroy a member's data.
     pub(super) const fn loses_data(self) -> bool {
         matches!(

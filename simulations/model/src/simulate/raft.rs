@@ -57,7 +57,7 @@ impl Sim {
 
     pub(super) fn is_reachable(&self, one: usize, other: usize) -> bool {
         let cut = |at: usize| self.machines[at].cut_from_peers;
-        one == other || (!cut(one) && !cut(other))
+        one == other || (!cut(one) && !cut(other) && !self.is_link_cut(one, other))
     }
 
     /// The machine that runs member `id` of `cluster`.

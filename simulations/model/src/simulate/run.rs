@@ -58,5 +58,5 @@ fn run_phases(sim: &mut Sim) {
     if let Err(missing) = sim.wait_for_recovery() {
         return sim.fail(missing);
     }
-    sim.harm_backups();
+    if sim.options.has_sites() { sim.lose_sites() } else { sim.harm_backups() }
 }

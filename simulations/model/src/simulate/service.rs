@@ -367,6 +367,7 @@ impl Sim {
             let name = self.machines[leader].instance.0.clone();
             self.say(&name, &format!("acknowledges {entry:?} of an incarnation that is over"));
             self.check_covered(cluster, index);
+            self.check_failover(cluster);
         }
     }
 

@@ -1,0 +1,132 @@
+//! The sub-models of witness mode, with their starting points and their invariant (`docs/protocol/witness.md`).
+//!
+//! Each has its own number of seats. The first half of them is the preferred site, and has etcd's leader.
+
+use super::{
+    coverage::Coverage,
+    faults::{ALWAYS, FaultKind},
+    submodels::{BASE, Bounds, SubModel, decision},
+    world::{State, World},
+};
+use protocol::{cluster::quorum, mutant::WitnessMutant, witness};
+
+const LOST_WRITE: &str = "S31 a restore on half of the nodes has every acknowledged write";
+pub(super) const NO_HALF: &str = "L13 an attempt in a partition names a half";
+pub(super) const OTHER_HALF: &str = "L13 only the named half is fenced";
+
+const PARTITION: &str = "partition";
+const HALF_WIPED: &str = "half-wiped";
+const UNSEALED: &str = "unsealed";
+const SITE_OFF: &str = "site-off";
+
+const PAIR: SubModel = SubModel { members: 2, must_reach: &[Coverage::FewerNodes], ..BASE };
+
+pub(crate) const ALL: &[SubModel] = &[
+    SubModel {
+        name: PARTITION,
+        covers: "witness mode: both nodes may report no quorum; explored until one serves clients",
+        faults: &[(FaultKind::FalseVotes, ALWAYS)],
+        bounds: Bounds { restores: true, ..decision(1, 1) },
+        must_reach: &[Coverage::FewerNodes, Coverage::Opened],
+        ..PAIR
+    },
+    SubModel {
+        name: "halves",
+        covers: "witness mode: either node may seem silent or cut off while a client writes, and both lead in turn",
+        faults: &[(FaultKind::Put, 1), (FaultKind::FalseVotes, ALWAYS)],
+        bounds: decision(1, 2),
+        must_reach: &[Coverage::FewerNodes, Coverage::LateAcknowledgement, Coverage::RunsAgain],
+        ..PAIR
+    },
+    SubModel {
+        name: HALF_WIPED,
+        covers: "witness mode: either node may seem silent while a client writes, and a disk is lost",
+        faults: &[(FaultKind::Put, 1), (FaultKind::Wipe, 1)],
+        ..PAIR
+    },
+    SubModel {
+        name: UNSEALED,
+        covers: "witness mode: the first node's disk does not know that the second was promoted",
+        faults: &[(FaultKind::FalseVotes, ALWAYS)],
+        bounds: decision(2, 1),
+        must_reach: &[Coverage::Consented],
+        ..PAIR
+    },
+    SubModel {
+        name: SITE_OFF,
+        covers: "witness mode: the site of etcd's leader is cut off while a client writes, and any node may seem silent",
+        members: 4,
+        faults: &[(FaultKind::Put, 1)],
+        must_reach: &[Coverage::FewerNodes, Coverage::LateAcknowledgement],
+        ..BASE
+    },
+];
+
+/// The sub-model that must notice a mutant.
+pub(crate) fn model_for(mutant: WitnessMutant) -> Option<&'static SubModel> {
+    let special = [
+        (WitnessMutant::LostDisksCount, HALF_WIPED),
+        (WitnessMutant::SilentLogGivenUp, SITE_OFF),
+        (WitnessMutant::SealAssumed, UNSEALED),
+    ];
+    let name = special.iter().find(|it| it.0 == mutant).map_or(PARTITION, |it| it.1);
+    ALL.iter().find(|it| it.name == name)
+}
+
+impl SubModel {
+    pub(super) fn has_witness(&self) -> bool {
+        ALL.iter().any(|it| it.name == self.name)
+    }
+
+    /// Whether an agent may find all others silent in any turn.
+    pub(super) fn has_silence(&self) -> bool {
+        self.has_witness() && self.name != PARTITION
+    }
+
+    /// Whether no read succeeds. Appends and acknowledgements that were under way still arrive.
+    pub(super) fn is_link_cut(&self) -> bool {
+        self.name == SITE_OFF
+    }
+
+    /// Whether no agent ever runs on this machine.
+    pub(super) fn lacks_agent(&self, at: usize) -> bool {
+        self.is_link_cut() && at < self.members / 2
+    }
+}
+
+impl World {
+    pub(super) fn turn_witness_on(&mut self) {
+        let mut state = self.first.clone();
+        let site =
+            Vec::from_iter(self.seats[..self.sub.members / 2].iter().map(|it| it.name.clone()));
+        let (change, addition) =
+            witness::turn_on(self.ctrl(&state), &site, |_| true).expect("it is idle");
+        let write = self.tables.changes.put((change, Some(addition)));
+        state.table = self.tables.write(state.table, write).0;
+        let alone = vec![self.ctrl(&state).members[0].id];
+        for at in 0..self.sub.members {
+            if self.sub.lacks_agent(at) {
+                state.agents[at] = 0;
+            }
+            if self.sub.name == UNSEALED {
+                state = self.alter(&state, at, |machine| {
+                    let member = machine.member_mut().expect("it has data");
+                    let other = if at == 0 {
+                        std::mem::replace(&mut member.voters, alone.clone())
+                    } else {
+                        alone.clone()
+                    };
+                    member.other_voters = Some(other);
+                });
+            }
+        }
+        self.first = state;
+    }
+
+    /// S31. The first incarnation began with one write.
+    pub(super) fn check_failover(&self, state: &State) -> Option<&'static str> {
+        let ctrl = Some(self.ctrl(state)).filter(|it| it.members.len() < quorum(it.seats.len()))?;
+        let restored = self.objects.content(&ctrl.source.as_ref()?.object.as_ref()?.sha256)?;
+        (restored < 1 + state.acked).then_some(LOST_WRITE)
+    }
+}

@@ -1,0 +1,180 @@
+//! Witness mode: faults that strike a whole site or the link between the two, and the invariants S31 and L13.
+
+use super::{Fault, Planned, Sim, late_answers::Deferred};
+use crate::world::{etcd::Entry, unavailable};
+use protocol::{
+    cluster::{ClusterId, Digest, quorum},
+    coordinator::Mode,
+    event::Outcome,
+    registry::ClusterRecord,
+    witness,
+};
+use std::collections::BTreeMap;
+
+/// The faults that may strike a site. `CutFromPeers` then cuts the link.
+pub(super) const OF_SITES: [Fault; 4] =
+    [Fault::PowerCut, Fault::Frozen, Fault::CutFromPeers, Fault::CutFromStores];
+/// How long a failover may take, in milliseconds with the quick timers. It includes the wait after aborted attempts.
+const FAILOVER: u64 = 90_000;
+/// How long the other site may take to rejoin.
+const REJOINING: u64 = 400_000;
+
+#[derive(Default)]
+pub(super) struct Sites {
+    pub(super) link_cut_until: u64,
+    /// The source that each etcd cluster was restored from, if it must have all of its writes.
+    sources: BTreeMap<ClusterId, Digest>,
+}
+
+impl Sim {
+    fn is_in_first_site(&self, machine: usize) -> bool {
+        let seats = &self.policy.seats;
+        seats[..seats.len() / 2].iter().any(|it| it.name == self.machines[machine].place)
+    }
+
+    pub(super) fn is_link_cut(&self, one: usize, other: usize) -> bool {
+        self.now < self.sites.link_cut_until
+            && self.is_in_first_site(one) != self.is_in_first_site(other)
+    }
+
+    pub(super) fn has_witness(&self) -> bool {
+        self.table.added(self.bucket.uid().unwrap_or_default()).has_witness()
+    }
+
+    /// An operator turns the mode on as soon as that is possible.
+    pub(super) fn turn_witness_on(&mut self) {
+        if !self.options.has_sites() || self.has_witness() || self.is_table_outdated() {
+            return;
+        }
+        let records = self.records();
+        let Some(ctrl) = &records.ctrl else { return };
+        let sites = ctrl.seats.split_at(ctrl.seats.len() / 2);
+        let site = if self.rng.bool() { sites.0 } else { sites.1 };
+        let names = Vec::from_iter(site.iter().map(|it| it.name.clone()));
+        if let Ok((change, addition)) = witness::turn_on(ctrl, &names, |_| true) {
+            let tag = self.table.tag();
+            self.write(&ctrl.uid, &change, Some(&addition), &tag);
+        }
+    }
+
+    /// Injects a fault into all machines of this machine's site.
+    pub(super) fn strike_site(&mut self, machine: usize, planned: Planned) {
+        if planned.fault == Fault::CutFromPeers {
+            self.say("", &format!("!! the link is cut for {} ms", planned.duration));
+            self.sites.link_cut_until = self.now + planned.duration;
+            self.follow_up(planned.duration, super::faults::FollowUp::Reconnect(machine));
+            return self.schedule_raft();
+        }
+        for at in 0..self.machines.len() {
+            if !self.machines[at].terminated
+                && self.is_in_first_site(at) == self.is_in_first_site(machine)
+            {
+                self.inject(at, planned);
+            }
+        }
+    }
+
+    /// Proposes the present members once more. The empty entry is left out: here a commit index is on disk at once.
+    pub(super) fn seal(&mut self, machine: usize) -> Deferred {
+        let leader = self.live_leader(machine).filter(|_| self.is_linearizable(machine));
+        let proposed = leader.and_then(|leader| {
+            let (_, state) = self.machines[leader].running()?;
+            let (cluster, term, peers) = (state.cluster, state.term, state.peers().to_vec());
+            let index = self.propose_members(leader, peers)?;
+            Some(Deferred::Proposed { cluster, index, term, then: Outcome::Ok })
+        });
+        proposed
+            .unwrap_or_else(|| Deferred::Ready(unavailable("etcd accepts no change of members")))
+    }
+
+    /// Notes a commit that is a failover, judged by its nodes or by the agents' own count.
+    pub(super) fn note_failover(&mut self, old: &ClusterRecord, is_counted: bool) {
+        let records = self.records();
+        let Some(new) = records.ctrl.as_ref().filter(|it| it.inc > old.inc && old.opened) else {
+            return;
+        };
+        let has_operator =
+            old.request.is_some() || records.seats.iter().any(|it| it.1.attest.is_some());
+        let is_half = new.members.len() < quorum(old.voters_with_agents().count()) && !has_operator;
+        let is_approved = old.approved.iter().any(|it| it.parked.name() != "approval-ask");
+        let source = new.source.as_ref().and_then(|it| it.object.as_ref());
+        if let Some((cluster, source)) = old.cluster_id.zip(source)
+            && (is_counted || is_half)
+            && !is_approved
+        {
+            self.history.count("failover");
+            self.sites.sources.insert(cluster, source.sha256);
+            self.check_failover(cluster);
+        }
+    }
+
+    /// S31: the source of a failover has all writes that this cluster has acknowledged, before the commit or after it.
+    pub(super) fn check_failover(&mut self, cluster: ClusterId) {
+        let source = self.sites.sources.get(&cluster).and_then(|it| self.bucket.contents.get(it));
+        let Some((source, history)) = source.zip(self.history.by_cluster.get(&cluster)) else {
+            return;
+        };
+        let is_lost = |(_, entry): &(u64, Entry)| matches!(entry, Entry::Put(it) if !source.keys.contains(it));
+        if let Some(at) = history.committed.iter().position(is_lost) {
+            self.fail(format!("S31: a failover lacks committed entry {}", at + 1));
+        }
+    }
+
+    /// L13: once `status` says that either site may fail, one does, and no operator is needed. This is done twice.
+    pub(super) fn lose_sites(&mut self) {
+        let options = &self.options;
+        if !options.has_only_outages() || options.mode != Mode::Automatic || !self.has_witness() {
+            return;
+        }
+        for _ in 0..2 {
+            if !self.comes_true(REJOINING, Self::may_lose_either_site) {
+                return self.fail(format!("L13: a site stays indispensable: {}", self.reasons()));
+            }
+            let (inc, duration) = (self.present(), FAILOVER * self.options.pace.stretch());
+            let (fault, machine) =
+                (OF_SITES[self.rng.usize(..3)], self.rng.usize(..self.machines.len()));
+            self.history.last_fault_at = self.now;
+            self.strike_site(machine, Planned { at: self.now, fault, pick: 0, duration });
+            if !self.comes_true(FAILOVER, |sim| sim.present() > inc && sim.served_keys().is_some())
+            {
+                return self.fail(format!("L13: no site serves clients: {}", self.reasons()));
+            }
+        }
+        let keys = self.served_keys().unwrap_or_default();
+        let ended = self
+            .history
+            .by_cluster
+            .iter()
+            .filter(|(id, _)| self.history.incarnation(**id) < Some(self.present()));
+        if let Some((revision, _)) =
+            ended.flat_map(|(_, it)| &it.acked).find(|it| !keys.contains(&it.1))
+        {
+            self.fail(format!("S31: outages alone have lost the write of revision {revision}"));
+        }
+    }
+
+    fn comes_true(&mut self, within: u64, condition: impl Fn(&Self) -> bool) -> bool {
+        let until = self.now + within * self.options.pace.stretch();
+        while self.now < until && !condition(self) {
+            let next = self.now + 1_000;
+            while self.step(next) {}
+        }
+        self.now < until
+    }
+
+    fn may_lose_either_site(&self) -> bool {
+        let says_so = self.agents.iter().filter(|agent| {
+            let summary =
+                agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now));
+            summary.and_then(|it| it.witness).is_some_and(|it| it.obstacle.is_none())
+        });
+        says_so.count() == self.options.members
+    }
+
+    fn served_keys(&self) -> Option<Vec<u64>> {
+        (0..self.machines.len()).filter(|at| self.serves(*at)).find_map(|at| {
+            let (etcd, state) = self.machines[at].running()?;
+            (!etcd.quarantined).then(|| state.keys())
+        })
+    }
+}
