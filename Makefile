@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -13,6 +13,10 @@ drill: tools
 # Lists the targets.
 help:
 	@awk '/^# /{ if (!text) text = substr($$0, 3); next } /^[a-z-]+:/ && text { sub(/:.*/, ""); sub(/\. .*/, ".", text); printf "%-16s %s\n", $$0, text } { text = "" }' Makefile
+
+# Shows that two nodes or two sites survive the loss of either. Needs no root.
+drill-sites: build
+	cargo test --workspace --locked --test cluster -- --include-ignored --nocapture --test-threads 1 sites::
 
 # Runs the systemd and host-failure drills. Needs root.
 drill-hosts: build
@@ -148,7 +152,7 @@ test-processes-short:
 	target/debug/drill --prometheus target/tools/prometheus operator
 
 test-processes: test-processes-short
-	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes:: --skip members::slow_
+	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes:: --skip members::slow_ --skip sites::slow_
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 	test ! -e target/tools/etcd-3.7 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.7/bin \
@@ -164,6 +168,7 @@ test-seeds:
 	$(IDLE) target/proof/simulate --seeds 50 --lock s3
 	$(IDLE) target/proof/simulate --seeds 200 --from 1000000000 --manual-work
 	$(IDLE) target/proof/simulate --seeds 25 --from 1000840040
+	$(IDLE) target/proof/simulate --seeds 40 --from 2000000000000
 	for seed in 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
 
 test-explorer: test-seeds

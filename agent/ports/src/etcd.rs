@@ -114,6 +114,10 @@ pub trait Etcd: Send + Sync {
     async fn commit_empty_entry(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(EtcdError("this client does not commit entries".into()))
     }
+    /// Commits a membership change that gives this member the peer URLs that it has.
+    async fn repeat_own_urls(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(EtcdError("this client does not update members".into()))
+    }
     /// Removes a member. Succeeds if there is no such member.
     async fn remove(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
     /// Disarms this alarm and no other. Succeeds if it is not raised.

@@ -29,7 +29,12 @@ pub struct AddedFlags(Option<ArgMatches>);
 
 impl AddedFlags {
     pub(super) fn of(command_line: &ArgMatches) -> Self {
-        Self(command_line.subcommand().map(|(_, verb)| verb.clone()))
+        Self(Some(command_line.clone()))
+    }
+
+    /// The verb, if it is one of `V`.
+    pub(super) fn verb<V: clap::Subcommand>(&self) -> Option<V> {
+        V::from_arg_matches(self.0.as_ref()?).ok()
     }
 
     /// The flags `F`, which must have been added to this verb.
@@ -37,7 +42,9 @@ impl AddedFlags {
     /// # Errors
     /// [`Code::Usage`]: a required value is missing.
     pub fn get<F: FromArgMatches + Default>(&self) -> Result<F, Problem> {
-        let Some(verb) = &self.0 else { return Ok(F::default()) };
+        let Some((_, verb)) = self.0.as_ref().and_then(ArgMatches::subcommand) else {
+            return Ok(F::default());
+        };
         F::from_arg_matches(verb).map_err(|error| Problem::new(Code::Usage, error.to_string()))
     }
 }

@@ -48,9 +48,19 @@ fn parse_as(
         arguments.extend(["--because".into(), "asked for as etcdadm".into()]);
     }
     let matches = command.try_get_matches_from(arguments)?;
-    let cli = Cli::from_arg_matches(&matches)?;
+    let added = AddedFlags::of(&matches);
+    let cli = match added.verb::<super::AddedVerb>() {
+        None => Cli::from_arg_matches(&matches)?,
+        // The verb that does nothing stands in for it.
+        Some(_) => Cli {
+            verb: super::Verb::MemberStatusSetStarted,
+            output: *matches.get_one("output").expect("it has a default"),
+            log: *matches.get_one("log").expect("it has a default"),
+            flags: clap::FromArgMatches::from_arg_matches(&matches)?,
+        },
+    };
     let new_name = verb.filter(|_| old).map(|verb| format!("requorum {verb}"));
-    Ok((ParsedCommandLine { cli, new_name }, AddedFlags::of(&matches)))
+    Ok((ParsedCommandLine { cli, new_name }, added))
 }
 
 /// A wrong command line as a failure for `-o json`; `None` if it does not ask for JSON, or asks for help.
@@ -79,7 +89,7 @@ pub fn usage_problem(
 
 /// The new name of the verb. Flags may come before the verb.
 fn verb(arguments: &[OsString]) -> Option<String> {
-    let command = Cli::command();
+    let command = super::command();
     let mut texts = arguments.iter().skip(1).filter_map(|argument| argument.to_str());
     texts.find_map(|argument| Some(command.find_subcommand(argument)?.get_name().to_owned()))
 }

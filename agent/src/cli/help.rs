@@ -9,7 +9,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Back up", "save snapshot"),
     ("Change members", "replace join remove rename"),
     ("Maintain", "pause resume compact defrag repair-table move-lock"),
-    ("Set up", "setup doctor config create-table generate"),
+    ("Set up", "setup doctor witness config create-table generate"),
     ("For units and scripts", "agent reconfigure cluster-is-healthy member-is-leader"),
 ];
 

@@ -19,6 +19,7 @@ mod waking;
 mod without_agent;
 mod restarting;
 mod repair_table;
+mod witness;
 pub mod lock;
 mod gate;
 mod doctor;
@@ -93,9 +94,17 @@ const ADDED_FLAGS: &[added_flags::Addition] = &[
     ("replace", <wait::WaitFlags as clap::Args>::augment_args),
 ];
 
-/// The definition of the whole command line: [`Cli`] and the added flags.
+// The verbs that `Verb` has no variants for. clap would describe the program with a doc comment.
+#[derive(Debug, Subcommand)]
+enum AddedVerb {
+    /// Let either of two nodes or two sites go on without the other
+    #[command(subcommand)]
+    Witness(witness::WitnessVerb),
+}
+
+/// The definition of the whole command line: [`Cli`], and the added verbs and flags.
 pub fn command() -> clap::Command {
-    help::arrange(added_flags::add(Cli::command(), ADDED_FLAGS))
+    help::arrange(added_flags::add(AddedVerb::augment_subcommands(Cli::command()), ADDED_FLAGS))
 }
 
 /// How log lines are written.
@@ -418,6 +427,9 @@ pub async fn run_with(
     added: &AddedFlags,
     context: &Context<'_>,
 ) -> Result<(), Problem> {
+    if let Some(AddedVerb::Witness(verb)) = added.verb() {
+        return witness::run(context, &verb).await;
+    }
     let wait = wait::Wait::prepare(context, &verb, added).await?;
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),

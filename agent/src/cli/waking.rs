@@ -2,15 +2,9 @@
 //! (docs/protocol/timing.md#pace).
 
 use super::Context;
-use crate::{
-    driver::{
-        Executor,
-        perform::{EffectContext, perform},
-    },
-    exit::Problem,
-    render,
-};
-use protocol::{change, effect::TableEffect, event::Outcome, pace::AgentPace, time::Span};
+use crate::{driver::Executor, exit::Problem, render};
+use agent_runtime::commands::stores::{discover, read_table, write_with};
+use protocol::{change, pace::AgentPace, time::Span};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -18,12 +12,9 @@ use tokio::time::sleep;
 /// returns too: the command reads the records again, and says what is wrong.
 pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> Result<(), Problem> {
     let (timers, clock) = (&context.settings()?.timers, &executor.ports.clock);
-    let found = perform(executor, &EffectContext::default(), &TableEffect::Discover.into()).await;
-    let Outcome::Discovered(uid @ Some(_)) = found else { return Ok(()) };
-    let cluster = EffectContext { uid, seat_id: None };
-    let call = async |effect: TableEffect| perform(executor, &cluster, &effect.into()).await;
+    let Ok(Some(uid)) = discover(executor).await else { return Ok(()) };
     let mut seen = None;
-    while let Outcome::Records(records) = call(TableEffect::ReadRecords).await
+    while let Ok((records, added)) = read_table(executor, &uid).await
         && let Some(ctrl) = records.ctrl.as_ref().filter(|ctrl| ctrl.pace != AgentPace::Fast)
     {
         if seen.is_none() {
@@ -37,7 +28,9 @@ pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> R
             seen.filter(|(pace, _)| *pace == ctrl.pace).or_else(|| Some((ctrl.pace, clock.now())));
         let stood = seen.map_or(Span(0), |(_, since)| clock.now().since(since));
         if let Some(next) = ctrl.pace.towards_fast(stood, timers)
-            && let Outcome::Failed(_) = call(TableEffect::Write(change::pace(ctrl, next))).await
+            && write_with(executor, &uid, change::pace(ctrl, next), added.keeping_layout())
+                .await
+                .is_err()
         {
             break;
         }

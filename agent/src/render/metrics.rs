@@ -105,6 +105,27 @@ pub(crate) fn full_metrics_text(status: &FullStatus) -> String {
 fn checks(page: &mut Page, checks: &ChecksDocument) {
     let help = "How many more voters may fail before the quorum is lost.";
     page.one("spare_voters", help, checks.spare_voters.map(|spare| spare as u64));
+    if let Some(witness) = &checks.witness {
+        page.gauge(
+            "site_may_fail",
+            "Whether the cluster would go on without this site, in witness mode.",
+        );
+        for site in &witness.sites {
+            page.sample(
+                "site_may_fail",
+                &[("site", &site.members.join(","))],
+                site.may_fail.into(),
+            );
+        }
+        page.gauge("member_may_fail", "The same for one machine.");
+        for name in witness.sites.iter().flat_map(|it| &it.members) {
+            page.sample(
+                "member_may_fail",
+                &[("member", name)],
+                witness.may_fail.contains(name).into(),
+            );
+        }
+    }
     let help = "How many failed checks of the snapshots no later check has cleared.";
     page.one("failed_checks", help, Some(checks.failures.len() as u64));
     page.one(

@@ -30,7 +30,7 @@ pub const IDENTITY_FILE: &str = "REQUORUM_SNAPSHOT_IDENTITY_FILE";
 /// How a cluster is set up.
 #[derive(Clone, Debug)]
 pub struct DrillOptions {
-    /// The number of machines: 3 or 5.
+    /// The number of machines.
     pub members: usize,
     /// The timers of the agents.
     pub pace: Pace,

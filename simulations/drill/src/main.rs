@@ -107,8 +107,8 @@ struct RandomRun {
 
 #[derive(Debug, Args)]
 struct Settings {
-    /// Number of machines.
-    #[arg(long, default_value = "3", value_parser = ["3", "5"])]
+    /// Number of machines. 2 and 4 are for `up`.
+    #[arg(long, default_value = "3", value_parser = ["2", "3", "4", "5"])]
     members: String,
     /// Timers of the agents: short ones, or those of production.
     #[arg(long, value_enum, default_value = "quick")]
@@ -429,7 +429,7 @@ impl Settings {
         let newer_etcd_dir = self.upgrade_to.as_ref().map(std::path::absolute).transpose();
         let released = self.released.as_ref().map(std::path::absolute).transpose();
         Ok(DrillOptions {
-            members: if self.members == "5" { 5 } else { 3 },
+            members: self.members.parse().map_err(|e| Trouble::of("--members", e))?,
             pace: match self.pace {
                 PaceName::Quick => Pace::Quick,
                 PaceName::Production => Pace::Production,

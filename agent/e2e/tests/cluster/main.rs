@@ -15,4 +15,5 @@ mod members;
 mod new_cluster;
 mod released_stores;
 mod repair_table;
+mod sites;
 mod storage;

@@ -16,3 +16,4 @@ pub mod restore;
 mod origin;
 pub mod new_cluster;
 pub mod lock_table;
+pub mod witness;

@@ -9,9 +9,10 @@ use protocol::{
     cluster::Digest,
     effect::{DataEffect, Effect, TableEffect},
     event::{Failure, FailureKind, Outcome},
+    extension::{Addition, Reading},
     limits::PLAN_BYTES,
     plan::Plan,
-    registry::{ClusterRecord, ObjectRef, Records},
+    registry::{Change, ClusterRecord, ObjectRef, Records, WriteOutcome, added::AddedFields},
     vote::Vote,
     wire::{Keys, parse_plan},
 };
@@ -27,12 +28,35 @@ pub async fn read_cluster_record(
 
 /// All records of `uid`.
 pub async fn read_records(executor: &Executor, uid: String) -> Result<Arc<Records>, Problem> {
-    let effect_context = perform::EffectContext { uid: Some(uid), seat_id: None };
-    let read =
-        perform::perform(executor, &effect_context, &Effect::Table(TableEffect::ReadRecords)).await;
+    Ok(read_table(executor, &uid).await?.0)
+}
+
+/// The same with the added attributes.
+pub async fn read_table(
+    executor: &Executor,
+    uid: &str,
+) -> Result<(Arc<Records>, Arc<AddedFields>), Problem> {
+    let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
+    let (read, reading) =
+        perform::perform_with(executor, &cluster, &TableEffect::ReadRecords.into(), None).await;
     let read = unless_failed(unless_unreadable(read)?, "reading the table")?;
-    let Outcome::Records(records) = read else { return Err(unexpected(&read)) };
-    Ok(records)
+    match (read, reading) {
+        (Outcome::Records(records), Some(Reading::Fields(added))) => Ok((records, added)),
+        (other, _) => Err(unexpected(&other)),
+    }
+}
+
+/// Makes a conditional write. Returns whether it is known to be applied.
+pub async fn write_with(
+    executor: &Executor,
+    uid: &str,
+    change: Change,
+    addition: Option<Addition>,
+) -> Result<bool, Problem> {
+    let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
+    let write = TableEffect::Write(change).into();
+    let (written, _) = perform::perform_with(executor, &cluster, &write, addition.as_ref()).await;
+    Ok(unless_failed(written, "writing the table")? == Outcome::Written(WriteOutcome::Applied))
 }
 
 /// The valid votes of `uid`. Fails unless the store delivers all of them, because callers rely on what is absent.

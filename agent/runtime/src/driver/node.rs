@@ -105,6 +105,12 @@ impl Executor {
         found
     }
 
+    /// Seals the voters (docs/protocol/witness.md#rules).
+    pub(super) async fn seal(&self) -> EffectResult {
+        self.ports.etcd.repeat_own_urls(&self.endpoint().await).await.map_err(unavailable)?;
+        self.change_etcd(&EtcdEffect::CommitEmptyEntry).await
+    }
+
     /// Performs an effect of the machine lane.
     pub(super) async fn change_machine(&self, effect: &MachineEffect) -> EffectResult {
         let (machine, service) = (&self.ports.machine, &self.ports.service);

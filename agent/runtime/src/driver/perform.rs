@@ -71,7 +71,7 @@ pub async fn perform(executor: &Executor, context: &EffectContext, effect: &Effe
 }
 
 /// The same with the effect's addition. Also returns its reading.
-pub(super) async fn perform_with(
+pub(crate) async fn perform_with(
     executor: &Executor,
     context: &EffectContext,
     effect: &Effect,
@@ -139,6 +139,9 @@ async fn dispatch(
         }
         Effect::Draft(DraftEffect::Discard { keep }) => {
             snapshots.discard(*keep).await.map_err(advised)
+        }
+        Effect::Etcd(_) if addition == Some(&Addition::Seal) => {
+            return Ok((executor.seal().await?, Some(Reading::Sealed)));
         }
         Effect::Etcd(effect) => executor.change_etcd(effect).await,
         Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,

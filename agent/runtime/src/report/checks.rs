@@ -1,6 +1,9 @@
 //! The state of the checks of the backups, as JSON and in words.
 
-use super::units::{ago, duration};
+use super::{
+    units::{ago, duration},
+    witness::WitnessDocument,
+};
 use protocol::checks::CheckSummary;
 use serde::{Deserialize, Serialize};
 
@@ -21,6 +24,8 @@ pub struct ChecksDocument {
     pub voters: usize,
     /// How many more of them may fail before the quorum is lost; null without a quorum.
     pub spare_voters: Option<usize>,
+    /// What may fail in witness mode; null if that is off.
+    pub witness: Option<WitnessDocument>,
 }
 
 /// A test of a restore.
@@ -67,6 +72,7 @@ impl From<CheckSummary> for ChecksDocument {
             failures: summary.failures.into_iter().map(failure).collect(),
             voters: summary.voters,
             spare_voters: summary.spare,
+            witness: summary.witness.map(Into::into),
         }
     }
 }
@@ -95,9 +101,12 @@ impl ChecksDocument {
         }
     }
 
-    /// Which failures leave the quorum intact.
+    /// Which failures need no operator and lose no write.
     pub fn survives_sentence(&self) -> Option<String> {
-        Some(match (self.spare_voters?, self.voters) {
+        if let Some(witness) = &self.witness {
+            return Some(witness.sentence());
+        }
+        let text: String = match (self.spare_voters?, self.voters) {
             (0, 1) => {
                 "no failure: one voter has no redundancy, so its loss stops etcd until a restore"
                     .into()
@@ -105,6 +114,9 @@ impl ChecksDocument {
             (0, _) => "no further failure: the loss of any healthy member stops etcd".into(),
             (1, _) => "the loss of 1 member without an outage".into(),
             (spare, _) => format!("the loss of {spare} members without an outage"),
-        })
+        };
+        let hint = "; with `requorum witness on --prefer NAMES`, either half of the voters could go on alone";
+        let is_whole = self.voters == 2 * (self.spare_voters? + 1);
+        Some(if is_whole { text + hint } else { text })
     }
 }

@@ -12,6 +12,7 @@ pub mod history;
 pub mod webhook_body;
 pub mod progress;
 pub mod checks;
+pub mod witness;
 pub mod cost;
 pub mod rehearsed;
 pub mod keys;

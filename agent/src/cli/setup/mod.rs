@@ -94,7 +94,18 @@ pub async fn run_with(
             next_step(&sandbox)
         ))
     };
+    suggest_witness(&settings, output);
     show_and_write(document, choice.as_ref(), "write these lines?", flags, output, write).await
+}
+
+fn suggest_witness(settings: &Settings, output: OutputFormat) {
+    let members = settings.seats.len();
+    if members > 0 && members.is_multiple_of(2) {
+        let text = format!(
+            "if the cluster has {members} members, witness mode lets either half go on alone: docs/guides/two-sites.md"
+        );
+        render::notice(&text, output);
+    }
 }
 
 /// A running agent keeps the sandbox that it was started in.

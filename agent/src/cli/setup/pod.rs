@@ -149,6 +149,7 @@ async fn add_gate(
             super::next_step(&sandbox)
         ))
     };
+    super::suggest_witness(settings, output);
     super::show_and_write(document, choice, question, flags, output, write).await
 }
 

@@ -272,6 +272,16 @@ impl Etcd for EtcdClient {
         in_time(address, "alarm list", self.call, listing).await.map(drop)
     }
 
+    async fn repeat_own_urls(&self, address: &MemberEndpoint) -> Result<(), EtcdError> {
+        let mut client = self.open(address).await?;
+        let answer = self.member_list(address, &mut client).await?;
+        let id = answer.header().map(etcd_client::ResponseHeader::member_id);
+        let own = answer.members().iter().find(|it| Some(it.id()) == id);
+        let own = own.ok_or_else(|| empty(address, "member list"))?;
+        let updating = client.member_update(own.id(), own.peer_urls());
+        in_time(address, "member update", self.call, updating).await.map(drop)
+    }
+
     async fn remove(&self, address: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError> {
         let mut client = self.open(address).await?;
         let listed = self.list(address, &mut client).await?;

@@ -1,0 +1,225 @@
+//! Witness mode under load: sites lose power, freeze, or lose the link between them. `make drill-sites` runs all cases.
+#![expect(clippy::print_stdout, reason = "`make drill-sites` shows what happens")]
+
+mod link;
+
+use crate::cluster::{bucket, etcd_dir, exits, program, until_prints};
+use agent_ports::object_store::ObjectStore as _;
+use link::Link;
+use protocol::lock::LockKind;
+use serde_json::Value;
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::Host,
+    status::{self, Status, says},
+    stores::PREFIX,
+    trouble::Trouble,
+    verdict::{self, Checks},
+    writer::Writer,
+};
+use sim_pace::Pace;
+use std::time::{Duration, Instant};
+
+/// A cluster in witness mode that prefers site 0, and clients that write to all members.
+struct Sites {
+    cluster: Cluster,
+    writer: Writer,
+}
+
+fn options(members: usize) -> DrillOptions {
+    let lock = if members == 2 { LockKind::S3 } else { LockKind::DynamoDb };
+    DrillOptions { members, lock, ..DrillOptions::new(etcd_dir(), program()) }
+}
+
+async fn started(options: &DrillOptions) -> Cluster {
+    let cluster = Cluster::start(options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    cluster
+}
+
+impl Sites {
+    async fn of(cluster: Cluster) -> Self {
+        until_prints(&cluster, "status", "`requorum witness on --prefer NAMES`").await;
+        let names = if cluster.hosts.len() == 2 { "etcd1" } else { "etcd1,etcd2" };
+        until_prints(&cluster, &format!("witness on --prefer {names}"), "witness mode is on").await;
+        let writer = Writer::paced(&cluster.urls(), Duration::from_millis(50));
+        let sites = Self { cluster, writer };
+        sites.until_either_may_fail().await;
+        sites
+    }
+
+    fn on(&mut self, site: usize, act: impl FnMut(&mut Host) -> Result<(), Trouble>) {
+        let size = self.cluster.hosts.len() / 2;
+        self.cluster.hosts[site * size..][..size].iter_mut().try_for_each(act).expect("it is done");
+    }
+
+    async fn until_all(&self, what: &str, holds: impl Fn(&Status) -> bool) {
+        let all = async |it: &Cluster| it.statuses().await?.iter().all(&holds).then_some(());
+        self.cluster.until(what, all).await.expect("in time");
+    }
+
+    async fn until_either_may_fail(&self) {
+        self.until_all("either site may fail", |it| {
+            it.0["checks"]["witness"]["sites"]
+                .as_array()
+                .is_some_and(|all| all.iter().all(|it| it["may_fail"] == true))
+        })
+        .await;
+        self.next_write().await;
+    }
+
+    /// Waits for a write that is sent from now on. Returns how long that took.
+    async fn next_write(&self) -> Duration {
+        let since = Instant::now();
+        let first = async |_: &Cluster| self.writer.first_after(since);
+        self.cluster.until("a write is acknowledged", first).await.expect("in time") - since
+    }
+
+    async fn lose(&mut self, site: usize) {
+        self.on(site, Host::power_off);
+        println!("site {site} lost power; the next write took {:.1?}", self.next_write().await);
+    }
+
+    async fn bring_back(&mut self, site: usize) {
+        self.on(site, Host::start_agent);
+        self.until_either_may_fail().await;
+        println!("site {site} has rejoined");
+    }
+
+    async fn check_writes(&mut self) {
+        let (mut checks, members) = (Checks::default(), self.cluster.members());
+        let compared = verdict::compare(&mut checks, &mut self.writer, &members).await;
+        let history = self.writer.so_far();
+        let lost = verdict::lost(&history, &compared.expect("etcd answers").0);
+        assert!(lost.is_empty() && checks.failed() == 0, "{lost:?} {checks:?}");
+        println!("none of {} acknowledged writes was lost", history.acks.len());
+    }
+
+    /// The layout of the cluster record in the bucket.
+    async fn layout(&self) -> Value {
+        let status = status::ask(&self.cluster.hosts[0].socket()).await.expect("it answers");
+        let key =
+            format!("{PREFIX}/requorum/{}/lock.json", status.0["uid"].as_str().expect("a uid"));
+        let stored = bucket(&self.cluster).await.get(&key, usize::MAX).await.expect("read");
+        let table: Value = serde_json::from_slice(&stored.expect("it exists").bytes).expect("JSON");
+        table["rows"]["ctrl"]["layout"].clone()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn either_of_two_nodes_goes_on_alone() {
+    let mut sites = Sites::of(started(&options(2)).await).await;
+    for (names, why) in [("etcd1,etcd2", "1 of 2"), ("etcd9", "etcd9")] {
+        let said =
+            exits(&sites.cluster.hosts[0], &format!("witness on --prefer {names}"), 12).await;
+        assert!(says(&said, why), "{said}");
+    }
+    sites.lose(1).await;
+    until_prints(&sites.cluster, "status", "the loss of etcd2, but not of etcd1").await;
+    until_prints(&sites.cluster, "metrics", r#"requorum_site_may_fail{site="etcd1"} 0"#).await;
+    sites.bring_back(1).await;
+    sites.lose(0).await;
+    sites.bring_back(0).await;
+    assert_eq!(sites.layout().await, 4);
+    until_prints(&sites.cluster, "witness off", "witness mode is off").await;
+    assert_eq!(sites.layout().await, 1);
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn slow_two_sites_of_a_grown_cluster_lose_power_and_freeze() {
+    let mut sites = Sites::of(started(&DrillOptions { grown: true, ..options(4) }).await).await;
+    sites.lose(0).await;
+    sites.bring_back(0).await;
+    sites.on(1, |host| host.pause_agent().and(host.pause_etcd()));
+    println!("site 1 is frozen; the next write took {:.1?}", sites.next_write().await);
+    sites.on(1, |host| host.resume_etcd().and(host.continue_agent()));
+    sites.until_either_may_fail().await;
+    println!("both sites lose power, and only site 1 returns");
+    (0..2).for_each(|site| sites.on(site, Host::power_off));
+    sites.on(1, Host::start_agent);
+    sites.next_write().await;
+    sites.bring_back(0).await;
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn slow_the_preferred_node_wins_if_the_link_fails() {
+    let mut cluster = started(&options(2)).await;
+    let link = Link::between(&mut cluster).await;
+    let mut sites = Sites::of(cluster).await;
+    for winner in [1, 0] {
+        let line = format!("witness on --prefer etcd{}", winner + 1);
+        exits(&sites.cluster.hosts[0], &line, 0).await;
+        let name = &sites.cluster.hosts[winner].name;
+        sites
+            .until_all("all know the preference", |it| {
+                it.0["checks"]["witness"]["sites"][0]["members"][0] == **name
+            })
+            .await;
+        sites.until_either_may_fail().await;
+        link.set_up(false);
+        sites.until_all("one voter is left", |it| it.0["checks"]["voters"] == 1).await;
+        sites.next_write().await;
+        assert!(sites.cluster.serves(winner).await && !sites.cluster.serves(1 - winner).await);
+        println!("the link is cut, and only {name} serves clients");
+        link.set_up(true);
+        sites.until_either_may_fail().await;
+    }
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn slow_the_loser_returns_while_the_stores_are_down() {
+    let mut sites = Sites::of(started(&options(2)).await).await;
+    sites.until_all("the pace is slow", Status::is_slow).await;
+    assert_eq!(sites.layout().await, 4);
+    sites.lose(0).await;
+    sites.cluster.stores.objects.cut(true);
+    sites.on(0, Host::start_agent);
+    let runs = async |it: &Cluster| it.hosts[0].etcd_pid();
+    sites.cluster.until("the old member runs", runs).await.expect("in time");
+    assert!(!sites.cluster.serves(0).await);
+    sites.next_write().await;
+    sites.cluster.stores.objects.cut(false);
+    sites.until_either_may_fail().await;
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn slow_the_winner_loses_power_in_each_phase() {
+    for phase in ["fencing", "committed", "restoring", "starting", "verifying", "open", "healing"] {
+        // A prepared restore would skip two phases.
+        let settings = &[("REQUORUM_PREPARE", "off")];
+        let mut sites =
+            Sites::of(started(&DrillOptions { hold: Some(phase), settings, ..options(2) }).await)
+                .await;
+        sites.on(1, Host::power_off);
+        let is_held =
+            async |it: &Cluster| it.hosts[0].state_dir().join("hold").exists().then_some(());
+        sites.cluster.until(phase, is_held).await.expect("in time");
+        println!("the winner loses power in phase {phase}, and both nodes return");
+        sites.on(0, Host::power_off);
+        sites.cluster.hosts.iter_mut().for_each(|host| host.unset("REQUORUM_HOLD"));
+        sites.on(1, Host::start_agent);
+        sites.bring_back(0).await;
+        sites.check_writes().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn slow_a_node_fails_at_the_slow_pace_with_default_timers() {
+    let mut sites =
+        Sites::of(started(&DrillOptions { pace: Pace::Production, ..options(2) }).await).await;
+    sites.until_all("the pace is slow", Status::is_slow).await;
+    sites.lose(0).await;
+    sites.bring_back(0).await;
+    sites.lose(1).await;
+    sites.bring_back(1).await;
+    sites.check_writes().await;
+}
