@@ -132,6 +132,7 @@ test-tools: test-scripts
 	$(IDLE) .ci/tools-moto
 	$(IDLE) .ci/tools-etcd 3.5.16 3.6 3.7
 	$(IDLE) .ci/tools-versitygw
+	$(IDLE) .ci/tools-porcupine
 
 test-scripts:
 	$(IDLE) .ci/tools-deploy

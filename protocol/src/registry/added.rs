@@ -26,7 +26,6 @@ pub struct AddedFields {
 pub struct FieldChange(pub(crate) Box<Field>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[expect(clippy::large_enum_variant, reason = "`FieldChange` has it in a box")]
 pub(crate) enum Field {
     Confirmed(Option<Confirmation>),
     Witness(Option<Witness>),

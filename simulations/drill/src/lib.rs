@@ -9,6 +9,7 @@ pub mod client_url;
 pub mod small_disk;
 pub mod host;
 pub mod writer;
+mod registers;
 pub mod timeline;
 pub mod recording;
 pub mod verdict;

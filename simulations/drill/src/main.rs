@@ -107,7 +107,7 @@ struct RandomRun {
 
 #[derive(Debug, Args)]
 struct Settings {
-    /// Number of machines. 2 and 4 are for `up`.
+    /// Number of machines. 2 and 4 are for `up` and the drills of two sites.
     #[arg(long, default_value = "3", value_parser = ["2", "3", "4", "5"])]
     members: String,
     /// Timers of the agents: short ones, or those of production.
@@ -189,6 +189,9 @@ async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
         for scenario in hosts::ALL.into_iter().chain(hosts::KUBEADM) {
             println!("{:<32} {}", scenario.name(), scenario.shows());
         }
+        for drill in hosts::SiteDrill::ALL {
+            println!("{:<32} {}", drill.name(), drill.shows());
+        }
         return Ok(ExitCode::SUCCESS);
     }
     if cli.list {
@@ -223,6 +226,7 @@ async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
 enum Drill {
     Local(Scenario),
     OnHosts(HostScenario),
+    OnSites(hosts::SiteDrill),
 }
 
 impl Drill {
@@ -230,6 +234,7 @@ impl Drill {
         match self {
             Self::Local(scenario) => scenario.name(),
             Self::OnHosts(scenario) => format!("hosts:{}", scenario.name()),
+            Self::OnSites(drill) => format!("hosts:{}", drill.name()),
         }
     }
 
@@ -237,6 +242,7 @@ impl Drill {
         match self {
             Self::Local(scenario) => scenario.shows(),
             Self::OnHosts(scenario) => scenario.shows(),
+            Self::OnSites(drill) => drill.shows(),
         }
     }
 
@@ -244,6 +250,7 @@ impl Drill {
         match self {
             Self::Local(scenario) => scenarios::run(scenario, options, print_progress()).await,
             Self::OnHosts(scenario) => hosts::run(scenario, options, print_progress()).await,
+            Self::OnSites(drill) => drill.run(options, print_progress()).await,
         }
     }
 }
@@ -253,7 +260,10 @@ fn chosen(cli: &Cli) -> Result<Vec<Drill>, Trouble> {
     let scenarios = |found: Vec<Scenario>| found.into_iter().map(Drill::Local).collect();
     let can_run = |drill: &Scenario| cli.settings.missing_for(*drill).is_none();
     match (&cli.name, cli.all, cli.hosts) {
-        (Some(name), _, true) => hosts::named(name).map(on_hosts),
+        (Some(name), _, true) => match hosts::SiteDrill::ALL.iter().find(|it| it.name() == name) {
+            Some(drill) => Ok(vec![Drill::OnSites(*drill)]),
+            None => hosts::named(name).map(on_hosts),
+        },
         (None, all, true) => {
             Ok(on_hosts(hosts::ALL.into_iter().filter(|drill| all || !drill.is_extra()).collect()))
         }

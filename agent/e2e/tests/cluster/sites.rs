@@ -132,9 +132,9 @@ async fn slow_two_sites_of_a_grown_cluster_lose_power_and_freeze() {
     let mut sites = Sites::of(started(&DrillOptions { grown: true, ..options(4) }).await).await;
     sites.lose(0).await;
     sites.bring_back(0).await;
-    sites.on(1, |host| host.pause_agent().and(host.pause_etcd()));
+    sites.on(1, |host| host.pause_agent().and_then(|()| host.pause_etcd()));
     println!("site 1 is frozen; the next write took {:.1?}", sites.next_write().await);
-    sites.on(1, |host| host.resume_etcd().and(host.continue_agent()));
+    sites.on(1, |host| host.resume_etcd().and_then(|()| host.continue_agent()));
     sites.until_either_may_fail().await;
     println!("both sites lose power, and only site 1 returns");
     (0..2).for_each(|site| sites.on(site, Host::power_off));

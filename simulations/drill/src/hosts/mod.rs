@@ -18,6 +18,7 @@ mod machines;
 mod kubeadm;
 mod kubeadm_host;
 mod scenarios;
+mod sites;
 
 use super::{
     client_url::ClientUrl,
@@ -33,6 +34,7 @@ pub use crate::hosts::scenarios::{ALL, HostScenario, KUBEADM, named, run};
 use certificates::{Authority, OF_CLIENTS, Validity};
 use node::{AGENT, ETCD, HostSettings, Installed, Node};
 use sim_pace::Pace;
+pub use sites::SiteDrill;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},

@@ -5,8 +5,9 @@
 
 use super::{Hosts, base, certificates::Authority, layouts, node::Installed, package};
 use crate::{
-    cluster::DrillOptions, hosts::test_cluster::HostCluster, recording::Recorder, report::Report,
-    timeline::Tell, trouble::Trouble, verdict::Checks, writer::Writer,
+    client_url::ClientUrl, cluster::DrillOptions, hosts::test_cluster::HostCluster,
+    recording::Recorder, report::Report, timeline::Tell, trouble::Trouble, verdict::Checks,
+    writer::Writer,
 };
 use sim_pace::Pace;
 use std::time::Duration;
@@ -375,21 +376,32 @@ pub async fn run(scenario: HostScenario, options: &DrillOptions, tell: Tell) -> 
         let authority = (scenario.uses_tls() || has_kubeadm).then(Authority::new).transpose()?;
         Hosts::start(options, &base, &installed, authority).await
     };
-    let (mut hosts, inc) = match started.await {
+    // three API servers leave little of two cores
+    let pause = Duration::from_millis(500);
+    let writer =
+        |urls: &_| if has_kubeadm { Writer::paced(urls, pause) } else { Writer::start(urls) };
+    run_on(started.await, report, options, tell, writer, async |test| scenario.run(test).await)
+        .await
+}
+
+/// Puts started hosts under load, runs the steps of a drill, and completes its report.
+pub(super) async fn run_on(
+    started: Result<(Hosts, u64), Trouble>,
+    report: Report,
+    options: &DrillOptions,
+    tell: Tell,
+    writer: impl FnOnce(&[ClientUrl]) -> Writer,
+    steps: impl AsyncFnOnce(&mut HostCluster) -> Result<(), Trouble>,
+) -> Report {
+    let (mut hosts, inc) = match started {
         Ok(started) => started,
         Err(trouble) => return report.not_started(&trouble),
     };
     hosts.recorder = Some(Recorder::start(hosts.agents()));
-    // three API servers leave little of two cores
-    let pause = Duration::from_millis(500);
-    let writer = if has_kubeadm {
-        Writer::paced(&hosts.urls(), pause)
-    } else {
-        Writer::start(&hosts.urls())
-    };
+    let writer = writer(&hosts.urls());
     let (checks, hashes) = (Checks::default(), Vec::new());
     let mut test = HostCluster { hosts, writer, checks, inc, tell, lost: Vec::new(), hashes };
-    let ended = scenario.run(&mut test).await;
+    let ended = steps(&mut test).await;
     let HostCluster { hosts, writer, checks, lost, hashes, .. } = test;
     let kept = options.keep.then(|| hosts.dir().display().to_string());
     let recording = hosts.recorder.as_ref().map(Recorder::finish).unwrap_or_default();
