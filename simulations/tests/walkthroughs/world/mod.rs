@@ -16,6 +16,7 @@ mod outlooks;
 mod perform;
 pub(crate) mod script;
 mod mishaps;
+mod sites;
 mod verbs;
 mod watch;
 
@@ -93,6 +94,8 @@ pub(crate) struct World {
     policy: Policy,
     s3_cut: bool,
     table_cut: bool,
+    /// Members on so many of the first machines do not reach the others.
+    behind_link: usize,
     /// All new snapshots are doubtful.
     doubtful: bool,
     /// The etcd that all snapshots need.
@@ -141,6 +144,7 @@ impl World {
             policy,
             s3_cut: false,
             table_cut: false,
+            behind_link: 0,
             doubtful: false,
             min_etcd: None,
             old_manifests: false,
@@ -224,7 +228,7 @@ impl World {
             QueuedEvent::Perform { lane, asked, effect, reason } => {
                 let after = self.delay(&effect);
                 let outcome = self.perform(index, *effect, reason.as_ref());
-                let reading = self.reading(index, &outcome);
+                let reading = self.reading(index, lane, &outcome);
                 let process = self.agents[index].process;
                 self.push(
                     after,
@@ -249,10 +253,11 @@ impl World {
         }
     }
 
-    fn reading(&self, agent: usize, outcome: &Outcome) -> Option<Reading> {
+    fn reading(&self, agent: usize, lane: Lane, outcome: &Outcome) -> Option<Reading> {
         let Agent { core, machine, .. } = &self.agents[agent];
         match outcome {
             Outcome::Records(_) => Some(Reading::Fields(self.table.added(core.uid()?))),
+            Outcome::Ok if self.seals(agent, lane) => Some(Reading::Sealed),
             Outcome::Observed(seen) if self.reads_provenance => {
                 self.machines[*machine].provenance(&seen.etcd)
             }
@@ -286,7 +291,9 @@ impl World {
     }
 
     fn raft(&mut self) {
-        self.raft.run_round(&mut self.machines.iter_mut().collect::<Vec<_>>());
+        for side in <[_; 2]>::from(self.machines.split_at_mut(self.behind_link)) {
+            self.raft.run_round(&mut Vec::from_iter(side));
+        }
     }
 
     /// Runs for this time, or until `done`. Returns whether `done` was reached.

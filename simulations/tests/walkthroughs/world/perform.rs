@@ -132,6 +132,7 @@ impl World {
             }
             Effect::Data(DataEffect::Verify(source)) => self.verify(&source),
             Effect::Etcd(EtcdEffect::Disarm { alarms, same_as }) => self.disarm(&alarms, &same_as),
+            Effect::Etcd(_) if self.seals(agent, effect.lane()) => self.seal(machine),
             Effect::Etcd(effect) => self.ask_etcd(machine, &effect),
             Effect::ReadInstanceStates(instances) => self.instance_states(instances),
             Effect::Machine(effect) => {

@@ -111,6 +111,8 @@ impl World {
             ("uncommitted", [name, entries]) => self.uncommitted(name, number(entries) as usize),
             ("agrees", [name]) => drop(self.differs.remove(&self.machine(name))),
             ("cut-table", [how]) => self.table_cut = *how == "on",
+            ("cut-link", [how]) => self.cut_link(*how == "on"),
+            ("witness", names) => self.switch_witness(names),
             ("copy-table", []) => self.back_up_table(),
             ("truncate-vote", [name]) => self.truncate_vote(name),
             ("unlist", [name]) => drop(self.unlisted.insert((*name).to_owned())),
@@ -360,6 +362,10 @@ impl World {
             Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,
             Some(("attested", name)) => record(name).attest.is_some(),
             Some(("serving", count)) => self.serves() >= number(count) as usize,
+            Some(("voters", names)) => {
+                let voters = ctrl.seats.iter().filter(|it| ctrl.is_member(it.id));
+                voters.map(|it| &it.name).eq(names.split(','))
+            }
             Some(("seats", count)) => ctrl.seats.len() == number(count) as usize,
             Some(("pace", pace)) => ctrl.pace.name() == pace,
             Some(("inc", inc)) => ctrl.inc == number(inc),

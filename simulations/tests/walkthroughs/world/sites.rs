@@ -1,0 +1,46 @@
+//! Witness mode. The first half of the machines is one site.
+
+use super::World;
+use protocol::{
+    effect::Lane,
+    event::{Failure, FailureKind, Outcome},
+    extension::Addition,
+    witness,
+};
+
+impl World {
+    /// Handles `witness NAME...` and `witness off`.
+    pub(super) fn switch_witness(&mut self, names: &[&str]) {
+        let ctrl = self.records().ctrl.clone().expect("founded");
+        let prefer = Vec::from_iter(names.iter().map(ToString::to_string));
+        let decided = match names {
+            ["off"] => witness::turn_off(&ctrl),
+            _ => witness::turn_on(&ctrl, &prefer, |_| true),
+        };
+        match decided {
+            Ok((change, addition)) => {
+                let tag = self.table.tag();
+                self.table.write_with(&ctrl.uid, &change, Some(&addition), &tag);
+            }
+            Err(why) => self.lines.push(format!("refused {}: {}", why.code.name(), why.text)),
+        }
+    }
+
+    pub(super) const fn cut_link(&mut self, is_cut: bool) {
+        self.behind_link = if is_cut { self.machines.len() / 2 } else { 0 };
+    }
+
+    pub(super) fn seals(&self, agent: usize, lane: Lane) -> bool {
+        self.agents[agent].additions[&lane] == Some(Addition::Seal)
+    }
+
+    pub(super) fn seal(&mut self, machine: usize) -> Outcome {
+        let here = &self.machines[machine];
+        let Some((_, state)) = here.running().filter(|_| here.leader().is_some()) else {
+            let text = "etcd has no leader".into();
+            return Outcome::Failed(Failure { kind: FailureKind::Unavailable, text });
+        };
+        self.change_members(state.cluster, state.peers().to_vec());
+        Outcome::Ok
+    }
+}
