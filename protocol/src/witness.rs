@@ -1,36 +1,17 @@
-//! The record of witness mode, and the commands that turn it on and off (`docs/protocol/witness.md`).
+//! What the record of witness mode means, and the commands that turn it on and off (`docs/protocol/witness.md`).
 
 use crate::{
     change,
-    cluster::{MemberId, SeatId},
+    cluster::SeatId,
     extension::Addition,
     pace::AgentPace,
     reason::{Reason, ReasonCode},
     registry::{
         Change, ClusterRecord, Phase,
-        added::{AddedFields, Field},
+        added::{AddedFields, Field, Witness},
     },
 };
 use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
-
-/// The attribute `witness` of the cluster record.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Witness {
-    pub(crate) prefer: Vec<SeatId>,
-    pub(crate) half: Option<NamedHalf>,
-    /// The sorted voters of the last seal.
-    pub(crate) sealed: Vec<MemberId>,
-    /// The failovers since the cluster was last stable.
-    pub(crate) failovers: u32,
-}
-
-/// The half that an attempt has named.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct NamedHalf {
-    pub(crate) attempt: u64,
-    pub(crate) seats: Vec<SeatId>,
-    pub(crate) is_withdrawn: bool,
-}
 
 /// What a cluster in witness mode survives now. Members are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,6 @@ use crate::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
     provenance::LogSamples,
     version::EtcdVersion,
-    witness::Witness,
 };
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
 use core::fmt;
@@ -31,6 +30,25 @@ pub(crate) enum Field {
     Witness(Option<Witness>),
     Origin(RecordedOrigin),
     Diverged(Option<Diverged>),
+}
+
+/// The attribute `witness` of the cluster record.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Witness {
+    pub(crate) prefer: Vec<SeatId>,
+    pub(crate) half: Option<NamedHalf>,
+    /// The sorted voters of the last seal.
+    pub(crate) sealed: Vec<MemberId>,
+    /// The failovers since the cluster was last stable.
+    pub(crate) failovers: u32,
+}
+
+/// The half that an attempt has named.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct NamedHalf {
+    pub(crate) attempt: u64,
+    pub(crate) seats: Vec<SeatId>,
+    pub(crate) is_withdrawn: bool,
 }
 
 /// What the operator was shown with the last command that may give up data.

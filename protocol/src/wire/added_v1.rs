@@ -15,11 +15,10 @@ use crate::{
     registry::{
         Proposal, Row,
         added::{
-            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, OtherDataDir,
-            RecordedOrigin,
+            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, NamedHalf,
+            OtherDataDir, RecordedOrigin, Witness,
         },
     },
-    witness::{NamedHalf, Witness},
 };
 use alloc::{
     format,

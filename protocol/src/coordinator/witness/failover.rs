@@ -9,9 +9,12 @@ use crate::{
     fence::{self, FenceStatus},
     mutant::WitnessMutant,
     reason::ReasonCode,
-    registry::{ApprovalReason, Phase, WaitingFor},
+    registry::{
+        ApprovalReason, Phase, WaitingFor,
+        added::{NamedHalf, Witness},
+    },
     vote::Health,
-    witness::{NamedHalf, Witness, allows_failover},
+    witness::allows_failover,
 };
 use alloc::{format, string::String, vec::Vec};
 

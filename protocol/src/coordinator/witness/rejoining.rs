@@ -7,8 +7,7 @@ use crate::{
     effect::{EtcdEffect, TableEffect},
     extension::Addition,
     reason::ReasonCode,
-    registry::{ClusterRecord, Phase, Stage},
-    witness::Witness,
+    registry::{ClusterRecord, Phase, Stage, added::Witness},
 };
 use alloc::format;
 
