@@ -80,7 +80,8 @@ impl Sim {
         let proposed = leader.and_then(|leader| {
             let (_, state) = self.machines[leader].running()?;
             let (cluster, term, peers) = (state.cluster, state.term, state.peers().to_vec());
-            let index = self.propose_members(leader, peers)?;
+            // In this model a repeated configuration of one member stands for `--force-new-cluster`.
+            let index = self.propose_members(leader, Some(peers).filter(|it| it.len() > 1)?)?;
             Some(Deferred::Proposed { cluster, index, term, then: Outcome::Ok })
         });
         proposed
