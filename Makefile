@@ -157,7 +157,7 @@ test-processes: test-processes-short
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
 	test ! -e target/tools/etcd-3.7 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.7/bin \
-		$(JOB) cargo test --workspace --locked --test cluster leased_keys::
+		$(JOB) cargo test --workspace --locked --test cluster -- --include-ignored leased_keys:: rejoins_with_a_password
 	test ! -e target/tools/etcd-3.5.16 || REQUORUM_ETCD_DIR=$(CURDIR)/target/tools/etcd-3.5.16/bin \
 		$(JOB) cargo test --workspace --locked --test cluster diverged::
 

@@ -114,6 +114,10 @@ pub trait Etcd: Send + Sync {
     async fn commit_empty_entry(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(EtcdError("this client does not commit entries".into()))
     }
+    /// If a member has refused a login because it is a learner, gets its token from a voter. Returns whether it did.
+    async fn log_in_for_learner(&self, _learner: &MemberEndpoint, _voter: &MemberEndpoint) -> bool {
+        false
+    }
     /// Commits a membership change that gives this member the peer URLs that it has.
     async fn repeat_own_urls(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(EtcdError("this client does not update members".into()))

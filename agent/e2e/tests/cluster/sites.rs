@@ -126,6 +126,23 @@ async fn either_of_two_nodes_goes_on_alone() {
     sites.check_writes().await;
 }
 
+/// Newer versions of etcd tell their status only after a login, and a learner accepts none.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "is meant for the newest etcd"]
+async fn a_node_rejoins_with_a_password() {
+    let settings = &[("ETCDCTL_USER", "root:secret"), ("ETCD_BCRYPT_COST", "4")];
+    let mut sites = Sites::of(started(&DrillOptions { settings, ..options(2) }).await).await;
+    sites.writer.rest().await.expect("it rests");
+    let mut etcd = verdict::connect_patiently(&sites.cluster.urls()[0]).await.expect("connected");
+    etcd.user_add("root", "secret", None).await.expect("added");
+    etcd.user_grant_role("root", "root").await.expect("granted");
+    etcd.auth_enable().await.expect("enabled");
+    sites.on(1, Host::power_off);
+    until_prints(&sites.cluster, "status", "the loss of etcd2, but not of etcd1").await;
+    sites.on(1, Host::start_agent);
+    until_prints(&sites.cluster, "status", "the loss of either site").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes"]
 async fn slow_two_sites_of_a_grown_cluster_lose_power_and_freeze() {

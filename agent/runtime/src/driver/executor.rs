@@ -91,6 +91,8 @@ pub struct Executor {
     pub(crate) unreadable: Arc<Mutex<BTreeMap<SeatId, String>>>,
     /// The seats whose votes are not read.
     pub(crate) unused_seats: Arc<Mutex<UnusedSeats>>,
+    /// The client URLs of the other voters, as last read.
+    pub(crate) other_voters: Arc<Mutex<Vec<String>>>,
     /// The latest check of the own member's content.
     pub(crate) check: Arc<Mutex<Option<PendingCheck>>>,
     /// This agent's report, and those of the others.
@@ -128,6 +130,7 @@ impl Executor {
             bucket_searched: Arc::default(),
             vote_etag: Arc::default(),
             unreadable: Arc::default(),
+            other_voters: Arc::default(),
             unused_seats: Arc::default(),
             check: Arc::default(),
             reports: SharedReports::default(),

@@ -7,6 +7,8 @@ use crate::driver::{
     failures::{EffectResult, unavailable},
     peers,
 };
+use agent_ports::etcd::MemberEndpoint;
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use protocol::{
     boot::{StartDecision, permitted},
     cluster::ClusterId,
@@ -33,6 +35,7 @@ impl Executor {
             }
         };
         if matches!(etcd, ProbeResult::Refused { .. }) {
+            self.log_in_for_learner().await;
             // an etcd that is ending closes the connection, which looks like a refusal
             process = self.ports.service.state().await;
         }
@@ -77,6 +80,15 @@ impl Executor {
             peer_names: self.ports.service.peer_names(),
         };
         Ok((Outcome::Observed(observation), reading))
+    }
+
+    /// A learner accepts no login, but newer versions of etcd require one for the status, which its promotion needs.
+    async fn log_in_for_learner(&self) {
+        let (own, voters) = (&self.endpoint().await, self.other_voters.lock().await.clone());
+        let mut logins = FuturesUnordered::from_iter(voters.into_iter().map(|url| async move {
+            self.ports.etcd.log_in_for_learner(own, &MemberEndpoint::Client(url)).await
+        }));
+        while logins.next().await == Some(false) {}
     }
 
     /// The content of the own member at a revision, once it is known. HashKV reads the whole database and may

@@ -159,6 +159,10 @@ impl Executor {
         if let Some(ctrl) = records.ctrl.as_ref().filter(|_| self.records_table_state) {
             self.record_table_state(ctrl).await?;
             self.ports.registry.update_copy(ctrl).await;
+            let others =
+                ctrl.seats.iter().filter(|it| ctrl.is_member(it.id) && it.name != self.config.name);
+            *self.other_voters.lock().await =
+                Vec::from_iter(others.map(|it| it.client_url.clone()));
             records.in_bucket = self.state_in_bucket(ctrl).await?;
         }
         records.is_one_object = self.ports.registry.address(uid).kind == LockKind::S3;

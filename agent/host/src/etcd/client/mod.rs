@@ -272,6 +272,16 @@ impl Etcd for EtcdClient {
         in_time(address, "alarm list", self.call, listing).await.map(drop)
     }
 
+    /// The token must be new: a learner knows only those that it has applied from the log since its start.
+    async fn log_in_for_learner(&self, learner: &MemberEndpoint, voter: &MemberEndpoint) -> bool {
+        let login = async {
+            let session = self.session.as_ref().filter(|it| it.is_at_learner(learner))?;
+            let mut client = self.clone().with_user(None).open(voter).await.ok()?;
+            session.new_token(learner, &mut client).await
+        };
+        matches!(timeout(self.call, login).await, Ok(Some(_)))
+    }
+
     async fn repeat_own_urls(&self, address: &MemberEndpoint) -> Result<(), EtcdError> {
         let mut client = self.open(address).await?;
         let answer = self.member_list(address, &mut client).await?;

@@ -30,6 +30,8 @@ pub(super) const PROOF_KEY: &str = "health";
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// etcd's message for a wrong password ([SRC] v3rpc/rpctypes/error.go ErrGRPCAuthFailed).
 const WRONG_PASSWORD: &str = "authentication failed";
+/// etcd's answer to a login at a learner ([SRC] v3rpc/rpctypes/error.go ErrGRPCNotSupportedForLearner).
+const AT_LEARNER: &str = "not supported for learner";
 /// The fraction of a login's time in which etcd has to accept the kept token. It answers this from memory.
 const KEPT_TOKEN_SHARE: u32 = 4;
 
@@ -59,6 +61,7 @@ pub(crate) struct Session {
 #[derive(Clone, Debug)]
 enum Login {
     NotTried,
+    AtLearner,
     Token(HeaderValue),
     Refused { why: String, until: Instant },
 }
@@ -72,8 +75,15 @@ impl Session {
     pub(crate) fn refusal(&self, address: &MemberEndpoint) -> Option<String> {
         match &self.login(address) {
             Login::Refused { why, .. } => Some(format!("{why} (ETCDCTL_USER {})", self.user.name)),
+            Login::AtLearner => {
+                Some("it is a learner, which accepts no login until it is promoted".into())
+            }
             Login::NotTried | Login::Token(_) => None,
         }
+    }
+
+    pub(super) fn is_at_learner(&self, address: &MemberEndpoint) -> bool {
+        matches!(self.login(address), Login::AtLearner)
     }
 
     /// Returns a client with a token, if there is one. `limit`: how long all of it may take; after that the
@@ -113,15 +123,15 @@ impl Session {
     ) -> Result<Option<Client>, Error> {
         let token = match &self.login(address) {
             Login::Token(token) => token.clone(),
-            Login::NotTried | Login::Refused { .. } => return Ok(None),
+            Login::NotTried | Login::AtLearner | Login::Refused { .. } => return Ok(None),
         };
         let mut client = client_sending(channel.clone(), Some(token)).await?;
         let is_accepted = timeout(limit, is_user_accepted(&mut client)).await.unwrap_or(false);
         Ok(is_accepted.then_some(client))
     }
 
-    /// A new token, if etcd requires one and issues one.
-    async fn new_token(
+    /// A new token for `address`, if etcd requires one and issues one.
+    pub(super) async fn new_token(
         &self,
         address: &MemberEndpoint,
         client: &mut Client,
@@ -142,6 +152,10 @@ impl Session {
             Err(Error::GRpcStatus(status)) if status.message().contains(WRONG_PASSWORD) => {
                 let (why, until) = (status.message().to_owned(), Instant::now() + REFUSED_FOR);
                 self.keep(address, Login::Refused { why, until });
+                None
+            }
+            Err(Error::GRpcStatus(status)) if status.message().contains(AT_LEARNER) => {
+                self.keep(address, Login::AtLearner);
                 None
             }
             Err(error) => {
