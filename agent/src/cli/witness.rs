@@ -4,6 +4,7 @@ use super::{Context, waking::wake_agents, without_agent::open_founded_cluster};
 use crate::{exit::Problem, local::operator_name, render};
 use agent_runtime::commands::witness::switch;
 use clap::Subcommand;
+use std::collections::BTreeSet;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum WitnessVerb {
@@ -22,11 +23,15 @@ pub(super) async fn run(context: &Context<'_>, verb: &WitnessVerb) -> Result<(),
     wake_agents(context, &executor).await?;
     let (prefer, state) = match verb {
         WitnessVerb::On { prefer } => {
-            (Some(&prefer[..]), format!("on, preferring {}", prefer.join(", ")))
+            let names =
+                BTreeSet::from_iter(prefer.iter().map(|it| it.trim()).filter(|it| !it.is_empty()));
+            let names = Vec::from_iter(names.into_iter().map(String::from));
+            let state = format!("on, preferring {}", names.join(", "));
+            (Some(names), state)
         }
         WitnessVerb::Off => (None, "off".into()),
     };
-    let ctrl = switch(&executor, &uid, memory.reached(), prefer).await?;
+    let ctrl = switch(&executor, &uid, memory.reached(), prefer.as_deref()).await?;
     let event = format!("turns witness mode {state}");
     if let Err(why) = executor.record_command(&ctrl, "witness", operator_name(), event).await {
         render::notice(&format!("the command is not in the history: {why}"), context.output);

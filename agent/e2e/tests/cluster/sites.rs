@@ -40,7 +40,7 @@ async fn started(options: &DrillOptions) -> Cluster {
 impl Sites {
     async fn of(cluster: Cluster) -> Self {
         until_prints(&cluster, "status", "`requorum witness on --prefer NAMES`").await;
-        let names = if cluster.hosts.len() == 2 { "etcd1" } else { "etcd1,etcd2" };
+        let names = if cluster.hosts.len() == 2 { "etcd1,etcd1," } else { "etcd1,etcd2" };
         until_prints(&cluster, &format!("witness on --prefer {names}"), "witness mode is on").await;
         let writer = Writer::paced(&cluster.urls(), Duration::from_millis(50));
         let sites = Self { cluster, writer };
@@ -158,6 +158,15 @@ async fn slow_two_sites_of_a_grown_cluster_lose_power_and_freeze() {
     sites.on(1, Host::start_agent);
     sites.next_write().await;
     sites.bring_back(0).await;
+    println!("one node of each site loses power");
+    for at in [1, 3] {
+        sites.cluster.hosts[at].power_off().expect("it ends");
+    }
+    until_prints(&sites.cluster, "status", "neither site: etcd2 has yet to rejoin").await;
+    for at in [1, 3] {
+        sites.cluster.hosts[at].start_agent().expect("it starts");
+    }
+    sites.until_either_may_fail().await;
     sites.check_writes().await;
 }
 

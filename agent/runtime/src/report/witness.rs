@@ -46,13 +46,12 @@ impl WitnessDocument {
             [_, true] => format!("the loss of {other}, but not of {preferred}"),
             [false, false] => "the loss of neither site".into(),
         };
-        let needed = self.sites.iter().filter(|it| !it.may_fail).flat_map(|it| &it.members);
-        let single = Vec::from_iter(needed.filter(|it| self.may_fail.contains(it)).cloned());
-        match single.is_empty() {
+        let mut needed = self.sites.iter().filter(|it| !it.may_fail).flat_map(|it| &it.members);
+        match needed.all(|it| !self.may_fail.contains(it)) {
             true => format!("{sites}: {why}"),
             false => format!(
                 "{sites}: {why}; a single machine may fail if it is {}",
-                single.join(" or ")
+                self.may_fail.join(" or ")
             ),
         }
     }

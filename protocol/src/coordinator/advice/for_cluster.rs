@@ -83,7 +83,10 @@ impl ClusterView<'_> {
         action
             .argv
             .extend(self.ctrl.question().into_iter().flat_map(|id| ["--question".into(), id]));
-        Some(action.losing(UNSAVED, self.ctrl.asked_loss()))
+        let loses_nothing = parked == WaitingFor::Approval(ApprovalReason::Ask)
+            && self.is_failover()
+            && self.ctrl.asked_loss() == Some(0);
+        Some(if loses_nothing { action } else { action.losing(UNSAVED, self.ctrl.asked_loss()) })
     }
 
     fn for_differing_members(&self) -> Option<OperatorAction> {

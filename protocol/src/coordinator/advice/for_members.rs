@@ -208,6 +208,7 @@ impl ClusterView<'_> {
         });
         let is_unexplained = failed.is_none()
             && (vote.health == Health::NoQuorum || self.is_joining(vote.seat_id))
+            && !(self.is_joining(vote.seat_id) && self.delay_promotion().is_some())
             && self.fails_beside_a_quorum(vote);
         let cut_off = is_unexplained.then(|| {
             let text = format!("{name} does not join the quorum; check its etcd and the network");

@@ -391,8 +391,10 @@ impl ClusterView<'_> {
             return None;
         }
         let left_out = self.left_out(source);
+        let kind =
+            if self.witness().is_some() && needed > 1 { " other than a failover" } else { "" };
         let mut text = alloc::format!(
-            "a restore needs {needed} nodes, and only {live} can take part. {left_out}"
+            "a restore{kind} needs {needed} nodes, and only {live} can take part. {left_out}"
         );
         if self.ctrl.request.is_some() || !self.quorum_is_proven() {
             text += ". To go on without machines that are permanently gone, run `requorum restore --without NAMES \

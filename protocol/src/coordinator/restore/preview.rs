@@ -34,13 +34,17 @@ impl Coordinator {
         let view = self.last_view(now)?;
         let blind = self.view(now).err().filter(|why| why.code != ReasonCode::Blind);
         let source = RestoreSource { min_etcd, ..RestoreSource::empty() };
+        // In witness mode a rollback needs no minimum of nodes, which `view` knows only once the request is on record.
+        let is_one_enough = view.witness().is_some()
+            && request.rollback
+            && !view.new_seats(Some(&source)).is_empty();
         let obstacles = [
             blind,
             view.decide_restore(request.clone()).err(),
             view.is_busy_or_paused(request),
             view.too_few_fences(request),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),
-            view.too_few_nodes(Some(&source)),
+            view.too_few_nodes(Some(&source)).filter(|_| !is_one_enough),
         ];
         let seats = view.ctrl.seats.iter();
         let votes = seats.clone().filter_map(|seat| self.known.votes.last(seat.id));

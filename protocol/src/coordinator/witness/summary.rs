@@ -32,6 +32,9 @@ impl ClusterView<'_> {
         if !self.ctrl.opened || !self.quorum_is_proven() {
             return Some("the cluster does not serve clients".into());
         }
+        if self.ctrl.seats.len() < 2 {
+            return Some("the cluster has only one node".into());
+        }
         let others = self.ctrl.seats.iter().map(|it| it.id).filter(|id| !lost.contains(id));
         let (left, away): (Vec<_>, Vec<_>) = others.partition(|id| {
             self.ctrl.is_member(*id) && self.current_state(*id) == MemberState::Healthy
@@ -40,7 +43,10 @@ impl ClusterView<'_> {
         if left.len() >= quorum(voters) {
             None
         } else if left.len() * 2 == voters {
-            self.why_no_failover(&left)
+            // Its promotion may come at any moment, and would leave fewer than half.
+            let joining = lost.iter().find(|id| !self.ctrl.is_member(**id));
+            let joining = joining.map(|id| format!("{} has yet to rejoin", self.name(*id)));
+            joining.or_else(|| self.why_no_failover(&left))
         } else if let Some(Step::Wait(delay)) = self.delay_promotion() {
             Some(delay.text.into())
         } else if away.is_empty() {
