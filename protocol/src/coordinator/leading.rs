@@ -36,6 +36,10 @@ impl ClusterView<'_> {
     /// The moment from which failures count: when this agent first saw the present incarnation open to clients, plus
     /// `timers.confirm` if the members had not started by then.
     pub(crate) fn served(&self) -> Moment {
+        // The members have only just started, and their last votes may be from the restore.
+        if let Some(((Phase::Verifying, ..), since)) = self.core.known.since.phase {
+            return since;
+        }
         let since = self.core.known.since.opened.filter(|(inc, _)| *inc == self.ctrl.inc);
         let to_start = self.timers().confirm.times(self.was_opened_unstarted().into());
         since.map(|(_, at)| at + to_start).unwrap_or_default()

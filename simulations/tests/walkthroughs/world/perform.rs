@@ -70,6 +70,9 @@ impl World {
         {
             return self.save_diverged(machine, inc, cluster_id);
         }
+        if self.seals(agent, effect.lane()) {
+            return self.seal(machine);
+        }
         self.execute(agent, effect, reason)
     }
 
@@ -132,7 +135,6 @@ impl World {
             }
             Effect::Data(DataEffect::Verify(source)) => self.verify(&source),
             Effect::Etcd(EtcdEffect::Disarm { alarms, same_as }) => self.disarm(&alarms, &same_as),
-            Effect::Etcd(_) if self.seals(agent, effect.lane()) => self.seal(machine),
             Effect::Etcd(effect) => self.ask_etcd(machine, &effect),
             Effect::ReadInstanceStates(instances) => self.instance_states(instances),
             Effect::Machine(effect) => {

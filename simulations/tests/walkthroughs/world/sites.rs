@@ -9,8 +9,18 @@ use protocol::{
 };
 
 impl World {
-    /// Handles `witness NAME...` and `witness off`.
-    pub(super) fn switch_witness(&mut self, names: &[&str]) {
+    /// Returns whether the command is one of these.
+    pub(super) fn change_sites(&mut self, verb: &str, rest: &[&str]) -> bool {
+        match (verb, rest) {
+            ("witness", names) => self.switch_witness(names),
+            ("cut-link", ["on"]) => self.behind_link = self.machines.len() / 2,
+            ("cut-link", ["off"]) => self.behind_link = 0,
+            _ => return false,
+        }
+        true
+    }
+
+    fn switch_witness(&mut self, names: &[&str]) {
         let ctrl = self.records().ctrl.clone().expect("founded");
         let prefer = Vec::from_iter(names.iter().map(ToString::to_string));
         let decided = match names {
@@ -24,10 +34,6 @@ impl World {
             }
             Err(why) => self.lines.push(format!("refused {}: {}", why.code.name(), why.text)),
         }
-    }
-
-    pub(super) const fn cut_link(&mut self, is_cut: bool) {
-        self.behind_link = if is_cut { self.machines.len() / 2 } else { 0 };
     }
 
     pub(super) fn seals(&self, agent: usize, lane: Lane) -> bool {

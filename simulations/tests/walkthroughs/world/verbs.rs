@@ -111,8 +111,6 @@ impl World {
             ("uncommitted", [name, entries]) => self.uncommitted(name, number(entries) as usize),
             ("agrees", [name]) => drop(self.differs.remove(&self.machine(name))),
             ("cut-table", [how]) => self.table_cut = *how == "on",
-            ("cut-link", [how]) => self.cut_link(*how == "on"),
-            ("witness", names) => self.switch_witness(names),
             ("copy-table", []) => self.back_up_table(),
             ("truncate-vote", [name]) => self.truncate_vote(name),
             ("unlist", [name]) => drop(self.unlisted.insert((*name).to_owned())),
@@ -139,7 +137,7 @@ impl World {
             ("new-machine", [name, instance]) => _ = self.add_machine(name, instance),
             ("move-volume", [from, to]) => self.move_volume(from, to),
             ("manually", [what, names @ ..]) => self.work_manually(what, names),
-            _ if self.disturb(verb, rest) => {}
+            _ if self.disturb(verb, rest) || self.change_sites(verb, rest) => {}
             _ => self.command(verb, rest),
         }
         self.raft();
