@@ -32,6 +32,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
         .await?;
     same_overview(test).await?;
     // within one second the history has events in the order in which they reach the bucket
+    until_outage_is_recorded(test).await?;
     test.all_show("history", &["quorum-lost"]).await?;
     test.check_command(0, "pause --for 4s --because looking", 0, "paused").await?;
     test.all_show("status", &["for another", "looking (until 20"]).await?;
@@ -61,6 +62,18 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     history(test, &receiver.bodies()).await?;
     resolving(test, &receiver).await?;
     test.check_writes(Loss::Nothing).await
+}
+
+/// A disk that has stalled may have caused an earlier outage, which must not count.
+async fn until_outage_is_recorded(test: &TestCluster) -> Result<(), Trouble> {
+    let recorded = test.cluster.until("the history has the outage", async |cluster| {
+        let json = printed(&cluster.hosts[0], "history -o json").await.ok()?;
+        let history: Value = serde_json::from_str(&json).ok()?;
+        let kinds = items(&history["events"]).iter().rev().filter_map(|it| it["kind"].as_str());
+        let mut kinds = kinds.take_while(|it| *it != "command");
+        kinds.any(|it| it == "quorum-lost").then_some(())
+    });
+    recorded.await
 }
 
 /// With a template that has the topic, restarted agents resolve the incident that is still open.
