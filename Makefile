@@ -166,6 +166,7 @@ test-seeds:
 	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
 	$(IDLE) target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
 	$(IDLE) target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
+	$(IDLE) target/proof/simulate --seeds 1 --from 928753126754 --production
 	$(IDLE) target/proof/simulate --seeds 50 --lock s3
 	$(IDLE) target/proof/simulate --seeds 200 --from 1000000000 --manual-work
 	$(IDLE) target/proof/simulate --seeds 25 --from 1000840040

@@ -228,7 +228,12 @@ impl<'a> SeatHistory<'a> {
             // Another machine may have run its own member on this volume.
             let is_recorded = ctrl
                 .predecessor()
-                .is_some_and(|it| it.inc == noted.inc && it.cluster_id == found.cluster_id);
+                .is_some_and(|it| it.inc == noted.inc && it.cluster_id == found.cluster_id)
+                || self.added.origins.values().any(|it| {
+                    (it.inc, it.cluster_id) == (noted.inc, found.cluster_id)
+                        && it.digest == found.origin.digest()
+                        && found.last_forced() == 0
+                });
             let is_outdated = is_unstarted && !is_recorded && found.origin.digest().is_some();
             noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none()) && !is_outdated
         });
