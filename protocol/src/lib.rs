@@ -48,6 +48,7 @@ pub mod event;
 pub mod extension;
 pub mod divergence;
 pub mod reason;
+pub mod away;
 pub mod witness;
 pub mod skew;
 pub mod adopting;

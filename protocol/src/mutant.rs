@@ -126,6 +126,10 @@ mutants! {
     SilentLogGivenUp "silent-log-given-up" "a failover goes on without the log of a machine that fell silent",
     SealAssumed "seal-assumed" "a half needs to block only the configurations that its members use",
     LoserRestored "loser-restored" "the nodes behind a broken link become voters of the restored cluster",
+    AwayRefilled "away-refilled" "a seat that is away gets a new member",
+    ReachableTakenOut "reachable-taken-out" "a member is taken out although its etcd responds",
+    RemovalUnintended "removal-unintended" "a member is taken out before the remaining voters are on record",
+    PreviousVotersForgotten "previous-voters-forgotten" "the voters before a removal leave the record before the seal",
 }
 
 impl WitnessMutant {

@@ -17,12 +17,16 @@ use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct WitnessSummary {
-    /// The preferred site and the other one, each with whether it may fail as a whole.
-    pub sites: [(Vec<String>, bool); 2],
+    /// The sites, each with whether it may fail as a whole: the preferred one and the other, or each of three nodes.
+    pub sites: Vec<(Vec<String>, bool)>,
     /// The members of which any one may fail.
     pub may_fail: Vec<String>,
     /// Why a site may not fail.
     pub obstacle: Option<String>,
+    /// The members that are away.
+    pub away: Vec<String>,
+    /// Whether a silent voter of three is taken out.
+    pub shrinks: bool,
 }
 
 impl Witness {
@@ -62,18 +66,23 @@ pub(crate) fn allows_failover(ctrl: &ClusterRecord) -> bool {
 /// Why the command is refused.
 pub fn turn_on(
     ctrl: &ClusterRecord,
+    added: &AddedFields,
     prefer: &[String],
+    shrinks: bool,
     supports: impl Fn(SeatId) -> bool,
 ) -> Result<(Change, Addition), Reason> {
     let seat =
         |name: &String| Ok(ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?.id);
     let prefer = prefer.iter().map(seat).collect::<Result<BTreeSet<SeatId>, Reason>>()?;
     let seats = ctrl.seats.len();
-    let why = if !seats.is_multiple_of(2) {
+    let why = if seats == 3 && !shrinks {
+        "three nodes have no halves: add a fourth, or add --shrink to survive the loss of one machine after another"
+            .into()
+    } else if seats != 3 && !seats.is_multiple_of(2) {
         format!(
             "the cluster has {seats} nodes, and only an even number has halves: add or remove one"
         )
-    } else if prefer.len() * 2 != seats {
+    } else if prefer.is_empty() || (seats != 3 && prefer.len() * 2 != seats) {
         format!("--prefer must name the nodes of one site, {} of {seats}", seats / 2)
     } else if let Some(old) = ctrl.seats.iter().find(|it| !supports(it.id)) {
         format!(
@@ -81,10 +90,9 @@ pub fn turn_on(
             old.name
         )
     } else {
-        return switch(
-            ctrl,
-            Some(Witness { prefer: Vec::from_iter(prefer), ..Witness::default() }),
-        );
+        let away = added.witness.as_ref().map(|it| it.away.clone()).unwrap_or_default();
+        let prefer = Vec::from_iter(prefer);
+        return switch(ctrl, Some(Witness { prefer, shrinks, away, ..Witness::default() }));
     };
     Err(Reason::new(ReasonCode::SettingsConflict, why))
 }
@@ -93,11 +101,21 @@ pub fn turn_on(
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn turn_off(ctrl: &ClusterRecord) -> Result<(Change, Addition), Reason> {
+pub fn turn_off(ctrl: &ClusterRecord, added: &AddedFields) -> Result<(Change, Addition), Reason> {
+    if let Some(seat) = ctrl.seats.iter().find(|it| added.is_away_on_request(it.id)) {
+        let text = format!(
+            "{0} is away, and would rejoin at once: first run `requorum away --cancel {0}`",
+            seat.name
+        );
+        return Err(Reason::new(ReasonCode::SettingsConflict, text));
+    }
     switch(ctrl, None)
 }
 
-fn switch(ctrl: &ClusterRecord, to: Option<Witness>) -> Result<(Change, Addition), Reason> {
+pub(crate) fn switch(
+    ctrl: &ClusterRecord,
+    to: Option<Witness>,
+) -> Result<(Change, Addition), Reason> {
     if !matches!(ctrl.phase, Phase::Idle | Phase::Healing) {
         let text =
             format!("the cluster is in phase {}: wait until it serves clients", ctrl.phase.name());

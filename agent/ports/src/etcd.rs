@@ -122,7 +122,7 @@ pub trait Etcd: Send + Sync {
     async fn repeat_own_urls(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(EtcdError("this client does not update members".into()))
     }
-    /// Removes a member. Succeeds if there is no such member.
+    /// Removes a member, after trying to take the leadership from it. Succeeds if there is no such member.
     async fn remove(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
     /// Disarms this alarm and no other. Succeeds if it is not raised.
     async fn disarm(&self, endpoint: &MemberEndpoint, alarm: &Alarm) -> Result<(), EtcdError>;

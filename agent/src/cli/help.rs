@@ -8,7 +8,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Recover", "restore keys approve attest abort"),
     ("Back up", "save snapshot"),
     ("Change members", "replace join remove rename"),
-    ("Maintain", "pause resume compact defrag repair-table move-lock"),
+    ("Maintain", "pause resume away compact defrag repair-table move-lock"),
     ("Set up", "setup doctor witness config create-table generate"),
     ("For units and scripts", "agent reconfigure cluster-is-healthy member-is-leader"),
 ];

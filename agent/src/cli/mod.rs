@@ -19,6 +19,7 @@ mod waking;
 mod without_agent;
 mod restarting;
 mod repair_table;
+mod away;
 mod witness;
 pub mod lock;
 mod gate;
@@ -100,6 +101,8 @@ enum AddedVerb {
     /// Let either of two nodes or two sites go on without the other
     #[command(subcommand)]
     Witness(witness::WitnessVerb),
+    /// Take this node out of etcd's voters until it reboots, in witness mode
+    Away(away::AwayFlags),
 }
 
 /// The definition of the whole command line: [`Cli`], and the added verbs and flags.
@@ -427,8 +430,10 @@ pub async fn run_with(
     added: &AddedFlags,
     context: &Context<'_>,
 ) -> Result<(), Problem> {
-    if let Some(AddedVerb::Witness(verb)) = added.verb() {
-        return witness::run(context, &verb).await;
+    match added.verb() {
+        Some(AddedVerb::Witness(verb)) => return witness::run(context, &verb).await,
+        Some(AddedVerb::Away(flags)) => return away::run(context, &flags).await,
+        None => {}
     }
     let wait = wait::Wait::prepare(context, &verb, added).await?;
     match verb {

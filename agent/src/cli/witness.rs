@@ -1,9 +1,10 @@
 //! `witness on` and `witness off` (docs/guides/two-sites.md).
 
 use super::{Context, waking::wake_agents, without_agent::open_founded_cluster};
-use crate::{exit::Problem, local::operator_name, render};
-use agent_runtime::commands::witness::switch;
+use crate::{driver::Executor, exit::Problem, local::operator_name, render};
+use agent_runtime::commands::witness::WitnessCommand;
 use clap::Subcommand;
+use protocol::registry::ClusterRecord;
 use std::collections::BTreeSet;
 
 #[derive(Debug, Subcommand)]
@@ -13,6 +14,9 @@ pub(super) enum WitnessVerb {
         /// The nodes of one site. It wins if the sites lose only the link between them
         #[arg(long, value_name = "NAMES", value_delimiter = ',', required = true)]
         prefer: Vec<String>,
+        /// Take one of three voters out if its machine is down for long, so that either of the others may fail next
+        #[arg(long)]
+        shrink: bool,
     },
     /// Wait for an operator again if half of the nodes are silent
     Off,
@@ -21,23 +25,37 @@ pub(super) enum WitnessVerb {
 pub(super) async fn run(context: &Context<'_>, verb: &WitnessVerb) -> Result<(), Problem> {
     let (executor, uid, memory) = open_founded_cluster(context, context.settings()?).await?;
     wake_agents(context, &executor).await?;
-    let (prefer, state) = match verb {
-        WitnessVerb::On { prefer } => {
-            let names =
+    let names;
+    let (command, state) = match verb {
+        WitnessVerb::On { prefer, shrink } => {
+            let unique =
                 BTreeSet::from_iter(prefer.iter().map(|it| it.trim()).filter(|it| !it.is_empty()));
-            let names = Vec::from_iter(names.into_iter().map(String::from));
-            let state = format!("on, preferring {}", names.join(", "));
-            (Some(names), state)
+            names = Vec::from_iter(unique.into_iter().map(String::from));
+            let flag = if *shrink { " with --shrink" } else { "" };
+            (
+                WitnessCommand::On(&names, *shrink),
+                format!("on{flag}, preferring {}", names.join(", ")),
+            )
         }
-        WitnessVerb::Off => (None, "off".into()),
+        WitnessVerb::Off => (WitnessCommand::Off, "off".into()),
     };
-    let ctrl = switch(&executor, &uid, memory.reached(), prefer.as_deref()).await?;
-    let event = format!("turns witness mode {state}");
-    if let Err(why) = executor.record_command(&ctrl, "witness", operator_name(), event).await {
-        render::notice(&format!("the command is not in the history: {why}"), context.output);
-    }
+    let ctrl = command.store(&executor, &uid, memory.reached()).await?;
+    record(context, &executor, &ctrl, "witness", format!("turns witness mode {state}")).await;
     let text =
         format!("witness mode is {state}; `requorum status` shows what the cluster survives");
     render::message(&text, context.output);
     Ok(())
+}
+
+/// Adds a stored command to the history.
+pub(super) async fn record(
+    context: &Context<'_>,
+    executor: &Executor,
+    ctrl: &ClusterRecord,
+    verb: &str,
+    event: String,
+) {
+    if let Err(why) = executor.record_command(ctrl, verb, operator_name(), event).await {
+        render::notice(&format!("the command is not in the history: {why}"), context.output);
+    }
 }

@@ -117,7 +117,10 @@ fn checks(page: &mut Page, checks: &ChecksDocument) {
                 site.may_fail.into(),
             );
         }
-        page.gauge("member_may_fail", "The same for one machine.");
+        page.gauge(
+            "member_may_fail",
+            "Whether the cluster would go on without this machine, in witness mode.",
+        );
         for name in witness.sites.iter().flat_map(|it| &it.members) {
             page.sample(
                 "member_may_fail",

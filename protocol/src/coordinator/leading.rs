@@ -176,7 +176,7 @@ impl ClusterView<'_> {
             self.core.known.etcd.reached.filter(|(id, _)| Some(*id) == self.ctrl.cluster_id);
         let lately = reached.is_some_and(|(_, at)| self.now.since(at) <= self.timers().lin);
         let fences = self.wants_fencing() && !self.request_cannot_begin();
-        let leaves = self.ctrl.leaving() == Some(self.seat_id);
+        let leaves = self.ctrl.leaving() == Some(self.seat_id) || self.is_departing(self.seat_id);
         asks_etcd && !fences && (leaves || !lately) && self.quorum_is_proven()
     }
 
@@ -192,6 +192,11 @@ impl ClusterView<'_> {
             (_, None) if self.wants_fencing() => "etcd seems to have lost its quorum",
             (Phase::Idle, None) if self.is_above_threshold() => {
                 "more than 1/N of the members failed"
+            }
+            (Phase::Idle, None)
+                if self.ctrl.members.iter().any(|it| self.is_departing(it.seat_id)) =>
+            {
+                "a member is away"
             }
             (Phase::Idle, None) => "a member needs to be replaced",
             (_, None) => "the previous leader left unfinished work",
@@ -399,6 +404,14 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::Degraded, text);
         }
         if failing.is_empty() {
+            if let Some(seats) =
+                self.about_seats(|id| self.added().is_away(id).then_some("it is away"))
+            {
+                return Step::wait(
+                    ReasonCode::Degraded,
+                    alloc::format!("redundancy is missing ({seats})"),
+                );
+            }
             return Step::wait(ReasonCode::AllWell, "all members are healthy");
         }
         let unreadable = self

@@ -328,6 +328,7 @@ impl Coordinator {
         steps.extend(view.report_changed_machines());
         steps.extend(view.report_unattended_members());
         steps.extend(view.comparer_part());
+        steps.extend(view.absence_part());
         steps.extend(view.ping_for_test());
         steps.extend(self.bucket_lost());
         steps

@@ -231,6 +231,16 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn member_state(&self, seat_id: SeatId) -> MemberState {
+        let is_out = self.added().is_away_on_request(seat_id) && !self.ctrl.is_member(seat_id);
+        if is_out && !self.is_vacant(seat_id) {
+            MemberState::Stopped
+        } else {
+            self.reported_state(seat_id)
+        }
+    }
+
+    /// The state by the seat's record and vote, whether or not it is away.
+    pub(crate) fn reported_state(&self, seat_id: SeatId) -> MemberState {
         let ctrl = self.ctrl;
         let Some(vote) = self.vote(seat_id) else {
             let (unchanged, timers) = (self.core.known.votes.unchanged_for(seat_id), self.timers());
@@ -422,8 +432,10 @@ impl ClusterView<'_> {
     }
 
     fn next_replacement(&self) -> Option<Next> {
-        if let Some(op) = &self.ctrl.op {
-            return Some((NextStep::ContinueReplacement(self.name(op.seat_id)), None));
+        let changing = self.ctrl.op.as_ref().map(|op| op.seat_id);
+        if let Some(seat_id) = changing.or_else(|| self.voters().find(|id| self.is_departing(*id)))
+        {
+            return Some((NextStep::ContinueReplacement(self.name(seat_id)), None));
         }
         let lost = self.voters().filter(|id| self.health_of(*id) == Some(Health::DataLost));
         let lost = lost.filter_map(|seat_id| {

@@ -41,6 +41,10 @@ pub(crate) struct Witness {
     pub(crate) sealed: Vec<MemberId>,
     /// The failovers since the cluster was last stable.
     pub(crate) failovers: u32,
+    /// Whether a silent voter of three is taken out.
+    pub(crate) shrinks: bool,
+    /// The seats that get no voter: until their node has another boot id, or without one until its agent runs.
+    pub(crate) away: BTreeMap<SeatId, Option<String>>,
 }
 
 /// The half that an attempt has named.

@@ -110,16 +110,28 @@ fn witness(it: &Witness) -> Value {
         let slots = Vec::from_iter(half.seats.iter().map(|id| id.0));
         json!({ "attempt": half.attempt, "slots": slots, "withdrawn": half.is_withdrawn })
     });
+    let away = Vec::from_iter(it.away.iter().map(|(id, boot_id)| match boot_id {
+        Some(boot_id) => json!({ "slot": id.0, "boot_id": boot_id }),
+        None => json!({ "slot": id.0 }),
+    }));
     json!({
         "prefer": Vec::from_iter(it.prefer.iter().map(|id| id.0)),
         "half": half,
         "sealed": Vec::from_iter(it.sealed.iter().map(ToString::to_string)),
         "failovers": it.failovers,
+        "shrink": it.shrinks.then_some(true),
+        "away": (!away.is_empty()).then_some(away),
     })
 }
 
 fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
     let at = node.map()?;
+    let away = at.get("away").optional(|all| {
+        all.list(|entry| {
+            let at = entry.map()?;
+            Ok((at.get("slot").slot()?, at.get("boot_id").optional(Node::text)?))
+        })
+    })?;
     Ok(Witness {
         prefer: at.get("prefer").list(Node::slot)?,
         half: at.get("half").optional(|half| {
@@ -132,6 +144,8 @@ fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
         })?,
         sealed: at.get("sealed").list(Node::member_id)?,
         failovers: at.get("failovers").number32()?,
+        shrinks: at.get("shrink").optional(Node::flag)?.unwrap_or_default(),
+        away: away.into_iter().flatten().collect(),
     })
 }
 
@@ -279,6 +293,8 @@ mod tests {
     fn the_witness_keeps_its_stored_format() {
         let it = Witness { prefer: [SeatId(1)].into(), ..Witness::default() };
         check("witness_minimal", Field::Witness(Some(it.clone())));
+        let away = [(SeatId(0), Some("0b7c".into())), (SeatId(2), None)].into();
+        check("witness_away", Field::Witness(Some(Witness { shrinks: true, away, ..it.clone() })));
         let half = Some(NamedHalf { attempt: 4, seats: [SeatId(0)].into(), is_withdrawn: true });
         let it = Witness { half, sealed: [MEMBER].into(), failovers: 2, ..it };
         check("witness_full", Field::Witness(Some(it)));

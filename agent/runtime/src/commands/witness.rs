@@ -1,48 +1,87 @@
-//! `witness on` and `witness off`. [`protocol::witness`] decides what to write, or refuses.
+//! The commands that write the record of witness mode. [`protocol::witness`] and [`protocol::away`] decide what to
+//! write, or refuse.
 
-use super::stores::{read_cluster_record, read_votes, write_with};
+use super::stores::{read_table, read_votes, write_with};
 use crate::{
     driver::Executor,
     exit::{Code, Problem},
 };
-use protocol::{observation::TableState, registry::ClusterRecord, witness};
+use protocol::{
+    away,
+    extension::Addition,
+    observation::{Identity, TableState},
+    registry::{Change, ClusterRecord},
+    witness,
+};
 
 /// How often the write is tried if the record changes meanwhile, or an answer is lost.
 const TRIES: usize = 5;
 
-/// Turns the mode on with this preferred site, or off. `reached`: the state of the lock table that this machine has seen.
-/// Returns the cluster record before the write.
-///
-/// # Errors
-/// The command is refused, or a store fails.
-pub async fn switch(
-    executor: &Executor,
-    uid: &str,
-    reached: TableState,
-    prefer: Option<&[String]>,
-) -> Result<ClusterRecord, Problem> {
-    if prefer.is_some() {
-        read_votes(executor, uid).await?;
-    }
-    for _ in 0..TRIES {
-        let ctrl = read_cluster_record(executor, uid.into()).await?;
-        let Some(ctrl) = ctrl.filter(|it| !it.reached().is_behind(reached)) else {
+/// One of these commands.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum WitnessCommand<'a> {
+    /// `witness on`, with the values of `--prefer` and `--shrink`.
+    On(&'a [String], bool),
+    /// `witness off`.
+    Off,
+    /// `away` on this node.
+    Away(&'a Identity),
+    /// `away --cancel` for the node with this name.
+    Cancel(&'a str),
+}
+
+impl WitnessCommand<'_> {
+    /// The cluster record, and the write for this command. `reached`: the state of the lock table that this machine has seen.
+    ///
+    /// # Errors
+    /// The command is refused, or a store fails.
+    pub async fn decide(
+        self,
+        executor: &Executor,
+        uid: &str,
+        reached: TableState,
+    ) -> Result<(ClusterRecord, Change, Addition), Problem> {
+        let (records, added) = read_table(executor, uid).await?;
+        let Some(ctrl) = records.ctrl.as_ref().filter(|it| !it.reached().is_behind(reached)) else {
             let text = "the lock table has lost the cluster's record, or is an older copy";
             return Err(Problem::new(Code::Refused, text).next("requorum status"));
         };
-        // The agents that report checks are those that know witness mode.
-        let supports = |id| executor.reports.lock().read_checks.contains_key(&id);
-        let decided = match prefer {
-            Some(names) => witness::turn_on(&ctrl, names, supports),
-            None => witness::turn_off(&ctrl),
+        let decided = match self {
+            Self::On(prefer, shrinks) => {
+                read_votes(executor, uid).await?;
+                // The agents that report checks are those that know witness mode.
+                let supports = |id| executor.reports.lock().read_checks.contains_key(&id);
+                witness::turn_on(ctrl, &added, prefer, shrinks, supports)
+            }
+            Self::Off => witness::turn_off(ctrl, &added),
+            Self::Away(me) => away::request(ctrl, &records, &added, me),
+            Self::Cancel(name) => away::cancel(ctrl, &added, name),
         };
         let (change, addition) = decided.map_err(|why| {
             Problem::new(Code::Refused, why.text).because(why.code.name()).next("requorum status")
         })?;
-        if write_with(executor, uid, change, Some(addition)).await? {
-            return Ok(ctrl);
-        }
+        Ok((ctrl.clone(), change, addition))
     }
-    let text = "the lock table keeps changing, or does not answer; the mode may have been changed";
-    Err(Problem::new(Code::Failed, text).next("requorum status"))
+
+    /// Makes that write, and returns the cluster record before it.
+    ///
+    /// # Errors
+    /// The command is refused, or a store fails.
+    pub async fn store(
+        self,
+        executor: &Executor,
+        uid: &str,
+        reached: TableState,
+    ) -> Result<ClusterRecord, Problem> {
+        for _ in 0..TRIES {
+            let (ctrl, change, addition) = self.decide(executor, uid, reached).await?;
+            if write_with(executor, uid, change, Some(addition)).await? {
+                return Ok(ctrl);
+            }
+        }
+        let text =
+            "the lock table keeps changing, or does not answer; the command may have been stored";
+        Err(Problem::new(Code::Failed, text).next("requorum status"))
+    }
 }

@@ -26,8 +26,10 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
     let named = |state| names(status, outlook, &[state]);
     let (all, healthy) = (status.members.len(), named(MemberState::Healthy).len());
     let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
-    let mut gone = named(MemberState::Dead);
-    gone.retain(|name| status.members.iter().any(|it| it.name == *name && !it.member && !it.fresh));
+    let gone = status.members.iter().zip(&outlook.members);
+    let gone =
+        gone.filter(|(it, state)| !it.member && (!it.fresh || **state == MemberState::Stopped));
+    let gone = Vec::from_iter(gone.map(|(it, _)| it.name.clone()));
     let divergence =
         format!("the data of {} has diverged from the recorded cluster", listed(diverged));
     match outlook.state {
@@ -51,6 +53,9 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "etcd serves clients; the state of {} is unknown, and `requorum check` asks etcd directly",
             listed(&unseen)
         ),
+        ClusterState::Degraded if healthy == 0 => {
+            "etcd serves clients, and the agents' reports will show that in a few seconds".into()
+        }
         ClusterState::Degraded if healthy == all / 2 + 1 => format!(
             "etcd serves clients; {healthy} of {all} members are healthy, and one more failure may end the quorum"
         ),
@@ -107,6 +112,7 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
         (MemberState::Dead, Some(Health::Unmounted)) => "its data volume is not mounted",
         (MemberState::Dead, Some(_)) => "etcd is not running; its data is present",
         (MemberState::Unreachable, _) => "no report from its agent; etcd may still be running",
+        (MemberState::Stopped, _) if !member.member => "taken out of the voters; it keeps its seat",
         (MemberState::Stopped, _) => "stopped by an operator; its data is present",
         (MemberState::Fenced, _) if has_lost_data => "kept down for the restore; its data is lost",
         (MemberState::Fenced, _) => "its agent keeps etcd down for the restore",

@@ -8,12 +8,18 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WitnessDocument {
-    /// The preferred site and the other one.
-    pub sites: [SiteDocument; 2],
+    /// The preferred site and the other one, or each of three nodes.
+    pub sites: Vec<SiteDocument>,
     /// The members of which any one may fail.
     pub may_fail: Vec<String>,
     /// Why a site may not fail, or null.
     pub obstacle: Option<String>,
+    /// The members that are away.
+    #[serde(default)]
+    pub away: Vec<String>,
+    /// Whether a silent voter of three is taken out.
+    #[serde(default)]
+    pub shrink: bool,
 }
 
 /// One site.
@@ -28,20 +34,33 @@ pub struct SiteDocument {
 
 impl From<WitnessSummary> for WitnessDocument {
     fn from(summary: WitnessSummary) -> Self {
-        let sites = summary.sites.map(|(members, may_fail)| SiteDocument { members, may_fail });
-        Self { sites, may_fail: summary.may_fail, obstacle: summary.obstacle }
+        let WitnessSummary { sites, may_fail, obstacle, away, shrinks, .. } = summary;
+        let sites = sites.into_iter().map(|(members, may_fail)| SiteDocument { members, may_fail });
+        Self { sites: sites.collect(), may_fail, obstacle, away, shrink: shrinks }
     }
 }
 
 impl WitnessDocument {
     pub(super) fn sentence(&self) -> String {
-        let [preferred, other] = self.sites.each_ref().map(|it| listed(&it.members));
+        match (&self.sites[..], &self.obstacle) {
+            ([preferred, other], _) => self.of_two_sites([preferred, other]),
+            (_, Some(why)) if self.may_fail.is_empty() => format!("the loss of no machine: {why}"),
+            (_, Some(why)) => format!("only the loss of {}: {why}", self.may_fail.join(" or ")),
+            (_, None) if self.away.is_empty() => {
+                "the loss of any one machine; of three voters, a second may follow once the first is taken out".into()
+            }
+            (_, None) => format!("the loss of either voter, by a failover; {} is away", listed(&self.away)),
+        }
+    }
+
+    fn of_two_sites(&self, sites: [&SiteDocument; 2]) -> String {
+        let [preferred, other] = sites.map(|it| listed(&it.members));
         let Some(why) = &self.obstacle else {
             return format!(
                 "the loss of either site, by a failover: {preferred} (preferred), or {other}"
             );
         };
-        let sites = match self.sites.each_ref().map(|it| it.may_fail) {
+        let sites = match sites.map(|it| it.may_fail) {
             [true, _] => format!("the loss of {preferred}, but not of {other}"),
             [_, true] => format!("the loss of {other}, but not of {preferred}"),
             [false, false] => "the loss of neither site".into(),

@@ -36,6 +36,7 @@ impl ClusterView<'_> {
             self.for_differing_members(),
             self.for_doubt(),
             self.for_question(),
+            self.for_mended_link(),
             self.for_blocked_attempt(reports),
             self.for_lost_quorum(),
             self.for_stuck_restore(),
@@ -87,6 +88,14 @@ impl ClusterView<'_> {
             && self.is_failover()
             && self.ctrl.asked_loss() == Some(0);
         Some(if loses_nothing { action } else { action.losing(UNSAVED, self.ctrl.asked_loss()) })
+    }
+
+    /// No agent notices that the link is back, because the members of one half are stopped.
+    fn for_mended_link(&self) -> Option<OperatorAction> {
+        self.added().named_half(self.ctrl).filter(|_| self.ctrl.parked.is_some())?;
+        let text = "or start all members again, without a restore";
+        let abort = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &["requorum", "abort"]);
+        Some(abort.only_if(PreconditionKind::CauseFixed, None, "the sites reach each other again"))
     }
 
     fn for_differing_members(&self) -> Option<OperatorAction> {

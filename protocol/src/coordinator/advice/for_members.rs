@@ -24,8 +24,28 @@ impl ClusterView<'_> {
         seat: &Seat,
         reports: &AgentReports,
     ) -> Vec<OperatorAction> {
-        let Some(vote) = self.vote(seat.id) else { return self.for_silent_agent(seat) };
         let name = &seat.name;
+        if self.added().is_away_on_request(seat.id)
+            && self.quorum_is_proven()
+            && !self.is_vacant(seat.id)
+        {
+            let text = match self.ctrl.is_member(seat.id) {
+                true => format!(
+                    "{name} is to be taken out, but still votes, so do not switch it off; to keep it"
+                ),
+                false => {
+                    format!("{name} is away until it reboots; to let it rejoin without a reboot")
+                }
+            };
+            let argv = ["requorum", "away", "--cancel", name];
+            let cancel = OperatorAction::new(ReasonCode::StoppedByOperator, text, &argv);
+            return vec![cancel.only_if(
+                PreconditionKind::MaintenanceOver,
+                Some(name),
+                "the maintenance is over",
+            )];
+        }
+        let Some(vote) = self.vote(seat.id) else { return self.for_silent_agent(seat) };
         if self.is_attested_away(seat.id) {
             return vec![new_machine(name, "restart")];
         }
@@ -67,7 +87,7 @@ impl ClusterView<'_> {
 
     fn for_silent_agent(&self, seat: &Seat) -> Vec<OperatorAction> {
         let (name, inc) = (&seat.name, self.ctrl.inc);
-        let state = self.member_state(seat.id);
+        let state = self.reported_state(seat.id);
         if state == MemberState::Dead {
             return [new_machine(name, "start")]
                 .into_iter()
@@ -128,7 +148,7 @@ impl ClusterView<'_> {
     /// `restore --without`, if the nodes that are left would otherwise wait for machines.
     pub(super) fn for_missing_machines(&self) -> Option<OperatorAction> {
         let is_missing = |seat: &&Seat| {
-            let state = self.member_state(seat.id);
+            let state = self.reported_state(seat.id);
             self.vote(seat.id).is_none()
                 && (seat.id != self.seat_id || self.core.observes)
                 && matches!(state, MemberState::Unreachable | MemberState::Dead)

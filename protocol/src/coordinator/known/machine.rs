@@ -72,9 +72,30 @@ pub(crate) struct EtcdHistory {
     pub(crate) empty_entry: Option<Moment>,
     /// When the last seal that succeeded began.
     pub(crate) sealed: Option<Moment>,
+    pub(crate) pings: Option<Pings>,
+}
+
+/// The latest pings that followed each other without a gap, and had the same number of answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Pings {
+    pub(crate) answering: usize,
+    pub(crate) first: Moment,
+    pub(crate) last: Moment,
 }
 
 impl EtcdHistory {
+    pub(crate) fn take_ping(
+        &mut self,
+        now: Moment,
+        asked: Moment,
+        answering: usize,
+        timers: &Timers,
+    ) {
+        let same =
+            self.pings.filter(|it| it.answering == answering && asked.since(it.last) <= timers.lin);
+        self.pings = Some(Pings { answering, first: same.map_or(now, |it| it.first), last: now });
+    }
+
     /// Whether etcd must wait before its next start. If it keeps exiting, the backoff doubles, up to 32 polls.
     pub(crate) fn waits_to_start(&self, now: Moment, timers: &Timers) -> bool {
         let rest = timers.poll.times(1 << self.starts.min(5));

@@ -199,7 +199,7 @@ impl VolatileState {
                 self.salvaged(now, asked, &salvage, manifest)
             }
             (Effect::Draft(effect), outcome) => self.draft_effect_ended(now, &effect, &outcome),
-            (_, Outcome::Answering(answering)) => self.pace.take_ping(asked, answering),
+            (_, Outcome::Answering(answering)) => self.pinged(now, asked, answering, timers),
             (
                 Effect::Data(DataEffect::ReadCatalogue { inc, pointers }),
                 Outcome::Catalogue(manifests),
@@ -228,6 +228,11 @@ impl VolatileState {
             }
             (effect, outcome) => unreachable!("the driver answered {effect:?} with {outcome:?}"),
         }
+    }
+
+    fn pinged(&mut self, now: Moment, asked: Moment, answering: usize, timers: &Timers) {
+        self.pace.take_ping(asked, answering);
+        self.etcd.take_ping(now, asked, answering, timers);
     }
 
     fn votes_read(&mut self, now: Moment, asked: Moment, read: &[Arc<Vote>], timers: &Timers) {

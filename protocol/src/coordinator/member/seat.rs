@@ -150,6 +150,7 @@ impl ClusterView<'_> {
             .or_else(|| self.own_phase_part())
             .or_else(|| self.replacement_part())
             .or_else(|| self.leave_diverged_peers())
+            .or_else(|| self.keep_removed_member_down())
             .or_else(|| self.keep_running())
     }
 

@@ -41,7 +41,11 @@ impl ClusterView<'_> {
             conflict: self.my_conflict().map(Into::into),
             full: known.shortage().map(Into::into),
             versions: self.my_versions(),
-            etcd_error: self.observation.etcd_error.clone(),
+            etcd_error: self
+                .observation
+                .etcd_error
+                .clone()
+                .filter(|_| !self.holds_removed_member()),
             follows_lock: true,
             learner_applied: joins.then(|| self.answer().map_or(0, |status| status.applied)),
             calm: self.core.is_calm(self.now).then(|| self.timers().longest_slow_poll()),

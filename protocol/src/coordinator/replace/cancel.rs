@@ -108,8 +108,11 @@ impl ClusterView<'_> {
     /// Why `op` keeps another change from beginning. It suggests only a command that would end `op`.
     pub(crate) fn why_busy(&self, op: &Operation) -> String {
         let name = self.name(op.seat_id);
-        let what =
-            if op.stage == Stage::Leaving { "being removed" } else { "getting a new member" };
+        let what = match (op.stage, self.added().is_away(op.seat_id)) {
+            (Stage::Leaving, _) => "being removed",
+            (_, true) => "being taken out",
+            (_, false) => "getting a new member",
+        };
         let abort = || ", or run `requorum abort`".into();
         let otherwise = match op.stage {
             // After `abort`, a seat whose agent votes would get another learner at once.

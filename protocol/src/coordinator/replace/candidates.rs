@@ -13,7 +13,7 @@ use crate::{
         policy::Mode,
     },
     effect::ListedMember,
-    mutant::{self, Mutant},
+    mutant::{self, Mutant, WitnessMutant},
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{ClusterRecord, Operation, Stage},
@@ -37,7 +37,7 @@ impl ClusterView<'_> {
         self.quorum_is_proven() && self.candidates().next().is_some()
     }
 
-    /// The seats that should get a new member automatically. Lost voters come first, because a seat without a voter
+    /// The seats whose member should be taken out or replaced. Voters come first, because a seat without a voter
     /// does not count toward the quorum size, and its replacement may just have failed.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = Candidate> {
         let on = self.policy().mode != Mode::Off;
@@ -46,13 +46,22 @@ impl ClusterView<'_> {
             seats.filter_map(|seat| self.candidate(seat))
         };
         let lost = all().filter(|candidate| candidate.removed.is_some());
-        lost.chain(all().filter(|candidate| candidate.removed.is_none()))
+        let away = self.ctrl.voters_with_agents().filter(|it| self.is_departing(it.seat_id));
+        let away = away.map(|it| Candidate {
+            seat_id: it.seat_id,
+            removed: Some(it.id),
+            because: "it is away",
+        });
+        away.chain(lost).chain(all().filter(|candidate| candidate.removed.is_none()))
     }
 
     /// A seat that needs a new member: its agent has reported lost data for `timers.replace`, its machine was
     /// attested to be gone and another one votes, or it has no voter.
     pub(crate) fn candidate(&self, seat: &Seat) -> Option<Candidate> {
         let seat_id = seat.id;
+        if self.added().is_away(seat_id) && !WitnessMutant::AwayRefilled.is_on() {
+            return None;
+        }
         let vote = self.vote(seat_id).filter(|vote| vote.health.is_failure())?;
         if self.is_attested_away(seat_id) || self.conflict_of(seat_id).is_some() {
             return None; // that machine may never run this incarnation again, or can't start a new member
@@ -248,6 +257,13 @@ impl ClusterView<'_> {
             let text =
                 alloc::format!("an operator paused automation: {why}; run `requorum resume` first");
             return Some(Reason::new(ReasonCode::Paused, text)); // S19
+        }
+        if self.added().is_away_on_request(seat_id) {
+            let text = alloc::format!(
+                "{0} is away: `requorum away --cancel {0}` lets it rejoin",
+                self.name(seat_id)
+            );
+            return refuse(text.into());
         }
         let other = self.ctrl.op.as_ref().filter(|_| !begun && !mutant::is(Mutant::TwoOperations));
         if let Some(other) = other.filter(|other| !self.yields_to(other, seat_id)) {

@@ -13,7 +13,7 @@ use crate::{
         Effect, EtcdEffect, ExpectedMember, Join, ListedMember, MachineEffect, StartEtcd,
         TableEffect,
     },
-    mutant::{self, Mutant},
+    mutant::{self, Mutant, WitnessMutant},
     observation::{LogState, MemberHost},
     reason::{Reason, ReasonCode},
     registry::{Change, ClusterRecord, Operation, Stage},
@@ -124,9 +124,14 @@ impl ClusterView<'_> {
         let candidates = || self.candidates();
         let next = candidates().find(|candidate| self.has_room(candidate, listed));
         let Candidate { seat_id, removed, because } = next.or_else(|| candidates().next())?;
+        let (does, done) = if self.added().is_away(seat_id) {
+            ("takes out", "taken out")
+        } else {
+            ("replaces", "replaced")
+        };
         if next.is_none() {
             let text = alloc::format!(
-                "{} can't be replaced now: too few of the other members are healthy; bring \
+                "{} can't be {done} now: too few of the other members are healthy; bring \
                  one of them back first",
                 self.name(seat_id)
             );
@@ -156,11 +161,11 @@ impl ClusterView<'_> {
             on_other_volume: false,
             because: because.into(),
         };
-        let text = alloc::format!("replaces {}: {because}", self.name(seat_id));
+        let text = alloc::format!("{does} {}: {because}", self.name(seat_id));
         // Members are not compared during a replacement, so any difference is recorded with its first stage.
         let drift = self.drift_of(&self.ctrl.members, listed);
-        let after =
-            ClusterRecord { op: Some(op), intent: Some(others), drift, ..self.ctrl.clone() };
+        let intent = Some(others).filter(|_| !WitnessMutant::RemovalUnintended.is_on());
+        let after = ClusterRecord { op: Some(op), intent, drift, ..self.ctrl.clone() };
         self.write_operation(after, text)
     }
 
@@ -185,7 +190,9 @@ impl ClusterView<'_> {
         {
             return Some(step);
         }
-        if let Some(step) = self.begin_after_removal(op, listed) {
+        if let Some(step) =
+            self.call_off_if_away(op, listed).or_else(|| self.begin_after_removal(op, listed))
+        {
             return Some(step);
         }
         if let Some(added) = op.added.filter(|_| op.stage.may_start())
@@ -233,6 +240,9 @@ impl ClusterView<'_> {
         }
         if op.stage == Stage::Leaving {
             return self.finish_removal(op, listed);
+        }
+        if self.added().is_away(op.seat_id) {
+            return self.finish_departure(op);
         }
         let members = self.others(op).collect();
         let seats = self.seats_for_learner(op.seat_id, listed);

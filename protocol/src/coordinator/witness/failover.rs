@@ -168,7 +168,7 @@ impl<'a> ClusterView<'a> {
         self.is_failover() || (!standing.blocks && is_coming && self.is_half_alone())
     }
 
-    /// Rule 6: leaves the nodes that may be behind a broken link out of a plan, if enough remain. They join as learners.
+    /// Rule 6: leaves the nodes that are away or may be behind a broken link out of a plan, if enough remain.
     pub(crate) fn keep_one_side(&self, seats: &mut Vec<Seat>) {
         if self.witness().is_none() || WitnessMutant::LoserRestored.is_on() {
             return;
@@ -187,7 +187,8 @@ impl<'a> ClusterView<'a> {
         };
         let is_inside =
             |id| half.as_ref().map_or_else(|| self.ctrl.is_member(id), |it| it.contains(&id));
-        for stays in [&has_not_failed as &dyn Fn(SeatId) -> bool, &is_inside] {
+        let is_present = |id| !self.added().is_away_on_request(id);
+        for stays in [&has_not_failed as &dyn Fn(SeatId) -> bool, &is_inside, &is_present] {
             if seats.iter().filter(|it| stays(it.id)).count() >= self.members_needed() {
                 seats.retain(|it| stays(it.id));
             }

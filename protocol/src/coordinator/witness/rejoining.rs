@@ -9,7 +9,7 @@ use crate::{
     reason::ReasonCode,
     registry::{ClusterRecord, Phase, Stage, added::Witness},
 };
-use alloc::format;
+use alloc::{format, vec::Vec};
 
 /// The delay of a promotion doubles so many times.
 const DOUBLINGS: u32 = 3;
@@ -49,7 +49,12 @@ impl ClusterView<'_> {
             let write = TableEffect::Write(change::operator_command(ctrl, after));
             Step::act_with(write, witness.written(), ReasonCode::AllWell, text)
         };
-        if self.is_sealed() {
+        let has_halves = ctrl.members.len().is_multiple_of(2);
+        if !has_halves && !witness.sealed.is_empty() {
+            let text = "records that the last seal no longer applies";
+            return record(Witness { sealed: Vec::new(), ..witness.clone() }, text);
+        }
+        if self.is_sealed() || !has_halves {
             let is_stable = ctrl.phase == Phase::Idle && self.in_phase() >= self.timers().permanent;
             let text = "resets the count of failovers, because the cluster is stable";
             return (witness.failovers > 0 && is_stable)

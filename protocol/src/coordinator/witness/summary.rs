@@ -13,15 +13,26 @@ use alloc::{format, string::String, vec::Vec};
 
 impl ClusterView<'_> {
     pub(crate) fn witness_summary(&self) -> Option<WitnessSummary> {
-        self.witness()?;
+        let shrinks = self.witness()?.shrinks;
         let seats = self.preferred_first(self.ctrl.seats.iter().map(|it| it.id).collect());
-        let sites: [&[SeatId]; 2] = seats.split_at(seats.len().div_ceil(2)).into();
+        let sites = || {
+            seats.chunks(if self.has_three_sites() { 1 } else { seats.len().div_ceil(2).max(1) })
+        };
+        let away = self.ctrl.seats.iter().filter(|it| self.added().is_away(it.id));
         let spare = seats.iter().filter(|id| self.why_needed(&[**id]).is_none());
         Some(WitnessSummary {
-            sites: sites.map(|site| (self.names(site), self.why_needed(site).is_none())),
+            sites: sites()
+                .map(|site| (self.names(site), self.why_needed(site).is_none()))
+                .collect(),
             may_fail: spare.map(|id| self.name(*id)).collect(),
-            obstacle: sites.into_iter().find_map(|site| self.why_needed(site)),
+            obstacle: sites().find_map(|site| self.why_needed(site)),
+            away: away.map(|it| it.name.clone()).collect(),
+            shrinks,
         })
+    }
+
+    fn has_three_sites(&self) -> bool {
+        self.ctrl.seats.len() == 3 && self.witness().is_some_and(|it| it.shrinks)
     }
 
     /// Why the cluster would not go on without these seats.
@@ -36,8 +47,10 @@ impl ClusterView<'_> {
             return Some("the cluster has only one node".into());
         }
         let others = self.ctrl.seats.iter().map(|it| it.id).filter(|id| !lost.contains(id));
-        let (left, away): (Vec<_>, Vec<_>) = others.partition(|id| {
-            self.ctrl.is_member(*id) && self.current_state(*id) == MemberState::Healthy
+        let (left, missing): (Vec<_>, Vec<_>) = others.partition(|id| {
+            self.ctrl.is_member(*id)
+                && !self.added().is_away(*id)
+                && self.current_state(*id) == MemberState::Healthy
         });
         let voters = self.ctrl.members.len();
         if left.len() >= quorum(voters) {
@@ -49,10 +62,17 @@ impl ClusterView<'_> {
             joining.or_else(|| self.why_no_failover(&left))
         } else if let Some(Step::Wait(delay)) = self.delay_promotion() {
             Some(delay.text.into())
-        } else if away.is_empty() {
+        } else if let Some(id) = missing.iter().find(|id| self.added().is_away(**id)) {
+            Some(format!("{} is away", self.name(*id)))
+        } else if let Some(id) = self.silent_member() {
+            let (name, seconds) = (self.name(id), self.timers().replace.0 / 1000);
+            Some(format!(
+                "{name} is silent, and is taken out once its etcd has been unreachable for {seconds} s"
+            ))
+        } else if missing.is_empty() {
             Some("the sites do not have half of the voters each".into())
         } else {
-            Some(format!("no healthy voter is known on {}", self.names(&away).join(", ")))
+            Some(format!("no healthy voter is known on {}", self.names(&missing).join(", ")))
         }
     }
 
@@ -71,7 +91,7 @@ impl ClusterView<'_> {
             (self.pause().is_some(), "automation is paused"),
             (self.policy().mode != Mode::Automatic, "REQUORUM_MODE requires an operator"),
             (
-                preferred.count() * 2 != self.ctrl.seats.len(),
+                preferred.count() * 2 != self.ctrl.seats.len() && !self.has_three_sites(),
                 "the nodes have changed; run `requorum witness on --prefer NAMES` again",
             ),
             (self.ctrl.request.is_some(), "a requested restore is waiting"),

@@ -14,20 +14,23 @@ use super::{
     submodels::Bounds,
 };
 use protocol::{
-    cluster::{Digest, Instance},
+    cluster::{Digest, Instance, MemberId},
     coordinator::Output,
     coordinator::{
         Coordinator,
-        model::{EARLY, HASTY, PATIENT, TurnInput},
+        model::{EARLY, HASTY, NOW, PATIENT, TurnInput},
     },
-    effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
-    event::{Command, Failure, FailureKind, Outcome},
-    extension::Addition,
+    effect::{
+        DataEffect, DraftEffect, Effect, EtcdEffect, Lane, ListedMember, MachineEffect, TableEffect,
+    },
+    event::{Command, Event, Failure, FailureKind, Outcome},
+    extension::{Addition, Input, Reading},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{EntryId, InstanceState, NodeObservation},
     plan::Plan,
     registry::added::AddedFields,
     registry::{ClusterRecord, Records},
+    time::Span,
     vote::Vote,
 };
 use std::sync::Arc;
@@ -70,6 +73,8 @@ pub(super) struct TurnView<'a> {
     pub(super) machine_at_once: bool,
     /// The whole time for confirming a loss never passes.
     pub(super) only_early: bool,
+    /// How many other members answer a ping; `None`: all calls to etcd fail.
+    pub(super) answering: Option<usize>,
 }
 
 impl TurnView<'_> {
@@ -142,6 +147,13 @@ impl TurnState<'_> {
             assert!(count < 300, "a turn must end, but asks for {} again", effect.name());
             let lane = effect.lane();
             match self.answer(view, &effect) {
+                Some(outcome @ Outcome::Ok) if lane == Lane::Etcd => {
+                    // A seal counts only if it began after the read of the records.
+                    let sealed = Event::Done { lane, asked: NOW + Span(1), outcome };
+                    let output =
+                        self.agent.core.step(NOW, Input::new(sealed, Some(Reading::Sealed)));
+                    self.take(output, effects);
+                }
                 Some(outcome) => {
                     let output = self.agent.core.take_outcome_in_turn(lane, outcome);
                     self.take(output, effects);
@@ -210,11 +222,41 @@ impl TurnState<'_> {
                 Outcome::Catalogue(self.bucket.values().filter(of).cloned().collect())
             }
             Effect::Data(DataEffect::Verify(_)) => Outcome::Ok,
-            // the explorer replaces no single members
-            Effect::Etcd(_) => failed(FailureKind::Unavailable),
+            Effect::Etcd(call) => self.call_etcd(view, call)?,
             Effect::ReadInstanceStates(doubted) => view.instance_states(doubted),
         };
         Some(outcome)
+    }
+
+    fn call_etcd(&self, view: &TurnView<'_>, call: &EtcdEffect) -> Option<Outcome> {
+        let member = self.machine.running().filter(|_| view.has_quorum);
+        let Some((member, answering)) = member.zip(view.answering) else {
+            return Some(done(false));
+        };
+        let ctrl = view.records.ctrl.as_ref()?;
+        let listed = |id: &MemberId| {
+            let seat = ctrl.seat(ctrl.members.iter().find(|it| it.id == *id)?.seat_id)?;
+            Some(ListedMember {
+                id: *id,
+                peer_url: seat.peer_url.clone(),
+                learner: false,
+                started: true,
+            })
+        };
+        match call {
+            EtcdEffect::Ping(_) => Some(Outcome::Answering(answering)),
+            EtcdEffect::ListMembers => Some(Outcome::Members(
+                member.committed_voters().iter().filter_map(listed).collect(),
+            )),
+            // Only the seal after the removal matters. An agent records it after repeating it, which changes no log.
+            EtcdEffect::CommitEmptyEntry if member.other_voters.is_none() => {
+                Some(done(member.voters.len() < ctrl.seats.len()))
+            }
+            EtcdEffect::CommitEmptyEntry | EtcdEffect::RemoveMember(_) => None,
+            EtcdEffect::AddLearner { .. } | EtcdEffect::Promote(_) | EtcdEffect::Disarm { .. } => {
+                Some(done(false))
+            }
+        }
     }
 
     /// The first observation of a turn precedes the read of the lock table. From the second one on the

@@ -3,7 +3,7 @@
 //!
 //! In: the messages that the explorer delivers. Out: logs, and what an agent observes of a member. One
 //! member leads from the beginning on, and its clients' writes are the only entries. So each log is a
-//! beginning of the leader's, and a number says it all. Elections and changes of members are left to the
+//! beginning of the leader's, and a number says it all. Elections and new members are left to the
 //! simulator.
 //!
 //! A leader may count an acknowledgement at any later time, even if its sender has been stopped since
@@ -57,6 +57,11 @@ impl Run {
 }
 
 impl Member {
+    /// The voters after a removal that its log has.
+    pub(super) fn committed_voters(&self) -> &[MemberId] {
+        self.other_voters.as_ref().filter(|it| it.len() < self.voters.len()).unwrap_or(&self.voters)
+    }
+
     /// What an agent reads in the log (`docs/protocol.md#active-configurations`).
     pub(super) fn summary(&self) -> LogSummary {
         let mut terms = LogTerms::default();

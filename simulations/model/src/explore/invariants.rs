@@ -75,7 +75,10 @@ impl World {
             | bit_if(Coverage::LostData, fenced(Evidence::DataLost))
             | bit_if(Coverage::Acknowledged, state.acked > 0)
             | bit_if(Coverage::Paused, ctrl.paused.is_some())
-            | bit_if(Coverage::FewerNodes, ctrl.members.len() < quorum(ctrl.seats.len()))
+            | bit_if(
+                Coverage::FewerNodes,
+                ctrl.inc > 1 && ctrl.members.len() < quorum(ctrl.seats.len()),
+            )
             | bit_if(
                 Coverage::LeavingInterrupted,
                 ctrl.op.is_some() && ctrl.phase == Phase::Fencing,
@@ -104,7 +107,7 @@ impl World {
             return Some(OLD_QUORUM);
         }
         if self.sub.has_witness()
-            && let Some(broken) = self.check_failover(state)
+            && let Some(broken) = self.check_failover(state).or_else(|| self.check_absence(state))
         {
             return Some(broken);
         }
@@ -158,7 +161,7 @@ pub(super) fn running<'a>(
 }
 
 /// S1 in its strong form: some member of an incarnation that is over goes by a configuration of which a
-/// quorum runs or may start without the stores.
+/// quorum runs or may start without the stores. Those that have sealed its removal do not count.
 fn old_quorum(machines: &[&ModelMachine], inc: u64) -> bool {
     let lives = |machine: &&&ModelMachine| machine.running().is_some() || machine.is_startable();
     let living: Vec<&Member> = machines
@@ -169,8 +172,12 @@ fn old_quorum(machines: &[&ModelMachine], inc: u64) -> bool {
         .collect();
     living.iter().any(|member| {
         let voters = &member.voters;
+        let ignores_it =
+            |other: &Member| other.other_voters.is_none() && !other.voters.contains(&member.id);
         let is_live = |id: &&MemberId| {
-            living.iter().any(|other| other.id == **id && other.cluster == member.cluster)
+            living.iter().any(|other| {
+                other.id == **id && other.cluster == member.cluster && !ignores_it(other)
+            })
         };
         voters.iter().filter(is_live).count() >= quorum(voters.len())
     })
@@ -239,7 +246,12 @@ pub(super) fn turn(
             matches!(effect, Effect::Table(TableEffect::Write(it)) if it.name == "start fencing");
         let is_split = view.votes.iter().filter(|it| it.health == Health::NoQuorum).count()
             == ctrl.members.len();
-        if begins && is_split && view.added.has_witness() && turn.agent.addition.is_none() {
+        if begins
+            && is_split
+            && view.answering.is_none()
+            && view.added.has_witness()
+            && turn.agent.addition.is_none()
+        {
             return Some(super::witness::NO_HALF);
         }
         if begins && view.only_early && may_wait {

@@ -6,6 +6,7 @@
 //! (what can happen), and `engine` (the search).
 
 mod action;
+mod removal;
 mod agent;
 pub mod command;
 pub mod coverage;

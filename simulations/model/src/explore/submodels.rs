@@ -68,7 +68,9 @@ impl Bounds {
             "commit" => ctrl.inc == 1,
             "draft" => ctrl.version <= self.drafts,
             "advance" | "report" => self.restores,
-            "replan" | "membership" => false,
+            "replan" => false,
+            // A voter may be removed, and a new member is not followed beyond its first stage.
+            "membership" => ctrl.op.as_ref().is_none_or(|op| op.removed.is_some()),
             _other => true,
         }
     }

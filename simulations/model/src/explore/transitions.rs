@@ -172,6 +172,13 @@ impl World {
             return Some(after);
         }
         let mut state = before.clone();
+        if let Effect::Etcd(call) = &self.agents.get(before.agents[at]).pending[index] {
+            let changed = self.change_members(before, at, &call.clone());
+            let answer = Answer::Done(changed.is_some());
+            state = changed.unwrap_or(state);
+            self.answer(&mut state, at, index, answer);
+            return step(state);
+        }
         let mut machine = self.machine(before, at).clone();
         let Effect::Machine(effect) = &self.agents.get(before.agents[at]).pending[index] else {
             return None; // nothing else is left for later

@@ -26,9 +26,10 @@ impl World {
     /// Whether the member on machine `at` runs and its cluster has a quorum.
     pub(super) fn has_quorum(&self, state: &State, at: usize, conditions: TurnConditions) -> bool {
         let Some(member) = self.machine(state, at).running() else { return false };
-        let voters = &member.voters;
+        let voters = if self.sub.removes() { member.committed_voters() } else { &member.voters };
         let running = voters.iter().filter(|id| self.runs(state, **id)).count();
         running >= quorum(voters.len())
+            && voters.contains(&member.id)
             && !self.sub.is_link_cut()
             && !matches!(conditions, TurnConditions::FalseVotes | TurnConditions::Alone)
     }

@@ -8,16 +8,23 @@ use super::{
     submodels::{BASE, Bounds, SubModel, decision},
     world::{State, World},
 };
-use protocol::{cluster::quorum, mutant::WitnessMutant, witness};
+use protocol::{away, cluster::quorum, mutant::WitnessMutant, observation::Identity, witness};
 
 const LOST_WRITE: &str = "S31 a restore on half of the nodes has every acknowledged write";
 pub(super) const NO_HALF: &str = "L13 an attempt in a partition names a half";
 pub(super) const OTHER_HALF: &str = "L13 only the named half is fenced";
+const REFILLED: &str = "S32 a seat that is away gets no new member";
+const TAKEN_OUT: &str = "S32 a member that responds is taken out only on request";
 
 const PARTITION: &str = "partition";
 const HALF_WIPED: &str = "half-wiped";
 const UNSEALED: &str = "unsealed";
 const SITE_OFF: &str = "site-off";
+const AWAY: &str = "away";
+const AWAY_WIPED: &str = "away-wiped";
+const SHRINK: &str = "shrink";
+const SHRINK_WIPED: &str = "shrink-wiped";
+const AGENT_OFF: &str = "agent-off";
 
 const PAIR: SubModel = SubModel { members: 2, must_reach: &[Coverage::FewerNodes], ..BASE };
 
@@ -60,6 +67,43 @@ pub(crate) const ALL: &[SubModel] = &[
         must_reach: &[Coverage::FewerNodes, Coverage::LateAcknowledgement],
         ..BASE
     },
+    SubModel {
+        name: AWAY,
+        covers: "witness mode: the second of two nodes is taken out while a client writes, and either may seem silent",
+        faults: &[(FaultKind::Put, 1)],
+        bounds: decision(1, 2),
+        ..PAIR
+    },
+    SubModel {
+        name: AWAY_WIPED,
+        covers: "witness mode: the second of two nodes is taken out, a disk is lost, and one node may restore",
+        faults: &[(FaultKind::Wipe, 1)],
+        bounds: decision(1, 2),
+        ..PAIR
+    },
+    SubModel {
+        name: SHRINK,
+        covers: "witness mode: the third node is silent and is taken out while a client writes; then either may seem silent",
+        members: 3,
+        faults: &[(FaultKind::Put, 1)],
+        bounds: decision(1, 2),
+        ..PAIR
+    },
+    SubModel {
+        name: SHRINK_WIPED,
+        covers: "witness mode: the third node is silent and is taken out, a disk is lost, and one node may restore",
+        members: 3,
+        faults: &[(FaultKind::Wipe, 1)],
+        ..PAIR
+    },
+    SubModel {
+        name: AGENT_OFF,
+        covers: "witness mode: the third node's agent is silent, and its etcd responds",
+        members: 3,
+        faults: &[],
+        must_reach: &[],
+        ..PAIR
+    },
 ];
 
 /// The sub-model that must notice a mutant.
@@ -68,6 +112,10 @@ pub(crate) fn model_for(mutant: WitnessMutant) -> Option<&'static SubModel> {
         (WitnessMutant::LostDisksCount, HALF_WIPED),
         (WitnessMutant::SilentLogGivenUp, SITE_OFF),
         (WitnessMutant::SealAssumed, UNSEALED),
+        (WitnessMutant::AwayRefilled, AWAY),
+        (WitnessMutant::ReachableTakenOut, AGENT_OFF),
+        (WitnessMutant::RemovalUnintended, AWAY_WIPED),
+        (WitnessMutant::PreviousVotersForgotten, SHRINK_WIPED),
     ];
     let name = special.iter().find(|it| it.0 == mutant).map_or(PARTITION, |it| it.1);
     ALL.iter().find(|it| it.name == name)
@@ -90,7 +138,21 @@ impl SubModel {
 
     /// Whether no agent ever runs on this machine.
     pub(super) fn lacks_agent(&self, at: usize) -> bool {
-        self.is_link_cut() && at < self.members / 2
+        (self.is_link_cut() && at < self.members / 2) || (self.removes() && at == 2)
+    }
+
+    /// Whether the last member may be taken out.
+    pub(super) fn removes(&self) -> bool {
+        matches!(self.name, AWAY | AWAY_WIPED | SHRINK | SHRINK_WIPED | AGENT_OFF)
+    }
+
+    pub(super) fn answering(&self) -> Option<usize> {
+        self.removes().then_some(if self.name == AGENT_OFF { 2 } else { 1 })
+    }
+
+    /// Whether `REQUORUM_MIN_MEMBERS` is 1, so that only the fences prevent a second cluster.
+    pub(super) fn restores_on_one_node(&self) -> bool {
+        matches!(self.name, AWAY_WIPED | SHRINK_WIPED)
     }
 }
 
@@ -99,10 +161,24 @@ impl World {
         let mut state = self.first.clone();
         let site =
             Vec::from_iter(self.seats[..self.sub.members / 2].iter().map(|it| it.name.clone()));
+        let (added, shrinks) = (self.tables.added(state.table), self.sub.members == 3);
         let (change, addition) =
-            witness::turn_on(self.ctrl(&state), &site, |_| true).expect("it is idle");
+            witness::turn_on(self.ctrl(&state), added, &site, shrinks, |_| true)
+                .expect("it is idle");
         let write = self.tables.changes.put((change, Some(addition)));
         state.table = self.tables.write(state.table, write).0;
+        if self.sub.removes() && !shrinks {
+            let machine = self.machine(&state, 1);
+            let (instance, nonce) = (machine.instance.clone(), machine.nonce.clone());
+            let name = self.seats[1].name.clone();
+            let me = Identity { instance, nonce, name, boot_id: String::new(), location: None };
+            let added = self.tables.added(state.table);
+            let (change, addition) =
+                away::request(self.ctrl(&state), self.records(&state), added, &me)
+                    .expect("it is idle");
+            let write = self.tables.changes.put((change, Some(addition)));
+            state.table = self.tables.write(state.table, write).0;
+        }
         let alone = vec![self.ctrl(&state).members[0].id];
         for at in 0..self.sub.members {
             if self.sub.lacks_agent(at) {
@@ -121,6 +197,13 @@ impl World {
             }
         }
         self.first = state;
+    }
+
+    /// S32.
+    pub(super) fn check_absence(&self, state: &State) -> Option<&'static str> {
+        let (op, added) = (self.ctrl(state).op.as_ref()?, self.tables.added(state.table));
+        let refills = op.removed.is_none() && added.is_away(op.seat_id);
+        refills.then_some(REFILLED).or_else(|| (self.sub.name == AGENT_OFF).then_some(TAKEN_OUT))
     }
 
     /// S31. The first incarnation began with one write.

@@ -273,7 +273,7 @@ impl World {
         let terminates = self.first.left.has(FaultKind::Terminate);
         let policy = Policy {
             // only one agent is left if an operator attests something false
-            min_members: self.sub.breaks.then_some(1),
+            min_members: (self.sub.breaks || self.sub.restores_on_one_node()).then_some(1),
             prepares: self.sub.bounds.drafts > 0,
             cloud: if terminates { CloudTrust::Terminated } else { CloudTrust::Off },
             ..Policy::new(PATIENT, self.seats.clone(), false)
@@ -362,6 +362,7 @@ impl World {
             bounds: self.sub.bounds,
             machine_at_once: self.sub.machine_at_once,
             only_early: self.sub.is_only_early(),
+            answering: self.sub.answering(),
         };
         turn.run(&view);
         let before = self.machines.get(key.machine);

@@ -69,7 +69,8 @@ impl Sim {
         }
         self.count += 1;
         let process = self.count;
-        let coordinator = Coordinator::new(here.policy(&self.policy), here.identity(process));
+        let coordinator =
+            Coordinator::new(here.policy(&self.policy), self.identity(machine, process));
         let coordinator = self.checking(coordinator, machine);
         let wake_at = self.now;
         let reasons = Vec::new();

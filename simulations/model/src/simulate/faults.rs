@@ -201,6 +201,9 @@ impl Sim {
     }
 
     pub(super) fn power_cut(&mut self, machine: usize, duration: u64) {
+        if self.options.has_absences() {
+            self.sites.power_cuts.insert(machine, self.now);
+        }
         if self.machines[machine].terminated || !self.machines[machine].on {
             return;
         }

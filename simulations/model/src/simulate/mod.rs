@@ -323,6 +323,7 @@ impl Sim {
             ScheduledEvent::Message { to, message } => self.deliver(to, *message),
             ScheduledEvent::ClientWrite => {
                 self.turn_witness_on();
+                self.plan_work();
                 self.write_as_client();
             }
             ScheduledEvent::StartFault(index) => self.start_fault(index),

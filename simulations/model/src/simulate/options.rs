@@ -26,6 +26,8 @@ pub(super) const CHECKS_FROM: u64 = 1_000_840_000;
 
 /// The first seed in witness mode.
 const SITES_FROM: u64 = 2_000_000_000_000;
+/// The first seed in which members may be away.
+const ABSENCES_FROM: u64 = SITES_FROM + 5_000;
 
 /// How many calls in a thousand go wrong, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -111,8 +113,11 @@ pub struct Options {
 }
 
 impl Options {
-    /// The number of seats: three, four or five, by the seed; two or four in witness mode.
+    /// The number of seats: three, four or five, by the seed; two to four in witness mode.
     pub fn seats(seed: u64) -> usize {
+        if seed >= ABSENCES_FROM && seed % 3 == 1 {
+            return 3;
+        }
         if seed >= SITES_FROM {
             return if seed % 4 < 2 { 2 } else { 4 };
         }
@@ -163,7 +168,12 @@ impl Options {
         self.seed >= SITES_FROM
     }
 
-    /// Whether that is so, and no fault loses data or needs an operator.
+    /// Whether that is so, and members are taken out: on request, and by `--shrink`.
+    pub(super) const fn has_absences(&self) -> bool {
+        self.seed >= ABSENCES_FROM && !self.seed.is_multiple_of(3)
+    }
+
+    /// Whether it has sites, and no fault loses data or needs an operator.
     pub(super) const fn has_only_outages(&self) -> bool {
         has_only_outages(self.seed)
     }

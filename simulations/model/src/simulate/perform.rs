@@ -48,6 +48,8 @@ impl Sim {
             Deferred::Ready(Outcome::Votes { .. }) => Some(self.read_reports()),
             _ => None,
         };
+        // No member list shows a seal, so its answer must be able to come after the commit.
+        let after = after + if seals { 2 * self.options.latency.1 } else { 0 };
         let answer = Answer { result, reading, is_of_branch: self.branch_at(machine).is_some() };
         self.check_cluster();
         self.schedule(

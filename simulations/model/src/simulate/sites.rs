@@ -3,10 +3,14 @@
 use super::{Fault, Planned, Sim, late_answers::Deferred};
 use crate::world::{etcd::Entry, unavailable};
 use protocol::{
+    away,
     cluster::{ClusterId, Digest, quorum},
     coordinator::Mode,
     event::Outcome,
-    registry::ClusterRecord,
+    extension::Addition,
+    observation::Identity,
+    reason::Reason,
+    registry::{Change, ClusterRecord},
     witness,
 };
 use std::collections::BTreeMap;
@@ -22,6 +26,9 @@ const REJOINING: u64 = 400_000;
 #[derive(Default)]
 pub(super) struct Sites {
     pub(super) link_cut_until: u64,
+    /// When each machine last lost power, which stands for its boot id.
+    pub(super) power_cuts: BTreeMap<usize, u64>,
+    next_work: u64,
     /// The source that each etcd cluster was restored from, if it must have all of its writes.
     sources: BTreeMap<ClusterId, Digest>,
 }
@@ -51,9 +58,43 @@ impl Sim {
         let sites = ctrl.seats.split_at(ctrl.seats.len() / 2);
         let site = if self.rng.bool() { sites.0 } else { sites.1 };
         let names = Vec::from_iter(site.iter().map(|it| it.name.clone()));
-        if let Ok((change, addition)) = witness::turn_on(ctrl, &names, |_| true) {
+        let (added, shrinks) = (self.table.added(&ctrl.uid), self.options.has_absences());
+        self.store(ctrl, witness::turn_on(ctrl, &added, &names, shrinks, |_| true));
+    }
+
+    fn store(&mut self, ctrl: &ClusterRecord, decided: Result<(Change, Addition), Reason>) {
+        if let Ok((change, addition)) = decided {
             let tag = self.table.tag();
             self.write(&ctrl.uid, &change, Some(&addition), &tag);
+        }
+    }
+
+    pub(super) fn identity(&self, machine: usize, process: u64) -> Identity {
+        let boot_id = self.sites.power_cuts.get(&machine).map(u64::to_string).unwrap_or_default();
+        Identity { boot_id, ..self.machines[machine].identity(process) }
+    }
+
+    /// Now and then an operator takes a node out, or cancels that. After the faults all requests are cancelled.
+    pub(super) fn plan_work(&mut self) {
+        if !self.options.has_absences()
+            || self.now < self.sites.next_work
+            || self.is_table_outdated()
+        {
+            return;
+        }
+        let pause = if self.faults_ended { 1_000 } else { 100 << self.rng.u8(..10) };
+        self.sites.next_work = self.now + pause * self.options.pace.stretch();
+        let (records, machine) = (self.records(), self.rng.usize(..self.machines.len()));
+        let Some(ctrl) = &records.ctrl else { return };
+        let added = self.table.added(&ctrl.uid);
+        let away = ctrl.seats.iter().find(|it| added.is_away_on_request(it.id));
+        if let Some(seat) = away.filter(|_| self.faults_ended || self.rng.bool()) {
+            self.say("", &format!("!! away --cancel {}", seat.name));
+            self.store(ctrl, away::cancel(ctrl, &added, &seat.name));
+        } else if !self.faults_ended && self.machines[machine].on && self.rng.u8(..3) == 0 {
+            let me = self.identity(machine, 0);
+            self.say(&me.name, "!! away");
+            self.store(ctrl, away::request(ctrl, &records, &added, &me));
         }
     }
 
@@ -128,14 +169,19 @@ impl Sim {
             return;
         }
         for _ in 0..2 {
-            if !self.comes_true(REJOINING, Self::may_lose_either_site) {
+            if !self.comes_true(REJOINING, |sim| sim.may_lose_any_site(0)) {
                 return self.fail(format!("L13: a site stays indispensable: {}", self.reasons()));
             }
             let (inc, duration) = (self.present(), FAILOVER * self.options.pace.stretch());
             let (fault, machine) =
                 (OF_SITES[self.rng.usize(..3)], self.rng.usize(..self.machines.len()));
             self.history.last_fault_at = self.now;
-            self.strike_site(machine, Planned { at: self.now, fault, pick: 0, duration });
+            let planned = Planned { at: self.now, fault, pick: 0, duration };
+            if self.options.members == 3 {
+                self.lose_one_after_another(machine, planned)
+            } else {
+                self.strike_site(machine, planned)
+            }
             if !self.comes_true(FAILOVER, |sim| sim.present() > inc && sim.served_keys().is_some())
             {
                 return self.fail(format!("L13: no site serves clients: {}", self.reasons()));
@@ -154,6 +200,19 @@ impl Sim {
         }
     }
 
+    fn lose_one_after_another(&mut self, second: usize, planned: Planned) {
+        let first = (second + self.rng.usize(1..3)) % 3;
+        self.inject(
+            first,
+            Planned { fault: Fault::PowerCut, duration: planned.duration * 2, ..planned },
+        );
+        if !self.comes_true(FAILOVER, |sim| sim.may_lose_any_site(1)) {
+            return self.fail(format!("L14: a silent voter is not taken out: {}", self.reasons()));
+        }
+        self.history.last_fault_at = self.now;
+        self.inject(second, planned);
+    }
+
     fn comes_true(&mut self, within: u64, condition: impl Fn(&Self) -> bool) -> bool {
         let until = self.now + within * self.options.pace.stretch();
         while self.now < until && !condition(self) {
@@ -163,13 +222,18 @@ impl Sim {
         self.now < until
     }
 
-    fn may_lose_either_site(&self) -> bool {
+    /// Whether all seats but `away` have voters, whose agents say that any site may fail.
+    fn may_lose_any_site(&self, away: usize) -> bool {
         let says_so = self.agents.iter().filter(|agent| {
             let summary =
                 agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now));
-            summary.and_then(|it| it.witness).is_some_and(|it| it.obstacle.is_none())
+            summary
+                .and_then(|it| it.witness)
+                .is_some_and(|it| it.obstacle.is_none() && it.away.len() == away)
         });
-        says_so.count() == self.options.members
+        let voters = self.options.members - away;
+        says_so.count() == voters
+            && self.records().ctrl.as_ref().is_some_and(|it| it.members.len() == voters)
     }
 
     fn served_keys(&self) -> Option<Vec<u64>> {

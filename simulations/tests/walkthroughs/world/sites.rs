@@ -2,6 +2,7 @@
 
 use super::World;
 use protocol::{
+    away,
     effect::Lane,
     event::{Failure, FailureKind, Outcome},
     extension::Addition,
@@ -12,7 +13,7 @@ impl World {
     /// Returns whether the command is one of these.
     pub(super) fn change_sites(&mut self, verb: &str, rest: &[&str]) -> bool {
         match (verb, rest) {
-            ("witness", names) => self.switch_witness(names),
+            ("witness" | "away", _) => self.write_witness(verb, rest),
             ("cut-link", ["on"]) => self.behind_link = self.machines.len() / 2,
             ("cut-link", ["off"]) => self.behind_link = 0,
             _ => return false,
@@ -20,12 +21,18 @@ impl World {
         true
     }
 
-    fn switch_witness(&mut self, names: &[&str]) {
-        let ctrl = self.records().ctrl.clone().expect("founded");
-        let prefer = Vec::from_iter(names.iter().map(ToString::to_string));
-        let decided = match names {
-            ["off"] => witness::turn_off(&ctrl),
-            _ => witness::turn_on(&ctrl, &prefer, |_| true),
+    fn write_witness(&mut self, verb: &str, words: &[&str]) {
+        let (records, added) = (self.records(), self.table.added(&self.uid()));
+        let ctrl = records.ctrl.as_ref().expect("founded");
+        let prefer =
+            Vec::from_iter(words.iter().filter(|it| **it != "shrink").map(ToString::to_string));
+        let decided = match (verb, words) {
+            ("away", [name]) => {
+                away::request(ctrl, &records, &added, &self.identity(self.machine(name), 0))
+            }
+            ("away", [name, "cancel"]) => away::cancel(ctrl, &added, name),
+            (_, ["off"]) => witness::turn_off(ctrl, &added),
+            _ => witness::turn_on(ctrl, &added, &prefer, words.contains(&"shrink"), |_| true),
         };
         match decided {
             Ok((change, addition)) => {

@@ -263,10 +263,12 @@ impl World {
             }
             let exists = |id: &&MemberId| {
                 let mut states = self.machines.iter().filter_map(|it| it.dir().member.as_ref());
-                // A removed member never gets the vote of another removed one whose log is later.
+                // A removed member never gets the vote of one that knows that, or of another removed one with a later log.
                 let is_removed = |id| old.members.iter().all(|member| member.id != id);
                 let refuses = |other: &MemberState| {
-                    is_removed(state.id) && is_removed(other.id) && other.last() > state.last()
+                    is_removed(state.id)
+                        && (other.has_removed(state.id)
+                            || (is_removed(other.id) && other.last() > state.last()))
                 };
                 states.any(|other| other.id == **id && !refuses(other))
             };

@@ -112,6 +112,23 @@ impl EtcdClient {
         in_time(address, "member list", self.call, client.member_list()).await
     }
 
+    /// Makes the member at `address` the leader, if `from` is. Only the leader accepts that request.
+    async fn take_leadership(
+        &self,
+        address: &MemberEndpoint,
+        client: &mut Client,
+        from: &Member,
+    ) -> Result<(), EtcdError> {
+        let status = self.status(address, client).await?;
+        let own = status.header().ok_or_else(|| empty(address, "status"))?.member_id();
+        let Some(url) = from.client_urls().first().filter(|_| status.leader() == from.id()) else {
+            return Ok(());
+        };
+        let leader = MemberEndpoint::Client(url.clone());
+        let mut client = self.open(&leader).await?;
+        in_time(&leader, "move leader", self.call, client.move_leader(own)).await.map(drop)
+    }
+
     /// The client URLs of the leader, if that is another member.
     async fn urls_of_leader(
         &self,
@@ -294,9 +311,15 @@ impl Etcd for EtcdClient {
 
     async fn remove(&self, address: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError> {
         let mut client = self.open(address).await?;
-        let listed = self.list(address, &mut client).await?;
-        if !listed.iter().any(|member| member.id == id) {
+        let answer = self.member_list(address, &mut client).await?;
+        let Some(member) = answer.members().iter().find(|member| member.id() == id.0) else {
             return Ok(());
+        };
+        let taking = self.take_leadership(address, &mut client, member);
+        if !matches!(timeout(self.call, taking).await, Ok(Ok(()))) {
+            tracing::warn!(
+                "could not transfer etcd's leadership, so the removal may cause an election"
+            );
         }
         in_time(address, "member remove", self.call, client.member_remove(id.0)).await.map(drop)
     }

@@ -1,0 +1,104 @@
+//! `away` and `away --cancel` (docs/guides/do-maintenance.md#take-a-node-out).
+
+use super::{
+    Context, agent::identity, operator_commands, waking::wake_agents,
+    without_agent::open_founded_cluster, witness::record,
+};
+use crate::{
+    driver::Executor,
+    exit::{Code, Problem},
+    local::AgentRequest,
+    render,
+};
+use agent_runtime::commands::{stores::read_table, witness::WitnessCommand};
+use clap::Args;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Long enough for the lease of a dead leader to expire.
+const PATIENCE: Duration = Duration::from_secs(90);
+const READ_AGAIN: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub(super) struct AwayFlags {
+    /// Let the node rejoin without a reboot
+    #[arg(long)]
+    cancel: bool,
+    /// The node for --cancel [default: this one]
+    #[arg(requires = "cancel")]
+    name: Option<String>,
+}
+
+pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), Problem> {
+    let me = identity(context.settings()?);
+    let name = flags.name.as_ref().unwrap_or(&me.name);
+    let (executor, uid, memory) = open_founded_cluster(context, context.settings()?).await?;
+    wake_agents(context, &executor).await?;
+    let command =
+        if flags.cancel { WitnessCommand::Cancel(name) } else { WitnessCommand::Away(&me) };
+    let (ctrl, ..) = command.decide(&executor, &uid, memory.reached()).await?;
+    let (_, added) = read_table(&executor, &uid).await?;
+    let seat = ctrl.seat_named(name).map(|it| it.id);
+    let is_away = seat.is_some_and(|id| added.is_away(id));
+    if flags.cancel && !is_away {
+        render::message(&format!("{name} is not away, so nothing was changed"), context.output);
+        return Ok(());
+    }
+    if !is_away && seat.is_some_and(|id| ctrl.is_member(id)) {
+        prepare(context, name).await?;
+    }
+    let ctrl = command.store(&executor, &uid, memory.reached()).await?;
+    let text = if flags.cancel {
+        record(context, &executor, &ctrl, "away", format!("lets {name} rejoin")).await;
+        format!("{name} may rejoin; `requorum status -w 2` shows the progress")
+    } else {
+        record(context, &executor, &ctrl, "away", format!("takes {name} out until it reboots"))
+            .await;
+        render::notice(&format!("waiting until {name} is out of etcd's voters"), context.output);
+        timeout(PATIENCE, wait_until_out(&executor, &uid, name)).await.map_err(|_| {
+            let text = format!(
+                "{name} is not known to be out, so do not switch it off. The request stands: run this again to wait \
+                 longer, or `requorum away --cancel`"
+            );
+            Problem::new(Code::Failed, text).next("requorum explain")
+        })??
+    };
+    render::message(&text, context.output);
+    Ok(())
+}
+
+/// Checks that the voter can be removed now. Then saves its data, because no restore uses a removed member.
+async fn prepare(context: &Context<'_>, name: &str) -> Result<(), Problem> {
+    let removal = AgentRequest::Remove { name: name.into(), because: "away".into(), dry_run: true };
+    operator_commands::command(context, &removal).await?;
+    if let Err(why) = operator_commands::command(context, &AgentRequest::Save).await {
+        render::notice(
+            &format!("warning: no snapshot was saved: {}", why.sentence),
+            context.output,
+        );
+    }
+    Ok(())
+}
+
+/// Returns the command's message.
+async fn wait_until_out(executor: &Executor, uid: &str, name: &str) -> Result<String, Problem> {
+    loop {
+        sleep(READ_AGAIN).await;
+        let Ok((records, added)) = read_table(executor, uid).await else { continue };
+        let Some(ctrl) = &records.ctrl else { continue };
+        let Some(seat) = ctrl.seat_named(name).filter(|it| added.is_away_on_request(it.id)) else {
+            let text = format!("the request was cancelled meanwhile, so do not switch {name} off");
+            return Err(Problem::new(Code::Failed, text).next("requorum history"));
+        };
+        if added.is_out(ctrl, seat.id) {
+            let left = match ctrl.members.len() {
+                1 => "Warning: one disk is left, and if it fails, the writes since the last snapshot are lost".into(),
+                voters => format!("{voters} voters are left, and `requorum status` shows which may fail"),
+            };
+            return Ok(format!(
+                "{name} is away, and may be switched off. It rejoins after a reboot or `requorum away --cancel`, \
+                 which copies the whole database. {left}"
+            ));
+        }
+    }
+}
