@@ -24,7 +24,7 @@ drill-hosts: build
 
 # Runs the drills on control planes that kubeadm builds. Needs root and micromamba, and takes an hour.
 drill-kubeadm: build
-	for name in kubeadm kubeadm-gate kubeadm-upgrade kubeadm-machines kubeadm-outage; do \
+	for name in kubeadm kubeadm-gate kubeadm-upgrade kubeadm-machines kubeadm-outage kubeadm-sites; do \
 		REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts $$name || exit 1; \
 	done
 
@@ -60,6 +60,7 @@ drill-stores: build
 drill-patroni: build
 	.ci/tools-patroni
 	target/debug/drill --patroni target/tools/patroni patroni
+	target/debug/drill --patroni target/tools/patroni patroni-sites
 
 # Deletes a namespace in a real Kubernetes control plane, and brings it back. Needs micromamba and openssl.
 test-kubernetes: build
@@ -170,7 +171,7 @@ test-seeds:
 	$(IDLE) target/proof/simulate --seeds 50 --lock s3
 	$(IDLE) target/proof/simulate --seeds 200 --from 1000000000 --manual-work
 	$(IDLE) target/proof/simulate --seeds 25 --from 1000840040
-	$(IDLE) target/proof/simulate --seeds 40 --from 2000000000000
+	$(IDLE) target/proof/simulate --seeds 60 --from 2000000005000
 	for seed in 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361 2000000000888; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
 
 test-explorer: test-seeds

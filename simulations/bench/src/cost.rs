@@ -116,6 +116,29 @@ pub async fn run(options: &DrillOptions, minutes: u32, file: &Path) -> Fallible<
     Ok(part)
 }
 
+/// Measures two agents at rest without and with witness mode. Returns rows with the columns of the page.
+///
+/// # Errors
+/// If any step failed.
+pub async fn compare_witness(options: &DrillOptions, minutes: u32) -> Fallible<String> {
+    let measure = async |(lock, witness): (LockKind, bool)| {
+        let options = DrillOptions { pace: Pace::Production, members: 2, lock, ..options.clone() };
+        let cluster = Cluster::start(&options).await?;
+        cluster.ready().await?;
+        fill(&cluster.hosts[0].client_url.url, Writes::None.megabytes() * 1_000_000).await?;
+        if witness {
+            cluster.hosts[0].run(&["witness", "on", "--prefer", "etcd1"]).await?;
+            cluster.until_any_site_may_fail().await?;
+        }
+        let row =
+            row(Case { lock, writes: Writes::None, is_slow: true }, &cluster, minutes).await?;
+        Fallible::Ok(format!("| witness {} {row}", if witness { "on" } else { "off" }))
+    };
+    let cases =
+        [LockKind::DynamoDb, LockKind::S3].into_iter().flat_map(|it| [(it, false), (it, true)]);
+    Ok(try_join_all(cases.map(measure)).await?.concat())
+}
+
 /// The lines that an agent logs from its start on, while it waits for a cluster to be founded.
 async fn lines_before_founding(options: &DrillOptions, minutes: u32) -> Fallible<usize> {
     const URI: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";

@@ -336,6 +336,17 @@ impl Cluster {
         verdict::all_serve(&self.urls(), self.voters).await
     }
 
+    /// Waits until all agents report witness mode, and that any site may fail.
+    ///
+    /// # Errors
+    /// If that does not happen in time.
+    pub async fn until_any_site_may_fail(&self) -> Result<(), Trouble> {
+        let all = async |it: &Self| {
+            it.statuses().await?.iter().all(Status::may_lose_any_site).then_some(())
+        };
+        self.until("any site may fail", all).await
+    }
+
     /// Waits until the cluster is founded and all members serve. Returns the incarnation.
     ///
     /// # Errors

@@ -98,6 +98,9 @@ struct RandomRun {
     /// Run only this round.
     #[arg(long, conflicts_with = "minutes")]
     round: Option<u64>,
+    /// Turn witness mode on, and add the loss of a site and planned work. For 2 to 4 members.
+    #[arg(long)]
+    witness: bool,
     /// Directory for the logs of failed rounds [default: target/drill-report].
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
@@ -195,7 +198,8 @@ async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
         return Ok(ExitCode::SUCCESS);
     }
     if cli.list {
-        for scenario in scenarios::ALL {
+        for scenario in scenarios::ALL.map(Drill::Local).into_iter().chain([Drill::PatroniOnSites])
+        {
             println!("{:<32} {}", scenario.name(), scenario.shows());
         }
         return Ok(ExitCode::SUCCESS);
@@ -227,6 +231,7 @@ enum Drill {
     Local(Scenario),
     OnHosts(HostScenario),
     OnSites(hosts::SiteDrill),
+    PatroniOnSites,
 }
 
 impl Drill {
@@ -235,6 +240,7 @@ impl Drill {
             Self::Local(scenario) => scenario.name(),
             Self::OnHosts(scenario) => format!("hosts:{}", scenario.name()),
             Self::OnSites(drill) => format!("hosts:{}", drill.name()),
+            Self::PatroniOnSites => scenarios::PATRONI_ON_SITES.0.into(),
         }
     }
 
@@ -243,6 +249,7 @@ impl Drill {
             Self::Local(scenario) => scenario.shows(),
             Self::OnHosts(scenario) => scenario.shows(),
             Self::OnSites(drill) => drill.shows(),
+            Self::PatroniOnSites => scenarios::PATRONI_ON_SITES.1,
         }
     }
 
@@ -251,6 +258,7 @@ impl Drill {
             Self::Local(scenario) => scenarios::run(scenario, options, print_progress()).await,
             Self::OnHosts(scenario) => hosts::run(scenario, options, print_progress()).await,
             Self::OnSites(drill) => drill.run(options, print_progress()).await,
+            Self::PatroniOnSites => scenarios::patroni_on_sites(options, print_progress()).await,
         }
     }
 }
@@ -266,6 +274,9 @@ fn chosen(cli: &Cli) -> Result<Vec<Drill>, Trouble> {
         },
         (None, all, true) => {
             Ok(on_hosts(hosts::ALL.into_iter().filter(|drill| all || !drill.is_extra()).collect()))
+        }
+        (Some(name), _, false) if name == scenarios::PATRONI_ON_SITES.0 => {
+            Ok(vec![Drill::PatroniOnSites])
         }
         (Some(name), _, false) => {
             let mut found = scenarios::named(name)?;
@@ -355,7 +366,9 @@ async fn run_random(run: &RandomRun) -> Result<ExitCode, Trouble> {
     let end = Instant::now() + Duration::from_mins(run.minutes.into());
     let mut totals = random::RandomTotals::default();
     for round in run.round.map_or(1..=u64::MAX, |only| only..=only) {
-        random::run(run.seed, round, &options, &into, print_progress(), &mut totals).await;
+        let numbers = (run.seed, round);
+        random::run_with(numbers, run.witness, &options, &into, print_progress(), &mut totals)
+            .await;
         if Instant::now() >= end {
             break;
         }

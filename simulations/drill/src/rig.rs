@@ -202,6 +202,13 @@ impl HostMachine {
         disk::write(&path, bytes.as_ref(), mode)
     }
 
+    /// Freezes all processes of the host, as in a paused virtual machine, or lets them go on.
+    pub(crate) fn freeze(&self, is_frozen: bool) -> Result<(), Trouble> {
+        let file = self.cgroup.join("cgroup.freeze");
+        fs::write(&file, if is_frozen { "1" } else { "0" })
+            .map_err(|e| Trouble::of(file.display(), e))
+    }
+
     /// Disconnects the host from the network until [`Self::join`], also if it boots in between.
     pub fn cut(&self) -> Result<(), Trouble> {
         self.cut.store(true, Ordering::Relaxed);

@@ -120,6 +120,12 @@ impl Status {
         self.0["pace"] == "slow"
     }
 
+    /// Whether witness mode is on, and any site may fail.
+    pub(crate) fn may_lose_any_site(&self) -> bool {
+        let sites = self.0["checks"]["witness"]["sites"].as_array();
+        sites.is_some_and(|all| all.iter().all(|it| it["may_fail"] == true))
+    }
+
     /// The codes of its reasons.
     pub fn codes(&self) -> Vec<String> {
         let notes = self.0["reasons"].as_array().map(Vec::as_slice).unwrap_or_default();

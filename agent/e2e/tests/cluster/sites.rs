@@ -59,12 +59,7 @@ impl Sites {
     }
 
     async fn until_either_may_fail(&self) {
-        self.until_all("either site may fail", |it| {
-            it.0["checks"]["witness"]["sites"]
-                .as_array()
-                .is_some_and(|all| all.iter().all(|it| it["may_fail"] == true))
-        })
-        .await;
+        self.cluster.until_any_site_may_fail().await.expect("in time");
         self.next_write().await;
     }
 
@@ -123,6 +118,33 @@ async fn either_of_two_nodes_goes_on_alone() {
     assert_eq!(sites.layout().await, 4);
     until_prints(&sites.cluster, "witness off", "witness mode is off").await;
     assert_eq!(sites.layout().await, 1);
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn either_of_two_nodes_is_away_without_a_restore() {
+    let cluster = started(&options(2)).await;
+    assert!(says(&exits(&cluster.hosts[0], "away", 12).await, "only in witness mode"));
+    let mut sites = Sites::of(cluster).await;
+    for (away, stays) in [(0, 1), (1, 0)] {
+        let hosts = &sites.cluster.hosts;
+        let taken_out = async |_: &Cluster| {
+            hosts[away].run(&["away"]).await.ok().filter(|it| it.status.success())
+        };
+        // etcd may hold an election on a busy machine, and the command is refused then.
+        sites.cluster.until("the node is away", taken_out).await.expect("in time");
+        assert!(says(&exits(&hosts[away], "away", 0).await, "one disk is left"));
+        assert!(says(&exits(&hosts[stays], "away", 12).await, "is the last voter"));
+        let cancel = format!("away --cancel {}", hosts[away].name);
+        assert!(says(&exits(&hosts[stays], "witness off", 12).await, &cancel));
+        until_prints(&sites.cluster, "status", &cancel).await;
+        sites.lose(away).await;
+        exits(&sites.cluster.hosts[stays], &cancel, 0).await;
+        sites.bring_back(away).await;
+    }
+    sites.until_all("nothing was restored", |it| it.inc() == 1).await;
+    let log = std::fs::read_to_string(sites.cluster.hosts[1].state_dir().join("etcd.log"));
+    assert!(log.expect("etcd has a log").contains("leadership transfer finished"));
     sites.check_writes().await;
 }
 

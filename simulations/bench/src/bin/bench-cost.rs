@@ -13,12 +13,18 @@ struct Arguments {
     /// For how many minutes. The rarest requests are made once an hour.
     #[arg(long, default_value_t = 60)]
     minutes: u32,
+    /// Compare two agents without and with witness mode instead, and leave the page as it is.
+    #[arg(long)]
+    witness: bool,
     #[command(flatten)]
     paths: BenchPaths,
 }
 
 async fn run(arguments: Arguments) -> Fallible<String> {
     let options = arguments.paths.drill_options()?;
+    if arguments.witness {
+        return cost::compare_witness(&options, arguments.minutes).await;
+    }
     cost::run(&options, arguments.minutes, &arguments.paths.page).await
 }
 

@@ -1,13 +1,17 @@
 //! Drills of witness mode on hosts with TLS. The first half of the hosts is site 0, and the rest site 1.
 
+mod absences;
+mod double_faults;
+
 use super::{
-    Hosts, base, certificates::Authority, node::Installed, scenarios::run_on,
+    Hosts, base, certificates::Authority, node::Installed, package, scenarios::run_on,
     test_cluster::HostCluster,
 };
 use crate::{
     cluster::DrillOptions, registers::Registers, report::Report, status::Status, timeline::Tell,
     trouble::Trouble, verdict, writer::Writer,
 };
+use sim_pace::Pace;
 use std::{
     path::Path,
     time::{Duration, Instant},
@@ -21,6 +25,14 @@ pub enum SiteDrill {
     Alternating,
     /// Failovers of 10 MB from the slow pace, and after the loss of the lease holder.
     Timed,
+    /// A frozen site, and second faults during a failover.
+    DoubleFaults,
+    /// Planned work on each site.
+    Away,
+    /// Three voters, two, one, and three again.
+    Shrink,
+    /// A control plane of two nodes.
+    Kubeadm,
 }
 
 #[derive(Clone, Copy)]
@@ -30,17 +42,29 @@ enum Fault {
     Link,
     Outgoing,
     Incoming,
+    Freeze,
 }
 
 impl SiteDrill {
     /// All drills.
-    pub const ALL: &[Self] = &[Self::Alternating, Self::Timed];
+    pub const ALL: &[Self] = &[
+        Self::Alternating,
+        Self::Timed,
+        Self::DoubleFaults,
+        Self::Away,
+        Self::Shrink,
+        Self::Kubeadm,
+    ];
 
     /// Its name on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Alternating => "sites",
             Self::Timed => "sites-timed",
+            Self::DoubleFaults => "sites-faults",
+            Self::Away => "sites-away",
+            Self::Shrink => "sites-shrink",
+            Self::Kubeadm => "kubeadm-sites",
         }
     }
 
@@ -51,12 +75,27 @@ impl SiteDrill {
                 "the history of twenty failovers between two sites is linearizable"
             }
             Self::Timed => "how long a failover of 10 MB takes",
+            Self::DoubleFaults => {
+                "a site freezes, both lose power, the stores fail, and the winner dies in each phase"
+            }
+            Self::Away => "each site is taken out and rejoins, without a restore",
+            Self::Shrink => {
+                "three machines lose power one after another until one is left, and rejoin"
+            }
+            Self::Kubeadm => "a control plane of two nodes accepts writes after the loss of either",
         }
     }
 
-    /// Runs it. An odd number of members is rounded down.
+    /// Runs it. For two sites, an odd number of members is rounded down.
     pub async fn run(self, options: &DrillOptions, tell: Tell) -> Report {
-        let options = &DrillOptions { members: options.members / 2 * 2, ..options.clone() };
+        let (members, pace) = match self {
+            Self::Shrink => (3, options.pace),
+            Self::Kubeadm => (2, Pace::Production),
+            Self::Alternating | Self::Timed | Self::DoubleFaults | Self::Away => {
+                (options.members / 2 * 2, options.pace)
+            }
+        };
+        let options = &DrillOptions { members, pace, ..options.clone() };
         let report = Report::empty(format!("hosts:{}", self.name()), self.shows(), options);
         let porcupine = options.etcd_dir.join("../../porcupine/porcupine");
         let started = async {
@@ -64,19 +103,31 @@ impl SiteDrill {
                 return Err(Trouble("Porcupine is missing: run .ci/tools-porcupine".into()));
             }
             let (base, authority) = (base(&options.etcd_dir)?, Authority::new()?);
-            Hosts::start(options, &base, &Installed::All, Some(authority)).await
+            let package =
+                (self == Self::Kubeadm).then(|| package::built(&options.binary)).transpose()?;
+            Hosts::start(
+                options,
+                &base,
+                &package.map_or(Installed::All, Installed::Kubeadm),
+                Some(authority),
+            )
+            .await
         };
         let writer = |urls: &_| Writer::paced(urls, Duration::from_millis(100));
         run_on(started.await, report, options, tell, writer, async |test| match self {
             Self::Alternating => test.alternate(&porcupine).await,
             Self::Timed => test.time_failovers().await,
+            Self::DoubleFaults => test.double_faults().await,
+            Self::Away => test.take_sites_out().await,
+            Self::Shrink => test.shrink_and_grow().await,
+            Self::Kubeadm => test.kubeadm_sites().await,
         })
         .await
     }
 }
 
 impl Fault {
-    const ALL: [Self; 5] =
+    const IN_TURN: [Self; 5] =
         [Self::Power, Self::Isolation, Self::Link, Self::Outgoing, Self::Incoming];
 
     const fn text(self) -> &'static str {
@@ -86,6 +137,7 @@ impl Fault {
             Self::Link => "lost its link to the other",
             Self::Outgoing => "could not send to the other",
             Self::Incoming => "could not receive from the other",
+            Self::Freeze => "was frozen",
         }
     }
 }
@@ -104,8 +156,8 @@ impl Hosts {
         let line = format!("/opt/bin/requorum witness on --prefer {}", names.join(","));
         self.nodes[0].shell(&line).await?;
         self.until_all("either site may fail", |status| {
-            let sites = &status.0["checks"]["witness"]["sites"];
-            sites[0]["members"][0] == names[0] && (0..2).all(|it| sites[it]["may_fail"] == true)
+            status.0["checks"]["witness"]["sites"][0]["members"][0] == names[0]
+                && status.may_lose_any_site()
         })
         .await
     }
@@ -116,6 +168,9 @@ impl Hosts {
             Fault::Power => return self.power_off(&hosts),
             Fault::Isolation => {
                 return hosts.iter().try_for_each(|it| self.nodes[*it].machine.cut());
+            }
+            Fault::Freeze => {
+                return hosts.iter().try_for_each(|it| self.nodes[*it].machine.freeze(true));
             }
             Fault::Link => vec![0, 1],
             Fault::Outgoing => vec![site],
@@ -135,6 +190,7 @@ impl Hosts {
     async fn end_faults(&mut self) -> Result<(), Trouble> {
         for node in &mut self.nodes {
             if node.machine.is_on() {
+                node.machine.freeze(false)?;
                 node.machine.join()?;
                 node.must(&["ip", "route", "flush", "type", "blackhole"]).await?;
             } else {
@@ -146,8 +202,14 @@ impl Hosts {
 }
 
 impl HostCluster {
-    /// Keeps a fault up until the other site has taken writes alone, then waits until all members serve.
     async fn fail_over(&mut self, site: usize, fault: Fault) -> Result<(), Trouble> {
+        self.lose_site(site, fault).await?;
+        self.hosts.end_faults().await?;
+        self.restored().await
+    }
+
+    /// Returns once the other site has taken writes alone.
+    async fn lose_site(&mut self, site: usize, fault: Fault) -> Result<(), Trouble> {
         let winners = self.hosts.site(1 - site);
         let urls = Vec::from_iter(winners.iter().map(|it| self.hosts.urls().swap_remove(*it)));
         let failed = Instant::now();
@@ -158,14 +220,12 @@ impl HostCluster {
         self.print(format!("site {site} {}; the next write took {took:.1?}", fault.text()));
         let alone = async |_: &Hosts| verdict::all_serve(&urls, urls.len()).await.then_some(());
         self.hosts.until("the other site serves alone", alone).await?;
-        self.load().await?;
-        self.hosts.end_faults().await?;
-        self.restored().await
+        self.load().await
     }
 
     async fn alternate(&mut self, porcupine: &Path) -> Result<(), Trouble> {
         let registers = Registers::start(&self.hosts.urls());
-        for (fault, site) in Fault::ALL.into_iter().cycle().zip([0, 1].repeat(10)) {
+        for (fault, site) in Fault::IN_TURN.into_iter().cycle().zip([0, 1].repeat(10)) {
             // The preferred site wins a partition. In the other cases the harder one is that it is lost.
             let is_silent = matches!(fault, Fault::Power | Fault::Isolation);
             self.hosts.prefer(if is_silent { site } else { 1 - site }).await?;

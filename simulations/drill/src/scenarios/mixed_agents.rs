@@ -5,6 +5,7 @@
 //! lock table is moved. Released agents follow it, or refuse to use it if they predate `move-lock`.
 
 use crate::{
+    cluster::Cluster,
     host::{Host, Wipe},
     scenarios::test_cluster::{LOAD, Loss, TestCluster},
     status::place,
@@ -64,11 +65,41 @@ pub(super) async fn run(test: &mut TestCluster, leading: LeadingAgent) -> Result
     check_leader(test, leading);
     test.check_writes(Loss::AfterSnapshot { saved }).await?;
     let old = if leading == LeadingAgent::Released { LEADER } else { LEADER + 1 };
+    refuse_witness(test, old).await?;
     if test.cluster.hosts[old].run(&["move-lock", "--help"]).await?.status.success() {
         follow_lock(test, leading, &all).await
     } else {
         move_lock(test, &released).await
     }
+}
+
+/// Witness mode is refused beside the released agent on `old`, which in turn refuses a cluster in that mode.
+async fn refuse_witness(test: &mut TestCluster, old: usize) -> Result<(), Trouble> {
+    const ON: &str = "witness on --prefer etcd1 --shrink";
+    if test.cluster.hosts.len() != 3 {
+        return Ok(()); // five nodes have no witness mode
+    }
+    let (new, mixed) =
+        (1 - old, Vec::from_iter(test.cluster.hosts.iter().map(|it| it.binary().to_owned())));
+    test.check_command(new, ON, 12, "too old").await?;
+    test.cluster.hosts.iter_mut().try_for_each(|host| restart_with(host, &mixed[new]))?;
+    let words = Vec::from_iter(ON.split(' '));
+    let is_on =
+        async |it: &Cluster| it.hosts[new].run(&words).await.ok().filter(|it| it.status.success());
+    test.cluster.until("witness mode is on", is_on).await?;
+    test.cluster
+        .hosts
+        .iter_mut()
+        .zip(&mixed)
+        .try_for_each(|(host, binary)| restart_with(host, binary))?;
+    check_refusal(test, old, "a released agent refuses a cluster in witness mode").await?;
+    test.check_command(new, "witness off", 0, "witness mode is off").await?;
+    let all_vote = async |it: &Cluster| {
+        let status = it.statuses().await?.swap_remove(new);
+        it.hosts.iter().all(|host| status.fresh_vote_of(&host.name).is_some()).then_some(())
+    };
+    test.cluster.until("all agents vote again", all_vote).await?;
+    test.healed_without_restore().await
 }
 
 /// Both kinds of agent follow the lock table to the bucket, and restore the cluster with it.
@@ -102,13 +133,17 @@ async fn move_lock(test: &mut TestCluster, released: &Path) -> Result<(), Troubl
     test.check_command(new, "move-lock s3", 0, "the lock table is now in s3://").await?;
     restart_with(&mut test.cluster.hosts[new], released)?;
     test.print("one agent is replaced by a released one again");
-    let host = &test.cluster.hosts[new];
+    check_refusal(test, new, "a released agent refuses the moved cluster").await
+}
+
+async fn check_refusal(test: &mut TestCluster, on: usize, what: &str) -> Result<(), Trouble> {
+    let host = &test.cluster.hosts[on];
     let refuses = async |_: &_| {
         let printed = String::from_utf8(host.run(&["explain"]).await.ok()?.stdout).ok()?;
         printed.lines().find(|line| line.contains("upgrade")).map(ToOwned::to_owned)
     };
-    let why = test.cluster.until("the released agent refuses the moved cluster", refuses).await?;
-    test.checks.note("a released agent refuses the moved cluster", true, why.trim());
+    let why = test.cluster.until(what, refuses).await?;
+    test.checks.note(what, true, why.trim());
     Ok(())
 }
 

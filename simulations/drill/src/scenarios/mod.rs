@@ -32,8 +32,12 @@ mod twice;
 mod upgrade;
 
 pub use self::{
-    downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
-    operator::OperatorDrill, patroni::PatroniDrill, prepared::Preparation,
+    downgrade::DowngradeSurvivor,
+    mixed_agents::LeadingAgent,
+    moved::MembersChange,
+    operator::OperatorDrill,
+    patroni::{PATRONI_ON_SITES, PatroniDrill, patroni_on_sites},
+    prepared::Preparation,
 };
 use super::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
 use crate::scenarios::test_cluster::TestCluster;

@@ -4,12 +4,14 @@
 //! holder of that key without comparing WAL. One drill shows that loss, so the others show that the advice prevents it.
 
 use crate::{
-    cluster::DrillOptions,
-    host::Wipe,
+    cluster::{Cluster, DrillOptions},
+    host::{Host, Wipe},
+    report::Report,
     scenarios::{
         postgres::{NODES, PatroniSettings, Postgres},
         test_cluster::{LOAD, Loss, TestCluster},
     },
+    timeline::Tell,
     trouble::Trouble,
     writer::connect,
 };
@@ -93,19 +95,73 @@ impl PatroniDrill {
     }
 }
 
-pub(super) async fn run(test: &mut TestCluster, drill: PatroniDrill) -> Result<(), Trouble> {
+async fn start(test: &mut TestCluster, settings: PatroniSettings) -> Result<Postgres, Trouble> {
     let tools = test.patroni_dir.clone();
     let tools = tools.ok_or_else(|| Trouble("the drill has no Patroni".into()))?;
     test.load(LOAD).await?;
     test.writer.rest().await?; // Patroni's etcd has few writes
-    let mut postgres = Postgres::start(&test.cluster, &tools, drill.settings()).await?;
+    let postgres = Postgres::start(&test.cluster, &tools, settings).await?;
     postgres.load(&test.cluster).await?;
     primary(test, &postgres).await?; // by then it has put both standbys on record
     test.print("pg1 is the primary; pg2 and pg3 stream from it");
+    Ok(postgres)
+}
+
+pub(super) async fn run(test: &mut TestCluster, drill: PatroniDrill) -> Result<(), Trouble> {
+    let mut postgres = start(test, drill.settings()).await?;
     if matches!(drill, PatroniDrill::QuorumLost | PatroniDrill::Failsafe) {
         quorum_lost(test, &postgres, drill.settings().failsafe_mode).await?;
     } else {
         old_snapshot(test, &mut postgres, drill).await?;
+    }
+    test.check_writes(Loss::Nothing).await
+}
+
+/// The name of the drill [`patroni_on_sites`], and what it shows.
+pub const PATRONI_ON_SITES: (&str, &str) =
+    ("patroni-sites", "each of two sites loses power and returns; Patroni ends with one primary");
+
+/// Runs Patroni on four members in witness mode. pg1 and pg2 stand at the first site, and pg3 at the second.
+pub async fn patroni_on_sites(options: &DrillOptions, tell: Tell) -> Report {
+    let options = DrillOptions { members: 4, ..options.clone() };
+    let report = Report::empty(PATRONI_ON_SITES.0.into(), PATRONI_ON_SITES.1, &options);
+    let mut test = match TestCluster::open(&options, tell).await {
+        Ok(test) => test,
+        Err(trouble) => return report.not_started(&trouble),
+    };
+    let ended = lose_sites(&mut test).await;
+    test.report(&ended, report, options.keep)
+}
+
+async fn lose_sites(test: &mut TestCluster) -> Result<(), Trouble> {
+    let mut postgres = start(test, PatroniDrill::Failsafe.settings()).await?;
+    test.check_command(0, "witness on --prefer etcd1,etcd2", 0, "witness mode is on").await?;
+    for (hosts, nodes) in [(2..4, 2..3), (0..2, 0..2)] {
+        let first = primary(test, &postgres).await?;
+        postgres.replicates(&test.cluster, first).await?;
+        test.cluster.until_any_site_may_fail().await?;
+        let cut = Instant::now();
+        test.cluster.hosts[hosts.clone()].iter_mut().try_for_each(Host::power_off)?;
+        nodes.clone().try_for_each(|node| postgres.kill_node(node))?;
+        let survivor = hosts.end % 4;
+        let serves = async |it: &Cluster| it.serves(survivor).await.then_some(());
+        test.cluster.until("the other site serves", serves).await?;
+        let next = primary(test, &postgres).await?;
+        postgres.load(&test.cluster).await?;
+        let (failed, lost) = (failed_inserts(&postgres, cut).1, postgres.missing_on(next).await?);
+        test.print(format!(
+            "{:?} lost power; {} is the primary and lacks {lost} inserts; {failed}",
+            &NODES[nodes.clone()],
+            NODES[next]
+        ));
+        test.cluster.hosts[hosts].iter_mut().try_for_each(Host::start_agent)?;
+        nodes.into_iter().try_for_each(|node| postgres.start_node(node))?;
+        restored(test).await?;
+        for standby in (0..NODES.len()).filter(|it| *it != next) {
+            postgres.until(&test.cluster, standby, "SELECT pg_is_in_recovery()").await?;
+        }
+        let last = primary(test, &postgres).await?;
+        test.checks.equal("the surviving site has the only primary", &last, &next);
     }
     test.check_writes(Loss::Nothing).await
 }
@@ -251,7 +307,8 @@ async fn primary(test: &TestCluster, postgres: &Postgres) -> Result<usize, Troub
 
 /// One of Patroni's keys.
 async fn key(test: &TestCluster, name: &str) -> Result<Option<KeyValue>, Trouble> {
-    let mut client = connect(&test.cluster.hosts[0].client_url).await?;
+    let on = test.cluster.hosts.iter().position(Host::has_agent).unwrap_or_default();
+    let mut client = connect(&test.cluster.hosts[on].client_url).await?;
     let answer = client.get(format!("/service/drill/{name}"), None).await;
     Ok(answer.map_err(|error| Trouble::of(name, error))?.take_kvs().pop())
 }

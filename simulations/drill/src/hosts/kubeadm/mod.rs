@@ -56,6 +56,36 @@ impl HostCluster {
         self.check_restore_is_tested().await
     }
 
+    pub(super) async fn kubeadm_sites(&mut self) -> Result<(), Trouble> {
+        self.build("3.6").await?;
+        self.sh("etcd1", "requorum witness on --prefer etcd1").await?;
+        let write = "kubectl --request-timeout 2s annotate configmap kept --overwrite written=$(date +%s%N)";
+        for lost in [0, 1] {
+            let on = ALL[1 - lost];
+            self.eventually(on, "requorum status | grep 'the loss of either site'").await?;
+            self.eventually(on, &format!("kubectl create configmap before-{lost}")).await?;
+            let failed = Instant::now();
+            self.hosts.power_off(&[lost])?;
+            self.eventually(on, write).await?;
+            self.print(format!(
+                "{} lost power; the API's next write took {:.1?}",
+                ALL[lost],
+                failed.elapsed()
+            ));
+            self.hosts.boot(&[lost])?;
+            self.inc += 1;
+            self.protected().await?;
+            let read = format!("kubectl get configmap before-{lost} -o name");
+            self.holds("the last write before the failure is kept", ALL[lost], &read).await?;
+        }
+        self.sh("etcd1", "requorum away").await?;
+        self.hosts.power_off(&[0])?;
+        self.eventually("etcd2", write).await?;
+        self.hosts.boot(&[0])?;
+        self.protected().await?;
+        self.scale(3).await
+    }
+
     pub(super) async fn kubeadm_outage(&mut self) -> Result<(), Trouble> {
         self.build("3.6").await?;
         self.sh("etcd1", "requorum pause --because 'a long outage'").await?;

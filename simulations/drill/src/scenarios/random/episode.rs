@@ -2,7 +2,7 @@
 
 use super::{
     histories::{Choice, History, Split},
-    loss::{Extent, Ledger},
+    loss::{Extent, Ledger, at_most},
     operator::Operator,
     protection::{Exposed, LOOKED_AFTER},
     script::{Episode, Injection, Script},
@@ -43,6 +43,9 @@ impl<'a> Player<'a> {
         let mut player =
             Self { round, script, operator, checked, diverged: Vec::new(), is_armed: false };
         player.recover().await?;
+        if !script.outages.is_empty() {
+            player.turn_witness_on().await?;
+        }
         for episode in &script.episodes {
             player.begin().await?;
             player.strike(episode).await?;
@@ -53,7 +56,32 @@ impl<'a> Player<'a> {
                 None => player.judge(content, serving)?,
             }
         }
+        for episode in &script.outages {
+            player.lose_site(episode).await?;
+        }
         player.test_protection().await
+    }
+
+    async fn turn_witness_on(&mut self) -> Result<(), Trouble> {
+        let site = self.round.machines().take(self.round.machines().len() / 2);
+        let names = Vec::from_iter(site.map(crate::cluster::name)).join(",");
+        self.round.command(0, &["witness", "on", "--prefer", &names, "--shrink"]).await?;
+        let is_on = |status: &Status| status.0["checks"]["witness"].is_object();
+        self.until("witness mode is on", self.deadline(), |it| it.all_report(is_on)).await
+    }
+
+    /// S31: outages alone lose no write, whatever the operator approves.
+    async fn lose_site(&mut self, episode: &Episode) -> Result<(), Trouble> {
+        self.begin().await?;
+        self.strike(episode).await?;
+        let (content, serving) = self.recover().await?;
+        let (_, lost) = self.sort_writes(&content, &[]);
+        at_most(0, &lost, "there were only outages", |_| true).map_err(Trouble)?;
+        self.round.count(
+            "outages that ended in a failover",
+            (serving != self.round.start.cluster).into(),
+        );
+        self.judge(content, serving)
     }
 
     /// S30: once the checks have had their time, a cluster that counts as protected survives the loss of all disks.

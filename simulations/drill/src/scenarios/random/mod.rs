@@ -59,7 +59,19 @@ pub async fn run(
     tell: Tell,
     totals: &mut RandomTotals,
 ) {
-    let script = Script::draw(seed, number, options.members);
+    run_with((seed, number), false, options, into, tell, totals).await;
+}
+
+/// The same, optionally in witness mode.
+pub async fn run_with(
+    (seed, number): (u64, u64),
+    witness: bool,
+    options: &DrillOptions,
+    into: &Path,
+    tell: Tell,
+    totals: &mut RandomTotals,
+) {
+    let script = Script::draw(seed, number, options.members, witness);
     tell(TimelineEntry::Line(format!(
         "\nround {number}: second faults while {}, settings {:?}",
         script.point, script.settings
@@ -69,12 +81,13 @@ pub async fn run(
     totals.rounds += 1;
     let Err(why) = play(&script, options, &dir, &tell, &mut totals.counts).await else { return };
     let mut failure = format!(
-        "round {number} FAILED: {why}\n  logs: {}\n  replay: {} random --seed {seed} --round {number} --lock {lock} --members {} --pace {} --etcd {}",
+        "round {number} FAILED: {why}\n  logs: {}\n  replay: {} random --seed {seed} --round {number} --lock {lock} --members {} --pace {} --etcd {}{}",
         dir.display(),
         options.binary.with_file_name("drill").display(),
         options.members,
         options.pace.name(),
         options.etcd_dir.display(),
+        if witness { " --witness" } else { "" },
     );
     if let Err(error) = fs::create_dir_all(&dir)
         .and_then(|()| fs::write(dir.join("failure.txt"), format!("{failure}\n")))

@@ -139,11 +139,13 @@ pub(super) struct Script {
     /// How many revisions a restore may lose without asking.
     pub(super) max_loss: Option<u64>,
     pub(super) episodes: Vec<Episode>,
+    /// The episodes of witness mode. They destroy no data, so no write may be lost.
+    pub(super) outages: Vec<Episode>,
     pub(super) harm: Harm,
 }
 
 impl Script {
-    pub(super) fn draw(seed: u64, round: u64, members: usize) -> Self {
+    pub(super) fn draw(seed: u64, round: u64, members: usize, witness: bool) -> Self {
         let mut rng = Rng::with_seed(Rng::with_seed(seed).u64(..) ^ round).fork();
         let point = POINTS[(seed.wrapping_add(round) % POINTS.len() as u64) as usize];
         let (mut settings, max_loss) = match rng.u8(..3) {
@@ -165,7 +167,9 @@ impl Script {
             episodes[at] = dice.diverging(seed.wrapping_add(round), at == 0);
             dice.add_mistakes(&mut episodes[(at + 1) % EPISODES]);
         }
-        Self { point, settings, max_loss, episodes, harm: dice.harm(seed.wrapping_add(round)) }
+        let harm = dice.harm(seed.wrapping_add(round));
+        let outages = (0..EPISODES).filter(|_| witness).map(|_| dice.site_outage()).collect();
+        Self { point, settings, max_loss, episodes, outages, harm }
     }
 }
 
@@ -179,6 +183,28 @@ impl Dice {
     fn episode(&mut self) -> Episode {
         let before = (0..self.rng.u8(..3)).map(|_| self.minor()).collect();
         Episode { before, first: self.first(), second: self.second() }
+    }
+
+    fn site_outage(&mut self) -> Episode {
+        let (half, some, one) =
+            (self.machines(self.members / 2), self.some(), self.rng.usize(..self.members));
+        let away = Injection::Command(one, "away".into());
+        let before = Vec::from_iter((self.rng.u8(..3) == 0).then_some((away, 0)));
+        let first = self.one_of(&[Injection::PowerOff, Injection::FreezeMachine])(half);
+        let second = match self.rng.u8(..8) {
+            0 | 1 => Injection::PowerOff(some),
+            2 => Injection::FreezeMachine(some),
+            3 => Injection::KillAgent(some),
+            4 => Injection::KillEtcd(some),
+            5 => Injection::CutTable,
+            6 => Injection::LoseAnswers(self.rng.u32(1..20)),
+            _ => Injection::Command(one, self.one_of(&["away", "abort"]).into()),
+        };
+        Episode {
+            before,
+            first: (first, self.one_of(&[5, 10, 25])),
+            second: vec![(second, self.seconds())],
+        }
     }
 
     /// An episode with two histories. Its second fault destroys no data, so that both must stay whole.
@@ -365,14 +391,14 @@ mod tests {
 
     #[test]
     fn a_round_depends_only_on_its_numbers() {
-        assert_eq!(Script::draw(7, 3, 3), Script::draw(7, 3, 3));
-        assert_ne!(Script::draw(7, 3, 3), Script::draw(8, 2, 3));
+        assert_eq!(Script::draw(7, 3, 3, false), Script::draw(7, 3, 3, false));
+        assert_ne!(Script::draw(7, 3, 3, false), Script::draw(8, 2, 3, false));
     }
 
     #[test]
     fn consecutive_rounds_cover_all_points() {
         let drawn: Vec<_> =
-            (1..=POINTS.len() as u64).map(|round| Script::draw(7, round, 5).point).collect();
+            (1..=POINTS.len() as u64).map(|round| Script::draw(7, round, 5, false).point).collect();
         assert!(POINTS.iter().all(|point| drawn.contains(point)), "{drawn:?}");
     }
 }
