@@ -127,7 +127,11 @@ pub async fn compare_witness(options: &DrillOptions, minutes: u32) -> Fallible<S
         cluster.ready().await?;
         fill(&cluster.hosts[0].client_url.url, Writes::None.megabytes() * 1_000_000).await?;
         if witness {
-            cluster.hosts[0].run(&["witness", "on", "--prefer", "etcd1"]).await?;
+            let words = ["witness", "on", "--prefer", "etcd1"];
+            let is_on = async |it: &Cluster| {
+                it.hosts[0].run(&words).await.ok().filter(|it| it.status.success())
+            };
+            cluster.until("all agents have voted, and witness mode is on", is_on).await?;
             cluster.until_any_site_may_fail().await?;
         }
         let row =

@@ -151,10 +151,15 @@ impl Hosts {
         self.until(what, async |it| it.statuses().await?.iter().all(&holds).then_some(())).await
     }
 
+    async fn turn_witness_on(&self, flags: &str) -> Result<(), Trouble> {
+        self.until_all("all members are healthy", |it| it.0["overview"]["state"] == "healthy")
+            .await?;
+        self.nodes[0].shell(&format!("/opt/bin/requorum witness on {flags}")).await.map(drop)
+    }
+
     async fn prefer(&self, site: usize) -> Result<(), Trouble> {
         let names = Vec::from_iter(self.site(site).into_iter().map(|it| &*self.nodes[it].name));
-        let line = format!("/opt/bin/requorum witness on --prefer {}", names.join(","));
-        self.nodes[0].shell(&line).await?;
+        self.turn_witness_on(&format!("--prefer {}", names.join(","))).await?;
         self.until_all("either site may fail", |status| {
             status.0["checks"]["witness"]["sites"][0]["members"][0] == names[0]
                 && status.may_lose_any_site()

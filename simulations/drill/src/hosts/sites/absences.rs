@@ -44,7 +44,7 @@ impl HostCluster {
     }
 
     pub(super) async fn shrink_and_grow(&mut self) -> Result<(), Trouble> {
-        self.hosts.nodes[0].shell("/opt/bin/requorum witness on --prefer etcd1 --shrink").await?;
+        self.hosts.turn_witness_on("--prefer etcd1 --shrink").await?;
         self.load().await?;
         self.hosts.power_off(&[2])?;
         let (failed, socket) = (Instant::now(), self.hosts.nodes[1].socket()?);
