@@ -23,7 +23,7 @@ pub struct WitnessSummary {
     pub may_fail: Vec<String>,
     /// Why a site may not fail.
     pub obstacle: Option<String>,
-    /// The members that are away.
+    /// The nodes without a voter.
     pub away: Vec<String>,
     /// Whether a silent voter of three is taken out.
     pub shrinks: bool,

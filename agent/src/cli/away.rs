@@ -7,11 +7,12 @@ use super::{
 use crate::{
     driver::Executor,
     exit::{Code, Problem},
-    local::AgentRequest,
+    local::{AgentRequest, client},
     render,
 };
 use agent_runtime::commands::{stores::read_table, witness::WitnessCommand};
 use clap::Args;
+use protocol::coordinator::Mode;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -50,25 +51,50 @@ pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), 
     let ctrl = command.store(&executor, &uid, memory.reached()).await?;
     let text = if flags.cancel {
         record(context, &executor, &ctrl, "away", format!("lets {name} rejoin")).await;
-        format!("{name} may rejoin; `requorum status -w 2` shows the progress")
+        let is_leaving = ctrl.op.as_ref().is_some_and(|op| Some(op.seat_id) == seat);
+        let when = if is_leaving {
+            " after its removal, which has begun and can't be stopped"
+        } else {
+            ""
+        };
+        format!("{name} may rejoin{when}; `requorum status -w 2` shows the progress")
     } else {
         record(context, &executor, &ctrl, "away", format!("takes {name} out until it reboots"))
             .await;
-        render::notice(&format!("waiting until {name} is out of etcd's voters"), context.output);
-        timeout(PATIENCE, wait_until_out(&executor, &uid, name)).await.map_err(|_| {
+        render::notice(
+            &format!(
+                "waiting until {name} is out of etcd's voters; if you interrupt this, the request stands"
+            ),
+            context.output,
+        );
+        let Ok(ended) = timeout(PATIENCE, wait_until_out(&executor, &uid, name)).await else {
+            // Otherwise the node would be taken out when nobody expects it any more.
+            let then =
+                match WitnessCommand::Cancel(name).store(&executor, &uid, memory.reached()).await {
+                    Ok(_) => "is withdrawn",
+                    Err(_) => "stands until you run `requorum away --cancel`",
+                };
             let text = format!(
-                "{name} is not known to be out, so do not switch it off. The request stands: run this again to wait \
-                 longer, or `requorum away --cancel`"
+                "{name} could not be taken out in time, so do not switch it off; the request {then}"
             );
-            Problem::new(Code::Failed, text).next("requorum explain")
-        })??
+            return Err(Problem::new(Code::Failed, text).next("requorum status"));
+        };
+        ended?
     };
     render::message(&text, context.output);
+    if context.settings()?.mode == Mode::Off {
+        let text =
+            format!("REQUORUM_MODE is off, so rejoining also needs `requorum replace {name}`");
+        render::notice(&text, context.output);
+    }
     Ok(())
 }
 
 /// Checks that the voter can be removed now. Then saves its data, because no restore uses a removed member.
 async fn prepare(context: &Context<'_>, name: &str) -> Result<(), Problem> {
+    if !client::is_served(&context.socket()).await? {
+        return Err(client::no_agent(&context.socket()));
+    }
     let removal = AgentRequest::Remove { name: name.into(), because: "away".into(), dry_run: true };
     operator_commands::command(context, &removal).await?;
     if let Err(why) = operator_commands::command(context, &AgentRequest::Save).await {
@@ -87,8 +113,10 @@ async fn wait_until_out(executor: &Executor, uid: &str, name: &str) -> Result<St
         let Ok((records, added)) = read_table(executor, uid).await else { continue };
         let Some(ctrl) = &records.ctrl else { continue };
         let Some(seat) = ctrl.seat_named(name).filter(|it| added.is_away_on_request(it.id)) else {
-            let text = format!("the request was cancelled meanwhile, so do not switch {name} off");
-            return Err(Problem::new(Code::Failed, text).next("requorum history"));
+            let text = format!(
+                "do not switch {name} off: the request was cancelled, or the other voters have failed"
+            );
+            return Err(Problem::new(Code::Failed, text).next("requorum status"));
         };
         if added.is_out(ctrl, seat.id) {
             let left = match ctrl.members.len() {

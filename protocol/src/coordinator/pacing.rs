@@ -206,6 +206,7 @@ impl ClusterView<'_> {
             ctrl.phase != Phase::Idle
                 || matches!(ctrl.pace, AgentPace::Waking(_))
                 || ctrl.op.is_some()
+                || self.witness().is_some_and(|it| !it.away.is_empty())
                 || ctrl.request.is_some()
                 || ctrl.drift.is_some()
                 || self.draft().is_some()

@@ -273,8 +273,9 @@ async fn count_members(url: &ClientUrl, mut client: Client) -> Result<(usize, us
 pub async fn all_serve(urls: &[ClientUrl], voters: usize) -> bool {
     for url in urls {
         let Ok(mut client) = connect(url).await else { return false };
-        let reads = client.get(PREFIX, None).await.is_ok();
-        if !reads || count_members(url, client).await != Ok((voters, 0)) {
+        // An etcd that has not had a quorum yet never ends the TLS handshake, for which the client has no limit.
+        let read = timeout(TIMEOUT, client.get(PREFIX, None)).await;
+        if !matches!(read, Ok(Ok(_))) || count_members(url, client).await != Ok((voters, 0)) {
             return false;
         }
     }

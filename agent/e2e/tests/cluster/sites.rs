@@ -127,6 +127,7 @@ async fn either_of_two_nodes_is_away_without_a_restore() {
     assert!(says(&exits(&cluster.hosts[0], "away", 12).await, "only in witness mode"));
     let mut sites = Sites::of(cluster).await;
     for (away, stays) in [(0, 1), (1, 0)] {
+        sites.writer.rest().await.expect("it rests");
         let hosts = &sites.cluster.hosts;
         let taken_out = async |_: &Cluster| {
             hosts[away].run(&["away"]).await.ok().filter(|it| it.status.success())
@@ -138,6 +139,9 @@ async fn either_of_two_nodes_is_away_without_a_restore() {
         let cancel = format!("away --cancel {}", hosts[away].name);
         assert!(says(&exits(&hosts[stays], "witness off", 12).await, &cancel));
         until_prints(&sites.cluster, "status", &cancel).await;
+        // No client has written since the removal, which must outlast a crash all the same.
+        hosts[stays].kill_etcd().expect("it ends");
+        sites.writer.go_on();
         sites.lose(away).await;
         exits(&sites.cluster.hosts[stays], &cancel, 0).await;
         sites.bring_back(away).await;

@@ -183,7 +183,11 @@ impl Executor {
                 Ok(Outcome::Answering(peers::of_same_cluster(&**etcd, &endpoint, urls).await.len()))
             }
             EtcdEffect::RemoveMember(id) => {
-                etcd.remove(&endpoint, *id).await.map(|()| Outcome::Ok).map_err(unavailable)
+                etcd.remove(&endpoint, *id).await.map_err(unavailable)?;
+                // Only the next entry syncs the commit index. Without it, etcd would count the removed member again
+                // after a crash. The call fails if that member is this node's.
+                drop(etcd.commit_empty_entry(&endpoint).await);
+                Ok(Outcome::Ok)
             }
             EtcdEffect::AddLearner { peer_url } => etcd
                 .add_learner(&endpoint, peer_url)

@@ -14,7 +14,7 @@ pub struct WitnessDocument {
     pub may_fail: Vec<String>,
     /// Why a site may not fail, or null.
     pub obstacle: Option<String>,
-    /// The members that are away.
+    /// The nodes without a voter.
     #[serde(default)]
     pub away: Vec<String>,
     /// Whether a silent voter of three is taken out.
@@ -49,7 +49,7 @@ impl WitnessDocument {
             (_, None) if self.away.is_empty() => {
                 "the loss of any one machine; of three voters, a second may follow once the first is taken out".into()
             }
-            (_, None) => format!("the loss of either voter, by a failover; {} is away", listed(&self.away)),
+            (_, None) => format!("the loss of either voter, by a failover; {} has yet to rejoin", listed(&self.away)),
         }
     }
 

@@ -92,7 +92,12 @@ impl ClusterView<'_> {
 
     /// No agent notices that the link is back, because the members of one half are stopped.
     fn for_mended_link(&self) -> Option<OperatorAction> {
-        self.added().named_half(self.ctrl).filter(|_| self.ctrl.parked.is_some())?;
+        let half = self.added().named_half(self.ctrl).filter(|_| self.ctrl.parked.is_some())?;
+        let mut others = self.ctrl.members.iter().filter(|it| !half.contains(&it.seat_id));
+        let runs = |id| {
+            self.vote(id).is_some_and(|it| it.health == Health::NoQuorum && it.etcd_error.is_none())
+        };
+        others.any(|it| runs(it.seat_id)).then_some(())?;
         let text = "or start all members again, without a restore";
         let abort = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &["requorum", "abort"]);
         Some(abort.only_if(PreconditionKind::CauseFixed, None, "the sites reach each other again"))

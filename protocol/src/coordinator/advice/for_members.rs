@@ -247,8 +247,13 @@ impl ClusterView<'_> {
         let joins = self.is_joining(vote.seat_id);
         let limit = if joins { timers.replace + timers.restore } else { timers.confirm.times(2) };
         let is_long = |since| self.now.since(since) >= limit;
+        // The time for which a node was away does not count against its new member.
+        let known = &self.core.known.since;
+        let changed =
+            known.ran.get(&vote.seat_id).map(|it| it.1).max(known.milestone.map(|it| it.1));
         self.is_at_rest()
             && self.quorum_is_proven()
+            && self.witness().and(changed).is_none_or(is_long)
             && self.failing_since(vote.seat_id).is_some_and(is_long)
     }
 

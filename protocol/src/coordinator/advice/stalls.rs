@@ -35,7 +35,28 @@ impl ClusterView<'_> {
         let explain = OperatorAction::new(ReasonCode::Retrying, text, &["requorum", "explain"]);
         let awaits_learner = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Removed);
         let blocking = self.blocking_voters(None).into_iter().filter(|_| awaits_learner);
-        blocking.filter_map(|voter| self.for_blocking_voter(voter)).chain([explain]).collect()
+        let actions = blocking.filter_map(|voter| self.for_blocking_voter(voter));
+        actions.chain(self.for_blocked_removal()).chain([explain]).collect()
+    }
+
+    /// A removal gives way to no command, so only etcdctl can remove a voter that has failed since it began.
+    fn for_blocked_removal(&self) -> Option<OperatorAction> {
+        let op = self
+            .ctrl
+            .op
+            .as_ref()
+            .filter(|op| matches!(op.stage, Stage::Intent | Stage::Leaving))?;
+        let voter = self.blocking_voters(Some(op.seat_id)).into_iter().next()?;
+        let (name, leaving) = (&self.ctrl.seat(voter.seat_id)?.name, self.name(op.seat_id));
+        let text = format!(
+            "{leaving} can't leave the voters while {name} is down; bring {name} back, or remove it"
+        );
+        let action = self.etcdctl(
+            ReasonCode::ReplaceWaits,
+            text,
+            &["member", "remove", &format!("{}", voter.id)],
+        )?;
+        Some(action.only_if(PreconditionKind::MemberUnwanted, Some(name), "it will not come back"))
     }
 
     /// How long one step should take. A node without data may know the size of the database from a snapshot.
@@ -69,7 +90,10 @@ impl ClusterView<'_> {
             let seat_id = ctrl.seat_named(&name)?.id;
             let delay = self.timers().replace.times(ctrl.is_member(seat_id).into());
             let due = self.failing_since(seat_id)? + delay;
-            return Some((format!("the replacement of {name}"), since.max(due)));
+            // An absence may have ended with the last change of the record.
+            let back =
+                self.witness().and(self.core.known.since.version).map_or(since, |(_, at)| at);
+            return Some((format!("the replacement of {name}"), since.max(due).max(back)));
         }
         let operation = match (ctrl.phase, &ctrl.request) {
             (Phase::Idle, None) => return None,

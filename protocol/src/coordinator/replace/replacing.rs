@@ -137,7 +137,9 @@ impl ClusterView<'_> {
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);
         }
-        if let Some(wait) = self.await_other_learner(listed) {
+        if let Some(wait) =
+            self.await_other_learner(listed).or_else(|| self.await_new_votes(seat_id))
+        {
             return Some(wait);
         }
         let known =

@@ -387,15 +387,20 @@ impl ClusterView<'_> {
     pub(crate) fn too_few_nodes(&self, source: Option<&RestoreSource>) -> Option<Reason> {
         let needed = self.members_needed();
         let live = self.new_seats(source).len();
-        if live >= needed {
+        if live >= needed && (needed == 1 || !self.lacks_a_half(source)) {
             return None;
         }
         let left_out = self.left_out(source);
         let kind =
             if self.witness().is_some() && needed > 1 { " other than a failover" } else { "" };
-        let mut text = alloc::format!(
-            "a restore{kind} needs {needed} nodes, and only {live} can take part. {left_out}"
-        );
+        let mut text = match live < needed {
+            true => alloc::format!(
+                "a restore{kind} needs {needed} nodes, and only {live} can take part. {left_out}"
+            ),
+            false => alloc::format!(
+                "a restore{kind} needs more than half of the voters' nodes. {left_out}"
+            ),
+        };
         if self.ctrl.request.is_some() || !self.quorum_is_proven() {
             text += ". To go on without machines that are permanently gone, run `requorum restore --without NAMES \
                      --because TEXT`";

@@ -10,6 +10,7 @@ use crate::{
         cluster_view::{ClusterView, Step},
         operator::{CommandResult, change_target},
     },
+    fence,
     limits::REVISION_END,
     plan::loss_text,
     reason::{Reason, ReasonCode},
@@ -122,7 +123,10 @@ impl ClusterView<'_> {
     /// What the nodes that are left would keep and lose, as far as the last votes show.
     pub(crate) fn expected_restore(&self) -> Option<Proposal> {
         let rest = self.new_seats(None);
-        let votes = rest.iter().filter_map(|seat| self.vote(seat.id));
+        // No restore uses the data of a member that was taken out.
+        let fenced = fence::seats_concerned(self.ctrl);
+        let votes =
+            rest.iter().filter(|it| fenced.contains(&it.id)).filter_map(|seat| self.vote(seat.id));
         let has_data = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         let survivors = votes.filter(|it| it.inc == self.ctrl.inc && has_data.contains(&it.health));
         let revision = survivors.map(|vote| vote.revision).max().max(self.saved_revision())?;

@@ -24,21 +24,24 @@ impl ClusterView<'_> {
 
     /// Rule 7.
     fn end_absence(&self) -> Option<Step> {
-        let until = self.witness()?.away.get(&self.seat_id)?;
-        if until.as_ref() == Some(&self.core.me.boot_id)
-            || away::is_changing(self.ctrl, self.seat_id)
-        {
-            return None;
-        }
+        let (ctrl, away) = (self.ctrl, &self.witness()?.away);
+        let (seat_id, text) = match away.keys().find(|id| ctrl.seat(**id).is_none()) {
+            Some(removed) => (*removed, "ends the absence of a node that was removed"),
+            None if away::is_changing(ctrl, self.seat_id) => return None,
+            None if away.get(&self.seat_id)?.as_ref() != Some(&self.core.me.boot_id) => {
+                (self.seat_id, "records that this node is back")
+            }
+            None if ctrl.is_member(self.seat_id)
+                && ctrl.members.iter().all(|it| away.contains_key(&it.seat_id)) =>
+            {
+                (self.seat_id, "ends this node's absence, because no other voter is left")
+            }
+            None => return None,
+        };
         let mut witness = self.witness()?.clone();
-        witness.away.remove(&self.seat_id);
-        let write = TableEffect::Write(change::operator_command(self.ctrl, self.ctrl.clone()));
-        Step::act_with(
-            write,
-            witness.written(),
-            ReasonCode::Replacing,
-            "records that this node is back",
-        )
+        witness.away.remove(&seat_id);
+        let write = TableEffect::Write(change::operator_command(ctrl, ctrl.clone()));
+        Step::act_with(write, witness.written(), ReasonCode::Replacing, text)
     }
 
     /// The third of three members, if only its agent is silent. It may be a learner, whose promotion would make three.
@@ -51,7 +54,8 @@ impl ClusterView<'_> {
             && ctrl.unattended.is_empty();
         let joining = ctrl.op.iter().map(|op| op.seat_id).filter(|id| !ctrl.is_member(*id));
         let seats = ctrl.members.iter().map(|it| it.seat_id).chain(joining);
-        let (healthy, others): (Vec<_>, Vec<_>) = seats.partition(|id| self.stays(*id));
+        let (healthy, others): (Vec<_>, Vec<_>) =
+            seats.partition(|id| ctrl.is_member(*id) && self.is_healthy(*id));
         let ([_, _], &[third]) = (&healthy[..], &others[..]) else { return None };
         (is_allowed && self.vote(third).is_none() && !self.added().is_away(third)).then_some(third)
     }
@@ -92,6 +96,24 @@ impl ClusterView<'_> {
     /// Whether a seat is away, and a voter that stays can remove its member.
     pub(crate) fn is_departing(&self, seat_id: SeatId) -> bool {
         self.added().is_away(seat_id) && self.ctrl.members.iter().any(|it| self.stays(it.seat_id))
+    }
+
+    /// Rule 9: a removal can't be cancelled, so it must not begin on the last vote of a machine that has just failed.
+    pub(crate) fn await_new_votes(&self, leaving: SeatId) -> Option<Step> {
+        let known = &self.core.known;
+        let waited = self.now.since(known.since.version?.1);
+        let is_old = |id: &SeatId| {
+            known.votes.age(*id, self.now).is_some_and(|age| age + self.timers().vote > waited)
+        };
+        let others = self.ctrl.members.iter().map(|it| it.seat_id);
+        let late = others
+            .filter(|id| ![leaving, self.seat_id].contains(id) && self.is_healthy(*id))
+            .find(is_old);
+        let name = self.name(late.filter(|_| self.added().is_away_on_request(leaving))?);
+        Step::wait(
+            ReasonCode::Replacing,
+            format!("waits for a new vote of {name} before a member is taken out"),
+        )
     }
 
     /// Rule 7: cancels the new member of a seat that is away. One that already votes is recorded first.

@@ -8,6 +8,7 @@ use crate::{
     extension::Addition,
     fence::{self, FenceStatus},
     mutant::WitnessMutant,
+    plan::RestoreSource,
     reason::ReasonCode,
     registry::{
         ApprovalReason, Phase, WaitingFor,
@@ -198,6 +199,17 @@ impl<'a> ClusterView<'a> {
     /// Whether a restore needs no minimum of nodes, because no absent one has anything that is wanted.
     pub(crate) fn is_one_node_enough(&self) -> bool {
         self.witness().is_some() && (!self.ctrl.is_guarded() || self.expects_failover())
+    }
+
+    /// Rule 3: whether the absent voters have every acknowledged write. Nodes without a voter can't make up for them.
+    pub(crate) fn lacks_a_half(&self, source: Option<&RestoreSource>) -> bool {
+        let absent = self.ctrl.voters_with_agents().filter(|it| {
+            self.why_left_out(it.seat_id, source).is_some()
+                && !self.records.is_attested(it.seat_id, self.ctrl.inc)
+        });
+        self.witness().is_some()
+            && self.ctrl.seats.iter().any(|it| !self.ctrl.is_member(it.id))
+            && absent.count() >= blocking(self.ctrl.members.len())
     }
 
     /// Whether the nodes of the committed plan are too silent to start it. Others can restore the same source.

@@ -18,7 +18,7 @@ impl ClusterView<'_> {
         let sites = || {
             seats.chunks(if self.has_three_sites() { 1 } else { seats.len().div_ceil(2).max(1) })
         };
-        let away = self.ctrl.seats.iter().filter(|it| self.added().is_away(it.id));
+        let away = self.ctrl.seats.iter().filter(|it| !self.ctrl.is_member(it.id));
         let spare = seats.iter().filter(|id| self.why_needed(&[**id]).is_none());
         Some(WitnessSummary {
             sites: sites()

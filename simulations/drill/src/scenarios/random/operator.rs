@@ -122,7 +122,11 @@ fn machine(round: &Round, name: &str) -> Result<usize, Trouble> {
 
 fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Trouble> {
     let has = |word: &str| action.argv.iter().any(|it| it == word);
-    if has("--yes") || (action.precondition.is_none() && (has("attest") || has("approve"))) {
+    // The approval of a failover names no loss, so the ledger allows none for it.
+    let has_witness = round.statuses.values().any(|it| it.0["checks"]["witness"].is_object());
+    if has("--yes")
+        || (action.precondition.is_none() && (has("attest") || (has("approve") && !has_witness)))
+    {
         return Err(Trouble(format!(
             "`status` suggests --yes, or omits a precondition: {action:?}"
         )));
