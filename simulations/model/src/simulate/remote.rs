@@ -315,6 +315,10 @@ impl Sim {
             return Deferred::Ready(unavailable("unhealthy cluster"));
         }
         self.check_membership(process, leader, &before, &peers);
+        // A repeated removal adds no entry. With one member left, that entry would stand for `--force-new-cluster`.
+        if peers == before && peers.len() == 1 {
+            return Deferred::Ready(then);
+        }
         match self.propose_members(leader, peers) {
             Some(index) => Deferred::Proposed { cluster, index, term, then },
             None => Deferred::Ready(unavailable("a change of members is on its way")),
