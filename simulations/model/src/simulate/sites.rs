@@ -78,6 +78,7 @@ impl Sim {
     pub(super) fn plan_work(&mut self) {
         if !self.options.has_absences()
             || self.now < self.sites.next_work
+            || self.table_deleted
             || self.is_table_outdated()
         {
             return;
@@ -207,7 +208,11 @@ impl Sim {
             Planned { fault: Fault::PowerCut, duration: planned.duration * 2, ..planned },
         );
         if !self.comes_true(FAILOVER, |sim| sim.may_lose_any_site(1)) {
-            return self.fail(format!("L14: a silent voter is not taken out: {}", self.reasons()));
+            let said = Vec::from_iter(self.summaries());
+            return self.fail(format!(
+                "L14: two voters do not become halves: {said:?} {}",
+                self.reasons()
+            ));
         }
         self.history.last_fault_at = self.now;
         self.inject(second, planned);
@@ -224,16 +229,16 @@ impl Sim {
 
     /// Whether all seats but `away` have voters, whose agents say that any site may fail.
     fn may_lose_any_site(&self, away: usize) -> bool {
-        let says_so = self.agents.iter().filter(|agent| {
-            let summary =
-                agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now));
-            summary
-                .and_then(|it| it.witness)
-                .is_some_and(|it| it.obstacle.is_none() && it.away.len() == away)
-        });
+        let says_so = self.summaries().filter(|it| it.obstacle.is_none() && it.away.len() == away);
         let voters = self.options.members - away;
         says_so.count() == voters
             && self.records().ctrl.as_ref().is_some_and(|it| it.members.len() == voters)
+    }
+
+    fn summaries(&self) -> impl Iterator<Item = witness::WitnessSummary> {
+        self.agents.iter().filter_map(|agent| {
+            agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now))?.witness
+        })
     }
 
     fn served_keys(&self) -> Option<Vec<u64>> {
