@@ -271,7 +271,10 @@ impl Dice {
         let one = self.rng.usize(..self.members);
         let fault = match self.rng.u8(..3) {
             0 => (Injection::ReuseAddress(one), self.one_of(&[8, 15, 25])),
-            1 => (Injection::AttestLive(self.machines(self.members / 2 + 1)), 0),
+            1 => (
+                Injection::AttestLive(self.machines((self.members / 2 + 1).min(self.members - 1))),
+                0,
+            ),
             _ => return episode.second.push((self.mistimed(one), 0)),
         };
         episode.before.insert(0, fault);
