@@ -171,6 +171,7 @@ test-seeds:
 	$(IDLE) target/proof/simulate --seeds 50 --lock s3
 	$(IDLE) target/proof/simulate --seeds 200 --from 1000000000 --manual-work
 	$(IDLE) target/proof/simulate --seeds 25 --from 1000840040
+	$(IDLE) target/proof/simulate --seeds 40 --from 2000000000000
 	$(IDLE) target/proof/simulate --seeds 60 --from 2000000005000
 	for seed in 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361 2000000000888 2000000005130 2000000005153 2000000006779 2000000010593; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
 
