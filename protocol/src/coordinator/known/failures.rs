@@ -136,6 +136,7 @@ impl VolatileState {
             Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_)) => {
                 self.table.must_read = true;
             }
+            Effect::Table(TableEffect::ReadRecords) => self.table.has_failed = true,
             Effect::Table(_)
             | Effect::ExchangeVotes(_)
             | Effect::Observe { .. }

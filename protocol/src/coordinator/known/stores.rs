@@ -49,6 +49,8 @@ pub(crate) struct VoteExchange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LastRead {
     pub(crate) records: Option<(Moment, Arc<Records>)>,
+    /// A read by this process has failed.
+    pub(crate) has_failed: bool,
     /// A write has ended since the last read, so the table must be read before anything else is decided.
     pub(crate) must_read: bool,
     /// Signs that the lock table was restored from an older backup.

@@ -73,12 +73,26 @@ impl Coordinator {
             {
                 None
             }
+            (Ok(_), Process::Stopped) if self.is_table_untried(observation) => self.try_table(),
             (Ok(may), Process::Stopped) => self.start_without_stores(now, may),
             (Ok(_), _) if mutant::is(Mutant::SilenceStops) => {
                 Step::act(MachineEffect::Stop, ReasonCode::WithoutStores, "the stores are silent")
             }
             (Ok(_) | Err(_), _) => None,
         }
+    }
+
+    /// Only the lock table shows that a disk is an older copy. Time that has passed does not prove that it was asked.
+    fn is_table_untried(&self, observation: &NodeObservation) -> bool {
+        let table = &self.known.table;
+        observation.persistent_state.uid.is_some() && table.records.is_none() && !table.has_failed
+    }
+
+    /// Reads the lock table before a failed request to the bucket is repeated, because both use one lane.
+    fn try_table(&self) -> Option<Step> {
+        self.uid().and(self.known.failures.get(&Lane::LockTable))?;
+        let text = "reads the lock table before it starts etcd";
+        Step::act(TableEffect::ReadRecords, ReasonCode::Blind, text)
     }
 
     fn start_without_stores(&self, now: Moment, may: AllowedStart) -> Option<Step> {
