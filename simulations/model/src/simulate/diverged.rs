@@ -141,7 +141,7 @@ impl Sim {
         };
         old.request.as_ref().is_some_and(|it| it.rollback)
             && self.branches.is_chosen(self.seat_of(machine))
-            && here.dir().member.as_ref().is_some_and(is_saved)
+            && here.dir().member.iter().chain(&here.dir().database).any(is_saved)
     }
 
     pub(super) fn is_diverged_snapshot(&self, sha256: &Digest) -> bool {

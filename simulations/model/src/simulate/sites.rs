@@ -62,6 +62,12 @@ impl Sim {
         self.store(ctrl, witness::turn_on(ctrl, &added, &names, shrinks, |_| true));
     }
 
+    /// A command refuses a lock table that is older than what its machine has read.
+    fn accepts(&self, machine: usize, ctrl: &ClusterRecord) -> bool {
+        let here = &self.machines[machine];
+        here.on && !ctrl.reached().is_behind(here.memory().reached())
+    }
+
     fn store(&mut self, ctrl: &ClusterRecord, decided: Result<(Change, Addition), Reason>) {
         if let Ok((change, addition)) = decided {
             let tag = self.table.tag();
@@ -86,13 +92,15 @@ impl Sim {
         let pause = if self.faults_ended { 1_000 } else { 100 << self.rng.u8(..10) };
         self.sites.next_work = self.now + pause * self.options.pace.stretch();
         let (records, machine) = (self.records(), self.rng.usize(..self.machines.len()));
-        let Some(ctrl) = &records.ctrl else { return };
+        let Some(ctrl) = records.ctrl.as_ref().filter(|it| self.accepts(machine, it)) else {
+            return;
+        };
         let added = self.table.added(&ctrl.uid);
         let away = ctrl.seats.iter().find(|it| added.is_away_on_request(it.id));
         if let Some(seat) = away.filter(|_| self.faults_ended || self.rng.bool()) {
             self.say("", &format!("!! away --cancel {}", seat.name));
             self.store(ctrl, away::cancel(ctrl, &added, &seat.name));
-        } else if !self.faults_ended && self.machines[machine].on && self.rng.u8(..3) == 0 {
+        } else if !self.faults_ended && self.rng.u8(..3) == 0 {
             let me = self.identity(machine, 0);
             self.say(&me.name, "!! away");
             self.store(ctrl, away::request(ctrl, &records, &added, &me));
@@ -237,7 +245,10 @@ impl Sim {
 
     fn summaries(&self) -> impl Iterator<Item = witness::WitnessSummary> {
         self.agents.iter().filter_map(|agent| {
-            agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now))?.witness
+            let checks =
+                agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now))?;
+            // A check that has failed during the faults is repeated only after its backoff.
+            checks.witness.filter(|_| checks.failures.is_empty())
         })
     }
 
