@@ -272,14 +272,20 @@ async fn count_members(url: &ClientUrl, mut client: Client) -> Result<(usize, us
 /// quickly, so that it can be polled.
 pub async fn all_serve(urls: &[ClientUrl], voters: usize) -> bool {
     for url in urls {
-        let Ok(mut client) = connect(url).await else { return false };
-        // An etcd that has not had a quorum yet never ends the TLS handshake, for which the client has no limit.
-        let read = timeout(TIMEOUT, client.get(PREFIX, None)).await;
-        if !matches!(read, Ok(Ok(_))) || count_members(url, client).await != Ok((voters, 0)) {
+        let Some(client) = serving(url).await else { return false };
+        if count_members(url, client).await != Ok((voters, 0)) {
             return false;
         }
     }
     true
+}
+
+/// A client of the member, if that answers a linearizable read.
+pub(crate) async fn serving(url: &ClientUrl) -> Option<Client> {
+    let mut client = connect(url).await.ok()?;
+    // An etcd that has not had a quorum yet never ends the TLS handshake, for which the client has no limit.
+    timeout(TIMEOUT, client.get(PREFIX, None)).await.ok()?.ok()?;
+    Some(client)
 }
 
 /// The id and peer URL of the member that has never started.

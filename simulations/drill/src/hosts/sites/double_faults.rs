@@ -34,7 +34,7 @@ impl HostCluster {
         let runs = async |hosts: &Hosts| hosts.nodes[0].pid(ETCD).await.ok().filter(|it| it != "0");
         self.hosts.until("an old member runs", runs).await?;
         self.load().await?;
-        let is_read = verdict::all_serve(&self.hosts.urls()[..1], self.hosts.nodes.len()).await;
+        let is_read = verdict::serving(&self.hosts.urls()[0]).await.is_some();
         self.checks.equal("the old member has no quorum", &is_read, &false);
         self.hosts.cut_stores(false);
         self.restored().await?;
