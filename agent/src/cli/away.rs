@@ -12,7 +12,7 @@ use crate::{
 };
 use agent_runtime::commands::{stores::read_table, witness::WitnessCommand};
 use clap::Args;
-use protocol::coordinator::Mode;
+use protocol::{coordinator::Mode, registry::ClusterRecord};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -51,13 +51,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), 
     let ctrl = command.store(&executor, &uid, memory.reached()).await?;
     let text = if flags.cancel {
         record(context, &executor, &ctrl, "away", format!("lets {name} rejoin")).await;
-        let is_leaving = ctrl.op.as_ref().is_some_and(|op| Some(op.seat_id) == seat);
-        let when = if is_leaving {
-            " after its removal, which has begun and can't be stopped"
-        } else {
-            ""
-        };
-        format!("{name} may rejoin{when}; `requorum status -w 2` shows the progress")
+        format!("{name} may rejoin{}; `requorum status -w 2` shows the progress", when(&ctrl, name))
     } else {
         record(context, &executor, &ctrl, "away", format!("takes {name} out until it reboots"))
             .await;
@@ -71,8 +65,8 @@ pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), 
             // Otherwise the node would be taken out when nobody expects it any more.
             let then =
                 match WitnessCommand::Cancel(name).store(&executor, &uid, memory.reached()).await {
-                    Ok(_) => "is withdrawn",
-                    Err(_) => "stands until you run `requorum away --cancel`",
+                    Ok(ctrl) => format!("is withdrawn{}", when(&ctrl, name)),
+                    Err(_) => "stands until you run `requorum away --cancel`".into(),
                 };
             let text = format!(
                 "{name} could not be taken out in time, so do not switch it off; the request {then}"
@@ -88,6 +82,15 @@ pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), 
         render::notice(&text, context.output);
     }
     Ok(())
+}
+
+/// When a cancellation takes effect, if not at once.
+fn when(ctrl: &ClusterRecord, name: &str) -> &'static str {
+    let changing = ctrl.op.as_ref().and_then(|op| ctrl.seat(op.seat_id));
+    match changing.is_some_and(|it| it.name == name) {
+        true => " after the removal, which has begun and can't be stopped",
+        false => "",
+    }
 }
 
 /// Checks that the voter can be removed now. Then saves its data, because no restore uses a removed member.

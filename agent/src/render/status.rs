@@ -141,8 +141,11 @@ fn facts(
 ) -> Lines {
     let mut facts = records(status);
     let serving = checks.filter(|_| matches!(&*overview.state, "healthy" | "degraded"));
-    facts
-        .extend(serving.and_then(ChecksDocument::survives_sentence).map(|text| ("survives", text)));
+    facts.extend(
+        serving
+            .and_then(|it| it.survives_sentence(status.members.len()))
+            .map(|text| ("survives", text)),
+    );
     facts.extend(checks.map(|it| ("tested", it.tested_sentence(overview.now))));
     facts.extend(decided(overview));
     facts.extend(snapshots(status, overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));

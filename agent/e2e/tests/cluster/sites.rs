@@ -275,3 +275,18 @@ async fn slow_a_node_fails_at_the_slow_pace_with_default_timers() {
     sites.bring_back(1).await;
     sites.check_writes().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes"]
+async fn slow_away_changes_nothing_while_an_agent_is_down() {
+    let mut sites =
+        Sites::of(started(&DrillOptions { pace: Pace::Production, ..options(2) }).await).await;
+    // Its last vote still counts, so the request is accepted.
+    sites.cluster.hosts[1].kill_agent();
+    let said = exits(&sites.cluster.hosts[0], "away", 1).await;
+    assert!(says(&said, "do not switch it off; the request is withdrawn"), "{said}");
+    exits(&sites.cluster.hosts[1], "away", 18).await;
+    sites.bring_back(1).await;
+    assert!(says(&exits(&sites.cluster.hosts[0], "away --cancel", 0).await, "is not away"));
+    sites.check_writes().await;
+}

@@ -101,8 +101,8 @@ impl ChecksDocument {
         }
     }
 
-    /// Which failures need no operator and lose no write.
-    pub fn survives_sentence(&self) -> Option<String> {
+    /// Which failures need no operator and lose no write, in a cluster of so many nodes.
+    pub fn survives_sentence(&self, nodes: usize) -> Option<String> {
         if let Some(witness) = &self.witness {
             return Some(witness.sentence());
         }
@@ -116,7 +116,7 @@ impl ChecksDocument {
             (spare, _) => format!("the loss of {spare} members without an outage"),
         };
         let hint = "; with `requorum witness on --prefer NAMES`, either half of the voters could go on alone";
-        let is_whole = self.voters == 2 * (self.spare_voters? + 1);
+        let is_whole = self.voters == nodes && nodes == 2 * (self.spare_voters? + 1);
         Some(if is_whole { text + hint } else { text })
     }
 }
