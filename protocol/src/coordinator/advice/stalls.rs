@@ -49,7 +49,7 @@ impl ClusterView<'_> {
         let voter = self.blocking_voters(Some(op.seat_id)).into_iter().next()?;
         let (name, leaving) = (&self.ctrl.seat(voter.seat_id)?.name, self.name(op.seat_id));
         let text = format!(
-            "{leaving} can't leave the voters while {name} is down; bring {name} back, or remove it"
+            "{leaving} can't leave the voters until {name} reports a healthy member; start its agent and etcd, or remove it"
         );
         let action = self.etcdctl(
             ReasonCode::ReplaceWaits,

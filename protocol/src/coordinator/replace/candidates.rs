@@ -317,6 +317,9 @@ impl ClusterView<'_> {
             return refuse(text.into());
         }
         let loses_a_voter = self.is_healthy(seat_id) && !mutant::is(Mutant::ReplacesAtTheEdge);
-        self.check_learner(Some(seat_id)).err().filter(|_| loses_a_voter)
+        self.check_learner(Some(seat_id))
+            .err()
+            .filter(|_| loses_a_voter)
+            .or_else(|| self.refuse_before_seal())
     }
 }

@@ -102,7 +102,7 @@ impl ClusterView<'_> {
         } else if let Some(op) = self.ctrl.op.as_ref().filter(|op| !gives_way(op)) {
             self.why_busy(op)
         } else {
-            return Ok(());
+            return self.refuse_before_seal().map_or(Ok(()), Err);
         };
         let done = if leaving.is_some() { "removed" } else { "added" };
         Err(Reason::new(ReasonCode::ReplaceWaits, format!("no member can be {done} now: {why}")))

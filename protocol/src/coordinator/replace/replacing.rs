@@ -96,28 +96,25 @@ impl ClusterView<'_> {
                 )
             };
         }
-        let Some(listed) = self.listed() else {
-            let wanted = self.ctrl.op.is_some() || self.wants_replacement();
-            return wanted.then(|| {
-                Step::Do(
-                    Effect::Etcd(EtcdEffect::ListMembers),
-                    Reason::new(ReasonCode::Replacing, "lists etcd's members"),
-                )
-            });
-        };
-        match &self.ctrl.op {
-            Some(op) => self.continue_operation(op, listed),
-            None if self.wants_replacement() => self.begin_operation(listed),
-            None => None,
+        if self.ctrl.op.is_none() && !self.wants_replacement() {
+            return None;
         }
-    }
-
-    /// etcd's members, if they were listed after the records were read or just before.
-    fn listed(&self) -> Option<&[ListedMember]> {
-        let (asked, listed) = self.core.known.etcd.listed.as_ref()?;
-        let (read_at, _) = self.core.known.table.records.as_ref()?;
-        let young = self.now.since(*asked) <= self.timers().poll.times(2);
-        (young || asked >= read_at).then_some(listed)
+        let list =
+            || Step::act(EtcdEffect::ListMembers, ReasonCode::Replacing, "lists etcd's members");
+        let known = &self.core.known;
+        let Some((asked, listed)) = &known.etcd.listed else { return list() };
+        let step = match &self.ctrl.op {
+            Some(op) => self.continue_operation(op, listed),
+            None => self.await_seal().or_else(|| self.begin_operation(listed)),
+        };
+        let age = self.now.since(*asked);
+        let is_new =
+            age <= self.timers().poll.times(2) || *asked >= known.table.records.as_ref()?.0;
+        // Over a slow link each renewal of the lease outlasts a new list, and the write would never get its turn.
+        let may_write = matches!(step, Some(Step::Do(Effect::Table(_), _)))
+            && age <= self.timers().gap
+            && *asked >= known.since.version?.1;
+        if is_new || may_write { step } else { list() }
     }
 
     fn begin_operation(&self, listed: &[ListedMember]) -> Option<Step> {

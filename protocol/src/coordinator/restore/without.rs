@@ -142,7 +142,7 @@ impl ClusterView<'_> {
             return "No remaining node has data, so the newest snapshot is restored".into();
         };
         format!(
-            "Writes up to revision {revision} are kept; later ones that reached only those machines are lost ({})",
+            "Writes up to revision {revision} are kept; later ones that reached only those machines are lost (by the last votes, {})",
             loss_text(loss)
         )
     }

@@ -6,7 +6,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     effect::{EtcdEffect, TableEffect},
     extension::Addition,
-    reason::ReasonCode,
+    reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase, Stage, added::Witness},
 };
 use alloc::{format, vec::Vec};
@@ -36,6 +36,21 @@ impl ClusterView<'_> {
     pub(super) fn is_sealed(&self) -> bool {
         self.ctrl.intent.is_none()
             && self.witness().is_some_and(|it| it.sealed == ids_of(&self.ctrl.members))
+    }
+
+    /// Rule 10: another change of members would replace the record of the previous voters.
+    pub(crate) fn await_seal(&self) -> Option<Step> {
+        let ctrl = self.witness().and(Some(self.ctrl))?;
+        let is_due =
+            ctrl.op.is_none() && ctrl.drift.is_none() && ctrl.members.len().is_multiple_of(2);
+        ctrl.intent.as_ref().filter(|_| is_due)?;
+        Step::wait(ReasonCode::Replacing, "waits until the last removal is sealed")
+    }
+
+    /// The same for a command. The code `Pace` tells the caller to retry it.
+    pub(crate) fn refuse_before_seal(&self) -> Option<Reason> {
+        let text = "the last removal is not sealed yet: run this again in a moment";
+        self.await_seal().map(|_| Reason::new(ReasonCode::Pace, text))
     }
 
     /// The steps of the agent that has found etcd's members to match the records.
