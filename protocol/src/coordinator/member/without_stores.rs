@@ -90,7 +90,7 @@ impl Coordinator {
 
     /// Reads the lock table before a failed request to the bucket is repeated, because both use one lane.
     fn try_table(&self) -> Option<Step> {
-        self.uid().and(self.known.failures.get(&Lane::LockTable))?;
+        self.uid().filter(|_| self.known.failures.contains_key(&Lane::LockTable))?;
         let text = "reads the lock table before it starts etcd";
         Step::act(TableEffect::ReadRecords, ReasonCode::Blind, text)
     }
