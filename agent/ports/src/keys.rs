@@ -64,6 +64,14 @@ pub struct KeyChange {
     pub is_deletion: bool,
 }
 
+impl KeyChange {
+    /// An item of [`KeyHistory::versions`].
+    pub fn with_place(self, place: Range<u64>) -> (Self, StoredKey) {
+        let (key, modified) = (self.key.clone(), self.revision);
+        (self, StoredKey { key, created: 0, modified, is_leased: false, place })
+    }
+}
+
 /// A compare-and-swap write of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyWrite {
@@ -104,6 +112,14 @@ pub trait KeyHistory: Send + Sync {
         keys: &KeySelection,
         revisions: RangeInclusive<u64>,
     ) -> Result<Vec<KeyChange>, KeysError>;
+    /// The same, each with a key that is good only for [`Self::value`] at the revision of the change.
+    async fn versions(
+        &self,
+        keys: &KeySelection,
+        revisions: RangeInclusive<u64>,
+    ) -> Result<Vec<(KeyChange, StoredKey)>, KeysError> {
+        Ok(self.changes(keys, revisions).await?.into_iter().map(|it| it.with_place(0..0)).collect())
+    }
 }
 
 /// The key space of a running etcd.

@@ -195,7 +195,7 @@ impl Database {
         for _ in 0..DEPTH_MAX {
             if page.bytes.get(..HEADER).is_none_or(|header| short(header, 8) != BRANCH) {
                 let mut revision = None;
-                self.walk(page, usize::MAX, |page, _, key, _| {
+                self.walk(page, b"", usize::MAX, |page, _, key, _| {
                     revision = page.bytes[key].first_chunk().copied().map(i64::from_be_bytes);
                     Ok(())
                 })?;
@@ -301,9 +301,19 @@ impl Database {
     pub(crate) fn for_each_in(
         &self,
         name: &[u8],
+        take: impl FnMut(&[u8], &[u8], u64) -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.for_each_from(name, b"", take)
+    }
+
+    /// The same, but skips most of the pages whose keys are all below `from`.
+    pub(crate) fn for_each_from(
+        &self,
+        name: &[u8],
+        from: &[u8],
         mut take: impl FnMut(&[u8], &[u8], u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        self.walk_bucket(name, |page, _, key, value| {
+        self.walk_bucket(name, from, |page, _, key, value| {
             take(&page.bytes[key], &page.bytes[value.clone()], page.at + value.start as u64)
         })
     }
@@ -319,7 +329,7 @@ impl Database {
         mut keep: impl FnMut(&[u8], &[u8]) -> io::Result<bool>,
     ) -> io::Result<()> {
         let (file, mut kept) = (File::options().write(true).open(&self.path)?, Vec::new());
-        self.walk_bucket(name, |page, index, key, value| {
+        self.walk_bucket(name, b"", |page, index, key, value| {
             if keep(&page.bytes[key.clone()], &page.bytes[value])? {
                 let mut element = page.bytes[HEADER + ELEMENT * index..][..ELEMENT].to_vec();
                 // the position of its key counts from the element
@@ -354,11 +364,12 @@ impl Database {
     fn walk_bucket(
         &self,
         name: &[u8],
+        from: &[u8],
         take: impl FnMut(&Page, usize, Range<usize>, Range<usize>) -> io::Result<()>,
     ) -> io::Result<()> {
         let Some(root) = self.root_of(name)? else { return Ok(()) };
         let pages = self.file.metadata()?.len() / self.meta.page as u64;
-        self.walk(root, pages as usize, take)
+        self.walk(root, from, pages as usize, take)
     }
 
     fn root_of(&self, name: &[u8]) -> io::Result<Option<Page>> {
@@ -379,7 +390,7 @@ impl Database {
     /// All elements of the small tree below `root`.
     fn elements(&self, root: Page) -> io::Result<BTreeMap<Vec<u8>, Element>> {
         let mut found = BTreeMap::new();
-        self.walk(root, PAGES_MAX, |page, index, key, value| {
+        self.walk(root, b"", PAGES_MAX, |page, index, key, value| {
             let element = Element {
                 value_at: page.at + value.start as u64,
                 value: page.bytes[value].to_vec(),
@@ -392,10 +403,11 @@ impl Database {
     }
 
     /// Passes each element of the tree below `root` to `take`, in order: its page, its index there, and the places of
-    /// its key and value. A tree of more than `most` pages is damaged.
+    /// its key and value. It begins with the leaf that would have `from`. A tree of more than `most` pages is damaged.
     fn walk(
         &self,
         root: Page,
+        from: &[u8],
         most: usize,
         mut take: impl FnMut(&Page, usize, Range<usize>, Range<usize>) -> io::Result<()>,
     ) -> io::Result<()> {
@@ -410,9 +422,10 @@ impl Database {
             match page.bytes.get(..HEADER).map(|header| short(header, 8)) {
                 Some(BRANCH) => {
                     let children: Option<Vec<_>> = children(&page.bytes).collect();
-                    open.extend(
-                        children.ok_or_else(damaged)?.iter().rev().map(|(_, child)| *child),
-                    );
+                    let children = children.ok_or_else(damaged)?;
+                    let skipped =
+                        children.iter().skip(1).take_while(|(first, _)| *first < from).count();
+                    open.extend(children[skipped..].iter().rev().map(|(_, child)| *child));
                 }
                 Some(LEAF) => {
                     for (index, element) in places(&page.bytes).enumerate() {

@@ -69,7 +69,7 @@ fn for_each(
     (keys, revisions): (&KeySelection, RangeInclusive<u64>),
     mut take: impl FnMut(Entry<'_>, u64),
 ) -> io::Result<()> {
-    database.for_each_in(b"key", |name, bytes, at| {
+    database.for_each_from(b"key", &revisions.start().to_be_bytes(), |name, bytes, at| {
         let entry = Entry::parse(name, bytes)?;
         if revisions.contains(&entry.revision) && !entry.key.is_empty() && keys.has(entry.key) {
             take(entry, at);
@@ -116,7 +116,7 @@ impl FileKeys {
 impl KeyHistory for FileKeys {
     async fn revisions(&self, _: &KeySelection) -> Result<RangeInclusive<u64>, KeysError> {
         self.read(|database| {
-            let (mut compacted, mut last) = (1, 1);
+            let mut compacted = 1;
             // a compaction that has only begun has deleted entries too
             database.for_each_in(b"meta", |name, value, _| {
                 if matches!(name, b"scheduledCompactRev" | b"finishedCompactRev") {
@@ -124,11 +124,7 @@ impl KeyHistory for FileKeys {
                 }
                 Ok(())
             })?;
-            database.for_each_in(b"key", |name, _, _| {
-                last = number(name).unwrap_or(last);
-                Ok(())
-            })?;
-            Ok(compacted..=last.max(compacted))
+            Ok(compacted..=database.revision()?.max(compacted))
         })
         .await
     }
@@ -158,8 +154,8 @@ impl KeyHistory for FileKeys {
     }
 
     async fn value(&self, key: &StoredKey, _: u64) -> Result<Vec<u8>, KeysError> {
-        let place = key.place.clone();
-        self.read(move |database| database.bytes(place)).await
+        // The file was just written, so a change of threads would take longer than the read.
+        self.0.bytes(key.place.clone()).map_err(|why| KeysError::Failed(why.to_string()))
     }
 
     async fn changes(
@@ -167,14 +163,23 @@ impl KeyHistory for FileKeys {
         keys: &KeySelection,
         revisions: RangeInclusive<u64>,
     ) -> Result<Vec<KeyChange>, KeysError> {
+        Ok(self.versions(keys, revisions).await?.into_iter().map(|(change, _)| change).collect())
+    }
+
+    async fn versions(
+        &self,
+        keys: &KeySelection,
+        revisions: RangeInclusive<u64>,
+    ) -> Result<Vec<(KeyChange, StoredKey)>, KeysError> {
         let keys = keys.clone();
         self.read(move |database| {
             let mut changes = Vec::new();
             for_each(
                 database,
                 (&keys, revisions),
-                |Entry { revision, is_deletion, key, .. }, _| {
-                    changes.push(KeyChange { revision, key: key.into(), is_deletion });
+                |Entry { revision, is_deletion, key, value, .. }, at| {
+                    let change = KeyChange { revision, key: key.into(), is_deletion };
+                    changes.push(change.with_place(at + value.start..at + value.end));
                 },
             )?;
             Ok(changes)
