@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -62,10 +62,10 @@ drill-patroni: build
 	target/debug/drill --patroni target/tools/patroni patroni
 	target/debug/drill --patroni target/tools/patroni patroni-sites
 
-# Deletes a namespace in a real Kubernetes control plane, and brings it back. Needs micromamba and openssl.
+# Deletes objects in a real Kubernetes control plane, and brings them back. Needs micromamba and openssl.
 test-kubernetes: build
 	.ci/tools-kubernetes
-	cargo test --workspace --locked --test cluster -- --ignored kubernetes::
+	cargo test --workspace --locked --test cluster -- --ignored --test-threads 1 kubernetes::
 
 # Changes members while others are down, with the slow cases that CI leaves out.
 test-members: build
@@ -237,6 +237,11 @@ bench-storage: tools
 bench-keys: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-keys
 	target/release/bench-keys
+
+# Compares the time of `kube deleted` with that of `snapshot get`. Run it on an idle machine.
+bench-kube: tools
+	cargo build --release --locked --workspace --bin requorum --bin bench-keys
+	target/release/bench-keys --kube
 
 DRILLS = quorum-lost one-member-lost all-disks-lost snapshots
 

@@ -160,7 +160,8 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
         values.insert(config::LISTEN.into(), SourcedValue::new(address.clone(), "flag"));
     }
     let env = values.iter().map(|(name, sourced)| (name.clone(), sourced.value.clone())).collect();
-    let needs_dir = cli.verb.only_reads_the_bucket() && config::is_workstation(&values);
+    let needs_dir = (cli.verb.only_reads_the_bucket() || added.only_reads_the_bucket())
+        && config::is_workstation(&values);
     let dir = needs_dir.then(workstation_dir).transpose()?;
     let settings = match &dir {
         Some(dir) => config::workstation_settings(&cli.flags, &values, dir.path()),

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 const GROUPS: [(&str, &str); 7] = [
     ("See what is going on", "status explain history check metrics"),
-    ("Recover", "restore keys approve attest abort"),
+    ("Recover", "restore keys kube approve attest abort"),
     ("Back up", "save snapshot"),
     ("Change members", "replace join remove rename"),
     ("Maintain", "pause resume away compact defrag repair-table move-lock"),
@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 7] = [
 ];
 
 /// Each example is a purpose and the arguments, of which the first names the command.
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 13] = [
     ("Show what a restore would do and lose", "restore --dry-run"),
     (
         "Go on without two machines that are permanently gone",
@@ -31,6 +31,9 @@ const EXAMPLES: [(&str, &str); 10] = [
         "keys diff --prefix /app/ --revision 8112",
     ),
     ("Write the deleted keys back", "keys restore --prefix /app/ --revision 8112 --because TEXT"),
+    ("List what was deleted in a namespace", "kube deleted -n shop --since 2h"),
+    ("Bring a namespace back with its content", "kube undelete namespace/shop --because TEXT"),
+    ("Bring single objects back", "kube undelete deploy/web secret/db -n shop --because TEXT"),
     (
         "Show what would be written",
         "setup --snapshots s3://BUCKET/PREFIX --region REGION --dry-run",

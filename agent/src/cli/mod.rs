@@ -28,6 +28,7 @@ pub mod interrupted;
 mod progress;
 pub mod history;
 pub mod keys;
+mod kube;
 pub mod restore;
 pub mod generating;
 pub mod snapshot;
@@ -103,6 +104,15 @@ enum AddedVerb {
     Witness(witness::WitnessVerb),
     /// Take this node out of etcd's voters until it reboots, in witness mode
     Away(away::AwayFlags),
+    /// List deleted Kubernetes objects, and bring them back
+    Kube(kube::KubeFlags),
+}
+
+impl AddedFlags {
+    /// Like [`Verb::only_reads_the_bucket`], for an added verb.
+    pub fn only_reads_the_bucket(&self) -> bool {
+        matches!(self.verb(), Some(AddedVerb::Kube(flags)) if flags.is_offline())
+    }
 }
 
 /// The definition of the whole command line: [`Cli`], and the added verbs and flags.
@@ -433,6 +443,7 @@ pub async fn run_with(
     match added.verb() {
         Some(AddedVerb::Witness(verb)) => return witness::run(context, &verb).await,
         Some(AddedVerb::Away(flags)) => return away::run(context, &flags).await,
+        Some(AddedVerb::Kube(flags)) => return kube::run(context, &flags).await,
         None => {}
     }
     let wait = wait::Wait::prepare(context, &verb, added).await?;

@@ -29,7 +29,7 @@ pub(crate) mod added;
 
 use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
-pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file};
+pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file, pod::api_server::ApiServer};
 use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
 pub use at_start::SettingsAtStart;
 use choices::{limited, number};

@@ -7,6 +7,7 @@ mod wrap;
 mod cost;
 mod doctor;
 mod keys;
+mod kube;
 mod metrics;
 mod recoveries;
 mod setup;
@@ -32,6 +33,7 @@ use crate::{
     },
     report::{cost::CostDocument, history::HistoryDocument, progress::ProgressDocument},
 };
+use agent_runtime::report::kube::{DeletedDocument, UndeleteDocument};
 pub use cost::cost_text;
 pub use doctor::doctor_text;
 pub(crate) use metrics::full_metrics_text;
@@ -324,6 +326,23 @@ pub fn key_plan(plan: &RestoredKeysDocument, output: OutputFormat) {
 /// Prints what `keys restore` has written.
 pub fn restored_keys(done: &RestoredKeysDocument, output: OutputFormat) {
     show(done, keys::restored_text, output);
+}
+
+/// Prints deleted objects.
+pub(crate) fn deleted(listing: &DeletedDocument, output: OutputFormat) {
+    show(listing, kube::deleted_text, output);
+}
+
+/// Prints what `kube undelete` will write. With `-o json` the result has that.
+pub(crate) fn undelete_plan(plan: &UndeleteDocument, output: OutputFormat) {
+    if output == OutputFormat::Table {
+        print(kube::plan_text(plan));
+    }
+}
+
+/// Prints what `kube undelete` has made of its plan.
+pub(crate) fn undeleted(done: &UndeleteDocument, plan: &UndeleteDocument, output: OutputFormat) {
+    show(done, |done| kube::done_text(done, plan), output);
 }
 
 /// Prints the list of snapshots.

@@ -57,10 +57,6 @@ pub async fn run(options: &DrillOptions, megabytes: u64, file: &Path) -> Fallibl
         }
         rounds.push([get, restore, restore / get, peak]);
     }
-    let cell = |at: usize| {
-        let Spread { median, least, most, .. } = Spread::of(rounds.iter().map(|round| round[at]))?;
-        Some(format!(" {median:.1} ({least:.1} to {most:.1}) |"))
-    };
     let part = format!(
         "{}\n\n`make bench-keys` measures this and writes this part, on {}.\n\n\
          `keys restore` writes {KEYS} deleted keys of 1 kB back into a cluster of three members, from a full snapshot of \
@@ -68,14 +64,23 @@ pub async fn run(options: &DrillOptions, megabytes: u64, file: &Path) -> Fallibl
          | `snapshot get`, s | `keys restore`, s | ratio | its peak MB |\n|--:|--:|--:|--:|\n|{}\n",
         page::KEYS,
         page::machine()?,
-        (0..4).map(cell).collect::<Option<String>>().ok_or("no rounds")?,
+        cells(&rounds).ok_or("no rounds")?,
     );
     page::write_part(file, &part)?;
     Ok(part)
 }
 
+/// A table row with the spread of each figure.
+pub(super) fn cells(rounds: &[[f64; 4]]) -> Option<String> {
+    let cell = |at: usize| {
+        let Spread { median, least, most, .. } = Spread::of(rounds.iter().map(|round| round[at]))?;
+        Some(format!(" {median:.1} ({least:.1} to {most:.1}) |"))
+    };
+    (0..4).map(cell).collect()
+}
+
 /// The seconds and the peak memory in MB of a command.
-async fn timed(host: &Host, words: &str) -> Fallible<[f64; 2]> {
+pub(super) async fn timed(host: &Host, words: &str) -> Fallible<[f64; 2]> {
     let mut command =
         tokio::process::Command::new(std::env::current_exe()?.with_file_name("requorum"));
     command.args(words.split(' ')).env_clear().envs(host.env()).stdout(Stdio::null());

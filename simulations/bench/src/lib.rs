@@ -20,6 +20,7 @@ mod page;
 pub mod growth;
 pub mod cost;
 pub mod keys;
+pub mod kube;
 pub mod storage;
 pub mod recovery;
 

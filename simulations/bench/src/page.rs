@@ -46,6 +46,8 @@ pub(super) const COST: &str = "## Cost";
 pub(super) const STORAGE: &str = "## The whole bill";
 /// The heading of the part that `bench-keys` writes.
 pub(super) const KEYS: &str = "## Getting keys back";
+/// The heading of the part that `bench-keys --kube` writes.
+pub(super) const KUBE: &str = "## Listing deleted objects";
 
 /// Replaces the part of the page that begins with the same heading, and keeps those of the other benchmarks.
 pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<()> {
@@ -53,7 +55,7 @@ pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<
 }
 
 fn with_part(page: &str, part: &str) -> String {
-    let headings = [GROWTH, RECOVERY, LATENCY, COST, STORAGE, KEYS];
+    let headings = [GROWTH, RECOVERY, LATENCY, COST, STORAGE, KEYS, KUBE];
     let (mut parts, mut rest) = (Vec::new(), page);
     for heading in headings.iter().rev() {
         let (before, old) = rest.split_at(rest.find(heading).unwrap_or(rest.len()));

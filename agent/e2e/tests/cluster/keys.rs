@@ -1,6 +1,7 @@
 //! Tests `keys` and `restore --revision` against what a real etcd returned at those revisions.
 
 mod limits;
+mod objects;
 mod other_clusters;
 
 use crate::cluster::{self, etcd_dir, program, run};

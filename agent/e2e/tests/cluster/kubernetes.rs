@@ -1,120 +1,17 @@
 //! Deletes a namespace in a real Kubernetes control plane, and brings it back with `keys restore`.
 
+mod control_plane;
+mod undelete;
+
 use crate::cluster::{self, run};
-use protocol::cluster::host;
-use sim_drill::{cluster::Cluster, writer::connect};
-use std::{
-    fs::{self, File},
-    path::{Path, PathBuf},
-    process::Stdio,
-};
-use tokio::process::{Child, Command};
-
-const ENCRYPTION: &str = "
-apiVersion: apiserver.config.k8s.io/v1
-kind: EncryptionConfiguration
-resources:
-- resources: [secrets]
-  providers: [{aesgcm: {keys: [{name: first, secret: MDEyMzQ1Njc4OWFiY2RlZg==}]}}]
-";
-const DEFINITION: &str = "
-apiVersion: apiextensions.k8s.io/v1
-kind: CustomResourceDefinition
-metadata: {name: widgets.example.com}
-spec:
-  group: example.com
-  scope: Namespaced
-  names: {plural: widgets, kind: Widget}
-  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
-";
-const WIDGET: &str = "---\n{apiVersion: example.com/v1, kind: Widget, metadata: {name: one}}";
-/// The objects that must come back as they were.
-const OBJECTS: &str = "get -n shop deployment/web secret/token service/web widget/one \
-    -o custom-columns=UID:.metadata.uid,DATA:.data,IP:.spec.clusterIP";
-
-/// An API server and a controller manager, which end when this is dropped.
-struct ControlPlane<'a> {
-    cluster: &'a Cluster,
-    programs: Vec<Child>,
-}
-
-fn program(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/kubernetes/bin").join(name)
-}
-
-impl<'a> ControlPlane<'a> {
-    async fn start(cluster: &'a Cluster) -> Self {
-        let etcd = &cluster.hosts[0].client_url.url;
-        let (ip, mut plane) = (host(etcd), Self { cluster, programs: Vec::new() });
-        let config = format!(
-            "---\n{{apiVersion: v1, kind: Config, current-context: it, users: [{{name: it, user: {{token: test}}}}],
-            clusters: [{{name: it, cluster: {{server: 'https://{ip}:6443', insecure-skip-tls-verify: true}}}}],
-            contexts: [{{name: it, context: {{cluster: it, user: it}}}}]}}"
-        );
-        for (name, text) in [
-            ("config", config.as_str()),
-            ("tokens", "test,admin,1,system:masters"),
-            ("encryption", ENCRYPTION),
-            ("definition", DEFINITION),
-            ("widget", WIDGET),
-        ] {
-            fs::write(cluster.dir().join(name), text).expect("written");
-        }
-        let made = plane.command("/usr/bin/openssl".into(), "genrsa -out sa.key").output().await;
-        assert!(made.expect("openssl runs").status.success());
-        plane.spawn(
-            "kube-apiserver",
-            &format!(
-                "--etcd-servers {etcd} --bind-address {ip} --advertise-address {ip} --cert-dir certificates \
-                 --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/16 --token-auth-file tokens \
-                 --service-account-issuer test --service-account-key-file sa.key \
-                 --service-account-signing-key-file sa.key --encryption-provider-config encryption"
-            ),
-        );
-        plane.eventually("get --raw /readyz", |_| true).await;
-        plane.spawn(
-            "kube-controller-manager",
-            "--kubeconfig config --secure-port 0 --leader-elect=false --service-account-private-key-file sa.key \
-             --flex-volume-plugin-dir volumes",
-        );
-        plane
-    }
-
-    fn command(&self, program: PathBuf, words: &str) -> Command {
-        let mut command = Command::new(program);
-        command.args(words.split_whitespace()).current_dir(self.cluster.dir()).kill_on_drop(true);
-        command.env_clear().env("HOME", self.cluster.dir()).env("KUBECONFIG", "config");
-        command
-    }
-
-    fn spawn(&mut self, name: &str, words: &str) {
-        let log = File::create(self.cluster.dir().join(format!("{name}.log"))).expect("a log");
-        let child = self.command(program(name), words).stdout(Stdio::null()).stderr(log).spawn();
-        self.programs.push(child.expect("it starts: run `make test-kubernetes`"));
-    }
-
-    /// Runs kubectl until it succeeds with such an output.
-    async fn eventually(&self, words: &str, holds: impl Fn(&str) -> bool) -> String {
-        let mut last = String::new();
-        let printed = self.cluster.until(words, async |_| {
-            let output =
-                self.command(program("kubectl"), words).output().await.expect("kubectl runs");
-            last = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            (output.status.success() && holds(&last)).then(|| last.clone())
-        });
-        printed.await.unwrap_or_else(|_| panic!("kubectl {words}: {last}"))
-    }
-
-    async fn has_pods(&self, count: usize) {
-        self.eventually("get pods -n shop -o name", |pods| pods.lines().count() == count).await;
-    }
-}
+use control_plane::{ControlPlane, OBJECTS};
+use sim_drill::writer::connect;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kubernetes: make test-kubernetes"]
 async fn a_deleted_namespace_comes_back() {
     let cluster = cluster::cluster().await;
-    let (plane, host) = (ControlPlane::start(&cluster).await, &cluster.hosts[0]);
+    let (plane, host) = (ControlPlane::start(&cluster, "/registry").await, &cluster.hosts[0]);
     for words in [
         "create -f definition",
         "create namespace shop",

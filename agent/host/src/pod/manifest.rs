@@ -50,7 +50,12 @@ pub(super) struct Manifest {
 impl Manifest {
     /// The error says what is wrong with the file.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let pod = to_json(&document(text)?);
+        Self::of_program(text, "etcd")
+    }
+
+    /// The same for a pod that runs another program.
+    pub(super) fn of_program(text: &str, program: &str) -> Result<Self, String> {
+        let pod = yaml_as_json(text)?;
         let list = |key: &str| items(&pod, &format!("{CONTAINER}/{key}"));
         let words = list("command").iter().chain(list("args")).filter_map(Value::as_str);
         let variables = Variables::of(list("env"));
@@ -60,9 +65,9 @@ impl Manifest {
         // a patch that kubeadm applied after the gate's may have put etcd's flags among the gate's words
         let mut operands = (0..words.len()).filter(|at| *at == 0 || !words[*at].starts_with('-'));
         let etcd_at = operands.nth(skipped).unwrap_or(words.len());
-        let is_etcd = words.get(etcd_at).is_some_and(|word| Path::new(word).ends_with("etcd"));
+        let is_etcd = words.get(etcd_at).is_some_and(|word| Path::new(word).ends_with(program));
         if !is_etcd || list("command").len() <= etcd_at {
-            return Err("the `command` of its first container is not etcd".into());
+            return Err(format!("the `command` of its first container is not {program}"));
         }
         Ok(Self { text: text.to_owned(), pod, variables, words, etcd_at })
     }
@@ -284,6 +289,10 @@ fn add<'text>(root: &mut Yaml<'text>, path: &str, value: Yaml<'text>) -> Option<
         *node(root, path)? = value;
     }
     Some(())
+}
+
+pub(super) fn yaml_as_json(text: &str) -> Result<Value, String> {
+    Ok(to_json(&document(text)?))
 }
 
 fn document(text: &str) -> Result<Yaml<'_>, String> {

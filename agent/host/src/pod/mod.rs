@@ -5,6 +5,7 @@
 //! kubelet may start next has the gate (A3).
 
 pub mod answers;
+pub mod api_server;
 mod authority;
 pub mod files;
 pub mod gate;

@@ -16,6 +16,7 @@ pub mod witness;
 pub mod cost;
 pub mod rehearsed;
 pub mod keys;
+pub mod kube;
 pub mod snapshots;
 pub mod storage;
 pub mod storage_cost;

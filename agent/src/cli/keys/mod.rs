@@ -96,7 +96,7 @@ pub enum KeysVerb {
     },
 }
 
-fn namespace_name(text: &str) -> Result<String, &'static str> {
+pub(super) fn namespace_name(text: &str) -> Result<String, &'static str> {
     let is_valid = |it: char| it.is_ascii_lowercase() || it.is_ascii_digit() || it == '-';
     let name = Some(text).filter(|text| !text.is_empty() && text.chars().all(is_valid));
     name.map(Into::into).ok_or("expected lower-case letters, digits and `-`")
@@ -163,7 +163,10 @@ pub(super) async fn live_sources<'a, 'c>(
 }
 
 /// Connects to a member that has a quorum, if possible to this node's.
-async fn connect(context: &Context<'_>, keys: &KeySelection) -> Result<KeyConnection, Problem> {
+pub(super) async fn connect(
+    context: &Context<'_>,
+    keys: &KeySelection,
+) -> Result<KeyConnection, Problem> {
     if is_workstation(&context.values) {
         return Err(no_etcd());
     }

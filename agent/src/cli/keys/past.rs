@@ -18,7 +18,7 @@ pub enum Time {
 
 impl Time {
     /// In seconds since 1970.
-    pub(super) fn unix(self, context: &Context<'_>) -> u64 {
+    pub(in crate::cli) fn unix(self, context: &Context<'_>) -> u64 {
         match self {
             Self::Ago(age) => context.factory.clock().unix().saturating_sub(age),
             Self::At(at) => at,

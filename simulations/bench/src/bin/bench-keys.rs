@@ -4,7 +4,7 @@
 //! interrupted. Ctrl-C ends every process and removes every file.
 
 use clap::Parser;
-use sim_bench::{BenchPaths, Fallible, keys};
+use sim_bench::{BenchPaths, Fallible, keys, kube};
 use std::process::ExitCode;
 
 /// Measures how long it takes to get keys back.
@@ -13,12 +13,18 @@ struct Arguments {
     /// Size of the database in MB.
     #[arg(long, default_value_t = 1000)]
     megabytes: u64,
+    /// Measure `kube deleted` instead.
+    #[arg(long)]
+    kube: bool,
     #[command(flatten)]
     paths: BenchPaths,
 }
 
 async fn run(arguments: Arguments) -> Fallible<String> {
     let options = arguments.paths.drill_options()?;
+    if arguments.kube {
+        return kube::run(&options, arguments.megabytes, &arguments.paths.page).await;
+    }
     keys::run(&options, arguments.megabytes, &arguments.paths.page).await
 }
 

@@ -1,9 +1,6 @@
 //! What `keys` has to know about the objects of Kubernetes (docs/reference/keys.md#kubernetes).
 
 use agent_ports::keys::KeySelection;
-use prost::Message;
-use serde_json::Value;
-use std::collections::BTreeSet;
 
 const REGISTRY: &str = "/registry/";
 pub(super) const SERVICES: &str = "/registry/services/specs/";
@@ -35,92 +32,9 @@ pub(super) fn namespace(key: &[u8]) -> Option<&str> {
     }
 }
 
-/// What matters of one object.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Object {
-    pub(super) has_owner: bool,
-    /// Its owner's controller makes it again. Written back, it would compete with the new one.
-    pub(super) is_derived: bool,
-    pub(super) is_being_deleted: bool,
-    /// The provider and key with which it is encrypted. Nothing else is known then.
-    pub(super) encryption: Option<String>,
-    /// The cluster IPs and node ports of a Service.
-    pub(super) addresses: BTreeSet<String>,
-}
-
-// The fields that are read of k8s.io/apimachinery's `Unknown` and `ObjectMeta`, and of k8s.io/api's `Service`.
-
-#[derive(Message)]
-struct Envelope {
-    #[prost(message, required, tag = 2)]
-    object: Body,
-}
-
-#[derive(Message)]
-struct Body {
-    #[prost(message, required, tag = 1)]
-    metadata: Metadata,
-}
-
-#[derive(Message)]
-struct Metadata {
-    #[prost(bytes, optional, tag = 9)]
-    deletion_timestamp: Option<Vec<u8>>,
-    #[prost(bytes, repeated, tag = 13)]
-    owner_references: Vec<Vec<u8>>,
-}
-
-#[derive(Message)]
-struct ServiceEnvelope {
-    #[prost(message, required, tag = 2)]
-    service: Service,
-}
-
-#[derive(Message)]
-struct Service {
-    #[prost(message, required, tag = 2)]
-    spec: ServiceSpec,
-}
-
-#[derive(Message)]
-struct ServiceSpec {
-    #[prost(message, repeated, tag = 1)]
-    ports: Vec<ServicePort>,
-    #[prost(string, repeated, tag = 18)]
-    cluster_ips: Vec<String>,
-}
-
-#[derive(Message)]
-struct ServicePort {
-    #[prost(int32, tag = 5)]
-    node_port: i32,
-}
-
-impl Object {
-    /// Built-in objects are stored as protobuf, custom ones as JSON.
-    pub(super) fn parse(key: &[u8], value: &[u8]) -> Self {
-        let mut object = Self::default();
-        if let Some(rest) = value.strip_prefix(b"k8s:enc:") {
-            let words = rest.split(|byte| *byte == b':').take(3).map(String::from_utf8_lossy);
-            object.encryption = Some(Vec::from_iter(words).join(":"));
-        } else if let Some(bytes) = value.strip_prefix(b"k8s\0") {
-            let metadata = Envelope::decode(bytes).unwrap_or_default().object.metadata;
-            object.has_owner = !metadata.owner_references.is_empty();
-            object.is_being_deleted = metadata.deletion_timestamp.is_some();
-            if key.starts_with(SERVICES.as_bytes()) {
-                let spec = ServiceEnvelope::decode(bytes).unwrap_or_default().service.spec;
-                let ports = spec.ports.iter().map(|it| it.node_port).filter(|port| *port != 0);
-                object.addresses.extend(ports.map(|port| format!("node port {port}")));
-                object.addresses.extend(spec.cluster_ips.into_iter().filter(|ip| ip != "None"));
-            }
-        } else if let Ok(json) = serde_json::from_slice::<Value>(value) {
-            object.has_owner = json["metadata"]["ownerReferences"][0].is_object();
-            object.is_being_deleted = json["metadata"]["deletionTimestamp"].is_string();
-        }
-        let is_of = |resource| key.starts_with(format!("{REGISTRY}{resource}/").as_bytes());
-        object.is_derived = object.has_owner && DERIVED.iter().any(is_of);
-        object
-    }
+/// Whether its owner's controller makes such an object again. Written back, it would compete with the new one.
+pub(super) fn is_derived(key: &[u8]) -> bool {
+    DERIVED.iter().any(|it| key.starts_with(format!("{REGISTRY}{it}/").as_bytes()))
 }
 
 #[cfg(test)]

@@ -5,4 +5,7 @@ mod compare;
 mod show;
 mod log;
 pub mod kubernetes;
+mod replay;
+mod writer;
 pub mod restore;
+pub mod kube;

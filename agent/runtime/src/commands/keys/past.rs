@@ -12,7 +12,10 @@ use crate::{
     exit::{Code, Problem},
     report::units::moment,
 };
-use agent_ports::keys::{KeyHistory, KeySelection, KeysError, LiveKeys, StoredKey};
+use agent_ports::{
+    keys::{KeyHistory, KeySelection, KeysError, LiveKeys, StoredKey},
+    snapshots::VerifiedFile,
+};
 use protocol::{
     manifest::{
         Manifest,
@@ -82,7 +85,7 @@ pub(super) fn problem(error: KeysError) -> Problem {
 }
 
 /// A manifest in the bucket that was not read yet.
-struct Listed {
+pub(super) struct Listed {
     revision: u64,
     key: String,
     age: Option<u64>,
@@ -117,9 +120,7 @@ impl<'a, 'c> Sources<'a, 'c> {
 
     /// The present state of the running etcd.
     pub(super) async fn present(&self) -> Result<Past, Problem> {
-        let history: Arc<dyn KeyHistory> = self.live()?;
-        let revisions = history.revisions(&self.keys).await.map_err(problem)?;
-        Ok(Past { history, revision: *revisions.end(), revisions, snapshot: None })
+        self.newest_in(self.live()?).await
     }
 
     /// The revision of the running etcd, or 0 if it can't be read.
@@ -243,7 +244,7 @@ impl<'a, 'c> Sources<'a, 'c> {
     }
 
     /// The snapshots before a revision, and those from it on.
-    async fn split(&self, revision: u64) -> Result<(&[Listed], &[Listed]), Problem> {
+    pub(super) async fn split(&self, revision: u64) -> Result<(&[Listed], &[Listed]), Problem> {
         let listed = self.listed().await?;
         Ok(listed.split_at(listed.partition_point(|it| it.revision < revision)))
     }
@@ -268,7 +269,7 @@ impl<'a, 'c> Sources<'a, 'c> {
     }
 
     /// `None` if it is damaged, was pruned meanwhile, or may show a past that never was.
-    async fn manifest(&self, listed: &Listed) -> Result<Option<Manifest>, Problem> {
+    pub(super) async fn manifest(&self, listed: &Listed) -> Result<Option<Manifest>, Problem> {
         match self.catalog().await?.at_key(&listed.key).await {
             Err(problem) if problem.code == Code::StoreUnreachable => Err(problem),
             read => Ok(read.ok().filter(holds_the_past)),
@@ -315,19 +316,22 @@ impl<'a, 'c> Sources<'a, 'c> {
         Ok(Err(Nearest { below: below.map(|(revision, _)| revision), above }))
     }
 
-    async fn download(&self, manifest: Manifest) -> Result<Past, Problem> {
-        let catalog = self.catalog().await?;
-        let file = catalog.download(&manifest).await?;
-        let opened = catalog.executor.ports.snapshots.keys(&file.verified).await;
-        let what = format!("reading {}", manifest.key());
-        let history: Arc<dyn KeyHistory> = opened.map_err(|why| failed(why.into(), &what))?.into();
+    pub(super) async fn download(&self, manifest: Manifest) -> Result<Past, Problem> {
+        let file = self.catalog().await?.download(&manifest).await?;
+        let opened = self.open(&file.verified, &manifest.key()).await?;
+        Ok(Past { snapshot: Some((manifest, file)), ..opened })
+    }
+
+    /// The last state in a file that the caller keeps.
+    pub(super) async fn open(&self, file: &VerifiedFile, name: &str) -> Result<Past, Problem> {
+        let opened = self.catalog().await?.executor.ports.snapshots.keys(file).await;
+        let history = opened.map_err(|why| failed(why.into(), &format!("reading {name}")))?;
+        self.newest_in(history.into()).await
+    }
+
+    async fn newest_in(&self, history: Arc<dyn KeyHistory>) -> Result<Past, Problem> {
         let revisions = history.revisions(&self.keys).await.map_err(problem)?;
-        Ok(Past {
-            history,
-            revision: *revisions.end(),
-            revisions,
-            snapshot: Some((manifest, file)),
-        })
+        Ok(Past { history, revision: *revisions.end(), revisions, snapshot: None })
     }
 }
 

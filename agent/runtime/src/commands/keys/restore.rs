@@ -5,23 +5,19 @@
 
 use super::{
     compare::{Difference, differences},
-    kubernetes::{self, Object},
-    past::{Past, PastPoint, Sources, problem},
+    kube::{encryption::key_name, object::Object},
+    kubernetes,
+    past::{Past, PastPoint, Sources},
+    writer::{Writer, check_permission, record},
 };
 use crate::{
     commands::adoption::check_trusted,
     exit::{Code, Problem},
     report::keys::{KeyDocument, RestoredKeysDocument, escaped},
 };
-use agent_ports::keys::{KeySelection, KeyWrite, KeysError, LiveKeys, StoredKey, WRITES_MAX};
-use futures_util::{StreamExt as _, stream};
+use agent_ports::keys::{KeySelection, KeyWrite, StoredKey};
 use protocol::past_keys::why_skipped;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// The most bytes in one transaction. etcd accepts 1.5 MiB by default.
-const BYTES_MAX: usize = 1 << 20;
-/// How many values are read at the same time.
-const READS_AT_ONCE: usize = 16;
 
 /// A key to write, and the revision of its present value; 0 if it is missing.
 type Planned = (StoredKey, u64);
@@ -60,7 +56,10 @@ impl KeyRestorePlan {
             }
         }
         let writes = for_kubernetes(writes, &past, &present, &mut document).await?;
-        check_permission(&*live, &writes).await?;
+        if writes.is_empty() {
+            check_empty_plan(&past, &sources.keys, &document).await?;
+        }
+        check_permission(&*live, &Vec::from_iter(writes.iter().map(|(it, _)| &it.key[..]))).await?;
         document.keys.extend(writes.iter().map(|(then, over)| KeyDocument {
             since: Some(if *over == 0 { "deleted" } else { "changed" }),
             ..KeyDocument::new(then, None)
@@ -86,42 +85,51 @@ impl KeyRestorePlan {
         because: &str,
     ) -> Result<(RestoredKeysDocument, Option<Problem>), Problem> {
         let Self { past, writes, mut document } = self;
-        if let Err(warning) = record(sources, &document, by, because).await {
-            document.warnings.push(warning);
-        }
-        let mut writer = Writer { live: &*sources.live()?, written: 0, too_large: Vec::new() };
-        writer.write(&past, &writes).await.map_err(|problem| {
-            let next = "some keys may be written: fix the cause, and run the same command again";
-            Problem { code: Code::PartlyWritten, ..problem }.next(next)
-        })?;
+        let (count, which) = (document.keys.len(), selected(&sources.keys));
+        let text =
+            format!("restores {count} keys {which} from revision {}: {because}", past.revision);
+        document.warnings.extend(record(sources, by, text).await.err());
+        let read = async |(stored, over): &Planned| {
+            Ok(KeyWrite { key: stored.key.clone(), value: past.value(stored).await?, over: *over })
+        };
+        let live = sources.live()?;
+        let mut writer = Writer::new(&*live);
+        writer.write(writes.iter().map(read)).await?;
         document.written = writer.written;
         writer.too_large.iter().for_each(|_| document.skip("too-large"));
-        (writer.written + writer.too_large.len()..writes.len())
-            .for_each(|_| document.skip("changed-meanwhile"));
+        writer.changed.iter().for_each(|_| document.skip("changed-meanwhile"));
         Ok((document, writer.finish(past.revision).err()))
     }
 }
 
-async fn check_permission(live: &dyn LiveKeys, writes: &[Planned]) -> Result<(), Problem> {
-    let mut open = Vec::from_iter(writes.chunks(WRITES_MAX));
-    while let Some(part) = open.pop() {
-        let keys = Vec::from_iter(part.iter().map(|(it, _)| it.key.as_slice()));
-        let refusal = match live.write_refusal(&keys).await {
-            Err(KeysError::TooLarge(_)) => {
-                // A single key that is too large is reported when it is written.
-                open.extend(part.chunks(part.len().div_ceil(2)).filter(|_| part.len() > 1));
-                continue;
-            }
-            answer => answer.map_err(problem)?,
-        };
-        if let Some(why) = refusal {
-            let text = "nothing was written: this etcd user may not write all of these keys";
-            return Err(Problem::new(Code::Failed, text)
-                .because(why)
-                .next("set ETCDCTL_USER to a user who may"));
-        }
+fn selected(keys: &KeySelection) -> String {
+    match &keys.argument[..] {
+        [] => format!("under \"{}\"", escaped(&keys.prefix)),
+        name => format!("of namespace {}", escaped(name)),
     }
-    Ok(())
+}
+
+/// Fails if there is nothing to write because the revision or the selection is wrong.
+async fn check_empty_plan(
+    past: &Past,
+    keys: &KeySelection,
+    document: &RestoredKeysDocument,
+) -> Result<(), Problem> {
+    let (which, revision) = (selected(keys), past.revision);
+    if past.list(keys).await?.is_empty() {
+        let text =
+            format!("nothing was written: there were no keys {which} at revision {revision}");
+        return Err(Problem::new(Code::NoSnapshot, text)
+            .next("`requorum keys log` shows when keys were deleted; for Kubernetes, use `requorum kube deleted`"));
+    }
+    let text = format!(
+        "nothing was written: Kubernetes was already deleting the missing objects at revision {revision}"
+    );
+    match document.skipped.contains_key("being-deleted") {
+        true => Err(Problem::new(Code::Refused, text)
+            .next("name an earlier revision, or use `requorum kube undelete`")),
+        false => Ok(()),
+    }
 }
 
 /// Leaves out the objects that would do harm, and puts namespaces first and owned objects last. The garbage collector
@@ -137,34 +145,37 @@ async fn for_kubernetes(
     let mut in_use = Vec::new();
     if plan.iter().any(|(it, _)| it.key.starts_with(kubernetes::SERVICES.as_bytes())) {
         for service in present.list(&KeySelection::below(kubernetes::SERVICES.as_bytes())).await? {
-            let addresses = Object::parse(&service.key, &present.value(&service).await?).addresses;
-            in_use.push((service.key, addresses));
+            let object = Object::parse(&present.value(&service).await?);
+            in_use.push((service.key, BTreeSet::from_iter(object.addresses().cloned())));
         }
     }
     for (stored, over) in plan {
-        let object = match kubernetes::is_object(&stored.key) {
-            true => Object::parse(&stored.key, &past.value(&stored).await?),
-            false => Object::default(),
+        let value = if kubernetes::is_object(&stored.key) {
+            past.value(&stored).await?
+        } else {
+            Vec::new()
         };
+        let object = Object::parse(&value);
+        let has_owner = !object.owners.is_empty();
         let namespace = kubernetes::namespace(&stored.key);
         let is_namespace = namespace.is_some_and(|it| kubernetes::namespace_key(it) == stored.key);
         namespaces.extend(namespace.map(String::from));
         let mut others = in_use.iter().filter(|(key, _)| *key != stored.key);
-        let taken =
-            others.find_map(|(key, it)| Some((key, it.intersection(&object.addresses).next()?)));
+        let taken = others
+            .find_map(|(key, it)| Some((key, object.addresses().find(|own| it.contains(*own))?)));
         if let Some((other, address)) = taken {
             let [key, other] = [&stored.key, other].map(|key| escaped(key));
             document
                 .warnings
                 .push(format!("{key} is not written, because {other} has {address} now"));
             document.skip("address-in-use");
-        } else if object.is_derived {
+        } else if has_owner && kubernetes::is_derived(&stored.key) {
             document.skip("made-by-controller");
         } else if object.is_being_deleted {
             document.skip("being-deleted");
         } else {
-            encryption.extend(object.encryption);
-            ranked.push(((!is_namespace, object.has_owner), (stored, over)));
+            encryption.extend(key_name(&value));
+            ranked.push(((!is_namespace, has_owner), (stored, over)));
         }
     }
     ranked.sort_by_key(|(rank, _)| *rank);
@@ -174,7 +185,6 @@ async fn for_kubernetes(
     namespaces.retain(|name| !missing.contains(&kubernetes::namespace_key(name)));
     check_namespaces(&namespaces, past, present).await?;
     document.warnings.extend(encryption.iter().map(|key| {
-        let key = escaped(key.as_bytes());
         format!("some objects are encrypted with {key}; if the API servers no longer have that key, listing their kind fails")
     }));
     Ok(plan)
@@ -191,10 +201,7 @@ async fn check_namespaces(
             (KeySelection::below(&kubernetes::namespace_key("")), BTreeMap::new());
         for it in state.list(&keys).await? {
             if let Some(name) = kubernetes::namespace(&it.key).and_then(|name| names.get(name)) {
-                found.insert(
-                    name,
-                    Object::parse(&it.key, &state.value(&it).await?).is_being_deleted,
-                );
+                found.insert(name, Object::parse(&state.value(&it).await?).is_being_deleted);
             }
         }
         Ok::<_, Problem>(found)
@@ -217,81 +224,4 @@ async fn check_namespaces(
         return Err(Problem::new(Code::Refused, text).next(next));
     }
     Ok(())
-}
-
-/// Adds the command to the history, before its first write. It goes on if the stores are down.
-async fn record(
-    sources: &Sources<'_, '_>,
-    document: &RestoredKeysDocument,
-    by: String,
-    because: &str,
-) -> Result<(), String> {
-    let unrecorded = |why: String| format!("the command was not recorded in the history: {why}");
-    let catalog = sources.catalog().await.map_err(|why| unrecorded(why.clause()))?;
-    let which = match &sources.keys.argument[..] {
-        [] => format!("under \"{}\"", escaped(&sources.keys.prefix)),
-        name => format!("of namespace {}", escaped(name)),
-    };
-    let (count, revision) = (document.keys.len(), document.revision);
-    let text = format!("restores {count} keys {which} from revision {revision}: {because}");
-    let recorded = catalog.executor.record_command(&catalog.ctrl, "keys", by, text);
-    recorded.await.map_err(|why| unrecorded(why.to_string()))
-}
-
-struct Writer<'a> {
-    live: &'a dyn LiveKeys,
-    written: usize,
-    /// The keys whose conditional write etcd has refused as too large.
-    too_large: Vec<String>,
-}
-
-impl Writer<'_> {
-    async fn write(&mut self, past: &Past, plan: &[Planned]) -> Result<(), Problem> {
-        let read = async |(stored, over): &Planned| {
-            let value = past.value(stored).await?;
-            Ok::<_, Problem>(KeyWrite { key: stored.key.clone(), value, over: *over })
-        };
-        let mut writes = stream::iter(plan).map(read).buffered(READS_AT_ONCE);
-        let (mut batch, mut bytes) = (Vec::new(), 0);
-        while let Some(next) = writes.next().await.transpose()? {
-            let size = 2 * next.key.len() + next.value.len();
-            if batch.len() == WRITES_MAX || bytes + size > BYTES_MAX {
-                self.write_batch(&std::mem::take(&mut batch)).await?;
-                bytes = 0;
-            }
-            bytes += size;
-            batch.push(next);
-        }
-        self.write_batch(&batch).await
-    }
-
-    /// Halves a transaction if one of its keys has changed, or if this etcd has lower limits.
-    async fn write_batch(&mut self, batch: &[KeyWrite]) -> Result<(), Problem> {
-        let mut open = vec![batch];
-        while let Some(part) = open.pop().filter(|part| !part.is_empty()) {
-            match self.live.write(part).await {
-                Ok(true) => self.written += part.len(),
-                Ok(false) | Err(KeysError::TooLarge(_)) if part.len() > 1 => {
-                    let (first, second) = part.split_at(part.len() / 2);
-                    open.extend([second, first]);
-                }
-                Ok(false) => {}
-                Err(KeysError::TooLarge(_)) => self.too_large.push(escaped(&part[0].key)),
-                Err(error) => {
-                    let sentence = format!("writing stopped at {}", escaped(&part[0].key));
-                    return Err(Problem { sentence, ..problem(error) });
-                }
-            }
-        }
-        Ok(())
-    }
-
-    fn finish(self, revision: u64) -> Result<(), Problem> {
-        if self.too_large.is_empty() {
-            return Ok(());
-        }
-        Err(Problem::new(Code::PartlyWritten, "some values were too large to write")
-            .because(format!("etcd's --max-request-bytes does not allow a conditional write of {}", self.too_large.join(", ")))
-            .next(format!("raise that limit, or pipe `requorum keys get KEY --revision {revision}` into `etcdctl put KEY`, which has no condition")))
-    }
 }

@@ -130,6 +130,18 @@ impl SnapshotStore {
         object_ref: &ObjectRef,
         size: u64,
     ) -> Result<DownloadedSnapshot, DataFailure> {
+        self.fetch_each(uid, object_ref, size, async |_, _, _| ()).await
+    }
+
+    /// Also passes each snapshot of the chain to `each`, with its size, before the next pack changes the file. Of
+    /// those only the digests of the parts are checked.
+    pub(crate) async fn fetch_each(
+        &self,
+        uid: &str,
+        object_ref: &ObjectRef,
+        size: u64,
+        mut each: impl AsyncFnMut(VerifiedFile, ObjectRef, u64),
+    ) -> Result<DownloadedSnapshot, DataFailure> {
         let (packs, base) = self.packs_to_base(uid, object_ref).await?;
         let base_size = match &base {
             Some(base) => {
@@ -156,6 +168,12 @@ impl SnapshotStore {
         self.has_space(space::needed(written), "to download a snapshot")?;
         let (work, mut done) = (self.begin_work("downloads the snapshot", total), base_size);
         let (file, base_file) = self.download_base(uid, base.as_ref(), &work).await?;
+        let so_far = |it: &ObjectRef| {
+            VerifiedFile::new(&file.0, &it.sha256, &it.sha256).expect("equal digests")
+        };
+        if let Some(base) = base {
+            each(so_far(&base), base, base_size).await;
+        }
         if batches.is_empty() {
             whole = Some(base_file);
         }
@@ -167,8 +185,11 @@ impl SnapshotStore {
             done = done.saturating_add(stored_bytes(&batch));
             for (part, blocks) in batch.into_iter().zip(downloaded) {
                 let failed = DataFailure::of(&part.key);
+                let (made, size) =
+                    (ObjectRef { key: part.key.clone(), sha256: part.pack.sha256 }, part.pack.size);
                 let applied = async { self.apply(part, blocks?.0, &file.0).await };
                 applied.await.map_err(failed)?;
+                each(so_far(&made), made, size).await;
             }
         }
         let whole = match whole {

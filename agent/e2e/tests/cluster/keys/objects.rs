@@ -1,0 +1,91 @@
+//! Tests how `kube` reads the history: through chains, across gaps, and without the bucket. Its objects are written
+//! directly, so it needs no Kubernetes.
+
+use super::{client, compact, json, ok, read};
+use crate::cluster::{self, etcd_dir, exits, program, until_prints};
+use etcd_client::Client;
+use serde_json::{Value, json};
+use sim_drill::cluster::{Cluster, DrillOptions};
+
+/// Writes an object whose uid is its key, and which fills a page.
+async fn put(etcd: &mut Client, key: &str, mut metadata: Value) {
+    metadata["uid"] = key.into();
+    let kind = key.split_once("s/").expect("a plural").0;
+    let value =
+        json!({ "apiVersion": "v1", "kind": kind, "metadata": metadata, "data": "x".repeat(3000) });
+    etcd.put(format!("/registry/{key}"), value.to_string(), None).await.expect("written");
+}
+
+async fn delete(etcd: &mut Client, key: &str) -> i64 {
+    let done = etcd.delete(format!("/registry/{key}"), None).await.expect("deleted");
+    done.header().expect("a header").revision()
+}
+
+fn names(list: &Value) -> Vec<&str> {
+    list.as_array().expect("a list").iter().filter_map(|it| it["name"].as_str()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletions_are_found_in_each_snapshot_of_a_chain() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    put(&mut etcd, "namespaces/default", json!({})).await;
+    for name in 0..60 {
+        put(&mut etcd, &format!("secrets/default/{name}"), json!({})).await;
+    }
+    let (_, before) = read(&mut etcd).await;
+    for name in ["7", "30"] {
+        let key = format!("secrets/default/{name}");
+        put(&mut etcd, &key, json!({ "deletionTimestamp": "2026-01-31T12:00:00Z" })).await;
+        let revision = delete(&mut etcd, &key).await;
+        until_prints(&cluster, "snapshot ls -o json", &format!("{revision:020}")).await;
+        compact(&mut etcd, revision).await;
+    }
+    let listing = json(host, "kube deleted").await;
+    assert_eq!((names(&listing["deletions"]), &listing["gaps"]), (vec!["7", "30"], &json!([])));
+    exits(host, "keys restore --prefix /registry/secrets/ --revision 2 --dry-run", 10).await;
+    exits(host, "keys restore --prefix /registry/secrets/default/7 --revision 63 --dry-run", 12)
+        .await;
+    ok(host, "kube undelete secret 7 30 --because oops --yes").await;
+    let (_, after) = read(&mut etcd).await;
+    assert!(before.values().map(|it| &it.0).eq(after.values().map(|it| &it.0)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gap_hides_no_object_that_existed_before_it() {
+    let settings = &[("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
+    let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    let owned_by = |uid| json!({ "ownerReferences": [{ "uid": uid }] });
+    let objects = [
+        ("namespaces/shop", json!({})),
+        ("deployments/shop/web", json!({})),
+        ("configmaps/shop/owned", owned_by("deployments/shop/web")),
+        ("configmaps/shop/orphan", owned_by("nothing")),
+        ("secrets/shop/db", json!({})),
+    ];
+    for (key, metadata) in &objects {
+        put(&mut etcd, key, metadata.clone()).await;
+    }
+    ok(host, "save").await;
+    for (key, _) in &objects {
+        delete(&mut etcd, key).await;
+    }
+    compact(&mut etcd, 11).await;
+    let listing = json(host, "kube deleted -n shop").await;
+    assert_eq!(names(&listing["deletions"]), ["shop"]);
+    assert_eq!([&listing["gaps"][0]["first"], &listing["gaps"][0]["last"]], [7, 11]);
+    let done = json(host, "kube undelete ns/shop --because oops --yes").await;
+    assert_eq!(names(&done["objects"]), ["shop", "db", "web", "owned"]);
+    assert_eq!(names(&done["left_out"]), ["orphan"]);
+    assert!(done["warnings"].to_string().contains("after revision 6 is missing"), "{done}");
+
+    delete(&mut etcd, "secrets/shop/db").await;
+    cluster.stores.objects.cut(true);
+    assert_eq!(
+        json(host, "kube undelete secret/db -n shop --because oops --yes").await["written"],
+        1
+    );
+}

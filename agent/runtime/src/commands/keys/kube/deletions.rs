@@ -1,0 +1,238 @@
+//! Follows all objects through the history, and notes when each deletion began and ended.
+
+use super::{encryption::Encryption, names::Path, object::Object};
+use crate::{
+    commands::keys::{
+        past::{Sources, problem},
+        replay::{Follower, Replay},
+    },
+    exit::{Code, Problem},
+    report::keys::escaped,
+};
+use agent_ports::keys::{KeyHistory, KeySelection, StoredKey};
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+/// How an API server stores its objects.
+pub struct Storage {
+    pub(super) prefix: String,
+    /// `None`: it is not known.
+    pub(super) encryption: Option<Encryption>,
+}
+
+impl Storage {
+    /// `prefix`: the value of `--etcd-prefix`, with or without its outer slashes.
+    pub fn new(prefix: &str, encryption: Option<Encryption>) -> Self {
+        let parts = prefix.split('/').filter(|it| !it.is_empty());
+        Self { prefix: parts.fold("/".into(), |all: String, it| all + it + "/"), encryption }
+    }
+
+    /// The keys of all objects.
+    pub fn keys(&self) -> KeySelection {
+        // The argument is the prefix without its last slash, because the whole prefix would stand for a single key.
+        let test = |key: &[u8], stem: &[u8]| {
+            str::from_utf8(&key[stem.len() + 1..]).ok().and_then(Path::parse).is_some()
+        };
+        KeySelection {
+            prefix: self.prefix.clone().into(),
+            test,
+            argument: self.prefix.trim_end_matches('/').into(),
+        }
+    }
+
+    pub(super) fn relative<'k>(&self, key: &'k [u8]) -> &'k str {
+        str::from_utf8(&key[self.prefix.len()..]).unwrap_or_default()
+    }
+
+    pub(super) fn parse(&self, key: &[u8], value: &[u8]) -> Object {
+        self.encryption
+            .as_ref()
+            .and_then(|it| it.decrypt(key, value))
+            .unwrap_or_else(|| Object::parse(value))
+    }
+}
+
+/// One deletion of one object.
+#[derive(Debug)]
+pub(super) struct Deletion {
+    pub(super) key: Box<str>,
+    pub(super) object: Object,
+    /// The last known revision at which it had not begun; `None` if that is before the history that was read.
+    pub(super) before: Option<u64>,
+    /// The first known revision at which it had begun. Without a gap, that is the next one.
+    pub(super) began: u64,
+    /// When the key was deleted; `None` while finalizers or a grace period delay that.
+    pub(super) gone: Option<u64>,
+    /// When the key was written again.
+    pub(super) back: Option<u64>,
+    /// That was the same object.
+    pub(super) is_undone: bool,
+}
+
+/// The deletions since some time, and the objects that exist now. Keys have no prefix.
+pub(super) struct Deletions<'a> {
+    pub(super) storage: &'a Storage,
+    /// In the order in which they began.
+    pub(super) all: Vec<Deletion>,
+    /// The index of each key's last deletion.
+    pub(super) last: BTreeMap<Box<str>, usize>,
+    /// Boxed, because half of a tree that is filled in order stays empty.
+    pub(super) objects: BTreeMap<Box<str>, Box<Object>>,
+    /// The last revision that was taken whole.
+    revision: Option<u64>,
+    pub(super) replay: Replay,
+    /// Why the bucket could not be read.
+    pub(super) bucket_failure: Option<Problem>,
+}
+
+impl<'a> Deletions<'a> {
+    pub(super) fn new(storage: &'a Storage) -> Self {
+        let (all, last, objects, replay) = Default::default();
+        Self { storage, all, last, objects, replay, revision: None, bucket_failure: None }
+    }
+
+    /// `since`: seconds since 1970.
+    pub(super) async fn read(
+        sources: &Sources<'_, '_>,
+        storage: &'a Storage,
+        since: u64,
+    ) -> Result<Self, Problem> {
+        let mut found = Self::new(storage);
+        found.replay = match sources.replay(since, &mut found).await {
+            Err(why) if why.code == Code::StoreUnreachable && sources.live().is_ok() => {
+                found = Self { bucket_failure: Some(why), ..Self::new(storage) };
+                sources.replay_live(&mut found).await?
+            }
+            read => read?,
+        };
+        if !found.objects.keys().chain(found.last.keys()).any(|it| it.starts_with("namespaces/")) {
+            let text = format!(
+                "no source has Kubernetes objects under {}",
+                escaped(storage.prefix.as_bytes())
+            );
+            return Err(
+                Problem::new(Code::NoSnapshot, text).next("pass the API server's --etcd-prefix")
+            );
+        }
+        Ok(found)
+    }
+
+    /// What limits the history that was read, besides gaps.
+    pub(super) fn warnings(&self, sources: &Sources<'_, '_>) -> Vec<String> {
+        let earlier = self.bucket_failure.iter().map(|why| {
+            format!("deletions before etcd's last compaction are not known: {}", why.clause())
+        });
+        let later = sources.live().err().map(|why| match why.code == Code::QuorumLost {
+            true => "no etcd with a quorum is reachable from here".into(),
+            false => why.clause(),
+        });
+        earlier
+            .chain(later.map(|why| format!("changes since the last snapshot are not known: {why}")))
+            .collect()
+    }
+
+    fn last_of(&mut self, key: &str) -> Option<&mut Deletion> {
+        self.all.get_mut(*self.last.get(key)?)
+    }
+
+    fn begin(&mut self, key: &str, object: Object, began: u64) {
+        self.last.insert(key.into(), self.all.len());
+        self.all.push(Deletion {
+            key: key.into(),
+            object,
+            before: self.revision,
+            began,
+            gone: None,
+            back: None,
+            is_undone: false,
+        });
+    }
+
+    fn delete(&mut self, key: &str, revision: u64) {
+        let Some(object) = self.objects.remove(key) else { return };
+        if !object.is_being_deleted {
+            self.begin(key, *object, revision);
+        }
+        if let Some(deletion) = self.last_of(key) {
+            deletion.gone = Some(revision);
+        }
+    }
+
+    fn write(&mut self, key: &str, object: Object, revision: u64) {
+        // A gap may hide the deletion of its predecessor.
+        let is_replaced = |old: &Object| {
+            let are_read = !old.uid.is_empty() && !object.uid.is_empty();
+            (are_read && old.uid != object.uid)
+                || (old.is_being_deleted && !object.is_being_deleted)
+        };
+        if self.objects.get(key).is_some_and(|old| is_replaced(old)) {
+            self.delete(key, revision);
+        }
+        if let Some(deletion) =
+            self.last_of(key).filter(|it| it.gone.is_some() && it.back.is_none())
+        {
+            (deletion.back, deletion.is_undone) =
+                (Some(revision), deletion.object.uid == object.uid);
+        }
+        if object.is_being_deleted && !self.objects.get(key).is_some_and(|it| it.is_being_deleted) {
+            self.begin(key, object.clone(), revision);
+        }
+        self.objects.insert(key.into(), object.into());
+    }
+
+    /// Takes one change. `None` deletes the key.
+    pub(super) fn change(&mut self, key: &str, object: Option<Object>, revision: u64) {
+        self.revision = Some(revision - 1);
+        match object {
+            Some(object) => self.write(key, object, revision),
+            None => self.delete(key, revision),
+        }
+    }
+
+    async fn object(
+        &self,
+        source: &dyn KeyHistory,
+        key: &StoredKey,
+        revision: u64,
+    ) -> Result<Object, Problem> {
+        Ok(self.storage.parse(&key.key, &source.value(key, revision).await.map_err(problem)?))
+    }
+}
+
+impl Follower for Deletions<'_> {
+    async fn jump(&mut self, source: &dyn KeyHistory, revision: u64) -> Result<(), Problem> {
+        let storage = self.storage;
+        let listed = source.list(&storage.keys(), revision).await.map_err(problem)?;
+        let is_gone =
+            |key: &str| listed.binary_search_by_key(&key, |it| storage.relative(&it.key)).is_err();
+        for key in Vec::from_iter(self.objects.keys().filter(|key| is_gone(key)).cloned()) {
+            self.delete(&key, revision);
+        }
+        for stored in listed {
+            self.write(
+                storage.relative(&stored.key),
+                self.object(source, &stored, revision).await?,
+                revision,
+            );
+        }
+        self.revision = Some(revision);
+        Ok(())
+    }
+
+    async fn advance(
+        &mut self,
+        source: &dyn KeyHistory,
+        revisions: RangeInclusive<u64>,
+    ) -> Result<(), Problem> {
+        let versions =
+            source.versions(&self.storage.keys(), revisions.clone()).await.map_err(problem)?;
+        for (change, stored) in versions {
+            let object = match change.is_deletion {
+                true => None,
+                false => Some(self.object(source, &stored, change.revision).await?),
+            };
+            self.change(self.storage.relative(&change.key), object, change.revision);
+        }
+        self.revision = Some(*revisions.end());
+        Ok(())
+    }
+}

@@ -1,0 +1,180 @@
+//! `kube deleted` and `kube undelete` (docs/reference/kube.md).
+
+use super::{
+    Context,
+    confirm::confirm,
+    interrupted::unless_interrupted,
+    keys::{
+        connect, namespace_name,
+        past::{Time, time},
+    },
+    operator_commands::check_texts,
+};
+use crate::{
+    config::{ApiServer, EtcdOwner, StaticPod, is_workstation},
+    exit::{Code, Problem},
+    local::{AgentRequest, operator_name},
+    render,
+};
+use agent_runtime::commands::keys::{
+    kube::{
+        deletions::Storage,
+        encryption::Encryption,
+        names::ObjectName,
+        undelete::{UndeletePlan, UndeleteRequest},
+    },
+    past::Sources,
+};
+use clap::{Args, Subcommand};
+use std::path::{Path, PathBuf};
+
+const RECENT: Time = Time::Ago(2 * 3600);
+const DAY: Time = Time::Ago(24 * 3600);
+
+#[derive(Debug, Args)]
+pub(super) struct KubeFlags {
+    #[command(subcommand)]
+    verb: KubeVerb,
+    /// The namespace of the objects [default: all for `deleted`, `default` for `undelete`]
+    #[arg(short, long, global = true, value_name = "NAME", value_parser = namespace_name)]
+    namespace: Option<String>,
+    /// Look back to this time, such as 3d or 2026-01-31T12:00:00Z [default: 2h for `deleted`, 1d for `undelete`]
+    #[arg(long, global = true, value_name = "TIME", value_parser = time)]
+    since: Option<Time>,
+    /// The API server's prefix in etcd [default: from its manifest, or /registry]
+    #[arg(long, global = true, value_name = "PREFIX")]
+    etcd_prefix: Option<String>,
+    /// The API server's encryption configuration [default: from its manifest]
+    #[arg(long, global = true, value_name = "FILE")]
+    encryption_provider_config: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+enum KubeVerb {
+    /// List deleted objects, each with what its deletion took along
+    Deleted {
+        /// Also list objects that controllers manage, such as the pods of a Deployment
+        #[arg(long)]
+        all: bool,
+        /// The default, accepted as in kubectl
+        #[arg(short = 'A', long = "all-namespaces", hide = true)]
+        _all_namespaces: bool,
+    },
+    /// Bring deleted objects back, with what their deletion took along
+    Undelete(UndeleteFlags),
+}
+
+#[derive(Debug, Args)]
+struct UndeleteFlags {
+    /// The objects, as kubectl names them
+    #[arg(required = true, value_name = "TYPE/NAME")]
+    objects: Vec<String>,
+    /// Undo the deletion that `kube deleted` lists with this revision [default: the last one]
+    #[arg(long, value_name = "N")]
+    revision: Option<u64>,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Only show what would be written
+    #[arg(long)]
+    dry_run: bool,
+    /// Reason to record in the history
+    #[arg(long, value_parser = super::reason(), required_unless_present = "dry_run")]
+    because: Option<String>,
+}
+
+impl KubeFlags {
+    /// Whether it works without a running etcd.
+    pub(super) const fn is_offline(&self) -> bool {
+        matches!(self.verb, KubeVerb::Deleted { .. })
+    }
+
+    fn storage(&self, context: &Context<'_>) -> Result<Storage, Problem> {
+        let invalid = |why: String| {
+            Problem::new(Code::Usage, "the API server's settings can't be read")
+                .because(why)
+                .next("correct the file, or pass --etcd-prefix and --encryption-provider-config")
+        };
+        let etcd = match &context.settings()?.owner {
+            EtcdOwner::StaticPod(pod) => &pod.manifest,
+            EtcdOwner::Systemd(_) | EtcdOwner::Exec => Path::new(StaticPod::MANIFEST),
+        };
+        let server = match ApiServer::beside(etcd) {
+            _ if is_workstation(&context.values) => None,
+            Err(_) if self.etcd_prefix.is_some() => None,
+            read => read.map_err(invalid)?,
+        };
+        let file =
+            self.encryption_provider_config.clone().or_else(|| server.as_ref()?.encryption_file());
+        let encryption = match file {
+            None => server.as_ref().map(|_| Encryption::default()),
+            Some(file) => {
+                let read = ApiServer::read_config(&file).and_then(|it| Encryption::parse(&it));
+                Some(read.map_err(|why| invalid(format!("{}: {why}", file.display())))?)
+            }
+        };
+        let prefix = self.etcd_prefix.as_deref().or_else(|| server.as_ref()?.etcd_prefix());
+        Ok(Storage::new(prefix.unwrap_or("/registry"), encryption))
+    }
+
+    fn request(
+        &self,
+        context: &Context<'_>,
+        flags: &UndeleteFlags,
+    ) -> Result<UndeleteRequest, Problem> {
+        let mut request = UndeleteRequest::default();
+        request.names = ObjectName::parse_all(&flags.objects).ok_or_else(|| {
+            Problem::new(Code::Usage, "invalid name of an object")
+                .next("write TYPE/NAME, such as deploy/web")
+        })?;
+        request.namespace = self.namespace.clone().unwrap_or_else(|| "default".into());
+        let since = self.since.map_or_else(|| vec![RECENT, DAY], |it| vec![it]);
+        request.since = since.into_iter().map(|it| it.unix(context)).collect();
+        request.revision = flags.revision;
+        Ok(request)
+    }
+}
+
+pub(super) async fn run(context: &Context<'_>, flags: &KubeFlags) -> Result<(), Problem> {
+    let done = if flags.is_offline() {
+        "its temporary files are removed"
+    } else {
+        "some objects may be written already"
+    };
+    context.with_progress(unless_interrupted(act(context, flags), done)).await
+}
+
+async fn act(context: &Context<'_>, common: &KubeFlags) -> Result<(), Problem> {
+    let (storage, catalog, output) =
+        (common.storage(context)?, context.lazy_catalog(), context.output);
+    let connection = connect(context, &storage.keys()).await;
+    let sources = Sources::new(storage.keys(), connection.clone().map(|it| it.keys), &catalog);
+    let flags = match &common.verb {
+        KubeVerb::Undelete(flags) => flags,
+        KubeVerb::Deleted { all, .. } => {
+            let since = common.since.unwrap_or(RECENT).unix(context);
+            render::deleted(
+                &sources.deleted(&storage, common.namespace.as_deref(), since, *all).await?,
+                output,
+            );
+            return Ok(());
+        }
+    };
+    let because = flags.because.clone().unwrap_or_default();
+    check_texts(&AgentRequest::Pause { because: because.clone() })?;
+    let plan = UndeletePlan::new(&sources, &storage, &common.request(context, flags)?).await?;
+    plan.check()?;
+    let planned = plan.document(flags.dry_run);
+    render::undelete_plan(&planned, output);
+    if flags.dry_run || planned.objects.is_empty() {
+        render::undeleted(&planned, &planned, output);
+        return Ok(());
+    }
+    if !flags.yes {
+        confirm("write these objects?", "nothing was written", output).await?;
+    }
+    connection?.check(context, &storage.keys()).await?;
+    let (done, failure) = plan.execute(&sources, operator_name(), &because).await?;
+    render::undeleted(&done, &planned, output);
+    failure.map_or(Ok(()), Err)
+}

@@ -1,0 +1,113 @@
+//! The output of `kube` as text.
+
+use super::tables::{Align, or_dash, table};
+use crate::report::{
+    kube::{
+        DeletedDocument, DeletionDocument, GapDocument, LeftOutDocument, ObjectDocument,
+        UndeleteDocument,
+    },
+    units::moment,
+};
+use protocol::limits::BUMP_MIN;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How many of the objects to write a plan names.
+const PLANNED_MAX: usize = 50;
+
+fn count(objects: usize) -> String {
+    if objects == 1 { "1 object".into() } else { format!("{objects} objects") }
+}
+
+fn line(it: &ObjectDocument) -> String {
+    let namespace = it.namespace.as_ref().map(|it| format!(" -n {it}")).unwrap_or_default();
+    format!("  {}/{}{namespace}", it.kind, it.name)
+}
+
+fn row(it: &DeletionDocument) -> [String; 6] {
+    let ObjectDocument { kind, namespace, name, .. } = &it.object;
+    let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
+    for dependent in &it.dependents {
+        *kinds.entry(dependent.kind.split('.').next().unwrap_or_default()).or_default() += 1;
+    }
+    let kinds =
+        Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
+    [
+        it.revision.to_string(),
+        or_dash(it.after.map(moment)),
+        it.before.map_or_else(|| "now".into(), moment),
+        it.state.into(),
+        or_dash(namespace.as_ref()),
+        if kinds.is_empty() {
+            format!("{kind}/{name}")
+        } else {
+            format!("{kind}/{name}  with {kinds}")
+        },
+    ]
+}
+
+fn gap(it: &GapDocument) -> String {
+    let before = it.before.map_or_else(|| "now".into(), moment);
+    let when = it.after.map_or_else(
+        || format!("before {before}"),
+        |after| format!("between {} and {before}", moment(after)),
+    );
+    let cause = if it.last - it.first < BUMP_MIN / 2 { "" } else { ", which include a restore" };
+    format!(
+        "the history has a gap {when} (revisions {} to {}{cause}); objects that existed only then are not listed",
+        it.first, it.last
+    )
+}
+
+pub(super) fn deleted_text(listing: &DeletedDocument) -> String {
+    let mut head =
+        ["REVISION", "AFTER", "BEFORE", "STATE", "NAMESPACE", "OBJECT"].map(|it| (it, Align::Left));
+    head[0].1 = Align::Right;
+    let mut lines = vec![match listing.deletions.is_empty() {
+        true => "no deletions found; --since looks further back".into(),
+        false => table(head, listing.deletions.iter().map(row).collect()),
+    }];
+    let hidden = Some(listing.hidden).filter(|it| *it > 0).map(count);
+    lines.extend(hidden.map(|it| format!("--all also lists {it} that controllers manage")));
+    lines.extend(listing.gaps.iter().map(gap));
+    lines.extend(listing.warnings.iter().map(|it| format!("warning: {it}")));
+    lines.join("\n")
+}
+
+fn remarks(left_out: &[LeftOutDocument], warnings: &[String]) -> Vec<String> {
+    let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for it in left_out {
+        groups.entry(&it.why).or_default().push(line(&it.object));
+    }
+    let groups =
+        groups.iter().map(|(why, lines)| format!("left out, because {why}:\n{}", lines.join("\n")));
+    groups.chain(warnings.iter().map(|it| format!("warning: {it}"))).collect()
+}
+
+pub(super) fn plan_text(plan: &UndeleteDocument) -> String {
+    let revisions = BTreeSet::from_iter(plan.objects.iter().map(|it| it.revision));
+    let revisions = Vec::from_iter(revisions.iter().map(u64::to_string)).join(" or ");
+    let mut lines = vec![match plan.objects.len() {
+        0 => "nothing to write".into(),
+        objects => format!("{} to write, as of revision {revisions}:", count(objects)),
+    }];
+    lines.extend(plan.objects.iter().take(PLANNED_MAX).map(|it| line(&it.object)));
+    let more = plan.objects.len().saturating_sub(PLANNED_MAX);
+    lines.extend((more > 0).then(|| format!("  and {more} more; `--dry-run -o json` lists all")));
+    if plan.objects.iter().any(|it| it.object.kind == "namespace") {
+        lines.push("left out, because they expire anyway: all Events and Leases".into());
+    }
+    lines.extend(remarks(&plan.left_out, &plan.warnings));
+    lines.join("\n")
+}
+
+/// What is new since `plan` was shown.
+pub(super) fn done_text(done: &UndeleteDocument, plan: &UndeleteDocument) -> String {
+    let mut lines =
+        remarks(&done.left_out[plan.left_out.len()..], &done.warnings[plan.warnings.len()..]);
+    lines.push(if done.dry_run {
+        "dry run, nothing was changed".into()
+    } else {
+        format!("wrote {}", count(done.written))
+    });
+    lines.join("\n")
+}
