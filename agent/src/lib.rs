@@ -9,6 +9,7 @@ pub mod ports;
 pub mod adapters;
 pub mod local;
 pub mod logging;
+mod bundle;
 pub mod cli;
 pub mod render;
 #[cfg(any(test, feature = "fuzz"))]

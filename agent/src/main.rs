@@ -94,8 +94,12 @@ async fn start() -> ExitCode {
     // if the files can't be read, `run` reports it
     let mut missing =
         config::missing_variables(&cli.flags, std::env::vars_os()).unwrap_or_default();
-    if let Verb::Setup(flags) = &cli.verb
-        && let Some(region) = flags.region().filter(|region| !region.trim().is_empty())
+    let region = if let Verb::Setup(flags) = &cli.verb {
+        flags.region().map(String::from)
+    } else {
+        added.region()
+    };
+    if let Some(region) = region.as_deref().filter(|region| !region.trim().is_empty())
         && std::env::var_os("AWS_REGION").is_none_or(|set| set != region)
     {
         missing.insert("AWS_REGION".into(), region.into());
@@ -160,8 +164,8 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
         values.insert(config::LISTEN.into(), SourcedValue::new(address.clone(), "flag"));
     }
     let env = values.iter().map(|(name, sourced)| (name.clone(), sourced.value.clone())).collect();
-    let needs_dir = (cli.verb.only_reads_the_bucket() || added.only_reads_the_bucket())
-        && config::is_workstation(&values);
+    let needs_dir = (cli.verb.only_reads_the_bucket() && config::is_workstation(&values))
+        || added.runs_as_on_a_workstation(&values);
     let dir = needs_dir.then(workstation_dir).transpose()?;
     let settings = match &dir {
         Some(dir) => config::workstation_settings(&cli.flags, &values, dir.path()),

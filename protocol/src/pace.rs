@@ -39,6 +39,11 @@ impl AgentPace {
         }
     }
 
+    /// An agent that runs and reaches the stores votes within this time. `None`: the pace is not known.
+    pub fn longest_silence(pace: Option<Self>, timers: &Timers) -> Span {
+        if pace == Some(Self::Fast) { timers.lin } else { timers.slow_vote_late() + timers.gap }
+    }
+
     /// How long `Waking` must be on record until every running agent has read it and voted twice.
     pub fn time_to_wake(self, timers: &Timers) -> Span {
         match self {

@@ -51,7 +51,7 @@ pub fn read_pem(path: &Path) -> io::Result<String> {
 
 /// Decodes UTF-8, or UTF-16 as Windows writes it, with or without a byte order mark. Invalid sequences become U+FFFD,
 /// because they are harmless in a comment.
-fn decode(bytes: &[u8]) -> String {
+pub fn decode(bytes: &[u8]) -> String {
     let utf_16 = |unit: fn([u8; 2]) -> u16| {
         let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
         String::from_utf16_lossy(&units)

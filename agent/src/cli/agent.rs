@@ -6,6 +6,7 @@
 pub use agent_runtime::commands::stores::store_problem;
 
 use crate::{
+    bundle::saving::BundleSaver,
     config::{Settings, SourcedValues, added::rehearsal_interval, boot_id},
     driver::{
         Executor, NodeConfig, Ports,
@@ -125,7 +126,8 @@ pub async fn run(
     background: BackgroundSettings,
     requests: RequestCounter,
 ) -> Result<(), Problem> {
-    let parts = AgentParts { watchdog, background, requests, checks: None };
+    let parts =
+        AgentParts { watchdog, background, requests, checks: None, values: SourcedValues::new() };
     run_with(settings, ports, bootstrap, proven, parts).await
 }
 
@@ -135,6 +137,7 @@ pub struct AgentParts {
     background: BackgroundSettings,
     requests: RequestCounter,
     checks: Option<(Span, Arc<dyn Rehearser>)>,
+    values: SourcedValues,
 }
 
 impl AgentParts {
@@ -150,6 +153,7 @@ impl AgentParts {
             background,
             requests,
             checks: Some((rehearsal_interval(values), rehearser)),
+            values: values.clone(),
         }
     }
 }
@@ -163,7 +167,7 @@ pub async fn run_with(
     ports: Ports,
     bootstrap: bool,
     proven: bool,
-    AgentParts { watchdog, background, requests, checks }: AgentParts,
+    AgentParts { watchdog, background, requests, checks, values }: AgentParts,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -198,6 +202,9 @@ pub async fn run_with(
     });
     tracing::info!(name = settings.name, instance = %settings.instance, "agent starting");
     let mut tasks = background::start(agent.executor(), messages, background);
+    if let Some(saver) = BundleSaver::new(settings, &values) {
+        tasks.spawn(saver.run(agent.executor()));
+    }
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;
     drop(std::fs::remove_file(&socket));

@@ -28,13 +28,19 @@ pub(super) async fn confirm(
 
 /// Whether the answer is yes; `None` if nobody can be asked.
 pub(super) async fn ask(question: &str, output: OutputFormat) -> Option<bool> {
+    let answer = read_line(&format!("{question} [y/N]"), output).await?;
+    Some(matches!(answer.to_lowercase().as_str(), "y" | "yes"))
+}
+
+/// The answer without the spaces around it; `None` if nobody can be asked.
+pub(super) async fn read_line(question: &str, output: OutputFormat) -> Option<String> {
     if output == OutputFormat::Json || !io::stdin().is_terminal() {
         return None;
     }
-    render::notice(&format!("{question} [y/N]"), output);
+    render::notice(question, output);
     // on a thread of its own, so that Ctrl-C still ends the command
     let (send, typed) = tokio::sync::oneshot::channel();
     std::thread::spawn(|| send.send(io::stdin().lines().next().and_then(Result::ok)));
     let answer = typed.await.ok().flatten().unwrap_or_default();
-    Some(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
+    Some(answer.trim().into())
 }

@@ -14,7 +14,7 @@ const GROUPS: [(&str, &str); 7] = [
 ];
 
 /// Each example is a purpose and the arguments, of which the first names the command.
-const EXAMPLES: [(&str, &str); 13] = [
+const EXAMPLES: [(&str, &str); 14] = [
     ("Show what a restore would do and lose", "restore --dry-run"),
     (
         "Go on without two machines that are permanently gone",
@@ -34,6 +34,10 @@ const EXAMPLES: [(&str, &str); 13] = [
     ("List what was deleted in a namespace", "kube deleted -n shop --since 2h"),
     ("Bring a namespace back with its content", "kube undelete namespace/shop --because TEXT"),
     ("Bring single objects back", "kube undelete deploy/web secret/db -n shop --because TEXT"),
+    (
+        "Rebuild a control plane on this machine",
+        "kube rebuild --from s3://BUCKET/OLD --snapshots s3://BUCKET/NEW --identity bundle.key --kubeconfig old.conf",
+    ),
     (
         "Show what would be written",
         "setup --snapshots s3://BUCKET/PREFIX --region REGION --dry-run",

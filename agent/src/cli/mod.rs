@@ -104,14 +104,29 @@ enum AddedVerb {
     Witness(witness::WitnessVerb),
     /// Take this node out of etcd's voters until it reboots, in witness mode
     Away(away::AwayFlags),
-    /// List deleted Kubernetes objects, and bring them back
-    Kube(kube::KubeFlags),
+    /// Bring deleted Kubernetes objects back, or rebuild a lost control plane
+    #[command(subcommand)]
+    Kube(kube::KubeVerb),
 }
 
 impl AddedFlags {
-    /// Like [`Verb::only_reads_the_bucket`], for an added verb.
-    pub fn only_reads_the_bucket(&self) -> bool {
-        matches!(self.verb(), Some(AddedVerb::Kube(flags)) if flags.is_offline())
+    /// Whether an added verb takes only the settings of the stores, and a temporary directory.
+    pub fn runs_as_on_a_workstation(&self, values: &SourcedValues) -> bool {
+        let Some(AddedVerb::Kube(verb)) = self.verb() else { return false };
+        match verb {
+            kube::KubeVerb::Deleted(_) => crate::config::is_workstation(values),
+            kube::KubeVerb::Undelete(_) => false,
+            // It reads two clusters, and the state directory must belong to one.
+            kube::KubeVerb::Rebuild(_) => true,
+        }
+    }
+
+    /// The `--region` of an added verb.
+    pub fn region(&self) -> Option<String> {
+        let Some(AddedVerb::Kube(kube::KubeVerb::Rebuild(flags))) = self.verb() else {
+            return None;
+        };
+        flags.region
     }
 }
 
@@ -443,7 +458,9 @@ pub async fn run_with(
     match added.verb() {
         Some(AddedVerb::Witness(verb)) => return witness::run(context, &verb).await,
         Some(AddedVerb::Away(flags)) => return away::run(context, &flags).await,
-        Some(AddedVerb::Kube(flags)) => return kube::run(context, &flags).await,
+        Some(AddedVerb::Kube(verb)) => {
+            return context.with_progress(kube::run(context, &verb)).await;
+        }
         None => {}
     }
     let wait = wait::Wait::prepare(context, &verb, added).await?;

@@ -9,6 +9,7 @@ use age::x25519::Recipient;
 use protocol::{limits::Timers, time::Span};
 use std::path::PathBuf;
 
+pub(crate) const BUNDLE_RECIPIENTS: &str = "REQUORUM_BUNDLE_RECIPIENTS";
 pub(super) const REHEARSAL_INTERVAL: &str = "REQUORUM_REHEARSAL_INTERVAL";
 pub(super) const DAY: Span = Span::seconds(24 * 3600);
 /// The maximum number of recipients. Each adds to the header of every encrypted object.

@@ -3,8 +3,11 @@
 //! Variables of etcd and etcdctl need a row only if a column applies to them.
 
 use super::{
-    choices::Choice, flags::Flags, identity::cloud_name, settings::Settings,
-    snapshots::REHEARSAL_INTERVAL,
+    choices::Choice,
+    flags::Flags,
+    identity::cloud_name,
+    settings::Settings,
+    snapshots::{BUNDLE_RECIPIENTS, REHEARSAL_INTERVAL},
 };
 use protocol::{
     coordinator::{Mode, Threshold},
@@ -93,6 +96,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     text("REQUORUM_SNAPSHOT_PEER_CHECK").yaml(SNAPSHOT, "peerCheck").shown(|s| seconds(s.timers.peer_check) + "s"),
     list("REQUORUM_SNAPSHOT_RECIPIENTS").yaml(SNAPSHOT, "recipients"),
     word(REHEARSAL_INTERVAL).yaml(SNAPSHOT, "rehearsalInterval"),
+    list(BUNDLE_RECIPIENTS),
     // repairs
     word("REQUORUM_CLOUD").yaml(RECOVERY, "cloud").shown(|s| cloud_name(s.cloud).into()),
     word(JOIN.0).shown(|s| JOIN.word(s.joins)),

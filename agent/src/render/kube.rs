@@ -2,6 +2,7 @@
 
 use super::tables::{Align, or_dash, table};
 use crate::report::{
+    keys::escaped,
     kube::{
         DeletedDocument, DeletionDocument, GapDocument, LeftOutDocument, ObjectDocument,
         UndeleteDocument,
@@ -9,7 +10,10 @@ use crate::report::{
     units::moment,
 };
 use protocol::limits::BUMP_MIN;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 /// How many of the objects to write a plan names.
 const PLANNED_MAX: usize = 50;
@@ -110,4 +114,41 @@ pub(super) fn done_text(done: &UndeleteDocument, plan: &UndeleteDocument) -> Str
         format!("wrote {}", count(done.written))
     });
     lines.join("\n")
+}
+
+/// `requorum.kube-rebuild/1`.
+#[derive(serde::Serialize)]
+pub(crate) struct RebuildDocument {
+    pub(crate) schema: &'static str,
+    pub(crate) dry_run: bool,
+    pub(crate) snapshot: String,
+    pub(crate) snapshot_saved: Option<u64>,
+    pub(crate) bundle: String,
+    pub(crate) bundle_saved: u64,
+    pub(crate) files: BTreeMap<PathBuf, &'static str>,
+    /// Only their names, because a value may be secret.
+    pub(crate) settings: Vec<String>,
+    pub(crate) warnings: Vec<String>,
+}
+
+pub(super) fn rebuild_text(plan: &RebuildDocument) -> String {
+    let mut lines = vec![
+        format!(
+            "snapshot {}, saved at {}",
+            plan.snapshot,
+            or_dash(plan.snapshot_saved.map(moment))
+        ),
+        format!(
+            "bundle {}, saved at {}, with a valid signature:",
+            plan.bundle,
+            moment(plan.bundle_saved)
+        ),
+    ];
+    lines.extend(plan.files.iter().map(|(path, state)| format!("  {state:4}  {}", path.display())));
+    lines.extend(
+        (!plan.settings.is_empty())
+            .then(|| format!("settings to add: {}", plan.settings.join(", "))),
+    );
+    lines.extend(remarks(&[], &plan.warnings));
+    Vec::from_iter(lines.iter().map(|it| escaped(it.as_bytes()))).join("\n")
 }

@@ -7,7 +7,7 @@ mod wrap;
 mod cost;
 mod doctor;
 mod keys;
-mod kube;
+pub(crate) mod kube;
 mod metrics;
 mod recoveries;
 mod setup;
@@ -343,6 +343,20 @@ pub(crate) fn undelete_plan(plan: &UndeleteDocument, output: OutputFormat) {
 /// Prints what `kube undelete` has made of its plan.
 pub(crate) fn undeleted(done: &UndeleteDocument, plan: &UndeleteDocument, output: OutputFormat) {
     show(done, |done| kube::done_text(done, plan), output);
+}
+
+/// Prints what `kube rebuild` will write. With `-o json` the result has that.
+pub(crate) fn rebuild_plan(plan: &kube::RebuildDocument, output: OutputFormat) {
+    if output == OutputFormat::Table {
+        print(kube::rebuild_text(plan));
+    }
+}
+
+/// Prints the result of `kube rebuild`.
+pub(crate) fn rebuilt(plan: &kube::RebuildDocument, output: OutputFormat) {
+    let done = "the control plane runs, and is protected\n  next: delete the bundle's identity from this machine, and the old \
+                nodes with `kubectl delete node`";
+    show(plan, |it| if it.dry_run { "dry run, nothing was written" } else { done }.into(), output);
 }
 
 /// Prints the list of snapshots.

@@ -39,7 +39,7 @@ const FORMER_PROBE: &str = "/readyz?requorum";
 pub(super) struct Manifest {
     text: String,
     /// All its scalars are strings or null.
-    pod: Value,
+    pub(super) pod: Value,
     variables: Variables,
     /// The container's `command` and `args`, expanded.
     words: Vec<String>,
@@ -266,7 +266,7 @@ fn text_of(path: &Path) -> String {
     path.display().to_string()
 }
 
-fn items<'a>(pod: &'a Value, path: &str) -> &'a [Value] {
+pub(super) fn items<'a>(pod: &'a Value, path: &str) -> &'a [Value] {
     pod.pointer(path).and_then(Value::as_array).map_or(&[], Vec::as_slice)
 }
 

@@ -7,6 +7,7 @@
 pub mod answers;
 pub mod api_server;
 mod authority;
+pub mod control_plane;
 pub mod files;
 pub mod gate;
 mod image;

@@ -15,5 +15,6 @@ pub mod keys;
 pub mod restore;
 mod origin;
 pub mod new_cluster;
+pub mod lost_cluster;
 pub mod lock_table;
 pub mod witness;

@@ -364,7 +364,7 @@ pub fn members(seats: &[Seat]) -> String {
 }
 
 /// Only an operator can tell whether a doubtful snapshot is right, and adoptions were in the source's lock table.
-async fn refuse_newer_doubtful(
+pub(super) async fn refuse_newer_doubtful(
     catalog: &SnapshotCatalog,
     chosen: &Manifest,
     name: Option<&str>,

@@ -4,6 +4,7 @@
 //! changed, except objects and rows that only such tests use. What keeps an agent from starting is checked
 //! by the agent's own functions, so that both report the same ([`agent`](super::agent)).
 
+mod bundle;
 mod members;
 mod node;
 mod pruning;
@@ -38,7 +39,7 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
 
 /// Makes all checks at the same time.
 async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
-    let (tools, unit, start, stores, pruning, etcd, recorded, listed, agent) = tokio::join!(
+    let (tools, unit, start, stores, pruning, etcd, recorded, listed, agent, bundle) = tokio::join!(
         node::tools(context, settings),
         node::unit(context, settings),
         node::start(context, settings),
@@ -48,6 +49,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
         members::recorded(context, settings),
         members::listed(context, settings),
         running_agent::check(context, settings),
+        bundle::check(context, settings),
     );
     let mut findings = vec![settings_finding(context, settings), tools, unit, start];
     findings.extend(node::disks(context, settings));
@@ -56,6 +58,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     findings.extend([pruning, etcd]);
     findings.extend(recorded);
     findings.extend(listed);
+    findings.extend(bundle);
     findings.extend(agent);
     findings
 }

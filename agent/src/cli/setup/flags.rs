@@ -27,6 +27,9 @@ pub struct SetupFlags {
     /// Whether the agents delete old snapshots, written as REQUORUM_PRUNE [default: ask on a new node, else off]
     #[arg(long, value_name = "MODE", value_parser = ["automatic", "off"])]
     pub(super) prune: Option<String>,
+    /// Under kubeadm: save the control plane's keys, encrypted for this public key of age [default: ask on a new node]
+    #[arg(long, value_name = "age1...", conflicts_with_all = ["unit", "remove"])]
+    pub(super) bundle_recipient: Vec<String>,
     /// Write without asking
     #[arg(short, long)]
     pub(super) yes: bool,

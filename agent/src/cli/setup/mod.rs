@@ -67,6 +67,12 @@ pub async fn run_with(
         )
         .next("for a unit, remove the package: docs/guides/uninstall.md"));
     }
+    if !flags.bundle_recipient.is_empty() {
+        return Err(Problem::new(
+            Code::Usage,
+            "--bundle-recipient is for a static pod, and this host has none",
+        ));
+    }
     // no question is asked of a host that can't be set up
     let (unit, settings, _) = plan(flags, given, installer).await?;
     // only etcd itself can tell which version a script or a container runs
@@ -281,7 +287,7 @@ async fn unit_name(
 }
 
 /// The lines for those of the settings that no file has yet.
-fn missing_lines(
+pub(super) fn missing_lines(
     wanted: &[(String, String)],
     stored: &SourcedValues,
 ) -> Result<Vec<String>, Problem> {

@@ -10,7 +10,12 @@ use super::{
     missing_lines, removal, settings_of, wanted_by_flags,
 };
 use crate::{
-    config::{self, EtcdOwner, OWN_FILE, Settings, SourcedValues, StaticPod, flags::Flags},
+    bundle::saving::BundleSaver,
+    cli::confirm::read_line,
+    config::{
+        self, EtcdOwner, OWN_FILE, Settings, SourcedValues, StaticPod, flags::Flags,
+        snapshots::BUNDLE_RECIPIENTS,
+    },
     exit::{Code, Problem},
     local::setup::SetupDocument,
     ports::{
@@ -95,6 +100,7 @@ async fn add_gate(
     let version = if runs { running_version(&*member.etcd, settings).await } else { None };
     installer.check(&dir, &settings.etcd_dir, version.as_deref()).map_err(unfit)?;
     let flags = &super::ask_about_pruning(flags, output).await?;
+    let flags = &offer_bundle(flags, settings, output).await?;
     let (.., lines) = plan(flags, given)?;
     let own = (!lines.is_empty()).then(|| AddedLines { path: OWN_FILE.into(), lines });
     let sandbox = Sandbox::read(&settings.exec_config()).await;
@@ -153,6 +159,39 @@ async fn add_gate(
     super::show_and_write(document, choice, question, flags, output, write).await
 }
 
+fn bundle_setting(flags: &SetupFlags) -> Option<(String, String)> {
+    (!flags.bundle_recipient.is_empty())
+        .then(|| (BUNDLE_RECIPIENTS.into(), flags.bundle_recipient.join(",")))
+}
+
+/// The flags, with the user's choice for a new node. A new recipient is refused unless a bundle can be made.
+async fn offer_bundle(
+    flags: &SetupFlags,
+    settings: &Settings,
+    output: OutputFormat,
+) -> Result<SetupFlags, Problem> {
+    let (mut flags, mut values) = (flags.clone(), config::stored_values()?);
+    let is_new = !values.contains_key(super::SNAPSHOTS) && !values.contains_key(BUNDLE_RECIPIENTS);
+    if is_new && flags.bundle_recipient.is_empty() && !flags.yes && !flags.dry_run {
+        let question = "to save the control plane's keys too, enter a public key of age (age1...); otherwise press Enter";
+        flags
+            .bundle_recipient
+            .extend(read_line(question, output).await.filter(|it| !it.is_empty()));
+    }
+    values.extend(
+        bundle_setting(&flags)
+            .map(|(name, value)| (name, config::SourcedValue::new(value, "flag"))),
+    );
+    let text = match BundleSaver::new(settings, &values).map(|it| it.fingerprint()) {
+        None => "--bundle-recipient also saves the control plane's keys: docs/guides/rebuild-a-control-plane.md".into(),
+        Some(Ok(key)) => format!("keep this fingerprint with the bundle's identity: {key}"),
+        Some(Err(why)) if flags.bundle_recipient.is_empty() => format!("warning: no bundle can be saved: {why}"),
+        Some(Err(why)) => return Err(Problem::new(Code::Refused, "no bundle can be saved, and nothing was written").because(why)),
+    };
+    crate::render::notice(&text, output);
+    Ok(flags)
+}
+
 fn unfit(why: String) -> Problem {
     Problem::new(Code::Refused, "etcd's pod can't be set up, and nothing was written")
         .because(why)
@@ -166,6 +205,7 @@ fn plan(
 ) -> Result<(PodInstaller, Settings, Vec<String>), Problem> {
     let mut wanted = wanted_by_flags(flags, given)?;
     wanted.extend(flags.manifest.clone().map(|file| (MANIFEST.into(), file)));
+    wanted.extend(bundle_setting(flags));
     let merged = |wanted: &[(String, String)]| -> Result<SourcedValues, Problem> {
         let variables = wanted.iter().map(|(name, value)| (name.into(), value.into()));
         config::merge_settings(&Flags::default(), variables, true)

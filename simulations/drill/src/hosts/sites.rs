@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A drill of witness mode on hosts.
+/// A drill on hosts in which a whole site is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SiteDrill {
@@ -33,6 +33,8 @@ pub enum SiteDrill {
     Shrink,
     /// A control plane of two nodes.
     Kubeadm,
+    /// A control plane whose only site is destroyed.
+    Rebuild,
 }
 
 #[derive(Clone, Copy)]
@@ -54,6 +56,7 @@ impl SiteDrill {
         Self::Away,
         Self::Shrink,
         Self::Kubeadm,
+        Self::Rebuild,
     ];
 
     /// Its name on the command line.
@@ -65,6 +68,7 @@ impl SiteDrill {
             Self::Away => "sites-away",
             Self::Shrink => "sites-shrink",
             Self::Kubeadm => "kubeadm-sites",
+            Self::Rebuild => "kubeadm-rebuild",
         }
     }
 
@@ -83,6 +87,7 @@ impl SiteDrill {
                 "three machines lose power one after another until one is left, and rejoin"
             }
             Self::Kubeadm => "a control plane of two nodes accepts writes after the loss of either",
+            Self::Rebuild => "one command rebuilds a destroyed control plane from the bucket",
         }
     }
 
@@ -91,6 +96,7 @@ impl SiteDrill {
         let (members, pace) = match self {
             Self::Shrink => (3, options.pace),
             Self::Kubeadm => (2, Pace::Production),
+            Self::Rebuild => (3, Pace::Production),
             Self::Alternating | Self::Timed | Self::DoubleFaults | Self::Away => {
                 (options.members / 2 * 2, options.pace)
             }
@@ -103,8 +109,9 @@ impl SiteDrill {
                 return Err(Trouble("Porcupine is missing: run .ci/tools-porcupine".into()));
             }
             let (base, authority) = (base(&options.etcd_dir)?, Authority::new()?);
-            let package =
-                (self == Self::Kubeadm).then(|| package::built(&options.binary)).transpose()?;
+            let package = matches!(self, Self::Kubeadm | Self::Rebuild)
+                .then(|| package::built(&options.binary))
+                .transpose()?;
             Hosts::start(
                 options,
                 &base,
@@ -121,6 +128,7 @@ impl SiteDrill {
             Self::Away => test.take_sites_out().await,
             Self::Shrink => test.shrink_and_grow().await,
             Self::Kubeadm => test.kubeadm_sites().await,
+            Self::Rebuild => test.kubeadm_rebuild().await,
         })
         .await
     }

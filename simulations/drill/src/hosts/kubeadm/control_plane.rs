@@ -23,7 +23,7 @@ const AUTHORITIES: [&str; 8] = [
     "etcd/ca.crt",
     "etcd/ca.key",
 ];
-const TOKEN: &str = "drill0.0123456789abcdef";
+pub(super) const TOKEN: &str = "drill0.0123456789abcdef";
 /// The process of each pod of the Deployment.
 const WORKLOAD: &str = "sleep 424242";
 /// Succeeds while an etcd runs.

@@ -2,6 +2,7 @@
 //! and the agents have their default timers.
 
 mod control_plane;
+mod rebuild;
 mod setup;
 
 use super::test_cluster::{DWELL, HostCluster};
@@ -245,7 +246,7 @@ impl HostCluster {
         self.sh(on, &format!("requorum restore --new-cluster --from s3://{BUCKET}/{PREFIX}/first"))
             .await?;
         self.sh(on, "systemctl enable --now requorum.service").await?;
-        let rest = "kubeadm init --config /root/kubeadm.yaml --skip-phases preflight,certs,kubeconfig,control-plane,etcd,kubelet-start";
+        let rest = "kubeadm init --config /root/kubeadm.yaml --skip-phases preflight,certs,kubeconfig,control-plane,etcd,kubelet-start,addon";
         self.sh(on, rest).await?;
         self.eventually(on, "kubectl delete node etcd1 etcd4 etcd5 --ignore-not-found").await?;
         self.inc = 1;

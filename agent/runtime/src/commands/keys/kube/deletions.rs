@@ -1,6 +1,6 @@
 //! Follows all objects through the history, and notes when each deletion began and ended.
 
-use super::{encryption::Encryption, names::Path, object::Object};
+use super::{object::Object, storage::Storage};
 use crate::{
     commands::keys::{
         past::{Sources, problem},
@@ -9,47 +9,8 @@ use crate::{
     exit::{Code, Problem},
     report::keys::escaped,
 };
-use agent_ports::keys::{KeyHistory, KeySelection, StoredKey};
+use agent_ports::keys::{KeyHistory, StoredKey};
 use std::{collections::BTreeMap, ops::RangeInclusive};
-
-/// How an API server stores its objects.
-pub struct Storage {
-    pub(super) prefix: String,
-    /// `None`: it is not known.
-    pub(super) encryption: Option<Encryption>,
-}
-
-impl Storage {
-    /// `prefix`: the value of `--etcd-prefix`, with or without its outer slashes.
-    pub fn new(prefix: &str, encryption: Option<Encryption>) -> Self {
-        let parts = prefix.split('/').filter(|it| !it.is_empty());
-        Self { prefix: parts.fold("/".into(), |all: String, it| all + it + "/"), encryption }
-    }
-
-    /// The keys of all objects.
-    pub fn keys(&self) -> KeySelection {
-        // The argument is the prefix without its last slash, because the whole prefix would stand for a single key.
-        let test = |key: &[u8], stem: &[u8]| {
-            str::from_utf8(&key[stem.len() + 1..]).ok().and_then(Path::parse).is_some()
-        };
-        KeySelection {
-            prefix: self.prefix.clone().into(),
-            test,
-            argument: self.prefix.trim_end_matches('/').into(),
-        }
-    }
-
-    pub(super) fn relative<'k>(&self, key: &'k [u8]) -> &'k str {
-        str::from_utf8(&key[self.prefix.len()..]).unwrap_or_default()
-    }
-
-    pub(super) fn parse(&self, key: &[u8], value: &[u8]) -> Object {
-        self.encryption
-            .as_ref()
-            .and_then(|it| it.decrypt(key, value))
-            .unwrap_or_else(|| Object::parse(value))
-    }
-}
 
 /// One deletion of one object.
 #[derive(Debug)]

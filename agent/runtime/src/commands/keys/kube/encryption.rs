@@ -16,6 +16,7 @@ use cbc::cipher::{
 };
 use crypto_secretbox::XSalsa20Poly1305;
 use serde_json::Value;
+use std::collections::BTreeSet;
 
 const MARK: &str = "k8s:enc:";
 
@@ -36,6 +37,8 @@ struct Key {
     /// How the values begin.
     prefix: String,
     secret: Vec<u8>,
+    /// Of a KMS plugin.
+    endpoint: Option<String>,
 }
 
 fn items(list: &Value) -> impl Iterator<Item = &Value> {
@@ -65,6 +68,7 @@ impl Encryption {
                     all.push(Key {
                         resources: resources.clone(),
                         provider: provider.clone(),
+                        endpoint: key["endpoint"].as_str().map(Into::into),
                         prefix: format!("{MARK}{provider}:{version}:{name}:"),
                         secret: secret
                             .map_err(|_| format!("the secret of key {name:?} is invalid base64"))?,
@@ -79,7 +83,11 @@ impl Encryption {
         }
     }
 
-    pub(super) fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Object> {
+    pub(super) fn kms_endpoints(&self) -> BTreeSet<String> {
+        self.0.iter().filter_map(|it| it.endpoint.clone()).collect()
+    }
+
+    pub(super) fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         self.0.iter().find_map(|it| it.decrypt(key, value))
     }
 
@@ -106,7 +114,7 @@ impl Encryption {
 }
 
 impl Key {
-    fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Object> {
+    fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
         let sealed = value.strip_prefix(self.prefix.as_bytes())?;
         let plain = match (&*self.provider, self.secret.len()) {
             ("secretbox", _) => {
@@ -121,7 +129,7 @@ impl Key {
             _ => self.decrypt_aes::<Aes256>(key, sealed),
         };
         // CBC has no checksum, so a wrong key may give any bytes.
-        Some(Object::parse(&plain?)).filter(|it| !it.kind.is_empty())
+        plain.filter(|it| !Object::parse(it).kind.is_empty())
     }
 
     fn decrypt_aes<Aes>(&self, key: &[u8], sealed: &[u8]) -> Option<Vec<u8>>

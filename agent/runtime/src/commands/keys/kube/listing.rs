@@ -1,11 +1,6 @@
 //! `kube deleted`: one entry for each deletion that no other one caused.
 
-use super::{
-    causes::Causes,
-    deletions::{Deletions, Storage},
-    names::Path,
-    object::Object,
-};
+use super::{causes::Causes, deletions::Deletions, names::Path, object::Object, storage::Storage};
 use crate::{
     commands::keys::past::Sources,
     exit::Problem,

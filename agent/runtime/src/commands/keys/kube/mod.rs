@@ -3,7 +3,9 @@
 pub(super) mod object;
 pub mod names;
 pub mod encryption;
-pub mod deletions;
+pub mod storage;
+pub mod samples;
+mod deletions;
 mod causes;
 mod listing;
 mod rules;

@@ -74,6 +74,10 @@ messages! {
         #[prost(message, repeated, tag = 13)]
         owner_references: Vec<Reference>,
     }
+    struct ConfigMap {
+        #[prost(btree_map = "string, string", tag = 2)]
+        data: BTreeMap<String, String>,
+    }
     struct ServiceSpec {
         #[prost(message, repeated, tag = 1)]
         ports: Vec<ServicePort>,
@@ -144,7 +148,22 @@ enum Stored<'a> {
     Json(&'a [u8]),
 }
 
-impl Stored<'_> {
+pub(super) fn config_map_data(value: &[u8]) -> Option<BTreeMap<String, String>> {
+    let parsed = match Stored::of(value) {
+        Stored::Protobuf(it) => ConfigMap::decode(&*it.second).ok(),
+        Stored::Json(it) => serde_json::from_slice(it).ok(),
+    };
+    parsed.map(|it| it.data)
+}
+
+impl<'a> Stored<'a> {
+    fn of(value: &'a [u8]) -> Self {
+        match value.strip_prefix(b"k8s\0") {
+            Some(bytes) => Self::Protobuf(Pair::decode(bytes).unwrap_or_default()),
+            None => Self::Json(value),
+        }
+    }
+
     fn head(&self) -> Option<(TypeMeta, Head)> {
         match self {
             Self::Protobuf(it) => {
@@ -203,10 +222,7 @@ impl Metadata {
 
 impl Object {
     pub(crate) fn parse(value: &[u8]) -> Self {
-        let stored = match value.strip_prefix(b"k8s\0") {
-            Some(bytes) => Stored::Protobuf(Pair::decode(bytes).unwrap_or_default()),
-            None => Stored::Json(value),
-        };
+        let stored = Stored::of(value);
         let (TypeMeta { api_version, kind }, Head { metadata }) = stored.head().unwrap_or_default();
         let group = api_version.split_once('/').map_or("", |(group, _)| group);
         let has_controller = metadata.owner_references.iter().any(|it| it.controller);

@@ -3,12 +3,13 @@
 
 use super::{
     causes::Causes,
-    deletions::{Deletions, Storage},
+    deletions::Deletions,
     encryption::key_name,
     listing::document,
     names::{ObjectName, Path},
     object::{Object, Spec},
     rules::{self, Candidate, Candidates, Why},
+    storage::Storage,
 };
 use crate::{
     commands::keys::{
@@ -169,12 +170,7 @@ impl UndeletePlan {
             let value = history.value(&stored, revision).await.map_err(problem)?;
             let object = storage.parse(&stored.key, &value);
             let last = found.last[&key];
-            let resource = (Path::of(&key).plural(), &*object.group);
-            let left_out = if storage
-                .encryption
-                .as_ref()
-                .is_some_and(|it| !it.can_read(resource, &stored.key, &value))
-            {
+            let left_out = if !storage.can_read(&stored.key, &value) {
                 Some(unreadable(&value))
             } else if stored.is_leased {
                 Some(("leased", "it has an etcd lease".into()))

@@ -1,9 +1,8 @@
 //! `kube deleted` and `kube undelete` (docs/reference/kube.md).
 
-use super::{
+use crate::cli::{
     Context,
     confirm::confirm,
-    interrupted::unless_interrupted,
     keys::{
         connect, namespace_name,
         past::{Time, time},
@@ -18,54 +17,51 @@ use crate::{
 };
 use agent_runtime::commands::keys::{
     kube::{
-        deletions::Storage,
         encryption::Encryption,
         names::ObjectName,
+        storage::Storage,
         undelete::{UndeletePlan, UndeleteRequest},
     },
     past::Sources,
 };
-use clap::{Args, Subcommand};
+use clap::Args;
 use std::path::{Path, PathBuf};
 
 const RECENT: Time = Time::Ago(2 * 3600);
 const DAY: Time = Time::Ago(24 * 3600);
 
 #[derive(Debug, Args)]
-pub(super) struct KubeFlags {
-    #[command(subcommand)]
-    verb: KubeVerb,
+struct CommonFlags {
     /// The namespace of the objects [default: all for `deleted`, `default` for `undelete`]
-    #[arg(short, long, global = true, value_name = "NAME", value_parser = namespace_name)]
+    #[arg(short, long, value_name = "NAME", value_parser = namespace_name)]
     namespace: Option<String>,
     /// Look back to this time, such as 3d or 2026-01-31T12:00:00Z [default: 2h for `deleted`, 1d for `undelete`]
-    #[arg(long, global = true, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Time>,
     /// The API server's prefix in etcd [default: from its manifest, or /registry]
-    #[arg(long, global = true, value_name = "PREFIX")]
+    #[arg(long, value_name = "PREFIX")]
     etcd_prefix: Option<String>,
     /// The API server's encryption configuration [default: from its manifest]
-    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(long, value_name = "FILE")]
     encryption_provider_config: Option<PathBuf>,
 }
 
-#[derive(Debug, Subcommand)]
-enum KubeVerb {
-    /// List deleted objects, each with what its deletion took along
-    Deleted {
-        /// Also list objects that controllers manage, such as the pods of a Deployment
-        #[arg(long)]
-        all: bool,
-        /// The default, accepted as in kubectl
-        #[arg(short = 'A', long = "all-namespaces", hide = true)]
-        _all_namespaces: bool,
-    },
-    /// Bring deleted objects back, with what their deletion took along
-    Undelete(UndeleteFlags),
+#[derive(Debug, Args)]
+pub(in crate::cli) struct DeletedFlags {
+    #[command(flatten)]
+    common: CommonFlags,
+    /// Also list objects that controllers manage, such as the pods of a Deployment
+    #[arg(long)]
+    all: bool,
+    /// The default, accepted as in kubectl
+    #[arg(short = 'A', long = "all-namespaces", hide = true)]
+    _all_namespaces: bool,
 }
 
 #[derive(Debug, Args)]
-struct UndeleteFlags {
+pub(in crate::cli) struct UndeleteFlags {
+    #[command(flatten)]
+    common: CommonFlags,
     /// The objects, as kubectl names them
     #[arg(required = true, value_name = "TYPE/NAME")]
     objects: Vec<String>,
@@ -79,16 +75,11 @@ struct UndeleteFlags {
     #[arg(long)]
     dry_run: bool,
     /// Reason to record in the history
-    #[arg(long, value_parser = super::reason(), required_unless_present = "dry_run")]
+    #[arg(long, value_parser = crate::cli::reason(), required_unless_present = "dry_run")]
     because: Option<String>,
 }
 
-impl KubeFlags {
-    /// Whether it works without a running etcd.
-    pub(super) const fn is_offline(&self) -> bool {
-        matches!(self.verb, KubeVerb::Deleted { .. })
-    }
-
+impl CommonFlags {
     fn storage(&self, context: &Context<'_>) -> Result<Storage, Problem> {
         let invalid = |why: String| {
             Problem::new(Code::Usage, "the API server's settings can't be read")
@@ -109,7 +100,9 @@ impl KubeFlags {
         let encryption = match file {
             None => server.as_ref().map(|_| Encryption::default()),
             Some(file) => {
-                let read = ApiServer::read_config(&file).and_then(|it| Encryption::parse(&it));
+                let read = agent_ports::limits::read_text(&file)
+                    .map_err(|why| why.to_string())
+                    .and_then(|it| Encryption::parse(&ApiServer::parse_config(&it)?));
                 Some(read.map_err(|why| invalid(format!("{}: {why}", file.display())))?)
             }
         };
@@ -135,31 +128,26 @@ impl KubeFlags {
     }
 }
 
-pub(super) async fn run(context: &Context<'_>, flags: &KubeFlags) -> Result<(), Problem> {
-    let done = if flags.is_offline() {
-        "its temporary files are removed"
-    } else {
-        "some objects may be written already"
-    };
-    context.with_progress(unless_interrupted(act(context, flags), done)).await
+pub(super) async fn deleted(context: &Context<'_>, flags: &DeletedFlags) -> Result<(), Problem> {
+    let common = &flags.common;
+    let (storage, catalog) = (common.storage(context)?, context.lazy_catalog());
+    let live = connect(context, &storage.keys()).await.map(|it| it.keys);
+    let (sources, since) = (
+        Sources::new(storage.keys(), live, &catalog),
+        common.since.unwrap_or(RECENT).unix(context),
+    );
+    render::deleted(
+        &sources.deleted(&storage, common.namespace.as_deref(), since, flags.all).await?,
+        context.output,
+    );
+    Ok(())
 }
 
-async fn act(context: &Context<'_>, common: &KubeFlags) -> Result<(), Problem> {
-    let (storage, catalog, output) =
-        (common.storage(context)?, context.lazy_catalog(), context.output);
+pub(super) async fn undelete(context: &Context<'_>, flags: &UndeleteFlags) -> Result<(), Problem> {
+    let (common, output) = (&flags.common, context.output);
+    let (storage, catalog) = (common.storage(context)?, context.lazy_catalog());
     let connection = connect(context, &storage.keys()).await;
     let sources = Sources::new(storage.keys(), connection.clone().map(|it| it.keys), &catalog);
-    let flags = match &common.verb {
-        KubeVerb::Undelete(flags) => flags,
-        KubeVerb::Deleted { all, .. } => {
-            let since = common.since.unwrap_or(RECENT).unix(context);
-            render::deleted(
-                &sources.deleted(&storage, common.namespace.as_deref(), since, *all).await?,
-                output,
-            );
-            return Ok(());
-        }
-    };
     let because = flags.because.clone().unwrap_or_default();
     check_texts(&AgentRequest::Pause { because: because.clone() })?;
     let plan = UndeletePlan::new(&sources, &storage, &common.request(context, flags)?).await?;

@@ -1,0 +1,93 @@
+//! What `kube rebuild` asks the bucket of a cluster whose machines are gone.
+
+use super::{
+    catalog::SnapshotCatalog,
+    new_cluster::refuse_newer_doubtful,
+    stores::{read_cluster_record, store_problem},
+};
+use crate::exit::{Code, Problem};
+use agent_ports::object_store::ListedObject;
+use protocol::{limits::Timers, manifest::Manifest, pace::AgentPace};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// The votes of a cluster at one moment.
+pub struct LastVotes<'a> {
+    catalog: &'a SnapshotCatalog,
+    listed: Vec<ListedObject>,
+    at: Instant,
+}
+
+impl SnapshotCatalog {
+    /// The snapshot that `restore --new-cluster` would use.
+    pub async fn find_for_new_cluster(&self, name: Option<&str>) -> Result<Manifest, Problem> {
+        let (manifest, passed) = self.find_complete(name).await?;
+        if passed > 0 {
+            self.notice(&format!("warning: {passed} newer snapshots are incomplete or unusable"));
+        }
+        refuse_newer_doubtful(self, &manifest, name).await.map(|()| manifest)
+    }
+
+    /// Lists the votes.
+    pub async fn last_votes(&self) -> Result<LastVotes<'_>, Problem> {
+        let listed = self
+            .executor
+            .ports
+            .store
+            .list_stored(&self.executor.keys(&self.uid).under("votes/"))
+            .await;
+        Ok(LastVotes {
+            catalog: self,
+            listed: listed.map_err(|why| store_problem("the bucket", &why))?,
+            at: Instant::now(),
+        })
+    }
+}
+
+impl LastVotes<'_> {
+    /// How much longer no vote may change until the agents count as silent.
+    pub fn time_left(&self, pace: Option<AgentPace>, timers: &Timers) -> Duration {
+        let age = self
+            .listed
+            .iter()
+            .map(|it| it.age.unwrap_or(0))
+            .min()
+            .map_or(Duration::MAX, Duration::from_secs);
+        Duration::from_millis(AgentPace::longest_silence(pace, timers).0)
+            .saturating_sub(age.saturating_add(self.at.elapsed()))
+    }
+
+    /// Fails if an agent has voted since.
+    pub async fn check(&self) -> Result<(), Problem> {
+        let is_same = |now: &ListedObject| {
+            self.listed.iter().any(|it| {
+                it.key == now.key && it.etag == now.etag && (it.etag.is_some() || it.age < now.age)
+            })
+        };
+        if self.catalog.last_votes().await?.listed.iter().all(is_same) {
+            return Ok(());
+        }
+        Err(Problem::new(Code::Held, "nothing was written: an agent of the old cluster still reports").next(
+            "run `requorum status` on its machine, which may have newer data; if that must not be used, switch it off",
+        ))
+    }
+
+    /// Returns once the agents count as silent, and fails if one votes before.
+    pub async fn await_silence(&self, timers: &Timers) -> Result<(), Problem> {
+        let SnapshotCatalog { executor, uid, .. } = self.catalog;
+        let pace =
+            read_cluster_record(executor, uid.clone()).await.ok().flatten().map(|it| it.pace);
+        if pace != Some(AgentPace::Fast) {
+            let seconds = self.time_left(pace, timers).as_secs();
+            self.catalog.notice(&format!("the old lock table can't be used to wake the agents; waiting {seconds} s for a vote"));
+        }
+        loop {
+            sleep(Duration::from_millis(timers.poll.0)).await;
+            let is_over = self.time_left(pace, timers).is_zero();
+            self.check().await?;
+            if is_over {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The content of a bundle, and how it is signed and encrypted (docs/reference/bundle.md#format).
+
+use age::x25519::{Identity, Recipient};
+use agent_host::pod::{api_server::ApiServer, control_plane::authority};
+use agent_ports::limits;
+use agent_runtime::commands::keys::kube::{encryption::Encryption, storage::Storage};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io::Write as _,
+    path::PathBuf,
+};
+
+/// Where a cluster's bundles are, below its uid.
+pub(super) const FOLDER: &str = "bundle/";
+const SCHEMA: &str = "requorum.bundle/1";
+/// The settings that a rebuilt cluster inherits. Those of the way to the stores may differ for it.
+pub(crate) const INHERITED: [&str; 12] = [
+    "REQUORUM_BUNDLE_RECIPIENTS",
+    "REQUORUM_SNAPSHOT_RECIPIENTS",
+    "REQUORUM_SNAPSHOT_EXPORT",
+    "REQUORUM_SNAPSHOT_FORMAT",
+    "REQUORUM_SNAPSHOT_INTERVAL",
+    "REQUORUM_REHEARSAL_INTERVAL",
+    "REQUORUM_PRUNE",
+    "REQUORUM_MODE",
+    "REQUORUM_MAX_LOSS",
+    "REQUORUM_LOCK",
+    "REQUORUM_TABLE",
+    "REQUORUM_WEBHOOK_URL",
+];
+
+/// Bytes that JSON has in base64.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(super) struct Base64(pub(super) Vec<u8>);
+
+impl From<Base64> for String {
+    fn from(bytes: Base64) -> Self {
+        STANDARD.encode(bytes.0)
+    }
+}
+
+impl TryFrom<String> for Base64 {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Self, Self::Error> {
+        STANDARD.decode(text).map(Self)
+    }
+}
+
+/// It has no `Debug`, because it is secret.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Bundle {
+    pub(super) files: BTreeMap<PathBuf, Base64>,
+    /// Paths that the control plane may need, and that are not saved.
+    pub(super) others: BTreeSet<PathBuf>,
+    /// The `ClusterConfiguration` and the `KubeletConfiguration`.
+    pub(super) kubeadm: String,
+    pub(super) snapshot_identity: Option<String>,
+    pub(crate) settings: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Envelope {
+    schema: String,
+    /// JSON as text, so that exactly these bytes are signed.
+    bundle: String,
+    public_key: Base64,
+    signature: Base64,
+}
+
+/// Why a bundle is not used. The last one is the most telling.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rejection {
+    Damaged,
+    OtherIdentity,
+    OtherSigner,
+}
+
+/// The name is signed too, so that an old version can't be passed off as a new one, or as that of another cluster.
+fn message(uid: &str, name: &str, bundle: &str) -> Vec<u8> {
+    format!("{uid}\n{name}\n{bundle}").into()
+}
+
+impl Bundle {
+    pub(super) fn json(&self) -> Result<String, String> {
+        serde_json::to_string(self).map_err(|why| why.to_string())
+    }
+
+    pub(super) fn seal(
+        &self,
+        (uid, name): (&str, &str),
+        key: &[u8],
+        recipients: &[Recipient],
+    ) -> Result<Vec<u8>, String> {
+        let bundle = self.json()?;
+        let (public_key, signature) = authority::sign(key, &message(uid, name, &bundle))?;
+        let envelope = Envelope {
+            schema: SCHEMA.into(),
+            bundle,
+            public_key: Base64(public_key),
+            signature: Base64(signature),
+        };
+        let encryptor = age::Encryptor::with_recipients(recipients.iter().map(|it| it as _))
+            .map_err(|why| why.to_string())?;
+        let sealed = encryptor.wrap_output(Vec::new()).and_then(|mut writer| {
+            writer.write_all(&serde_json::to_vec(&envelope)?)?;
+            writer.finish()
+        });
+        sealed.map_err(|why| why.to_string())
+    }
+
+    /// `trusted`: the fingerprints of the keys that may have signed it.
+    pub(super) fn open(
+        sealed: &[u8],
+        (uid, name): (&str, &str),
+        identities: &[Identity],
+        trusted: &[String],
+    ) -> Result<Self, Rejection> {
+        let decryptor = age::Decryptor::new_buffered(sealed).map_err(|_| Rejection::Damaged)?;
+        let plain = decryptor
+            .decrypt(identities.iter().map(|it| it as _))
+            .map_err(|_| Rejection::OtherIdentity)?;
+        let Envelope { bundle, public_key, signature, .. } =
+            serde_json::from_reader(plain).map_err(|_| Rejection::Damaged)?;
+        if !trusted.contains(&authority::fingerprint(&public_key.0))
+            || !authority::verify(&public_key.0, &signature.0, &message(uid, name, &bundle))
+        {
+            return Err(Rejection::OtherSigner);
+        }
+        serde_json::from_str(&bundle).map_err(|_| Rejection::Damaged)
+    }
+
+    pub(super) fn api_server(&self) -> Result<ApiServer, String> {
+        let file =
+            self.files.iter().find(|(path, _)| path.ends_with("manifests/kube-apiserver.yaml"));
+        ApiServer::parse(&limits::decode(
+            &file.ok_or("there is no manifests/kube-apiserver.yaml")?.1.0,
+        ))
+    }
+
+    pub(super) fn storage(&self) -> Result<Storage, String> {
+        let server = self.api_server()?;
+        let encryption = server.encryption_file().map(|path| {
+            let read = self.files.get(&path).ok_or_else(|| "it is not on a hostPath volume".into());
+            let read = read.and_then(|it| {
+                Encryption::parse(&ApiServer::parse_config(&limits::decode(&it.0))?)
+            });
+            read.map_err(|why| format!("{}: {why}", path.display()))
+        });
+        Ok(Storage::new(
+            server.etcd_prefix().unwrap_or("/registry"),
+            Some(encryption.transpose()?.unwrap_or_default()),
+        ))
+    }
+}
+
+/// The identities in a file as `age-keygen` writes it.
+pub(super) fn identities(text: &str) -> Vec<Identity> {
+    text.lines().filter_map(|it| it.trim().parse().ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bundle_opens_only_whole_under_its_name_and_from_its_authority() {
+        let [key, other_key] = [(); 2]
+            .map(|()| rcgen::KeyPair::generate().expect("a key").serialize_pem().into_bytes());
+        let trusted = [authority::fingerprint(&authority::sign(&key, b"").expect("signed").0)];
+        let (own, other, name) = ([Identity::generate()], [Identity::generate()], ("uid", "cp1/1"));
+        let bundle =
+            Bundle { files: [("/ca.key".into(), Base64(key.clone()))].into(), ..Bundle::default() };
+        assert!(bundle.seal(name, &key, &[]).is_err());
+        let [sealed, forged] = [key, other_key]
+            .map(|key| bundle.seal(name, &key, &[own[0].to_public()]).expect("sealed"));
+        assert!(Bundle::open(&sealed, name, &own, &trusted) == Ok(bundle));
+        for (bytes, name, identities, why) in [
+            (&sealed[..], name, &other, Rejection::OtherIdentity),
+            (&forged, name, &own, Rejection::OtherSigner),
+            (&sealed, ("uid", "cp1/2"), &own, Rejection::OtherSigner),
+            (&sealed, ("other", "cp1/1"), &own, Rejection::OtherSigner),
+            (&sealed[..sealed.len() - 1], name, &own, Rejection::Damaged),
+        ] {
+            assert_eq!(Bundle::open(bytes, name, identities, &trusted).err(), Some(why));
+        }
+    }
+}

@@ -1,0 +1,247 @@
+//! `kube rebuild`: checks the bundle, the old cluster and this machine, shows the plan, and asks.
+
+mod steps;
+
+use crate::{
+    bundle::{
+        format::INHERITED,
+        new_node::{self, NewNode, NodeFlags},
+        versions::{Credentials, Versions},
+    },
+    cli::{Context, agent::node_config, confirm::confirm, setup, waking::wake_agents},
+    config::{self, Settings},
+    driver::Executor,
+    exit::{Code, Problem},
+    render::{self, kube::RebuildDocument},
+};
+use agent_runtime::commands::{
+    catalog::SnapshotCatalog, lost_cluster::LastVotes, stores::discover,
+};
+use clap::{ArgGroup, Args};
+use serde::{Deserialize, Serialize};
+use std::path::{Path, PathBuf};
+use steps::Steps;
+
+/// It is beside the keys, so that `kubeadm reset` deletes it with them.
+const BEGUN: &str = "/etc/kubernetes/pki/requorum-rebuild.json";
+const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";
+
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("signer").args(["kubeconfig", "fingerprint"]).required(true))]
+pub(in crate::cli) struct RebuildFlags {
+    /// The old cluster, as s3://BUCKET/PREFIX; --snapshots names the new one
+    #[arg(long, value_name = "URI", value_parser = place)]
+    from: (String, String),
+    /// The age identity that decrypts the bundle
+    #[arg(long, value_name = "FILE")]
+    identity: PathBuf,
+    /// A kubeconfig of the old cluster, whose certificate authority must have signed the bundle
+    #[arg(long, value_name = "FILE")]
+    kubeconfig: Option<PathBuf>,
+    /// The fingerprint of that authority instead, as `setup` printed it
+    #[arg(long, value_name = "sha256:HEX", value_parser = fingerprint)]
+    fingerprint: Option<String>,
+    /// The snapshot to restore, such as 2h [default: latest]
+    #[arg(long, value_name = "NAME")]
+    snapshot: Option<String>,
+    /// The bundle to use [default: that of the snapshot's time]
+    #[arg(long, value_name = "NAME")]
+    bundle: Option<String>,
+    /// Region of the bucket and the table, written as AWS_REGION
+    #[arg(long)]
+    pub(in crate::cli) region: Option<String>,
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+    /// Only show what would be written
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn place(text: &str) -> Result<(String, String), &'static str> {
+    let place = text.strip_prefix("s3://").ok_or("expected s3://BUCKET/PREFIX")?;
+    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
+    Ok((bucket.into(), prefix.trim_matches('/').into()))
+}
+
+fn fingerprint(text: &str) -> Result<String, &'static str> {
+    let hex = text.trim().to_lowercase().trim_start_matches("sha256:").replace(':', "");
+    let is_valid = hex.len() == 64 && hex.chars().all(|it| it.is_ascii_hexdigit());
+    is_valid.then(|| format!("sha256:{hex}")).ok_or("expected sha256: and 64 hexadecimal digits")
+}
+
+/// The choices of the first run, which later ones keep. Their progress is never recorded, but looked up.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Begun {
+    from: String,
+    snapshot: String,
+    bundle: String,
+}
+
+/// The old cluster's snapshots, with its table and keys once the bundles are known.
+async fn open_old(
+    context: &Context<'_>,
+    flags: &RebuildFlags,
+    known: Option<&Versions>,
+) -> Result<SnapshotCatalog, Problem> {
+    let (bucket, prefix) = flags.from.clone();
+    let mut settings = Settings { bucket, prefix, ..context.settings()?.clone() };
+    if let Some(table) = known.and_then(|it| it.all[0].bundle.settings.get("REQUORUM_TABLE")) {
+        settings.table.clone_from(table);
+    }
+    let mut config = node_config(&settings);
+    if let Some(text) = known.and_then(Versions::snapshot_identities) {
+        config.snapshot_keys = config
+            .snapshot_keys
+            .with_identities(&text)
+            .map_err(|why| Problem::new(Code::Failed, why))?;
+    }
+    let executor = Executor::new(context.factory.ports(&settings).await?, config)
+        .with_progress(context.progress.clone());
+    let catalog = SnapshotCatalog::of_bucket(executor).await?.ok_or_else(|| {
+        Problem::new(
+            Code::NoSnapshot,
+            format!("there is no cluster under s3://{}/{}", settings.bucket, settings.prefix),
+        )
+        .next("give --from the old nodes' ETCDADM_CLUSTER_SNAPSHOTS_S3_URI")
+    })?;
+    let output = context.output;
+    Ok(catalog.with_notices(move |text| render::notice(text, output)))
+}
+
+/// The lines that this machine's settings lack: those of the command line, and the inherited ones.
+fn setting_lines(
+    context: &Context<'_>,
+    flags: &RebuildFlags,
+    node: &NewNode,
+) -> Result<Vec<String>, Problem> {
+    let stored = config::stored_values()?;
+    let mut wanted = Vec::from_iter(node.settings.clone());
+    wanted.extend(flags.region.clone().map(|it| ("AWS_REGION".into(), it)));
+    let given = context.values.iter().filter(|(_, set)| set.origin == "flag");
+    wanted.extend(given.map(|(name, set)| (name.clone(), set.value.clone())));
+    let of_stores = [
+        "AWS_ACCESS",
+        "AWS_ENDPOINT",
+        "AWS_REGION",
+        "AWS_PROFILE",
+        "REQUORUM_S3",
+        "ETCDADM_CLUSTER_SNAP",
+    ];
+    let is_missing = |name: &String| {
+        let is_needed =
+            of_stores.iter().any(|it| name.starts_with(it)) || INHERITED.contains(&&**name);
+        is_needed && !stored.contains_key(name) && wanted.iter().all(|it| it.0 != *name)
+    };
+    if let Some(name) =
+        std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).find(is_missing)
+    {
+        return Err(Problem::new(
+            Code::Usage,
+            format!("nothing was written: the agent would not have this shell's {name}"),
+        )
+        .next(format!("set it in {}, or unset it here", config::OWN_FILE)));
+    }
+    setup::missing_lines(&wanted, &stored)
+}
+
+/// Returns what an earlier run has chosen.
+async fn check_new_prefix(context: &Context<'_>) -> Result<Option<Begun>, Problem> {
+    let begun = std::fs::read(BEGUN).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let settings = context.settings()?;
+    if begun.is_none() && discover(&context.executor(node_config(settings)).await?).await?.is_some()
+    {
+        let text = format!(
+            "nothing was written: s3://{}/{} already has a cluster",
+            settings.bucket, settings.prefix
+        );
+        return Err(
+            Problem::new(Code::Foreign, text).next("give --snapshots a prefix that was never used")
+        );
+    }
+    Ok(begun)
+}
+
+async fn await_silence<'a>(
+    context: &Context<'_>,
+    old: &'a SnapshotCatalog,
+) -> Result<LastVotes<'a>, Problem> {
+    let (timers, output) = (&context.settings()?.timers, context.output);
+    let votes = old.last_votes().await?;
+    if !votes.time_left(None, timers).is_zero() {
+        render::notice("checking that the old cluster's agents are silent", output);
+        wake_agents(context, &old.executor).await?;
+        votes.await_silence(timers).await?;
+    }
+    Ok(votes)
+}
+
+pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(), Problem> {
+    let output = context.output;
+    let credentials = Credentials::read(
+        &flags.identity,
+        flags.kubeconfig.as_deref(),
+        flags.fingerprint.as_deref(),
+    )?;
+    let earlier = check_new_prefix(context).await?;
+    let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
+    let old = open_old(context, flags, Some(&versions)).await?;
+    let votes = await_silence(context, &old).await?;
+    let (snapshot, bundle) = earlier.as_ref().map(|it| (&*it.snapshot, &*it.bundle)).unzip();
+    let manifest = old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
+    let identities = versions.snapshot_identities();
+    let (version, mut warnings) =
+        versions.choose(&old, &manifest, bundle.or(flags.bundle.as_deref())).await?;
+    let node = NewNode::new(&version.bundle, identities, &flags.node, &context.values)?;
+    let lines = setting_lines(context, flags, &node)?;
+    warnings.extend(node.warnings.iter().cloned().chain([TWO_CLUSTERS.into()]));
+    warnings.extend(earlier.as_ref().map(|_| {
+        format!(
+            "this continues an earlier run with its snapshot, its bundle and the settings in {}",
+            node.kubeadm().0
+        )
+    }));
+    let plan = RebuildDocument {
+        schema: "requorum.kube-rebuild/1",
+        dry_run: flags.dry_run,
+        snapshot: manifest.key(),
+        snapshot_saved: manifest.taken,
+        bundle: version.name.clone(),
+        bundle_saved: version.saved,
+        files: node.check(earlier.is_some())?,
+        settings: lines.iter().filter_map(|it| Some(it.split_once('=')?.0.into())).collect(),
+        warnings,
+    };
+    render::rebuild_plan(&plan, output);
+    if !flags.dry_run {
+        if !flags.yes {
+            confirm(
+                "write these files, and start the control plane?",
+                "nothing was written",
+                output,
+            )
+            .await?;
+        }
+        let from = format!("s3://{}/{}", flags.from.0, flags.from.1);
+        let steps = Steps { node: &node, output };
+        if earlier.is_none() {
+            steps.preflight(&context.state_dir).await?;
+        }
+        votes.check().await?;
+        let begun = earlier.unwrap_or_else(|| Begun {
+            from,
+            snapshot: plan.snapshot.clone(),
+            bundle: version.name,
+        });
+        new_node::create(
+            Path::new(BEGUN),
+            &serde_json::to_vec(&begun).expect("it has only strings"),
+        )?;
+        node.write(lines)?;
+        steps.start(&begun.from, &begun.snapshot).await?;
+    }
+    render::rebuilt(&plan, output);
+    Ok(())
+}

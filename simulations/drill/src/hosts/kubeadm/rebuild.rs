@@ -1,0 +1,184 @@
+//! Destroys a whole control plane, and rebuilds it as `docs/guides/rebuild-a-control-plane.md` says.
+
+use super::{ALL, control_plane::TOKEN};
+use crate::{
+    hosts::test_cluster::HostCluster,
+    stores::{BUCKET, PREFIX},
+    trouble::Trouble,
+};
+use age::{secrecy::ExposeSecret as _, x25519::Identity};
+use std::time::{Duration, Instant};
+
+const WORKER: &str = "etcd4";
+const NEW: &str = "etcd5";
+const API_WITHIN: Duration = Duration::from_mins(3);
+const FIRST: &str = "{aescbc: {keys: [{name: first, secret: MDEyMzQ1Njc4OWFiY2RlZg==}]}}";
+const SECOND: &str = "{aescbc: {keys: [{name: second, secret: ZmVkY2JhOTg3NjU0MzIxMA==}]}}";
+const PLAIN: &str = "{identity: {}}";
+const ENCRYPTION: &str = "/etc/kubernetes/pki/encryption.yaml";
+const IS_SAVED: &str =
+    "(requorum doctor || true) | grep 'ok  *bundle  *the present files are saved'";
+/// Prints the files that a rebuild may change.
+const FILES: &str = "find /etc/kubernetes /etc/requorum /var/lib/{etcd,kubelet,requorum} -type f -exec md5sum {} + 2>&1 || true";
+
+impl HostCluster {
+    pub(in crate::hosts) async fn kubeadm_rebuild(&mut self) -> Result<(), Trouble> {
+        let (on, identity) = (ALL[0], Identity::generate());
+        self.build("3.6").await?;
+        self.turn_bundles_on(&identity).await?;
+        self.rotate_keys().await?;
+        self.hosts.launch(&[WORKER, NEW]).await?;
+        self.prepare(WORKER, on, "3.6").await?;
+        let join = "kubeadm join api:6443 --discovery-token-unsafe-skip-ca-verification --ignore-preflight-errors all";
+        self.sh(WORKER, &format!("{join} --token {TOKEN}")).await?;
+        self.prepare(NEW, NEW, "3.6").await?;
+        self.quietly(NEW, "rm /root/kubeadm.yaml").await?;
+        self.put(
+            NEW,
+            "/root/old.conf",
+            &self.quietly(on, "cat /etc/kubernetes/admin.conf").await?,
+        )?;
+        let token = self.eventually(on, "kubectl create token default").await?;
+        let rebuild = format!(
+            "requorum kube rebuild --from s3://{BUCKET}/{PREFIX}/first --snapshots s3://{BUCKET}/{PREFIX}/second \
+             --region eu-central-1 --identity /root/bundle.key --ignore-preflight-errors SystemVerification --yes"
+        );
+        self.check_refusals(&rebuild, &identity).await?;
+        self.eventually(on, "requorum save").await?;
+
+        self.print("all three machines of the control plane are gone");
+        ALL.iter().try_for_each(|name| self.hosts.lose(name).map(drop))?;
+        let (lost, rebuild) = (Instant::now(), rebuild + " --kubeconfig /root/old.conf");
+        self.point_to(WORKER, NEW).await?;
+        for file in ["/etc/kubernetes/manifests/etcd.yaml", "/var/lib/kubelet/config.yaml"] {
+            let line = format!(
+                "{rebuild} & until test -s {file}; do kill -0 $!; sleep 0.05; done; kill $!; wait"
+            );
+            self.sh(NEW, &line).await?;
+        }
+        self.print(self.sh(NEW, &rebuild).await?);
+        let secret = "kubectl --kubeconfig /root/old.conf get secret db -o jsonpath={.data.word} | base64 -d | grep -x secret";
+        self.holds("an old kubeconfig reads the Secret", NEW, secret).await?;
+        let took = format!("after {:.0?}, with two interruptions", lost.elapsed());
+        self.print(&took);
+        self.checks.note("the API serves within 3 minutes", lost.elapsed() <= API_WITHIN, took);
+        self.check_rebuilt(token.trim()).await?;
+        self.sh(NEW, &rebuild).await.map(drop)
+    }
+
+    fn put(&self, on: &str, file: &str, text: &str) -> Result<(), Trouble> {
+        self.hosts.named(on)?.machine.put(file, text, 0o600)
+    }
+
+    async fn turn_bundles_on(&mut self, identity: &Identity) -> Result<(), Trouble> {
+        self.holds(
+            "doctor mentions the bundle",
+            ALL[0],
+            "(requorum doctor || true) | grep 'ok  *bundle  *off'",
+        )
+        .await?;
+        let of_nodes = Identity::generate();
+        for on in ALL {
+            self.put(on, "/etc/requorum/nodes.age", of_nodes.to_string().expose_secret())?;
+            self.set(on, "REQUORUM_SNAPSHOT_IDENTITY_FILE=/etc/requorum/nodes.age").await?;
+            self.set(on, &format!("REQUORUM_SNAPSHOT_RECIPIENTS={}", of_nodes.to_public())).await?;
+            let setup = |key: &Identity| {
+                format!("requorum setup --bundle-recipient {} --yes", key.to_public())
+            };
+            self.refuses(on, &setup(&of_nodes), "this node's snapshot key").await;
+            self.sh(
+                on,
+                &format!("{} 2>&1 | grep sha256:; systemctl restart requorum", setup(identity)),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Turns encryption on by editing the manifests, so kubeadm's configuration does not have it.
+    async fn rotate_keys(&mut self) -> Result<(), Trouble> {
+        let flags = format!("    - --encryption-provider-config={ENCRYPTION}");
+        let edit = format!(
+            "cd /etc/kubernetes; sed '/- kube-apiserver$/a\\{flags}' manifests/kube-apiserver.yaml >new; \
+             mv new manifests/kube-apiserver.yaml"
+        );
+        for (providers, restart, write) in [
+            (
+                &[FIRST, PLAIN][..],
+                &*edit,
+                "kubectl create secret generic db --from-literal word=secret",
+            ),
+            (
+                &[SECOND, FIRST, PLAIN],
+                "kill -KILL $old",
+                "kubectl get secrets -A -o json | kubectl replace -f -",
+            ),
+        ] {
+            let config = format!(
+                "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\n\
+                 resources: [{{resources: [secrets], providers: [{}]}}]\n",
+                providers.join(", ")
+            );
+            let mut old = Vec::new();
+            for on in ALL {
+                self.put(on, ENCRYPTION, &config)?;
+                old.push(
+                    self.sh(on, &format!("old=$(pgrep -x kube-apiserver); echo $old; {restart}"))
+                        .await?,
+                );
+            }
+            for (on, old) in ALL.into_iter().zip(old) {
+                self.eventually(
+                    on,
+                    &format!(
+                        "test ! -e /proc/{}; kubectl get --raw /readyz; {IS_SAVED}",
+                        old.trim()
+                    ),
+                )
+                .await?;
+            }
+            self.eventually(ALL[0], write).await?;
+        }
+        self.sh(ALL[0], "kubectl delete secret db; requorum kube deleted | grep secret/db").await?;
+        self.sh(ALL[0], "requorum kube undelete secret/db --because oops --yes").await.map(drop)
+    }
+
+    async fn check_refusals(&mut self, rebuild: &str, identity: &Identity) -> Result<(), Trouble> {
+        let before = self.quietly(NEW, FILES).await?;
+        let printed = self
+            .quietly(ALL[0], "requorum setup --dry-run 2>&1 | grep -o 'sha256:[0-9a-f]*'")
+            .await?;
+        for (identity, fingerprint, why) in [
+            (&Identity::generate(), printed.trim(), "does not decrypt"),
+            (identity, &"0".repeat(64), "not signed by"),
+            (identity, printed.trim(), "still reports"),
+        ] {
+            self.put(NEW, "/root/bundle.key", identity.to_string().expose_secret())?;
+            self.refuses(NEW, &format!("{rebuild} --fingerprint {fingerprint}"), why).await;
+        }
+        let after = self.quietly(NEW, FILES).await?;
+        self.checks.equal("a refusal changes nothing", &after, &before);
+        Ok(())
+    }
+
+    async fn check_rebuilt(&mut self, token: &str) -> Result<(), Trouble> {
+        let whoami = format!(
+            "kubectl --kubeconfig /dev/null -s https://api:6443 --certificate-authority /etc/kubernetes/pki/ca.crt \
+             --token {token} auth whoami | grep serviceaccount:default:default"
+        );
+        self.holds("an old token of a service account works", NEW, &whoami).await?;
+        self.holds("the new cluster is protected", NEW, "requorum status | grep 'protected  yes'")
+            .await?;
+        self.holds("it saves a bundle of its own", NEW, IS_SAVED).await?;
+        self.sh(NEW, &format!("kubectl delete node {}", ALL.join(" "))).await?;
+        // The snapshot shows the worker as ready too, so it has to run a new pod.
+        let spec = format!(r#"{{"spec":{{"hostNetwork":true,"nodeName":"{WORKER}"}}}}"#);
+        self.sh(
+            NEW,
+            &format!("kubectl run new --image drill.test/pause:3.10.1 --overrides '{spec}'"),
+        )
+        .await?;
+        let is_ready = format!("kubectl wait --for condition=Ready pod/new node/{WORKER}");
+        self.holds("the worker is ready without joining again", NEW, &is_ready).await
+    }
+}
