@@ -82,7 +82,18 @@ async fn a_gap_hides_no_object_that_existed_before_it() {
     assert_eq!(names(&done["left_out"]), ["orphan"]);
     assert!(done["warnings"].to_string().contains("after revision 6 is missing"), "{done}");
 
-    delete(&mut etcd, "secrets/shop/db").await;
+    let sealed = "/registry/secrets/shop/sealed";
+    etcd.put(sealed, "k8s:enc:kms:v2:it:old", None).await.expect("written");
+    for key in ["deployments/shop/web", "secrets/shop/sealed", "secrets/shop/db"] {
+        delete(&mut etcd, key).await;
+    }
+    assert!(
+        names(&json(host, "kube undelete deploy/web -n shop --dry-run").await["left_out"])
+            .contains(&"sealed")
+    );
+    etcd.put(sealed, "k8s:enc:kms:v2:it:new", None).await.expect("written");
+    exits(host, "kube undelete secret/sealed -n shop --dry-run", 12).await;
+
     cluster.stores.objects.cut(true);
     assert_eq!(
         json(host, "kube undelete secret/db -n shop --because oops --yes").await["written"],

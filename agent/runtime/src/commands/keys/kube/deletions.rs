@@ -132,7 +132,7 @@ impl<'a> Deletions<'a> {
             self.last_of(key).filter(|it| it.gone.is_some() && it.back.is_none())
         {
             (deletion.back, deletion.is_undone) =
-                (Some(revision), deletion.object.uid == object.uid);
+                (Some(revision), deletion.object.is_same(&object));
         }
         if object.is_being_deleted && !self.objects.get(key).is_some_and(|it| it.is_being_deleted) {
             self.begin(key, object.clone(), revision);

@@ -5,7 +5,10 @@ use serde::{
     Deserialize,
     de::{DeserializeOwned, IgnoredAny},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+};
 
 /// One version of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,6 +17,8 @@ pub(crate) struct Object {
     pub(super) kind: Box<str>,
     pub(super) group: Box<str>,
     pub(super) uid: Box<str>,
+    /// If it can't be read, a hash of its value; otherwise 0.
+    pub(super) hash: u64,
     /// Kubernetes deletes it once these are gone.
     pub(crate) owners: Box<[Reference]>,
     pub(crate) is_being_deleted: bool,
@@ -247,11 +252,21 @@ impl Object {
             spec: stored.spec_of(group, &kind).map(Box::new),
             kind: kind.to_lowercase().into(),
             group: group.into(),
+            hash: if metadata.uid.is_empty() {
+                BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
+            } else {
+                0
+            },
             uid: metadata.uid.into(),
             owners: metadata.owner_references.into_iter().chain(account).collect(),
             is_being_deleted: metadata.deletion_timestamp.is_some(),
             is_managed,
         }
+    }
+
+    /// Whether both are known to be versions of one object.
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        (&self.uid, self.hash) == (&other.uid, other.hash)
     }
 
     /// The cluster IPs and node ports of a Service.

@@ -89,7 +89,10 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
         Some(now) if now.is_being_deleted => {
             ("terminating", "it is still being deleted; run this again once it is gone")
         }
-        Some(now) if now.uid == object.uid => ("exists", "it exists"),
+        Some(now) if now.is_same(object) => ("exists", "it exists"),
+        Some(_) if object.uid.is_empty() => {
+            ("recreated", "it exists with another value; to get the old one back, delete it first")
+        }
         Some(_) => {
             ("recreated", "a new object has its name; to get the old one back, delete that first")
         }

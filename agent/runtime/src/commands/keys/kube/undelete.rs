@@ -133,6 +133,12 @@ impl UndeletePlan {
         let at =
             all.iter().copied().find(|at| causes.roots[*at] == causes.roots[last]).unwrap_or(last);
         let label = Path::of(&found.all[at].key).label(&found.all[at].object);
+        if found.all[at].object.uid.is_empty() && Path::of(&found.all[at].key).is_container() {
+            let text =
+                format!("{label} can't be decrypted, so it is not known when its deletion began");
+            return Err(Problem::new(Code::Refused, text)
+                .next("pass --encryption-provider-config; with a KMS, use `requorum keys log` and `requorum keys restore`"));
+        }
         let before = root(at).before.or(found.all[at].before);
         let before = before
             .ok_or_else(|| missing(format!("the deletion of {label} had begun in all states")))?;
@@ -198,21 +204,29 @@ impl UndeletePlan {
         Ok(())
     }
 
-    /// `kubectl delete -f` may delete objects just before their namespace, and the operator will miss those too.
+    /// Names what the operator may miss too. `kubectl delete -f` can delete objects just before their namespace.
     fn mention_others(&mut self, found: &Deletions<'_>, causes: &Causes<'_>, named: usize) {
-        let others = causes.dependents(named).map(|at| &found.all[at]);
-        for it in others.filter(|it| !it.object.is_managed && !found.objects.contains_key(&it.key))
-        {
-            let left_out = Some((
-                "deleted-separately",
-                "it was deleted separately; to bring it back, name it too".into(),
-            ));
-            let object = Object { is_being_deleted: false, ..it.object.clone() };
-            self.candidates.entry(it.key.clone()).or_insert(Candidate {
-                object,
-                is_named: false,
-                left_out,
-            });
+        let separate = causes
+            .dependents(named)
+            .map(|at| (&found.all[at], "deleted-separately", "it was deleted separately"));
+        let (began, path) = (found.all[named].began, Path::of(&found.all[named].key));
+        let namespace = if path.folder == "namespaces" { Some(path.name) } else { path.namespace };
+        let unread = found.all.iter().filter(|it| it.object.uid.is_empty() && it.began >= began);
+        let unread =
+            unread.filter(|it| namespace.is_none() || Path::of(&it.key).namespace == namespace);
+        let unread = unread.map(|it| {
+            (it, "owner-unknown", "it was deleted afterwards, and its owner can't be read")
+        });
+        for (it, word, why) in separate.chain(unread) {
+            if !it.object.is_managed && !found.objects.contains_key(&it.key) {
+                let left_out = Some((word, format!("{why}; to bring it back, name it too")));
+                let object = Object { is_being_deleted: false, ..it.object.clone() };
+                self.candidates.entry(it.key.clone()).or_insert(Candidate {
+                    object,
+                    is_named: false,
+                    left_out,
+                });
+            }
         }
     }
 
