@@ -58,6 +58,7 @@ pub(crate) struct Bundle {
     pub(super) others: BTreeSet<PathBuf>,
     /// The `ClusterConfiguration` and the `KubeletConfiguration`.
     pub(super) kubeadm: String,
+    pub(super) etcd_patch: Vec<serde_json::Value>,
     pub(super) snapshot_identity: Option<String>,
     pub(crate) settings: BTreeMap<String, String>,
 }

@@ -10,13 +10,17 @@ use crate::{
 };
 use agent_host::pod::{
     api_server::ApiServer,
-    control_plane::{files::COMPONENTS, placing},
+    control_plane::{
+        files::{COMPONENTS, ISSUED},
+        placing,
+    },
 };
+use agent_ports::limits;
 use clap::Args;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
-    io,
+    fs, io,
     net::IpAddr,
     path::{Path, PathBuf},
 };
@@ -24,7 +28,8 @@ use std::{
 const KUBERNETES: &str = "/etc/kubernetes";
 const MANIFESTS: &str = "/etc/kubernetes/manifests";
 const PATCHES: &str = "/etc/kubernetes/patches";
-const API_SERVER: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
+/// It exists only while kubeadm writes the manifest of etcd. An upgrade must not keep the old image.
+const ETCD_PATCH: &str = "/etc/kubernetes/patches/etcdzy-rebuild+json.json";
 const IDENTITY: (&str, &str) = ("REQUORUM_SNAPSHOT_IDENTITY_FILE", "/etc/requorum/identity.age");
 /// The kubelet starts no pod until this exists.
 pub(crate) const KUBELET_FILE: &str = "/var/lib/kubelet/config.yaml";
@@ -33,10 +38,13 @@ pub(crate) const KUBELET_FILE: &str = "/var/lib/kubelet/config.yaml";
 pub(crate) struct NodeFlags {
     /// This machine's address for the API server and etcd [default: that of the default route]
     #[arg(long, value_name = "IP")]
-    address: Option<IpAddr>,
+    pub(crate) address: Option<IpAddr>,
     /// This machine's name in Kubernetes [default: the host name]
     #[arg(long, value_name = "NAME")]
-    node_name: Option<String>,
+    pub(crate) node_name: Option<String>,
+    /// As for `kubeadm init`
+    #[arg(long, value_name = "URL")]
+    cri_socket: Option<String>,
     /// As for `kubeadm init`
     #[arg(long, value_name = "CHECKS", value_delimiter = ',')]
     ignore_preflight_errors: Vec<String>,
@@ -50,9 +58,9 @@ pub(crate) struct NewNode {
     /// The inherited settings that this machine does not have yet.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) warnings: Vec<String>,
-    /// The value of `controlPlaneEndpoint`.
-    pub(crate) endpoint: Option<String>,
-    data_dir: PathBuf,
+    /// The `ClusterConfiguration`.
+    cluster: Value,
+    etcd_patch: Value,
     server: ApiServer,
 }
 
@@ -72,17 +80,47 @@ pub(crate) fn create(file: &Path, content: &[u8]) -> Result<(), Problem> {
     placing::create(file, content).map_err(|why| unwritten(file, &why))
 }
 
+/// Deletes a file that the rebuild has needed for a while.
+pub(crate) fn remove(file: &Path) -> Result<(), Problem> {
+    fs::remove_file(file).map_err(|why| unwritten(file, &why))
+}
+
+fn is_component(path: &Path) -> bool {
+    COMPONENTS.iter().any(|it| path == Path::new(MANIFESTS).join(format!("{it}.yaml")))
+}
+
 fn check_path(path: &Path, allowed: &[PathBuf]) -> Result<(), Problem> {
-    let is_component =
-        COMPONENTS.iter().any(|it| path == Path::new(MANIFESTS).join(format!("{it}.yaml")));
     // Any other manifest could start an etcd without the gate.
     let is_outside = !path.starts_with(KUBERNETES)
-        || (path.parent() == Some(MANIFESTS.as_ref()) && !is_component);
+        || (path.parent() == Some(MANIFESTS.as_ref()) && !is_component(path));
     if is_outside && !allowed.iter().any(|it| path.starts_with(it)) {
         return Err(refused(format!("the bundle has the file {path:?}"))
             .next(format!("if you expect that file, add --allow {path:?}")));
     }
     Ok(())
+}
+
+/// The `ClusterConfiguration`, and the whole configuration for this machine.
+fn kubeadm_config(saved: &str, port: Option<u16>, flags: &NodeFlags) -> Option<(Value, String)> {
+    let documents =
+        saved.split("\n---").filter_map(|text| Some((text, ApiServer::parse_config(text).ok()?)));
+    let (texts, parsed): (Vec<_>, Vec<_>) = documents
+        .filter(|(_, it)| it["kind"].is_string() && it["kind"] != "InitConfiguration")
+        .unzip();
+    let cluster = parsed.into_iter().find(|it| it["kind"] == "ClusterConfiguration")?;
+    let init = json!({
+        "apiVersion": cluster["apiVersion"],
+        "kind": "InitConfiguration",
+        "localAPIEndpoint": { "advertiseAddress": flags.address, "bindPort": port },
+        "nodeRegistration": {
+            "name": flags.node_name,
+            "criSocket": flags.cri_socket,
+            "ignorePreflightErrors": flags.ignore_preflight_errors,
+        },
+        "patches": { "directory": PATCHES },
+    });
+    let init = init.as_object()?.iter().map(|(key, value)| format!("{key}: {value}\n"));
+    Some((cluster, format!("{}\n---\n{}", texts.join("\n---"), String::from_iter(init))))
 }
 
 impl NewNode {
@@ -93,61 +131,68 @@ impl NewNode {
         flags: &NodeFlags,
         own: &SourcedValues,
     ) -> Result<Self, Problem> {
-        bundle.files.keys().try_for_each(|it| check_path(it, &flags.allow))?;
-        let mut files =
-            BTreeMap::from_iter(bundle.files.iter().map(|(path, it)| (path.clone(), it.0.clone())));
+        // Such a file may belong to the system, as its trusted certificates do.
+        let files = bundle.files.iter().map(|(path, it)| (path.clone(), it.0.clone()));
+        let (of_host, mut files): (BTreeMap<_, _>, _) =
+            files.partition(|(it, _)| !it.starts_with(KUBERNETES) && it.is_file());
+        files.keys().try_for_each(|it| check_path(it, &flags.allow))?;
         let server = bundle.api_server().map_err(refused)?;
-        let documents = bundle
-            .kubeadm
-            .split("\n---")
-            .filter_map(|text| Some((text, ApiServer::parse_config(text).ok()?)));
-        let (texts, parsed): (Vec<_>, Vec<_>) = documents
-            .filter(|(_, it)| it["kind"].is_string() && it["kind"] != "InitConfiguration")
-            .unzip();
-        let cluster = parsed.iter().find(|it| it["kind"] == "ClusterConfiguration");
-        let cluster = cluster.ok_or_else(|| refused("the bundle has no ClusterConfiguration"))?;
-        let init = json!({
-            "apiVersion": cluster["apiVersion"],
-            "kind": "InitConfiguration",
-            "localAPIEndpoint": { "advertiseAddress": flags.address, "bindPort": server.port() },
-            "nodeRegistration": { "name": flags.node_name, "ignorePreflightErrors": flags.ignore_preflight_errors },
-            "patches": files.keys().any(|it| it.starts_with(PATCHES)).then(|| json!({ "directory": PATCHES })),
-        });
-        let init =
-            init.as_object().into_iter().flatten().map(|(key, value)| format!("{key}: {value}\n"));
-        files.insert(
-            KUBEADM_FILE.into(),
-            format!("{}\n---\n{}", texts.join("\n---"), String::from_iter(init)).into(),
-        );
+        let (cluster, config) = kubeadm_config(&bundle.kubeadm, server.port(), flags)
+            .ok_or_else(|| refused("the bundle has no ClusterConfiguration"))?;
+        files.insert(KUBEADM_FILE.into(), config.into());
         let mut settings = bundle.settings.clone();
         settings.retain(|name, _| INHERITED.contains(&&**name) && !own.contains_key(name));
-        if let Some(identities) =
-            identities.filter(|_| own.get(IDENTITY.0).is_none_or(|it| it.value == IDENTITY.1))
-        {
-            files.insert(IDENTITY.1.into(), identities.into());
-            settings.extend(
-                (!own.contains_key(IDENTITY.0)).then(|| (IDENTITY.0.into(), IDENTITY.1.into())),
-            );
+        let etcd_patch = bundle.etcd_patch.clone().into();
+        let mut node = Self { files, settings, warnings: Vec::new(), cluster, etcd_patch, server };
+        if !bundle.files.contains_key(&node.pki().join("ca.key")) {
+            return Err(refused(format!("kubeadm would make a new authority in {:?}", node.pki())));
         }
-        let endpoint =
-            cluster["controlPlaneEndpoint"].as_str().filter(|it| !it.is_empty()).map(String::from);
-        let data_dir =
-            cluster["etcd"]["local"]["dataDir"].as_str().unwrap_or("/var/lib/etcd").into();
-        Ok(Self {
-            warnings: warnings(bundle, &server, endpoint.as_deref()),
-            files,
-            settings,
-            endpoint,
-            data_dir,
-            server,
-        })
+        identities.map_or(Ok(()), |it| node.add_identities(it, own))?;
+        node.warnings = node.what_else(bundle);
+        for (path, content) in
+            of_host.into_iter().filter(|(path, it)| fs::read(path).ok().as_ref() != Some(it))
+        {
+            if path.starts_with(node.pki()) || node.server.encryption_file().as_ref() == Some(&path)
+            {
+                node.files.insert(path, content); // `check` refuses it
+            } else {
+                node.warnings.push(format!(
+                    "this machine's {path:?} differs from the saved one, and is used instead"
+                ));
+            }
+        }
+        Ok(node)
+    }
+
+    fn add_identities(&mut self, identities: String, own: &SourcedValues) -> Result<(), Problem> {
+        let (setting, file) = IDENTITY;
+        match own.get(setting).map(|it| &*it.value) {
+            None => drop(self.settings.insert(setting.into(), file.into())),
+            Some(own) if own != file => {
+                return Err(refused(format!("{setting} is {own}"))
+                    .next("remove that setting: the bundle has the old cluster's"));
+            }
+            Some(_) => {}
+        }
+        self.files.insert(file.into(), identities.into());
+        Ok(())
+    }
+
+    /// A text in the `ClusterConfiguration`, by its JSON pointer.
+    pub(crate) fn configured(&self, pointer: &str) -> Option<&str> {
+        self.cluster.pointer(pointer)?.as_str().filter(|it| !it.is_empty())
+    }
+
+    fn pki(&self) -> &Path {
+        self.configured("/certificatesDir").unwrap_or("/etc/kubernetes/pki").as_ref()
     }
 
     /// What happens to each file. `is_begun`: an earlier run has found this machine unused.
     pub(crate) fn check(&self, is_begun: bool) -> Result<BTreeMap<PathBuf, &'static str>, Problem> {
         // Until etcd's manifest has the gate, a configured kubelet would found an empty etcd.
         let is_resumed = is_begun && Path::new(StaticPod::MANIFEST).exists();
-        let signs = [StaticPod::MANIFEST.into(), KUBELET_FILE.into(), self.data_dir.join("member")];
+        let data_dir = Path::new(self.configured("/etcd/local/dataDir").unwrap_or("/var/lib/etcd"));
+        let signs = [StaticPod::MANIFEST.into(), KUBELET_FILE.into(), data_dir.join("member")];
         if let Some(sign) = signs.iter().find(|it| it.exists() && !is_resumed) {
             return Err(refused(format!("{} exists", sign.display()))
                 .next("use a machine that is not part of a cluster"));
@@ -176,41 +221,68 @@ impl NewNode {
         (KUBEADM_FILE, &self.files[Path::new(KUBEADM_FILE)])
     }
 
-    /// Writes all but the API server's manifest, and appends `lines` to the settings.
+    /// Deletes what kubeadm was writing when an earlier run ended, because it would refuse to write that again.
+    pub(crate) fn remove_unfinished(&self) {
+        let is_empty = |it: &PathBuf| {
+            fs::metadata(it)
+                .map_or_else(|why| why.kind() == io::ErrorKind::NotFound, |it| it.len() == 0)
+        };
+        let pairs =
+            ISSUED.map(|name| ["crt", "key"].map(|end| self.pki().join(format!("{name}.{end}"))));
+        let single = ["admin", "super-admin", "kubelet", "scheduler", "controller-manager"];
+        let single = single.map(|it| format!("{KUBERNETES}/{it}.conf").into()).into_iter();
+        let single =
+            single.chain([KUBELET_FILE.into(), StaticPod::MANIFEST.into()]).filter(is_empty);
+        for file in pairs.into_iter().filter(|it| it.iter().any(is_empty)).flatten().chain(single) {
+            drop(fs::remove_file(file)); // kubeadm names one that stays
+        }
+    }
+
+    /// Writes all but the manifests, and appends `lines` to the settings.
     pub(crate) fn write(&self, lines: Vec<String>) -> Result<(), Problem> {
         self.files
             .iter()
-            .filter(|(path, _)| *path != API_SERVER)
+            .filter(|(path, _)| !is_component(path))
             .try_for_each(|(path, content)| create(path, content))?;
+        create(ETCD_PATCH.as_ref(), self.etcd_patch.to_string().as_bytes())?;
         placing::add_settings(lines)
             .map_err(|why| unwritten(crate::config::OWN_FILE.as_ref(), &why))
     }
 
-    /// Writes that manifest, with the address that kubeadm has chosen for etcd.
-    pub(crate) fn write_api_server(&self) -> Result<(), Problem> {
-        let moved = self.server.moved_beside(StaticPod::MANIFEST.as_ref());
-        create(
-            API_SERVER.as_ref(),
-            moved.map_err(|why| unwritten(API_SERVER.as_ref(), &io::Error::other(why)))?.as_bytes(),
-        )
+    /// Writes the manifests, with the address that kubeadm has chosen for etcd.
+    pub(crate) fn write_manifests(&self) -> Result<(), Problem> {
+        for (path, content) in self.files.iter().filter(|(path, _)| is_component(path)) {
+            let moved =
+                self.server.moved_beside(&limits::decode(content), StaticPod::MANIFEST.as_ref());
+            create(path, moved.map_err(|why| unwritten(path, &io::Error::other(why)))?.as_bytes())?;
+        }
+        remove(ETCD_PATCH.as_ref())
     }
-}
 
-fn warnings(bundle: &Bundle, server: &ApiServer, endpoint: Option<&str>) -> Vec<String> {
-    let address = match endpoint {
-        Some(endpoint) => format!("{endpoint} must lead to this machine"),
-        None => format!(
-            "the cluster has no controlPlaneEndpoint. Unless this machine has {}, workers need the new address in \
-             /etc/kubernetes/kubelet.conf, and so do the ConfigMap kube-proxy and each kubeconfig",
-            server.address().unwrap_or("the old address")
-        ),
-    };
-    let plugins = bundle.storage().map(|it| it.kms_endpoints()).unwrap_or_default().into_iter().map(|it| {
-        format!("the API server needs the KMS plugin at {it}, its credentials and the same key in the KMS; none is in the bundle")
-    });
-    let others = bundle.others.iter().filter(|it| !it.exists());
-    let others = others.map(|it| format!("the old node also had {it:?}, which is not in the bundle; create it first if it is needed"));
-    [address].into_iter().chain(plugins).chain(others).collect()
+    /// What the operator has to see to.
+    fn what_else(&self, bundle: &Bundle) -> Vec<String> {
+        let old = self.server.address().unwrap_or("the old address");
+        let address = match self.configured("/controlPlaneEndpoint") {
+            Some(endpoint) => format!("{endpoint} must lead to this machine"),
+            None => format!(
+                "the cluster has no controlPlaneEndpoint. Unless this machine has {old}, workers need the new address in \
+                 /etc/kubernetes/kubelet.conf, and so do the ConfigMap kube-proxy and each kubeconfig"
+            ),
+        };
+        let plugins = bundle.storage().map(|it| it.kms_endpoints()).unwrap_or_default().into_iter().map(|it| {
+            format!("the API server needs the KMS plugin at {it}, its credentials and the same key in the KMS; none is in the bundle")
+        });
+        let others = bundle.others.iter().filter(|it| !it.exists());
+        let others = others.map(|it| format!("the old node also had {it:?}, which is not in the bundle; create it first if it is needed"));
+        let stale = self.files.iter().filter(|(path, it)| {
+            !is_component(path) && self.server.is_named_in(&limits::decode(it))
+        });
+        let stale = stale.map(|(path, _)| format!("{path:?} keeps the old address {old}"));
+        let is_off = self.settings.get("REQUORUM_MODE").is_some_and(|it| it == "off");
+        let off =
+            is_off.then(|| "REQUORUM_MODE stays off, so the new cluster is not protected".into());
+        [address].into_iter().chain(plugins).chain(others).chain(stale).chain(off).collect()
+    }
 }
 
 #[cfg(test)]
@@ -221,7 +293,12 @@ mod tests {
         let pod = "spec: {containers: [{command: [kube-apiserver, --advertise-address=192.0.2.1, \
                    --encryption-provider-config=/etc/kubernetes/enc]}]}";
         let kms = "resources: [{resources: [secrets], providers: [{kms: {name: it, endpoint: 'unix:///kms.sock'}}]}]";
-        let files = [(API_SERVER, pod), ("/etc/kubernetes/enc", kms), (extra, "")];
+        let files = [
+            ("/etc/kubernetes/manifests/kube-apiserver.yaml", pod),
+            ("/etc/kubernetes/pki/ca.key", ""),
+            ("/etc/kubernetes/enc", kms),
+            (extra, ""),
+        ];
         let bundle = Bundle {
             files: files.map(|(path, text)| (path.into(), Base64(text.into()))).into(),
             kubeadm: "kind: ClusterConfiguration".into(),
@@ -232,6 +309,7 @@ mod tests {
         let flags = NodeFlags {
             address: None,
             node_name: None,
+            cri_socket: None,
             ignore_preflight_errors: Vec::new(),
             allow,
         };

@@ -76,13 +76,14 @@ impl BundleSaver {
                         is kept elsewhere"
                 .into());
         }
-        let ControlPlaneFiles { files, authority_key, others, .. } =
+        let ControlPlaneFiles { files, authority_key, others, etcd_patch, .. } =
             ControlPlaneFiles::collect(pod)?;
         let files = files.into_iter().map(|(path, bytes)| (path, Base64(bytes))).collect();
         let bundle = Bundle {
             files,
             others,
             kubeadm: String::new(),
+            etcd_patch,
             snapshot_identity,
             settings: self.settings.clone(),
         };

@@ -125,6 +125,7 @@ pub(crate) struct RebuildDocument {
     pub(crate) snapshot_saved: Option<u64>,
     pub(crate) bundle: String,
     pub(crate) bundle_saved: u64,
+    pub(crate) kubernetes: Option<String>,
     pub(crate) files: BTreeMap<PathBuf, &'static str>,
     /// Only their names, because a value may be secret.
     pub(crate) settings: Vec<String>,
@@ -133,6 +134,7 @@ pub(crate) struct RebuildDocument {
 
 pub(super) fn rebuild_text(plan: &RebuildDocument) -> String {
     let mut lines = vec![
+        format!("Kubernetes {}", or_dash(plan.kubernetes.as_ref())),
         format!(
             "snapshot {}, saved at {}",
             plan.snapshot,

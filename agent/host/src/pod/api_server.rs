@@ -43,17 +43,31 @@ impl ApiServer {
         self.0.setting("secure-port")?.parse().ok()
     }
 
-    /// The manifest for another machine, with the address that this manifest of etcd has.
+    /// A manifest of this node for another machine, with the address that this manifest of etcd has.
     ///
     /// # Errors
     /// That one can't be read.
-    pub fn moved_beside(&self, etcd_manifest: &Path) -> Result<String, String> {
+    pub fn moved_beside(&self, text: &str, etcd_manifest: &Path) -> Result<String, String> {
         let etcd =
             Manifest::parse(&limits::read_text(etcd_manifest).map_err(|why| why.to_string())?)?;
         let url =
             etcd.setting("initial-advertise-peer-urls").ok_or("etcd's manifest has no peer URL")?;
         let new = protocol::cluster::host(url).trim_matches(['[', ']']);
-        Ok(with_address(self.0.text(), self.address().unwrap_or(new), new))
+        // Existing tokens have these in them.
+        let stays = |line: &str| ["issuer", "audiences"].iter().any(|it| line.contains(it));
+        let moved = |line: &str| {
+            if stays(line) {
+                line.into()
+            } else {
+                with_address(line, self.address().unwrap_or(new), new)
+            }
+        };
+        Ok(text.split_inclusive('\n').map(moved).collect())
+    }
+
+    /// Whether a text has this server's address.
+    pub fn is_named_in(&self, text: &str) -> bool {
+        self.address().is_some_and(|it| with_address(text, it, "") != text)
     }
 
     /// The value of `--etcd-prefix`.

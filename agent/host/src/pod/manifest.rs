@@ -84,7 +84,7 @@ impl Manifest {
         self.pod.pointer(path)?.as_str()
     }
 
-    fn image(&self) -> Option<&str> {
+    pub(super) fn image(&self) -> Option<&str> {
         self.value(&format!("{CONTAINER}/image"))
     }
 

@@ -67,7 +67,7 @@ impl LastVotes<'_> {
         if self.catalog.last_votes().await?.listed.iter().all(is_same) {
             return Ok(());
         }
-        Err(Problem::new(Code::Held, "nothing was written: an agent of the old cluster still reports").next(
+        Err(Problem::new(Code::Held, "an agent of the old cluster still reports").next(
             "run `requorum status` on its machine, which may have newer data; if that must not be used, switch it off",
         ))
     }

@@ -205,6 +205,16 @@ fn plan(
 ) -> Result<(PodInstaller, Settings, Vec<String>), Problem> {
     let mut wanted = wanted_by_flags(flags, given)?;
     wanted.extend(flags.manifest.clone().map(|file| (MANIFEST.into(), file)));
+    if !flags
+        .bundle_recipient
+        .iter()
+        .flat_map(|it| it.split(','))
+        .all(|it| it.trim().starts_with("age1"))
+    {
+        // Later messages quote the value, which may be an identity.
+        return Err(Problem::new(Code::Usage, "--bundle-recipient takes a public key (age1...)")
+            .next("age-keygen -y FILE"));
+    }
     wanted.extend(bundle_setting(flags));
     let merged = |wanted: &[(String, String)]| -> Result<SourcedValues, Problem> {
         let variables = wanted.iter().map(|(name, value)| (name.into(), value.into()));

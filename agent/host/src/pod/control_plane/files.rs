@@ -9,7 +9,7 @@ use crate::{
     },
 };
 use agent_ports::limits;
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::{Component, Path, PathBuf},
@@ -28,8 +28,15 @@ const AUTHORITIES: [&str; 8] = [
     "etcd/ca.key",
 ];
 /// The certificates that kubeadm issues for each node.
-const ISSUED: [&str; 4] =
-    ["apiserver", "apiserver-kubelet-client", "apiserver-etcd-client", "front-proxy-client"];
+pub const ISSUED: [&str; 7] = [
+    "apiserver",
+    "apiserver-kubelet-client",
+    "apiserver-etcd-client",
+    "front-proxy-client",
+    "etcd/server",
+    "etcd/peer",
+    "etcd/healthcheck-client",
+];
 /// The flags that name a file which is written.
 const OUTPUTS: [&str; 2] = ["audit-log-path", "log-file"];
 /// The most bytes of all files.
@@ -45,6 +52,8 @@ pub struct ControlPlaneFiles {
     pub authority_key: Vec<u8>,
     /// What the control plane may need besides: other static pods, and volumes that the kubelet does not create.
     pub others: BTreeSet<PathBuf>,
+    /// A JSON patch that gives a new manifest of etcd the image and the quota of this one.
+    pub etcd_patch: Vec<Value>,
     skipped: BTreeSet<PathBuf>,
 }
 
@@ -74,6 +83,16 @@ impl ControlPlaneFiles {
                 .map(|it| pod.of_kubeadm(it)),
         );
         manifests.iter().try_for_each(|it| found.follow(it))?;
+        let etcd =
+            pod.read()?.ok_or_else(|| format!("{} does not exist", pod.manifest.display()))?;
+        let quota =
+            etcd.setting("quota-backend-bytes").map(|it| format!("--quota-backend-bytes={it}"));
+        for (path, value) in [("image", etcd.image()), ("command/-", quota.as_deref())] {
+            let path = format!("/spec/containers/0/{path}");
+            found
+                .etcd_patch
+                .extend(value.map(|it| json!({ "op": "add", "path": path, "value": it })));
+        }
         let patches = pod.patches();
         let mut own = entries(&patches.0)
             .filter(|it| it.is_file() && ![patches.own(), patches.former()].contains(it));
@@ -191,8 +210,13 @@ mod tests {
             "a/other",
         ]
         .map(|it| write(it, ""));
+        write(
+            "manifests/etcd.yaml",
+            "spec: {containers: [{command: [etcd, --quota-backend-bytes=8]}]}",
+        );
         let pod = StaticPod { manifest, runtime_dir: PathBuf::new(), restarts_kubelet: false };
         let found = ControlPlaneFiles::collect(&pod).expect("they are read");
+        assert_eq!(found.etcd_patch[0]["value"], "--quota-backend-bytes=8");
         assert_eq!(
             (BTreeSet::from_iter(found.files.into_keys()), found.others),
             (wanted, BTreeSet::from([vip]))

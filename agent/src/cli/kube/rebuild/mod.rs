@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use steps::Steps;
 
-/// It is beside the keys, so that `kubeadm reset` deletes it with them.
+/// It exists until the rebuild is complete. It is beside the keys, so that `kubeadm reset` deletes it with them.
 const BEGUN: &str = "/etc/kubernetes/pki/requorum-rebuild.json";
 const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";
 
@@ -60,6 +60,26 @@ pub(in crate::cli) struct RebuildFlags {
     dry_run: bool,
 }
 
+impl RebuildFlags {
+    fn source(&self) -> String {
+        format!("s3://{}/{}", self.from.0, self.from.1)
+    }
+
+    /// The flags that can't be changed once files are written.
+    fn fixed(&self) -> String {
+        let address = self.node.address.map(|it| it.to_string());
+        let all = [
+            ("snapshot", &self.snapshot),
+            ("bundle", &self.bundle),
+            ("address", &address),
+            ("node-name", &self.node.node_name),
+        ];
+        let given =
+            all.iter().filter_map(|(name, value)| Some(format!(" --{name} {}", value.as_ref()?)));
+        format!("--from {}{}", self.source(), String::from_iter(given))
+    }
+}
+
 fn place(text: &str) -> Result<(String, String), &'static str> {
     let place = text.strip_prefix("s3://").ok_or("expected s3://BUCKET/PREFIX")?;
     let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
@@ -73,9 +93,9 @@ fn fingerprint(text: &str) -> Result<String, &'static str> {
 }
 
 /// The choices of the first run, which later ones keep. Their progress is never recorded, but looked up.
-#[derive(PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Begun {
-    from: String,
+    flags: String,
     snapshot: String,
     bundle: String,
 }
@@ -127,6 +147,8 @@ fn setting_lines(
         "AWS_ENDPOINT",
         "AWS_REGION",
         "AWS_PROFILE",
+        "AWS_CA_BUNDLE",
+        "REQUORUM_HTTPS_PROXY",
         "REQUORUM_S3",
         "ETCDADM_CLUSTER_SNAP",
     ];
@@ -147,9 +169,20 @@ fn setting_lines(
     setup::missing_lines(&wanted, &stored)
 }
 
-/// Returns what an earlier run has chosen.
-async fn check_new_prefix(context: &Context<'_>) -> Result<Option<Begun>, Problem> {
-    let begun = std::fs::read(BEGUN).ok().and_then(|it| serde_json::from_slice(&it).ok());
+/// What an unfinished run has chosen. Without one the new prefix must be free.
+async fn earlier_run(
+    context: &Context<'_>,
+    flags: &RebuildFlags,
+) -> Result<Option<Begun>, Problem> {
+    let begun: Option<Begun> =
+        std::fs::read(BEGUN).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    if let Some(other) = begun.as_ref().filter(|it| it.flags != flags.fixed()) {
+        return Err(Problem::new(
+            Code::Refused,
+            format!("a rebuild with `{}` has begun on this machine", other.flags),
+        )
+        .next("repeat those flags, or begin anew: docs/reference/bundle.md#kube-rebuild"));
+    }
     let settings = context.settings()?;
     if begun.is_none() && discover(&context.executor(node_config(settings)).await?).await?.is_some()
     {
@@ -158,7 +191,7 @@ async fn check_new_prefix(context: &Context<'_>) -> Result<Option<Begun>, Proble
             settings.bucket, settings.prefix
         );
         return Err(
-            Problem::new(Code::Foreign, text).next("give --snapshots a prefix that was never used")
+            Problem::new(Code::Foreign, text).next("if this machine is rebuilt already, see `requorum status`; otherwise give --snapshots a new prefix")
         );
     }
     Ok(begun)
@@ -185,10 +218,17 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         flags.kubeconfig.as_deref(),
         flags.fingerprint.as_deref(),
     )?;
-    let earlier = check_new_prefix(context).await?;
+    let earlier = earlier_run(context, flags).await?;
     let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
     let old = open_old(context, flags, Some(&versions)).await?;
-    let votes = await_silence(context, &old).await?;
+    let votes = await_silence(context, &old).await.map_err(|problem| {
+        match earlier.is_some() && problem.code == Code::Held {
+            true => {
+                problem.because("an earlier run may have started a second cluster on this machine")
+            }
+            false => problem,
+        }
+    })?;
     let (snapshot, bundle) = earlier.as_ref().map(|it| (&*it.snapshot, &*it.bundle)).unzip();
     let manifest = old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
     let identities = versions.snapshot_identities();
@@ -197,12 +237,6 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let node = NewNode::new(&version.bundle, identities, &flags.node, &context.values)?;
     let lines = setting_lines(context, flags, &node)?;
     warnings.extend(node.warnings.iter().cloned().chain([TWO_CLUSTERS.into()]));
-    warnings.extend(earlier.as_ref().map(|_| {
-        format!(
-            "this continues an earlier run with its snapshot, its bundle and the settings in {}",
-            node.kubeadm().0
-        )
-    }));
     let plan = RebuildDocument {
         schema: "requorum.kube-rebuild/1",
         dry_run: flags.dry_run,
@@ -210,37 +244,28 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         snapshot_saved: manifest.taken,
         bundle: version.name.clone(),
         bundle_saved: version.saved,
+        kubernetes: node.configured("/kubernetesVersion").map(Into::into),
         files: node.check(earlier.is_some())?,
         settings: lines.iter().filter_map(|it| Some(it.split_once('=')?.0.into())).collect(),
         warnings,
     };
     render::rebuild_plan(&plan, output);
     if !flags.dry_run {
+        let question = "write these files, and start the control plane?";
         if !flags.yes {
-            confirm(
-                "write these files, and start the control plane?",
-                "nothing was written",
-                output,
-            )
-            .await?;
+            confirm(question, "nothing was written", output).await?;
         }
-        let from = format!("s3://{}/{}", flags.from.0, flags.from.1);
         let steps = Steps { node: &node, output };
-        if earlier.is_none() {
-            steps.preflight(&context.state_dir).await?;
+        match earlier {
+            Some(_) => node.remove_unfinished(),
+            None => steps.preflight(&context.state_dir).await?,
         }
         votes.check().await?;
-        let begun = earlier.unwrap_or_else(|| Begun {
-            from,
-            snapshot: plan.snapshot.clone(),
-            bundle: version.name,
-        });
-        new_node::create(
-            Path::new(BEGUN),
-            &serde_json::to_vec(&begun).expect("it has only strings"),
-        )?;
+        let begun = Begun { flags: flags.fixed(), snapshot: manifest.key(), bundle: version.name };
+        new_node::create(Path::new(BEGUN), serde_json::json!(begun).to_string().as_bytes())?;
         node.write(lines)?;
-        steps.start(&begun.from, &begun.snapshot).await?;
+        steps.start(&flags.source(), &begun.snapshot).await?;
+        new_node::remove(Path::new(BEGUN))?;
     }
     render::rebuilt(&plan, output);
     Ok(())

@@ -102,7 +102,7 @@ impl Steps<'_> {
         if !Path::new(StaticPod::MANIFEST).exists() {
             self.run("kubeadm init phase etcd local", &config).await?;
         }
-        self.node.write_api_server()?;
+        self.node.write_manifests()?;
         self.run("sync --file-system /etc/kubernetes", &[]).await?;
         self.run("requorum setup --yes", &[]).await?;
         if !is_started {
@@ -117,14 +117,22 @@ impl Steps<'_> {
         self.until("etcd's container runs", "requorum doctor", has_tools).await?;
         self.run("requorum restore --new-cluster --from", &[from, "--snapshot", snapshot]).await?;
         self.run("systemctl enable --now requorum.service", &[]).await?;
-        let is_protected = |it: &Value| it["overview"]["protection"]["protected"] == true;
-        self.until("etcd is restored and protected", "requorum status", is_protected).await?;
+        self.until("etcd is restored", "requorum status", |it| {
+            it["overview"]["state"] == "healthy"
+        })
+        .await?;
         let rest = self.run(&format!("kubeadm init --skip-phases {SKIPPED}"), &config).await;
-        rest.map_err(|problem| match &self.node.endpoint {
+        rest.map_err(|problem| match self.node.configured("/controlPlaneEndpoint") {
             Some(endpoint) => problem.next(format!(
                 "check that {endpoint} leads to this machine, and run this command again"
             )),
             None => problem,
-        })
+        })?;
+        // That reason stays with REQUORUM_MODE=off.
+        let is_protected = |it: &Value| {
+            let reasons = it["overview"]["protection"]["reasons"].as_array();
+            reasons.is_some_and(|all| all.iter().all(|it| it["code"] == "APPROVAL_NEEDED"))
+        };
+        self.until("the cluster is protected", "requorum status", is_protected).await
     }
 }

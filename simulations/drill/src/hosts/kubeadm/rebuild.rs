@@ -63,7 +63,8 @@ impl HostCluster {
         self.print(&took);
         self.checks.note("the API serves within 3 minutes", lost.elapsed() <= API_WITHIN, took);
         self.check_rebuilt(token.trim()).await?;
-        self.sh(NEW, &rebuild).await.map(drop)
+        self.refuses(NEW, &rebuild, "already has a cluster").await;
+        Ok(())
     }
 
     fn put(&self, on: &str, file: &str, text: &str) -> Result<(), Trouble> {
