@@ -115,7 +115,7 @@ impl ReceivedVotes {
             if vote.revision <= REVISION_MAX {
                 self.highest = self.highest.max(vote.revision);
             }
-            self.record_vote(asked, vote);
+            self.record_vote(asked, vote, timers);
         }
         for (received, had_gap) in self.received.iter_mut().zip(gaps) {
             let Some(received) = received else { continue };
@@ -145,7 +145,7 @@ impl ReceivedVotes {
         Some((&received.vote, received.advanced_at))
     }
 
-    fn record_vote(&mut self, asked: Moment, vote: &Arc<Vote>) {
+    fn record_vote(&mut self, asked: Moment, vote: &Arc<Vote>, timers: &Timers) {
         let Some(seat) = self.received.get_mut(usize::from(vote.seat_id.0)) else { return };
         let Some(received) = seat else {
             let failing_since = None;
@@ -188,7 +188,9 @@ impl ReceivedVotes {
         }
         let is_other_incarnation = received.vote.inc != vote.inc;
         let before = received.vote.learner_applied.filter(|applied| *applied > 0);
-        if before.is_some() && vote.learner_applied > before {
+        // After a long silence the entries may have been applied long ago.
+        let is_recent = asked.since(received.advanced_at) <= timers.lin;
+        if before.is_some() && vote.learner_applied > before && is_recent {
             received.applied_at = Some(asked);
         }
         received.vote = Arc::clone(vote);
@@ -453,6 +455,17 @@ mod tests {
         assert_eq!(unchanged([u64::MAX, 1, 2, 3]), Span(0));
         assert_eq!(unchanged([3, 1, 3, 3]), Span(5_000), "it may have reached that number");
         assert_eq!(unchanged([3, 2, 2, 1]), Span(15_000), "old writes were applied late");
+    }
+
+    #[test]
+    fn what_a_learner_applied_while_its_agent_was_silent_is_not_recent() {
+        let mut received = ReceivedVotes::default();
+        for (at, seq) in [(0, 1), (10_000, 1), (20_000, 2)] {
+            let vote =
+                Vote { learner_applied: Some(seq), ..Vote::clone(&vote(0, seq, Health::NoQuorum)) };
+            received.record(Moment(at), &[vote.into()], &TIMERS);
+        }
+        assert!(received.learner_stalls(SeatId(0), 20, Moment(20_000), &TIMERS));
     }
 
     #[test]
