@@ -34,7 +34,7 @@ fn row(it: &DeletionDocument) -> [String; 6] {
         *kinds.entry(dependent.kind.split('.').next().unwrap_or_default()).or_default() += 1;
     }
     let kinds =
-        Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{count} {kind}"))).join(", ");
+        Vec::from_iter(kinds.iter().map(|(kind, count)| format!("{kind} ({count})"))).join(", ");
     [
         it.revision.to_string(),
         or_dash(it.after.map(moment)),

@@ -97,7 +97,7 @@ pub async fn run_with(
         })?;
         Ok(format!(
             "written; etcd was not restarted, and its next start passes the gate\n  next: {}",
-            next_step(&sandbox)
+            next_step(&sandbox, flags)
         ))
     };
     suggest_witness(&settings, output);
@@ -114,9 +114,9 @@ fn suggest_witness(settings: &Settings, output: OutputFormat) {
     }
 }
 
-/// A running agent keeps the sandbox that it was started in.
-fn next_step(sandbox: &Sandbox) -> &'static str {
-    if sandbox.closed().is_some() {
+/// A running agent keeps the sandbox and the settings that it was started with.
+fn next_step(sandbox: &Sandbox, flags: &SetupFlags) -> &'static str {
+    if sandbox.closed().is_some() || !flags.bundle_recipient.is_empty() {
         "systemctl try-restart requorum; requorum doctor"
     } else {
         "requorum doctor"

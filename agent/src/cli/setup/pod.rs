@@ -152,7 +152,7 @@ async fn add_gate(
             "written; etcd's pod has the gate. From now on, run `kubeadm upgrade` with --patches {}, or with that \
              directory in its --config (docs/guides/protect-kubeadm.md#upgrade-kubernetes)\n  next: {}",
             installer.patches().display(),
-            super::next_step(&sandbox)
+            super::next_step(&sandbox, flags)
         ))
     };
     super::suggest_witness(settings, output);

@@ -36,7 +36,9 @@ async fn deletions_are_found_in_each_snapshot_of_a_chain() {
     let (_, before) = read(&mut etcd).await;
     for name in ["7", "30"] {
         let key = format!("secrets/default/{name}");
-        put(&mut etcd, &key, json!({ "deletionTimestamp": "2026-01-31T12:00:00Z" })).await;
+        for _ in 0..2 {
+            put(&mut etcd, &key, json!({ "deletionTimestamp": "2026-01-31T12:00:00Z" })).await;
+        }
         let revision = delete(&mut etcd, &key).await;
         until_prints(&cluster, "snapshot ls -o json", &format!("{revision:020}")).await;
         compact(&mut etcd, revision).await;
@@ -46,7 +48,8 @@ async fn deletions_are_found_in_each_snapshot_of_a_chain() {
     exits(host, "keys restore --prefix /registry/secrets/ --revision 2 --dry-run", 10).await;
     exits(host, "keys restore --prefix /registry/secrets/default/7 --revision 63 --dry-run", 12)
         .await;
-    ok(host, "kube undelete secret 7 30 --because oops --yes").await;
+    let said = ok(host, "kube undelete secret 7 30 --because oops --yes").await;
+    assert!(said.contains("default/7 at revision 64"), "{said}");
     let (_, after) = read(&mut etcd).await;
     assert!(before.values().map(|it| &it.0).eq(after.values().map(|it| &it.0)));
 }

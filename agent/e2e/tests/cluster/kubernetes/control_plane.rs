@@ -20,7 +20,7 @@ resources:
 - resources: ['*.example.com']
   providers: [{secretbox: {keys: [{name: third, secret: MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=}]}}]
 ";
-const DEFINITION: &str = "
+pub(super) const DEFINITION: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}

@@ -1,6 +1,6 @@
 //! Tests `kube deleted` and `kube undelete`, with another prefix and each provider of encryption.
 
-use super::control_plane::{ControlPlane, ENCRYPTION, OBJECTS};
+use super::control_plane::{ControlPlane, DEFINITION, ENCRYPTION, OBJECTS};
 use crate::cluster::{self, exits};
 use serde_json::Value;
 use sim_drill::{cluster::Cluster, status::says, writer::connect};
@@ -153,4 +153,9 @@ async fn objects_come_back_with_what_they_took_along() {
     shop.write("known", ENCRYPTION);
     shop.undelete(&first, 0, "wrote 1 object").await;
     shop.0.eventually(OBJECTS, |now| now == before).await;
+
+    shop.kubectl("delete crd widgets.example.com").await;
+    shop.write("definition", &DEFINITION.replace("name: v1", "name: v2"));
+    shop.kubectl("create -f definition").await;
+    shop.undelete("widget/one -n shop", 12, "no longer has version v1").await;
 }

@@ -93,7 +93,7 @@ impl Deletions<'_> {
             let key = path.definition().unwrap_or_default();
             let deleted = self.last.get(&*key).map(|at| &self.all[*at].object);
             let mut specs = self.objects.get(&*key).map(|it| &**it).into_iter().chain(deleted).map(|it| it.spec.as_deref());
-            specs.any(|it| matches!(it, Some(Spec::Definition { short_names }) if short_names.iter().any(|it| it == word)))
+            specs.any(|it| matches!(it, Some(Spec::Definition { short_names, .. }) if short_names.iter().any(|it| it == word)))
         })
     }
 

@@ -21,6 +21,8 @@ pub(super) struct Deletion {
     pub(super) before: Option<u64>,
     /// The first known revision at which it had begun. Without a gap, that is the next one.
     pub(super) began: u64,
+    /// The last write after that one.
+    pub(super) written: Option<u64>,
     /// When the key was deleted; `None` while finalizers or a grace period delay that.
     pub(super) gone: Option<u64>,
     /// When the key was written again.
@@ -46,7 +48,7 @@ pub(super) struct Deletions<'a> {
 }
 
 impl<'a> Deletions<'a> {
-    pub(super) fn new(storage: &'a Storage) -> Self {
+    fn new(storage: &'a Storage) -> Self {
         let (all, last, objects, replay) = Default::default();
         Self { storage, all, last, objects, replay, revision: None, bucket_failure: None }
     }
@@ -102,6 +104,7 @@ impl<'a> Deletions<'a> {
             object,
             before: self.revision,
             began,
+            written: None,
             gone: None,
             back: None,
             is_undone: false,
@@ -141,8 +144,12 @@ impl<'a> Deletions<'a> {
     }
 
     /// Takes one change. `None` deletes the key.
-    pub(super) fn change(&mut self, key: &str, object: Option<Object>, revision: u64) {
+    fn change(&mut self, key: &str, object: Option<Object>, revision: u64) {
         self.revision = Some(revision - 1);
+        if let Some(deletion) = self.last_of(key).filter(|it| it.gone.is_none() && object.is_some())
+        {
+            deletion.written = Some(revision);
+        }
         match object {
             Some(object) => self.write(key, object, revision),
             None => self.delete(key, revision),

@@ -16,6 +16,7 @@ pub(crate) struct Object {
     /// In lower case. Like all other fields it is empty if the object can't be read.
     pub(super) kind: Box<str>,
     pub(super) group: Box<str>,
+    pub(super) version: Box<str>,
     pub(super) uid: Box<str>,
     /// If it can't be read, a hash of its value; otherwise 0.
     pub(super) hash: u64,
@@ -34,7 +35,7 @@ pub(super) enum Spec {
     Service { addresses: BTreeSet<String> },
     Claim { volume: String },
     Volume { claim_uid: String, is_reclaimed: bool },
-    Definition { short_names: Vec<String> },
+    Definition { short_names: Vec<String>, versions: Vec<String> },
 }
 
 /// Defines a message of k8s.io/api or k8s.io/apimachinery that is read from protobuf and from JSON.
@@ -117,6 +118,12 @@ messages! {
     struct DefinitionSpec {
         #[prost(message, required, tag = 3)]
         names: DefinitionNames,
+        #[prost(message, repeated, tag = 7)]
+        versions: Vec<DefinitionVersion>,
+    }
+    struct DefinitionVersion {
+        #[prost(string, tag = 1)]
+        name: String,
     }
     struct DefinitionNames {
         #[prost(string, repeated, tag = 3)]
@@ -204,7 +211,11 @@ impl<'a> Stored<'a> {
                 Spec::Volume { claim_uid: spec.claim_ref.uid, is_reclaimed }
             }
             ("apiextensions.k8s.io", _) => {
-                Spec::Definition { short_names: self.spec::<DefinitionSpec>()?.names.short_names }
+                let DefinitionSpec { names, versions } = self.spec()?;
+                Spec::Definition {
+                    short_names: names.short_names,
+                    versions: versions.into_iter().map(|it| it.name).collect(),
+                }
             }
             _ => return None,
         })
@@ -229,7 +240,7 @@ impl Object {
     pub(crate) fn parse(value: &[u8]) -> Self {
         let stored = Stored::of(value);
         let (TypeMeta { api_version, kind }, Head { metadata }) = stored.head().unwrap_or_default();
-        let group = api_version.split_once('/').map_or("", |(group, _)| group);
+        let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
         let has_controller = metadata.owner_references.iter().any(|it| it.controller);
         let is_managed = match (group, &*kind) {
             ("", "Namespace" | "PersistentVolumeClaim") | ("apiextensions.k8s.io", _) => false,
@@ -252,6 +263,7 @@ impl Object {
             spec: stored.spec_of(group, &kind).map(Box::new),
             kind: kind.to_lowercase().into(),
             group: group.into(),
+            version: version.into(),
             hash: if metadata.uid.is_empty() {
                 BuildHasherDefault::<DefaultHasher>::new().hash_one(value)
             } else {

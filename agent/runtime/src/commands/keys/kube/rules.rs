@@ -90,6 +90,9 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
             ("terminating", "it is still being deleted; run this again once it is gone")
         }
         Some(now) if now.is_same(object) => ("exists", "it exists"),
+        Some(_) if Path::of(key).is_container() => {
+            ("recreated", "it was created again; the new one gets the content")
+        }
         Some(_) if object.uid.is_empty() => {
             ("recreated", "it exists with another value; to get the old one back, delete it first")
         }
@@ -136,7 +139,7 @@ impl<'a> Outcome<'a> {
             (
                 "needs-another",
                 format!(
-                    "it needs {kind}/{}, which is gone or being deleted",
+                    "it needs {kind}/{}, which was deleted; name that too, once it is gone",
                     Path::of(&missing).name
                 ),
             )
@@ -146,7 +149,17 @@ impl<'a> Outcome<'a> {
             let (kind, name) = (owner.kind.to_lowercase(), &owner.name);
             (
                 "needs-another",
-                format!("it would be deleted again without its owner, the former {kind}/{name}"),
+                format!(
+                    "it would be deleted again without its owner, the former {kind}/{name}; undelete that, or read the value with `requorum keys get`"
+                ),
+            )
+        } else if self.lacks_version(key, object) {
+            let version = &object.version;
+            (
+                "version-gone",
+                format!(
+                    "its CRD no longer has version {version}, so listing its kind would fail; first add that again"
+                ),
             )
         } else if let Some(address) = taken {
             (
@@ -157,6 +170,13 @@ impl<'a> Outcome<'a> {
             ("volume-gone", self.why_lost(object)?)
         };
         Some((word, escaped(clause.as_bytes())))
+    }
+
+    fn lacks_version(&self, key: &str, object: &Object) -> bool {
+        let spec =
+            Path::of(key).definition().and_then(|it| self.objects.get(&*it)?.spec.as_deref());
+        let Some(Spec::Definition { versions, .. }) = spec else { return false };
+        !object.version.is_empty() && versions.iter().all(|it| **it != *object.version)
     }
 
     /// Why a claim would come back as `Lost`.

@@ -18,6 +18,7 @@ use crate::{
     },
     exit::{Code, Problem},
     report::{
+        keys::escaped,
         kube::{LeftOutDocument, PlannedDocument, UndeleteDocument},
         units::moment,
     },
@@ -110,7 +111,7 @@ impl UndeletePlan {
             plan.mention_others(found, &causes, at);
         }
         rules::leave_out(&mut plan.candidates, &found.objects);
-        plan.warn_of_volumes(found);
+        plan.warn_of_kinds(found);
         Ok(plan)
     }
 
@@ -193,6 +194,19 @@ impl UndeletePlan {
             self.places.insert(key, Place { source, revision, stored });
         }
         for it in deletions {
+            let path = Path::of(&it.key);
+            if let Some(written) =
+                it.written.filter(|_| !it.object.is_managed && !path.is_container())
+            {
+                let (label, key) = (
+                    path.label(&it.object),
+                    escaped([&*storage.prefix, &it.key].concat().as_bytes()),
+                );
+                self.warnings.insert(format!(
+                    "what was written to {label} while it was terminating does not come back; `requorum keys get` has \
+                     it as {key} at revision {written}"
+                ));
+            }
             let left_out =
                 Some(("created-later", "it was created after the deletion had begun".into()));
             self.candidates.entry(it.key.clone()).or_insert_with(|| Candidate {
@@ -208,7 +222,7 @@ impl UndeletePlan {
     fn mention_others(&mut self, found: &Deletions<'_>, causes: &Causes<'_>, named: usize) {
         let separate = causes
             .dependents(named)
-            .map(|at| (&found.all[at], "deleted-separately", "it was deleted separately"));
+            .map(|at| (&found.all[at], "deleted-separately", "it went with another deletion"));
         let (began, path) = (found.all[named].began, Path::of(&found.all[named].key));
         let namespace = if path.folder == "namespaces" { Some(path.name) } else { path.namespace };
         let unread = found.all.iter().filter(|it| it.object.uid.is_empty() && it.began >= began);
@@ -230,8 +244,13 @@ impl UndeletePlan {
         }
     }
 
-    fn warn_of_volumes(&mut self, found: &Deletions<'_>) {
+    fn warn_of_kinds(&mut self, found: &Deletions<'_>) {
         for (key, it) in self.candidates.iter().filter(|(_, it)| it.left_out.is_none()) {
+            if it.object.addresses().next().is_some() {
+                let text = "the API server may need 3 minutes to reserve a Service's addresses and node ports again; until \
+                            then a new Service could get the same";
+                self.warnings.insert(text.into());
+            }
             let bound = match it.object.spec.as_deref() {
                 Some(Spec::Claim { volume }) => {
                     found.objects.get(&*format!("persistentvolumes/{volume}"))
