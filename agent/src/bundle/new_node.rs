@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use std::{
     collections::BTreeMap,
     fs, io,
-    net::IpAddr,
+    net::{IpAddr, UdpSocket},
     path::{Path, PathBuf},
 };
 
@@ -94,10 +94,27 @@ fn check_path(path: &Path, allowed: &[PathBuf]) -> Result<(), Problem> {
     let is_outside = !path.starts_with(KUBERNETES)
         || (path.parent() == Some(MANIFESTS.as_ref()) && !is_component(path));
     if is_outside && !allowed.iter().any(|it| path.starts_with(it)) {
-        return Err(refused(format!("the bundle has the file {path:?}"))
-            .next(format!("if you expect that file, add --allow {path:?}")));
+        return Err(refused(format!(
+            "the bundle has the file {path:?}, outside the allowed paths"
+        ))
+        .next(format!("if you expect that file, add --allow {path:?}")));
     }
     Ok(())
+}
+
+/// kubeadm's preflight checks miss these, and the pods would never start.
+fn check_machine(bundle: &Bundle, flags: &NodeFlags) -> Result<(), Problem> {
+    if let Some(address) = flags.address.filter(|it| UdpSocket::bind((*it, 0)).is_err()) {
+        return Err(refused(format!("this machine does not have the address {address}"))
+            .next("correct --address"));
+    }
+    match bundle.others.iter().find(|it| !it.starts_with(MANIFESTS) && !it.exists()) {
+        Some(path) => {
+            Err(refused(format!("a manifest mounts {path:?}, which is not in the bundle"))
+                .next("create it"))
+        }
+        None => Ok(()),
+    }
 }
 
 /// The `ClusterConfiguration`, and the whole configuration for this machine.
@@ -131,6 +148,7 @@ impl NewNode {
         flags: &NodeFlags,
         own: &SourcedValues,
     ) -> Result<Self, Problem> {
+        check_machine(bundle, flags)?;
         // Such a file may belong to the system, as its trusted certificates do.
         let files = bundle.files.iter().map(|(path, it)| (path.clone(), it.0.clone()));
         let (of_host, mut files): (BTreeMap<_, _>, _) =

@@ -11,6 +11,9 @@ use protocol::{limits::Timers, manifest::Manifest, pace::AgentPace};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
+/// The folder whose objects are named after the prefixes in which the cluster was rebuilt.
+const SUCCESSORS: &str = "rebuilt/";
+
 /// The votes of a cluster at one moment.
 pub struct LastVotes<'a> {
     catalog: &'a SnapshotCatalog,
@@ -26,6 +29,29 @@ impl SnapshotCatalog {
             self.notice(&format!("warning: {passed} newer snapshots are incomplete or unusable"));
         }
         refuse_newer_doubtful(self, &manifest, name).await.map(|()| manifest)
+    }
+
+    /// Where this cluster was rebuilt before, each as `BUCKET/PREFIX`.
+    pub async fn successors(&self) -> Result<Vec<String>, Problem> {
+        let folder = self.executor.keys(&self.uid).under(SUCCESSORS);
+        let listed = self
+            .executor
+            .ports
+            .store
+            .list(&folder)
+            .await
+            .map_err(|why| store_problem("the bucket", &why))?;
+        Ok(listed.iter().filter_map(|it| Some(it.strip_prefix(&folder)?.into())).collect())
+    }
+
+    /// Adds one. A failure is only reported, because the source may be a read-only replica.
+    pub async fn add_successor(&self, place: &str) {
+        let key = self.executor.keys(&self.uid).under(SUCCESSORS) + place.trim_end_matches('/');
+        if let Err(why) = self.executor.ports.store.put_if_absent(&key, place.into()).await {
+            self.notice(&format!(
+                "warning: the old prefix does not show that it was rebuilt: {why}"
+            ));
+        }
     }
 
     /// Lists the votes.

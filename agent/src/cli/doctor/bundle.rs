@@ -10,7 +10,7 @@ use crate::{
 pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Option<Finding> {
     let finding = |outcome, says: &str| Finding::new("bundle", outcome, says);
     let Some(mut saver) = BundleSaver::new(settings, &context.values) else {
-        let says = "off: the control plane's keys are not saved, and the snapshots are useless without them";
+        let says = "off: this node does not save the control plane's keys, which a snapshot needs";
         let off = finding(CheckOutcome::Ok, says)
             .next("see docs/guides/rebuild-a-control-plane.md#before");
         return matches!(settings.owner, EtcdOwner::StaticPod(_)).then_some(off);

@@ -52,6 +52,9 @@ pub(in crate::cli) struct RebuildFlags {
     pub(in crate::cli) region: Option<String>,
     #[command(flatten)]
     node: NodeFlags,
+    /// Go on although the old cluster was rebuilt before
+    #[arg(long)]
+    again: bool,
     /// Do not ask
     #[arg(long)]
     yes: bool,
@@ -211,6 +214,25 @@ async fn await_silence<'a>(
     Ok(votes)
 }
 
+/// The new cluster as `BUCKET/PREFIX`, unless another one has taken the place of the old.
+async fn successor(
+    context: &Context<'_>,
+    flags: &RebuildFlags,
+    old: &SnapshotCatalog,
+) -> Result<String, Problem> {
+    let Settings { bucket, prefix, .. } = context.settings()?;
+    let own = format!("{bucket}/{prefix}").trim_end_matches('/').to_owned();
+    match old.successors().await?.into_iter().find(|it| *it != own && !flags.again) {
+        None => Ok(own),
+        Some(other) => Err(Problem::new(
+            Code::Refused,
+            format!("a rebuild of this cluster was begun in s3://{}", other.escape_debug()),
+        )
+        .because("that cluster may be running, or have later writes")
+        .next("give --from that prefix; if that rebuild was abandoned, add --again")),
+    }
+}
+
 pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(), Problem> {
     let output = context.output;
     let credentials = Credentials::read(
@@ -221,6 +243,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let earlier = earlier_run(context, flags).await?;
     let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
     let old = open_old(context, flags, Some(&versions)).await?;
+    let place = successor(context, flags, &old).await?;
     let votes = await_silence(context, &old).await.map_err(|problem| {
         match earlier.is_some() && problem.code == Code::Held {
             true => {
@@ -263,6 +286,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         votes.check().await?;
         let begun = Begun { flags: flags.fixed(), snapshot: manifest.key(), bundle: version.name };
         new_node::create(Path::new(BEGUN), serde_json::json!(begun).to_string().as_bytes())?;
+        old.add_successor(&place).await;
         node.write(lines)?;
         steps.start(&flags.source(), &begun.snapshot).await?;
         new_node::remove(Path::new(BEGUN))?;

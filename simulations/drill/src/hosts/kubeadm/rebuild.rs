@@ -64,6 +64,10 @@ impl HostCluster {
         self.checks.note("the API serves within 3 minutes", lost.elapsed() <= API_WITHIN, took);
         self.check_rebuilt(token.trim()).await?;
         self.refuses(NEW, &rebuild, "already has a cluster").await;
+        let other = rebuild.replace("/second", "/third");
+        self.refuses(NEW, &other, "was begun in").await;
+        self.refuses(NEW, &(other + " --again --address 192.0.2.1"), "does not have the address")
+            .await;
         Ok(())
     }
 
