@@ -208,12 +208,18 @@ impl NewNode {
     /// What happens to each file. `is_begun`: an earlier run has found this machine unused.
     pub(crate) fn check(&self, is_begun: bool) -> Result<BTreeMap<PathBuf, &'static str>, Problem> {
         // Until etcd's manifest has the gate, a configured kubelet would found an empty etcd.
-        let is_resumed = is_begun && Path::new(StaticPod::MANIFEST).exists();
+        let is_resumed = is_begun
+            && fs::metadata(StaticPod::MANIFEST)
+                .is_ok_and(|it| it.len() > 0 || !Path::new(KUBELET_FILE).exists());
         let data_dir = Path::new(self.configured("/etcd/local/dataDir").unwrap_or("/var/lib/etcd"));
         let signs = [StaticPod::MANIFEST.into(), KUBELET_FILE.into(), data_dir.join("member")];
         if let Some(sign) = signs.iter().find(|it| it.exists() && !is_resumed) {
-            return Err(refused(format!("{} exists", sign.display()))
-                .next("use a machine that is not part of a cluster"));
+            return Err(match is_begun {
+                true => refused(format!("{} is missing or empty", StaticPod::MANIFEST))
+                    .next("put it back, or begin anew: docs/reference/bundle.md#kube-rebuild"),
+                false => refused(format!("{} exists", sign.display()))
+                    .next("use a machine that is not part of a cluster"),
+            });
         }
         let state = |(path, content): (&PathBuf, &Vec<u8>)| {
             let state = match placing::is_same(path, content)

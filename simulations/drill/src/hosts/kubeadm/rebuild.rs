@@ -50,12 +50,18 @@ impl HostCluster {
         ALL.iter().try_for_each(|name| self.hosts.lose(name).map(drop))?;
         let (lost, rebuild) = (Instant::now(), rebuild + " --kubeconfig /root/old.conf");
         self.point_to(WORKER, NEW).await?;
-        for file in ["/etc/kubernetes/manifests/etcd.yaml", "/var/lib/kubelet/config.yaml"] {
+        let manifest = "/etc/kubernetes/manifests/etcd.yaml";
+        for file in [manifest, "/var/lib/kubelet/config.yaml"] {
             let line = format!(
                 "{rebuild} & until test -s {file}; do kill -0 $!; sleep 0.05; done; kill $!; wait"
             );
             self.sh(NEW, &line).await?;
         }
+        for damage in [format!("mv {manifest} /root"), format!("touch {manifest}")] {
+            self.sh(NEW, &damage).await?;
+            self.refuses(NEW, &rebuild, "is missing or empty").await;
+        }
+        self.sh(NEW, &format!("mv /root/etcd.yaml {manifest}")).await?;
         self.print(self.sh(NEW, &rebuild).await?);
         let secret = "kubectl --kubeconfig /root/old.conf get secret db -o jsonpath={.data.word} | base64 -d | grep -x secret";
         self.holds("an old kubeconfig reads the Secret", NEW, secret).await?;
