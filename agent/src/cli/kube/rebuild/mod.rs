@@ -243,7 +243,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let earlier = earlier_run(context, flags).await?;
     let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
     let old = open_old(context, flags, Some(&versions)).await?;
-    let place = successor(context, flags, &old).await?;
+    successor(context, flags, &old).await?;
     let votes = await_silence(context, &old).await.map_err(|problem| {
         match earlier.is_some() && problem.code == Code::Held {
             true => {
@@ -284,9 +284,11 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
             None => steps.preflight(&context.state_dir).await?,
         }
         votes.check().await?;
+        // Another rebuild may have begun meanwhile. Each lists again after its write, so one sees the other.
+        old.add_successor(&successor(context, flags, &old).await?).await;
+        successor(context, flags, &old).await?;
         let begun = Begun { flags: flags.fixed(), snapshot: manifest.key(), bundle: version.name };
         new_node::create(Path::new(BEGUN), serde_json::json!(begun).to_string().as_bytes())?;
-        old.add_successor(&place).await;
         node.write(lines)?;
         steps.start(&flags.source(), &begun.snapshot).await?;
         new_node::remove(Path::new(BEGUN))?;
