@@ -31,6 +31,7 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Option<
                 "if that lasts for a minute, restart the agent, and see `journalctl -u requorum`",
             )
         }
-        Err(why) => finding(CheckOutcome::Warning, &format!("it can't be saved: {why}")),
+        Err(why) => finding(CheckOutcome::Warning, &format!("it can't be saved: {why}"))
+            .next("fix the cause; the agent keeps trying"),
     })
 }

@@ -141,8 +141,9 @@ impl UndeletePlan {
                 .next("pass --encryption-provider-config; with a KMS, use `requorum keys log` and `requorum keys restore`"));
         }
         let before = root(at).before.or(found.all[at].before);
-        let before = before
-            .ok_or_else(|| missing(format!("the deletion of {label} had begun in all states")))?;
+        let before = before.ok_or_else(|| {
+            missing(format!("{label} was already being deleted in the oldest revision"))
+        })?;
         if let Some(earlier) = all.iter().rfind(|it| **it < at) {
             let revision = root(*earlier).began;
             self.warnings.insert(format!(
