@@ -52,6 +52,9 @@ async fn deletions_are_found_in_each_snapshot_of_a_chain() {
     assert!(said.contains("default/7 at revision 64"), "{said}");
     let (_, after) = read(&mut etcd).await;
     assert!(before.values().map(|it| &it.0).eq(after.values().map(|it| &it.0)));
+    // As after a complete restore, only what was being deleted is missing.
+    delete(&mut etcd, "secrets/default/7").await;
+    ok(host, "keys restore --prefix /registry/secrets/ --revision 63 --dry-run").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -57,7 +57,7 @@ impl KeyRestorePlan {
         }
         let writes = for_kubernetes(writes, &past, &present, &mut document).await?;
         if writes.is_empty() {
-            check_empty_plan(&past, &sources.keys).await?;
+            check_empty_plan(&past, &sources.keys, &document).await?;
         }
         check_permission(&*live, &Vec::from_iter(writes.iter().map(|(it, _)| &it.key[..]))).await?;
         document.keys.extend(writes.iter().map(|(then, over)| KeyDocument {
@@ -110,15 +110,27 @@ fn selected(keys: &KeySelection) -> String {
 }
 
 /// Fails if there is nothing to write because the revision or the selection is wrong.
-async fn check_empty_plan(past: &Past, keys: &KeySelection) -> Result<(), Problem> {
+async fn check_empty_plan(
+    past: &Past,
+    keys: &KeySelection,
+    document: &RestoredKeysDocument,
+) -> Result<(), Problem> {
     let (which, revision) = (selected(keys), past.revision);
-    if past.list(keys).await?.is_empty() {
+    let count = past.list(keys).await?.len();
+    if count == 0 {
         let text =
             format!("nothing was written: there were no keys {which} at revision {revision}");
         return Err(Problem::new(Code::NoSnapshot, text)
             .next("`requorum keys log` shows when keys were deleted; for Kubernetes, use `requorum kube deleted`"));
     }
-    Ok(())
+    let text = format!(
+        "nothing was written: Kubernetes was already deleting all selected objects at revision {revision}"
+    );
+    match document.skipped.get("being-deleted") == Some(&count) {
+        true => Err(Problem::new(Code::Refused, text)
+            .next("name an earlier revision, or use `requorum kube undelete`")),
+        false => Ok(()),
+    }
 }
 
 /// Leaves out the objects that would do harm, and puts namespaces first and owned objects last. The garbage collector
