@@ -56,6 +56,24 @@ fn state_in(document: &Value) -> State {
     document["keys"].as_array().expect("a list").iter().map(key).collect()
 }
 
+/// Runs a command on a terminal, and answers its question once `meanwhile` is done. Returns the exit code.
+async fn confirm_after(
+    host: &Host,
+    line: &str,
+    meanwhile: impl Future<Output = ()>,
+) -> Option<i32> {
+    let mut terminal = tokio::process::Command::new("script");
+    terminal.args(["-qec", &format!("{} {line}", program().display()), "/dev/null"]);
+    terminal.envs(host.env()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    let mut terminal = terminal.spawn().expect("util-linux has `script`");
+    let mut lines = BufReader::new(terminal.stdout.take().expect("a pipe")).lines();
+    while !lines.next_line().await.expect("text").expect("a question").contains("[y/N]") {}
+    meanwhile.await;
+    terminal.stdin.as_mut().expect("a pipe").write_all(b"y\n").await.expect("typed");
+    while lines.next_line().await.expect("text").is_some() {}
+    terminal.wait().await.expect("it ends").code()
+}
+
 async fn compact(etcd: &mut Client, revision: i64) {
     etcd.compact(revision, Some(CompactionOptions::new().with_physical()))
         .await
@@ -297,16 +315,8 @@ async fn a_key_that_changes_after_the_question_is_kept_and_a_stopped_run_can_be_
     assert!(code == 19 && said.contains("writing stopped at /app/a"), "{code}: {said}");
     etcd.alarm(AlarmAction::Deactivate, AlarmType::Nospace, None).await.expect("disarmed");
 
-    let mut terminal = tokio::process::Command::new("script");
-    terminal.args(["-qec", &format!("{} {restore}", program().display()), "/dev/null"]);
-    terminal.envs(host.env()).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
-    let mut terminal = terminal.spawn().expect("util-linux has `script`");
-    let mut lines = BufReader::new(terminal.stdout.take().expect("a pipe")).lines();
-    while !lines.next_line().await.expect("text").expect("a question").contains("[y/N]") {}
-    etcd.put("/app/b", "new", None).await.expect("written");
-    terminal.stdin.as_mut().expect("a pipe").write_all(b"y\n").await.expect("typed");
-    while lines.next_line().await.expect("text").is_some() {}
-    assert!(terminal.wait().await.expect("it ends").success());
+    let meanwhile = async { drop(etcd.put("/app/b", "new", None).await.expect("written")) };
+    assert_eq!(confirm_after(host, &restore, meanwhile).await, Some(0));
     let values = read(&mut etcd).await.1.into_values().map(|(value, _)| value);
     assert_eq!(Vec::from_iter(values), [b"old", b"new", b"old"]);
 }

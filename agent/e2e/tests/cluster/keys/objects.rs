@@ -1,7 +1,7 @@
 //! Tests how `kube` reads the history: through chains, across gaps, and without the bucket. Its objects are written
 //! directly, so it needs no Kubernetes.
 
-use super::{client, compact, json, ok, read};
+use super::{client, compact, confirm_after, json, ok, read};
 use crate::cluster::{self, etcd_dir, exits, program, until_prints};
 use etcd_client::Client;
 use serde_json::{Value, json};
@@ -105,4 +105,24 @@ async fn a_gap_hides_no_object_that_existed_before_it() {
         json(host, "kube undelete secret/db -n shop --because oops --yes").await["written"],
         1
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_is_checked_again_after_its_question() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    for is_compacted in [false, true] {
+        put(&mut etcd, "namespaces/shop", json!({})).await;
+        put(&mut etcd, "secrets/shop/db", json!({})).await;
+        delete(&mut etcd, "secrets/shop/db").await;
+        let meanwhile = async {
+            let revision = delete(&mut etcd, "namespaces/shop").await;
+            if is_compacted {
+                compact(&mut etcd, revision).await;
+            }
+        };
+        let undelete = "kube undelete secret/db -n shop --because oops";
+        assert_eq!(confirm_after(host, undelete, meanwhile).await, Some(12));
+        assert!(read(&mut etcd).await.1.is_empty());
+    }
 }

@@ -1,16 +1,17 @@
 //! Reads the history forwards. Each chain of snapshots is downloaded once, and its file is read after each pack.
 
 use super::past::{Past, Sources, problem};
-use crate::{
-    commands::stores::failed,
-    exit::{Code, Problem},
-};
+use crate::{commands::stores::failed, exit::Problem};
 use agent_ports::{
     keys::{KeyHistory, KeysError},
     snapshots::VerifiedFile,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use protocol::{manifest::Manifest, registry::ObjectRef};
+use protocol::{
+    event::{Failure, FailureKind},
+    manifest::Manifest,
+    registry::ObjectRef,
+};
 use std::ops::RangeInclusive;
 
 /// How many manifests are read at the same time.
@@ -86,13 +87,14 @@ impl Sources<'_, '_> {
         Ok(replay)
     }
 
-    /// Like [`Self::replay`], for the revisions that the running etcd has.
+    /// Like [`Self::replay`], for the revisions after `reached` that the running etcd has.
     pub(super) async fn replay_live(
         &self,
+        reached: u64,
         follower: &mut impl Follower,
     ) -> Result<Replay, Problem> {
         let present = self.present().await?;
-        let mut replay = Replay { known: *present.revisions.start(), ..Replay::default() };
+        let mut replay = Replay { known: *present.revisions.start(), reached, ..Replay::default() };
         replay.take(&present, follower).await?;
         Ok(replay)
     }
@@ -155,10 +157,14 @@ impl Sources<'_, '_> {
         };
         let fetched =
             catalog.executor.snapshots.fetch_each(&catalog.uid, &object, end.size, each).await;
-        match fetched.map_err(|why| failed(why.into(), &format!("downloading {}", end.key()))) {
+        if let Err(failure) = fetched.map_err(Failure::from) {
+            let is_damaged = failure.kind == FailureKind::Bad;
+            let why = failed(failure, &format!("downloading {}", end.key()));
+            if !is_damaged {
+                return Err(why);
+            }
             // What is left of this chain becomes a gap.
-            Err(why) if why.code == Code::Failed => catalog.notice(&why.clause()),
-            fetched => drop(fetched?),
+            catalog.notice(&why.clause());
         }
         result
     }

@@ -12,6 +12,9 @@ use crate::{
 use agent_ports::keys::{KeyHistory, StoredKey};
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
+/// By key. Boxed, because half of a tree that is filled in order stays empty.
+pub(super) type Objects = BTreeMap<Box<str>, Box<Object>>;
+
 /// One deletion of one object.
 #[derive(Debug)]
 pub(super) struct Deletion {
@@ -38,8 +41,7 @@ pub(super) struct Deletions<'a> {
     pub(super) all: Vec<Deletion>,
     /// The index of each key's last deletion.
     pub(super) last: BTreeMap<Box<str>, usize>,
-    /// Boxed, because half of a tree that is filled in order stays empty.
-    pub(super) objects: BTreeMap<Box<str>, Box<Object>>,
+    pub(super) objects: Objects,
     /// The last revision that was taken whole.
     revision: Option<u64>,
     pub(super) replay: Replay,
@@ -63,7 +65,7 @@ impl<'a> Deletions<'a> {
         found.replay = match sources.replay(since, &mut found).await {
             Err(why) if why.code == Code::StoreUnreachable && sources.live().is_ok() => {
                 found = Self { bucket_failure: Some(why), ..Self::new(storage) };
-                sources.replay_live(&mut found).await?
+                sources.replay_live(0, &mut found).await?
             }
             read => read?,
         };
@@ -77,6 +79,17 @@ impl<'a> Deletions<'a> {
             );
         }
         Ok(found)
+    }
+
+    /// The present objects, given those of an earlier revision.
+    pub(super) async fn catch_up(
+        sources: &Sources<'_, '_>,
+        storage: &'a Storage,
+        (objects, revision): (Objects, u64),
+    ) -> Result<Objects, Problem> {
+        let mut found = Self { objects, ..Self::new(storage) };
+        sources.replay_live(revision, &mut found).await?;
+        Ok(found.objects)
     }
 
     /// What limits the history that was read, besides gaps.

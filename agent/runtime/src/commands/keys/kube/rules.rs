@@ -1,6 +1,7 @@
 //! Decides which deleted objects are written back, and in which order (`docs/reference/kube.md#what-is-left-out`).
 
 use super::{
+    deletions::Objects,
     names::{DEFINITIONS, Path},
     object::{Object, Reference, Spec},
 };
@@ -39,7 +40,6 @@ pub(super) struct Candidate {
 
 /// By key.
 pub(super) type Candidates = BTreeMap<Box<str>, Candidate>;
-type Objects = BTreeMap<Box<str>, Box<Object>>;
 
 /// The cluster once all candidates that are not left out are written.
 struct Outcome<'a> {

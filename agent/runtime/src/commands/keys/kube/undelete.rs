@@ -3,7 +3,7 @@
 
 use super::{
     causes::Causes,
-    deletions::Deletions,
+    deletions::{Deletions, Objects},
     encryption::key_name,
     listing::document,
     names::{ObjectName, Path},
@@ -56,6 +56,8 @@ pub struct UndeletePlan {
     candidates: Candidates,
     places: BTreeMap<Box<str>, Place>,
     warnings: BTreeSet<String>,
+    /// The existing objects that the plan was made for, and their revision.
+    basis: (Objects, u64),
 }
 
 impl UndeletePlan {
@@ -70,6 +72,7 @@ impl UndeletePlan {
         for since in &request.since {
             let found = Deletions::read(sources, storage, *since).await?;
             result = Self::of(sources, &found, request).await;
+            result = result.map(|it| Self { basis: (found.objects, found.replay.reached), ..it });
             let Some(missing) = result.as_mut().err().filter(|it| it.code == Code::NoSnapshot)
             else {
                 break;
@@ -297,14 +300,29 @@ impl UndeletePlan {
         refusal.map_or(Ok(()), Err)
     }
 
+    /// Applies the rules again, because a download or the prompt may have taken long. Returns what they now leave out.
+    async fn revise(
+        &mut self,
+        sources: &Sources<'_, '_>,
+        storage: &Storage,
+    ) -> Result<Vec<LeftOutDocument>, Problem> {
+        let present =
+            Deletions::catch_up(sources, storage, std::mem::take(&mut self.basis)).await?;
+        self.candidates.retain(|_, it| it.left_out.is_none());
+        rules::leave_out(&mut self.candidates, &present);
+        self.check().map(|()| self.document(false).left_out)
+    }
+
     /// Writes the objects. Returns what was done, and the failure if some could not be written.
     pub async fn execute(
-        self,
+        mut self,
         sources: &Sources<'_, '_>,
+        storage: &Storage,
         by: String,
         because: &str,
     ) -> Result<(UndeleteDocument, Option<Problem>), Problem> {
         let (mut done, live) = (self.document(false), sources.live()?);
+        done.left_out.extend(self.revise(sources, storage).await?);
         let text = format!("undeletes {}: {because}", self.named.join(", "));
         done.warnings.extend(record(sources, by, text).await.err());
         let mut writer = Writer::new(&*live);
