@@ -188,7 +188,7 @@ async fn kubeadm_configuration(executor: &Executor, bundle: &Bundle) -> Result<S
     match cluster.zip(storage.config_map(&*etcd, "kube-system/kubelet-config", "kubelet").await?) {
         Some((cluster, kubelet)) => Ok(format!("{cluster}\n---\n{kubelet}")),
         None => limits::read_text(KUBEADM_FILE.as_ref()).map_err(|_| {
-            format!("kubeadm's ConfigMaps are missing or can't be decrypted: put its configuration into {KUBEADM_FILE}")
+            format!("kubeadm's ConfigMaps are missing or can't be decrypted: check the secrets of the encryption keys, or put its configuration into {KUBEADM_FILE}")
         }),
     }
 }

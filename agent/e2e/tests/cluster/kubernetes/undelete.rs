@@ -149,7 +149,7 @@ async fn objects_come_back_with_what_they_took_along() {
     let listed = shop.listed("deleted -n shop", "deletions", "revision").await;
     let first = listed[listed.len() - 2].replace(' ', " -n shop --revision ");
     shop.write("known", &ENCRYPTION.replace("MDEy", "YWJj"));
-    shop.undelete(&first, 12, "put the key aesgcm:v1:first back").await;
+    shop.undelete(&first, 12, "put the key aesgcm:v1:first with its old secret").await;
     shop.write("known", ENCRYPTION);
     shop.undelete(&first, 0, "wrote 1 object").await;
     shop.0.eventually(OBJECTS, |now| now == before).await;

@@ -1,5 +1,6 @@
 //! What `keys` has to know about the objects of Kubernetes (docs/reference/keys.md#kubernetes).
 
+use super::kube::names::namespace_of;
 use agent_ports::keys::KeySelection;
 
 const REGISTRY: &str = "/registry/";
@@ -21,15 +22,8 @@ pub(super) fn namespace_key(name: &str) -> Vec<u8> {
     format!("{REGISTRY}namespaces/{name}").into()
 }
 
-/// The namespace that an object is, or is in. The keys of custom resources begin with their group, which has a dot.
 pub(super) fn namespace(key: &[u8]) -> Option<&str> {
-    let path = Vec::from_iter(str::from_utf8(key).ok()?.strip_prefix(REGISTRY)?.split('/'));
-    let is_nested = path[0].contains('.') || path[0] == "services";
-    match path[usize::from(is_nested)..] {
-        ["namespaces", name] if !is_nested => Some(name),
-        [_, name, _] => Some(name),
-        _ => None,
-    }
+    namespace_of(str::from_utf8(key).ok()?.strip_prefix(REGISTRY)?)
 }
 
 /// Whether its owner's controller makes such an object again. Written back, it would compete with the new one.

@@ -39,20 +39,26 @@ pub(super) struct Path<'a> {
     pub(super) name: &'a str,
 }
 
+/// The namespace that an object is, or is in.
+pub(in crate::commands::keys) fn namespace_of(key: &str) -> Option<&str> {
+    let path = Path::split(key)?;
+    path.namespace.or_else(|| (path.folder == "namespaces").then_some(path.name))
+}
+
 impl<'a> Path<'a> {
     /// `None`: the key is not that of an object which is worth following.
     pub(super) fn parse(key: &'a str) -> Option<Self> {
+        Self::split(key).filter(|it| !IGNORED.contains(&it.folder))
+    }
+
+    fn split(key: &'a str) -> Option<Self> {
         let (first, rest) = key.split_once('/')?;
         let is_nested = first.contains('.') || first == "services";
         let rest = if is_nested { rest.split_once('/')?.1 } else { rest };
         let (namespace, name) =
             rest.split_once('/').map_or((None, rest), |(it, name)| (Some(it), name));
         let folder = &key[..key.len() - rest.len() - 1];
-        (!name.contains('/') && !IGNORED.contains(&folder)).then_some(Self {
-            folder,
-            namespace,
-            name,
-        })
+        (!name.contains('/')).then_some(Self { folder, namespace, name })
     }
 
     /// For a key that [`Self::parse`] has accepted.

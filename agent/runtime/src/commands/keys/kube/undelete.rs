@@ -6,7 +6,7 @@ use super::{
     deletions::{Deletions, Objects},
     encryption::key_name,
     listing::document,
-    names::{ObjectName, Path},
+    names::{ObjectName, Path, namespace_of},
     object::{Object, Spec},
     rules::{self, Candidate, Candidates, Why},
     storage::Storage,
@@ -82,7 +82,7 @@ impl UndeletePlan {
             }
             let sentence = format!("{} since {}", missing.sentence, moment(*since));
             *missing = Problem { sentence, ..missing.clone() }
-                .next("`requorum kube deleted` lists the deletions; both commands look further back with --since");
+                .next("`requorum kube deleted` lists the deletions; to look further back, add --since, or after a rebuild --snapshots with the old prefix");
         }
         let plan = result?;
         let keys = rules::order(&plan.candidates)
@@ -227,8 +227,7 @@ impl UndeletePlan {
         let separate = causes
             .dependents(named)
             .map(|at| (&found.all[at], "deleted-separately", "it went with another deletion"));
-        let (began, path) = (found.all[named].began, Path::of(&found.all[named].key));
-        let namespace = if path.folder == "namespaces" { Some(path.name) } else { path.namespace };
+        let (began, namespace) = (found.all[named].began, namespace_of(&found.all[named].key));
         let unread = found.all.iter().filter(|it| it.object.uid.is_empty() && it.began >= began);
         let unread =
             unread.filter(|it| namespace.is_none() || Path::of(&it.key).namespace == namespace);
@@ -376,8 +375,10 @@ fn selection<'a>(prefix: &str, keys: impl Iterator<Item = &'a str>) -> KeySelect
 }
 
 fn unreadable(value: &[u8]) -> Why {
-    let needed = key_name(value)
-        .map_or_else(|| "the provider identity".into(), |it| format!("the key {it}"));
+    let needed = key_name(value).map_or_else(
+        || "the provider identity".into(),
+        |it| format!("the key {it} with its old secret"),
+    );
     let clause = format!(
         "the API server could not read it, and listing its kind would fail; first put {needed} back into the \
          encryption configuration"
