@@ -224,7 +224,7 @@ groups:
         expr: max without (instance) (max_over_time(requorum_reason{code="SAVE_FAILED"}[1m]))
         for: 5m
         labels: { severity: warning }
-        annotations: { summary: "Snapshots cannot be saved", runbook: "docs/reference/reason-codes.md#save_failed" }
+        annotations: { summary: "Snapshots or the bundle cannot be saved", runbook: "docs/reference/reason-codes.md#save_failed" }
       - alert: RequorumReplaceNeeded
         expr: max without (instance) (max_over_time(requorum_reason{code="REPLACE_NEEDED"}[1m]))
         for: 5m

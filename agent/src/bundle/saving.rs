@@ -14,6 +14,8 @@ use tokio::time::{Instant, sleep};
 
 /// A new key of encryption should be in the bucket before the first snapshot that needs it.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// Operators move a manifest away for a moment to restart its pod.
+const REPORT_AFTER: Duration = Duration::from_mins(1);
 /// A lifecycle rule may have deleted an unchanged bundle.
 const LIST_EVERY: Duration = Duration::from_hours(1);
 /// kubeadm's configuration, in case its ConfigMaps can't be decrypted.
@@ -112,7 +114,7 @@ impl BundleSaver {
 
     /// Whether the bucket has the present bundle; `None` if this node has not joined a cluster yet.
     pub(crate) async fn is_saved(&mut self, executor: &Executor) -> Result<Option<bool>, String> {
-        let Some(uid) = cluster(executor).await else { return Ok(None) };
+        let Some(uid) = executor.known_cluster().await else { return Ok(None) };
         let (_, ending) = self.current(executor).await?;
         Ok(Some(last_saved(executor, &uid).await?.is_some_and(|(_, key)| key.ends_with(&ending))))
     }
@@ -123,7 +125,7 @@ impl BundleSaver {
         executor: &Executor,
         known: &mut Option<(String, Instant)>,
     ) -> Result<(), String> {
-        let Some(uid) = cluster(executor).await else { return Ok(()) };
+        let Some(uid) = executor.known_cluster().await else { return Ok(()) };
         let (Collected { bundle, key, recipients }, ending) = self.current(executor).await?;
         known.take_if(|(saved, at)| *saved != ending || at.elapsed() >= LIST_EVERY);
         if known.is_some() {
@@ -150,20 +152,20 @@ impl BundleSaver {
 
     /// Never returns.
     pub(crate) async fn run(mut self, executor: Executor) {
-        let (mut known, mut reported) = (None, None);
+        let (mut known, mut reported, mut saved) = (None, None, Instant::now());
         loop {
             let failure = self.save(&executor, &mut known).await.err();
             if let Some(why) = failure.as_ref().filter(|_| failure != reported) {
                 tracing::warn!(why, "cannot save the control plane's bundle; retrying");
             }
+            if failure.is_none() {
+                saved = Instant::now();
+            }
+            executor.report_bundle(failure.clone().filter(|_| saved.elapsed() >= REPORT_AFTER));
             reported = failure;
             sleep(LOOK_EVERY).await;
         }
     }
-}
-
-async fn cluster(executor: &Executor) -> Option<String> {
-    executor.ports.machine.memory().await.ok()?.uid
 }
 
 /// The time in a bundle's name or key.

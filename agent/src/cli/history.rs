@@ -3,7 +3,7 @@
 use super::{
     Context,
     agent::{node_config, store_problem},
-    without_agent::{known_cluster, not_founded},
+    without_agent::not_founded,
 };
 use crate::{
     exit::{Code, Problem},
@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &HistoryFlags) -> Result<(
     let settings = context.settings()?;
     let executor = context.executor(node_config(settings)).await?;
     let Some(uid) = discover(&executor).await? else {
-        return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
+        return Err(not_founded(settings, executor.known_cluster().await.as_deref()));
     };
     let mut history = executor.history(&uid).await.map_err(|error| {
         if matches!(error, StoreError::Bad(_) | StoreError::Unsupported(_)) {

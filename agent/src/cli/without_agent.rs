@@ -114,7 +114,7 @@ async fn is_bucket_silent(context: &Context<'_>, problem: &Problem) -> bool {
 async fn export_directly(context: &Context<'_>, executor: &Executor) -> Result<String, Problem> {
     let settings = context.settings()?;
     if !settings.export {
-        return Err(not_founded(settings, known_cluster(executor).await.as_deref()));
+        return Err(not_founded(settings, executor.known_cluster().await.as_deref()));
     }
     connection::own_running(context).await?;
     let exported = executor.snapshots.export_unrecorded().await;
@@ -215,7 +215,7 @@ impl<'a> Context<'a> {
             let opened = SnapshotCatalog::open(executor.clone(), uid.clone()).await?;
             opened.ok_or_else(|| registry_lost(&executor, settings, &uid))?
         } else {
-            return Err(not_founded(settings, known_cluster(&executor).await.as_deref()));
+            return Err(not_founded(settings, executor.known_cluster().await.as_deref()));
         };
         let output = self.output;
         Ok(catalog.with_notices(move |text| render::notice(text, output)))
@@ -225,11 +225,6 @@ impl<'a> Context<'a> {
     pub(super) fn lazy_catalog(&'a self) -> LazyCatalog<'a> {
         LazyCatalog::new(|| Box::pin(self.catalog()))
     }
-}
-
-/// The cluster that this machine belongs to, if it remembers one.
-pub(super) async fn known_cluster(executor: &Executor) -> Option<String> {
-    executor.ports.machine.memory().await.ok()?.uid
 }
 
 /// The stores have no cluster under the prefix. If this machine belongs to one (`known`), no new cluster may be

@@ -147,6 +147,16 @@ impl Executor {
         self.reports.lock().checks.clone()
     }
 
+    /// Makes the agent report why the control plane's bundle can't be saved; `None` ends that.
+    pub fn report_bundle(&self, failure: Option<String>) {
+        self.reports.lock().bundle_failure = failure;
+    }
+
+    /// The uid of the cluster that this machine belongs to.
+    pub async fn known_cluster(&self) -> Option<String> {
+        self.ports.machine.memory().await.ok()?.uid
+    }
+
     /// The current address of this node's member.
     pub async fn endpoint(&self) -> MemberEndpoint {
         self.endpoint.current().await

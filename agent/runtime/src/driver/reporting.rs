@@ -38,6 +38,7 @@ pub(crate) struct ReportState {
     pub(crate) disk: DiskReport,
     /// Reasons that the coordinator can't know, such as an expired certificate.
     pub(crate) local_reasons: Vec<Reason>,
+    pub(crate) bundle_failure: Option<String>,
     pub(crate) decided: Option<DecisionDocument>,
     /// Events that are not in the bucket yet.
     pub(crate) events: Vec<HistoryEvent>,

@@ -1,4 +1,4 @@
-//! Looks at this node for its report: free space, keys, the last rehearsal, certificates that have expired, and the gate.
+//! Looks at this node for its report: free space, keys, the last rehearsal, expired certificates, the gate and the bundle.
 
 use super::task::{BackgroundTask, lasting};
 use crate::report::{rehearsed, units::moment};
@@ -18,6 +18,16 @@ pub(super) async fn run(task: BackgroundTask) {
     }
 }
 
+/// Without a quorum, kubeadm's configuration can't be read, and the operator has more urgent work.
+fn unsaved_bundle(task: &BackgroundTask) -> Option<Reason> {
+    task.executor.checks()?.spare_voters?;
+    let why = task.executor.reports.lock().bundle_failure.clone()?;
+    Some(Reason::new(
+        ReasonCode::SaveFailed,
+        format!("the control plane's bundle can't be saved: {why}"),
+    ))
+}
+
 fn look(task: &BackgroundTask) {
     let mut expired = task.settings.certificates.expiries();
     expired.retain(|(_, end)| *end < task.unix());
@@ -30,7 +40,9 @@ fn look(task: &BackgroundTask) {
     let reason = (!expired.is_empty()).then(|| Reason::new(ReasonCode::CertificateExpired, text));
     let gate = task.executor.ports.service.missing_gate();
     let gate = gate.map(|why| Reason::new(ReasonCode::GateMissing, why));
-    task.executor.reports.lock().local_reasons = reason.into_iter().chain(gate).collect();
+    let bundle = unsaved_bundle(task);
+    task.executor.reports.lock().local_reasons =
+        reason.into_iter().chain(gate).chain(bundle).collect();
     let keys = &task.executor.config.snapshot_keys;
     let is_usable = keys.reload().is_ok(); // a change begins a look, which reports the cause
     let rehearsal = rehearsed::read(&task.executor.config.state_dir);

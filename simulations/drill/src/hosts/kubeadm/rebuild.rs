@@ -18,6 +18,7 @@ const PLAIN: &str = "{identity: {}}";
 const ENCRYPTION: &str = "/etc/kubernetes/pki/encryption.yaml";
 const IS_SAVED: &str =
     "(requorum doctor || true) | grep 'ok  *bundle  *the present files are saved'";
+const IS_PROTECTED: &str = "requorum status | grep 'protected  yes'";
 /// Prints the files that a rebuild may change.
 const FILES: &str = "find /etc/kubernetes /etc/requorum /var/lib/{etcd,kubelet,requorum} -type f -exec md5sum {} + 2>&1 || true";
 
@@ -27,6 +28,7 @@ impl HostCluster {
         self.build("3.6").await?;
         self.turn_bundles_on(&identity).await?;
         self.rotate_keys().await?;
+        self.sh(ALL[1], "mv /etc/kubernetes/pki/ca.key /root").await?;
         self.hosts.launch(&[WORKER, NEW]).await?;
         self.prepare(WORKER, on, "3.6").await?;
         let join = "kubeadm join api:6443 --discovery-token-unsafe-skip-ca-verification --ignore-preflight-errors all";
@@ -44,6 +46,10 @@ impl HostCluster {
              --region eu-central-1 --identity /root/bundle.key --ignore-preflight-errors SystemVerification --yes"
         );
         self.check_refusals(&rebuild, &identity).await?;
+        let is_shown = "(requorum status -o json || true) | grep 'bundle can.t be saved'";
+        self.holds("another node shows a failing bundle", on, is_shown).await?;
+        self.sh(ALL[1], "mv /root/ca.key /etc/kubernetes/pki").await?;
+        self.holds("that ends with its cause", on, IS_PROTECTED).await?;
         self.eventually(on, "requorum save").await?;
 
         self.print("all three machines of the control plane are gone");
@@ -178,8 +184,7 @@ impl HostCluster {
              --token {token} auth whoami | grep serviceaccount:default:default"
         );
         self.holds("an old token of a service account works", NEW, &whoami).await?;
-        self.holds("the new cluster is protected", NEW, "requorum status | grep 'protected  yes'")
-            .await?;
+        self.holds("the new cluster is protected", NEW, IS_PROTECTED).await?;
         self.holds("it saves a bundle of its own", NEW, IS_SAVED).await?;
         self.sh(NEW, &format!("kubectl delete node {}", ALL.join(" "))).await?;
         // The snapshot shows the worker as ready too, so it has to run a new pod.
