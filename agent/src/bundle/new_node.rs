@@ -55,6 +55,8 @@ pub(crate) struct NodeFlags {
 
 pub(crate) struct NewNode {
     files: BTreeMap<PathBuf, Vec<u8>>,
+    /// The files outside `/etc/kubernetes` that this machine has with the same content.
+    present: Vec<PathBuf>,
     /// The inherited settings that this machine does not have yet.
     pub(crate) settings: BTreeMap<String, String>,
     pub(crate) warnings: Vec<String>,
@@ -161,16 +163,25 @@ impl NewNode {
         let mut settings = bundle.settings.clone();
         settings.retain(|name, _| INHERITED.contains(&&**name) && !own.contains_key(name));
         let etcd_patch = bundle.etcd_patch.clone().into();
-        let mut node = Self { files, settings, warnings: Vec::new(), cluster, etcd_patch, server };
+        let mut node = Self {
+            files,
+            present: Vec::new(),
+            settings,
+            warnings: Vec::new(),
+            cluster,
+            etcd_patch,
+            server,
+        };
         if !bundle.files.contains_key(&node.pki().join("ca.key")) {
             return Err(refused(format!("kubeadm would make a new authority in {:?}", node.pki())));
         }
         identities.map_or(Ok(()), |it| node.add_identities(it, own))?;
         node.warnings = node.what_else(bundle);
-        for (path, content) in
-            of_host.into_iter().filter(|(path, it)| fs::read(path).ok().as_ref() != Some(it))
-        {
-            if path.starts_with(node.pki()) || node.server.encryption_file().as_ref() == Some(&path)
+        for (path, content) in of_host {
+            if fs::read(&path).is_ok_and(|it| it == content) {
+                node.present.push(path);
+            } else if path.starts_with(node.pki())
+                || node.server.encryption_file().as_ref() == Some(&path)
             {
                 node.files.insert(path, content); // `check` refuses it
             } else {
@@ -237,7 +248,8 @@ impl NewNode {
             };
             Ok((path.clone(), state))
         };
-        self.files.iter().map(state).collect()
+        let present = self.present.iter().map(|it| Ok((it.clone(), "same")));
+        self.files.iter().map(state).chain(present).collect()
     }
 
     /// The file for `kubeadm --config`, and its content.

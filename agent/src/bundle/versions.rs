@@ -15,6 +15,7 @@ use protocol::manifest::Manifest;
 use std::{cmp::Reverse, collections::BTreeSet, path::Path};
 
 const BYTES_MAX: usize = 16 << 20;
+const NAMES_SHOWN: usize = 9;
 const READS_AT_ONCE: usize = 8;
 /// A bundle that is so many seconds younger than a snapshot may still show the files of its time.
 const DELAY: u64 = 30;
@@ -148,10 +149,12 @@ impl Versions {
         let until = manifest.taken.map_or(u64::MAX, |it| it.saturating_add(DELAY));
         self.all.sort_by_key(|it| (it.saved.max(until), Reverse(it.saved)));
         let first = self.all[0].name.clone();
+        let nearest =
+            Vec::from_iter(self.all.iter().take(NAMES_SHOWN).map(|it| &*it.name)).join(", ");
         self.all.retain(|it| named.is_none_or(|name| it.name == name));
         let Some(storage) = self.all.iter().find_map(|it| it.bundle.storage().ok()) else {
             return Err(Problem::new(Code::NoSnapshot, "there is no such bundle")
-                .next(format!("name one such as {first}")));
+                .next(format!("name one of those from the snapshot's time: {nearest}")));
         };
         let samples = Samples::of(catalog, manifest, &storage).await?;
         let flaw =

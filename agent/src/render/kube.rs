@@ -12,6 +12,7 @@ use crate::report::{
 use protocol::limits::BUMP_MIN;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     path::PathBuf,
 };
 
@@ -126,6 +127,8 @@ pub(crate) struct RebuildDocument {
     pub(crate) bundle: String,
     pub(crate) bundle_saved: u64,
     pub(crate) kubernetes: Option<String>,
+    pub(crate) node_name: Option<String>,
+    pub(crate) address: Option<IpAddr>,
     pub(crate) files: BTreeMap<PathBuf, &'static str>,
     /// Only their names, because a value may be secret.
     pub(crate) settings: Vec<String>,
@@ -135,6 +138,17 @@ pub(crate) struct RebuildDocument {
 pub(super) fn rebuild_text(plan: &RebuildDocument) -> String {
     let mut lines = vec![
         format!("Kubernetes {}", or_dash(plan.kubernetes.as_ref())),
+        format!(
+            "node name: {}",
+            plan.node_name.as_deref().unwrap_or("the host name; --node-name sets another")
+        ),
+        format!(
+            "address: {}",
+            plan.address.map_or_else(
+                || "that of the default route; --address sets another".into(),
+                |it| it.to_string()
+            )
+        ),
         format!(
             "snapshot {}, saved at {}",
             plan.snapshot,

@@ -354,8 +354,8 @@ pub(crate) fn rebuild_plan(plan: &kube::RebuildDocument, output: OutputFormat) {
 
 /// Prints the result of `kube rebuild`.
 pub(crate) fn rebuilt(plan: &kube::RebuildDocument, output: OutputFormat) {
-    let done = "the control plane runs, and its agent saves snapshots\n  next: delete the bundle's identity from this machine, and the old \
-                nodes with `kubectl delete node`";
+    let done = "the control plane runs, and its agent saves snapshots\n  next: delete the bundle's identity from this machine, and the other \
+                control-plane nodes with `kubectl delete node`";
     show(plan, |it| if it.dry_run { "dry run, nothing was written" } else { done }.into(), output);
 }
 

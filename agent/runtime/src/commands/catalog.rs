@@ -130,8 +130,13 @@ impl SnapshotCatalog {
                 passed += 1;
             }
         }
-        let text =
-            format!("the source has no such snapshot that is complete; {passed} were passed over");
+        let text = match (passed, wanted) {
+            (0, None) => "the source has no snapshot".into(),
+            (0, Some(_)) => "the source has no snapshot that old".into(),
+            _ => format!(
+                "the source has no such snapshot that is complete; {passed} were passed over"
+            ),
+        };
         Err(Problem::new(Code::NoSnapshot, text)
             .next("requorum snapshot ls --all, with the source's prefix"))
     }

@@ -2,12 +2,11 @@
 
 use super::{
     catalog::SnapshotCatalog,
-    new_cluster::refuse_newer_doubtful,
     stores::{read_cluster_record, store_problem},
 };
 use crate::exit::{Code, Problem};
 use agent_ports::object_store::ListedObject;
-use protocol::{limits::Timers, manifest::Manifest, pace::AgentPace};
+use protocol::{limits::Timers, pace::AgentPace};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -22,15 +21,6 @@ pub struct LastVotes<'a> {
 }
 
 impl SnapshotCatalog {
-    /// The snapshot that `restore --new-cluster` would use.
-    pub async fn find_for_new_cluster(&self, name: Option<&str>) -> Result<Manifest, Problem> {
-        let (manifest, passed) = self.find_complete(name).await?;
-        if passed > 0 {
-            self.notice(&format!("warning: {passed} newer snapshots are incomplete or unusable"));
-        }
-        refuse_newer_doubtful(self, &manifest, name).await.map(|()| manifest)
-    }
-
     /// Where this cluster was rebuilt before, each as `BUCKET/PREFIX`.
     pub async fn successors(&self) -> Result<Vec<String>, Problem> {
         let folder = self.executor.keys(&self.uid).under(SUCCESSORS);
@@ -90,10 +80,14 @@ impl LastVotes<'_> {
                 it.key == now.key && it.etag == now.etag && (it.etag.is_some() || it.age < now.age)
             })
         };
-        if self.catalog.last_votes().await?.listed.iter().all(is_same) {
-            return Ok(());
-        }
-        Err(Problem::new(Code::Held, "an agent of the old cluster still reports").next(
+        let listed = self.catalog.last_votes().await?.listed;
+        let Some(vote) = listed.iter().find(|it| !is_same(it)) else { return Ok(()) };
+        let SnapshotCatalog { executor, uid, .. } = self.catalog;
+        let record = read_cluster_record(executor, uid.clone()).await.ok().flatten();
+        let mut seats = record.iter().flat_map(|it| &it.seats);
+        let seat = seats.find(|it| executor.keys(uid).vote(it.id) == vote.key);
+        let name = seat.map_or(&vote.key, |it| &it.name).escape_debug();
+        Err(Problem::new(Code::Held, format!("an agent of the old cluster still reports: {name}")).next(
             "run `requorum status` on its machine, which may have newer data; if that must not be used, switch it off",
         ))
     }

@@ -213,22 +213,8 @@ impl<'a> Founder<'a> {
             let file = other.snapshots.download_foreign(prefix).await.map_err(unusable)?;
             return import(file.path()).await;
         };
-        let (manifest, passed) = catalog.find_complete(self.request.snapshot.as_deref()).await?;
-        refuse_newer_doubtful(&catalog, &manifest, self.request.snapshot.as_deref()).await?;
-        let newest = catalog.manifests(catalog.ctrl.inc, 1).await?.0.pop();
-        let highest = newest.map_or(0, |newest| newest.revision);
-        let found = other.cluster_in_bucket().await;
-        let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
-        let was_restored = found.is_some_and(|(_, incs)| incs.first() > Some(&manifest.inc));
-        let warnings = [
-            manifest.doubt.map(|doubt| format!("the snapshot is doubtful: {}", doubt.sentence())),
-            (highest > manifest.revision)
-                .then(|| format!("the source has reached revision {highest}")),
-            (passed > 0).then(|| format!("{passed} newer snapshots are incomplete or unusable")),
-            was_restored
-                .then(|| "the source was restored or rolled back since, or was about to be".into()),
-        ];
-        let warnings = warnings.into_iter().flatten().collect();
+        let (manifest, highest, warnings) =
+            catalog.find_for_new_cluster(self.request.snapshot.as_deref()).await?;
         (self.notices)(&format!("using {}", manifest.key()));
         let file = catalog.download(&manifest).await?;
         Ok(Source { highest, warnings, ..import(file.verified.path()).await? })
@@ -363,8 +349,37 @@ pub fn members(seats: &[Seat]) -> String {
     Vec::from_iter(seats.iter().map(|seat| format!("{}={}", seat.name, seat.peer_url))).join(",")
 }
 
+impl SnapshotCatalog {
+    /// The snapshot to begin with, the highest revision that this cluster has saved, and warnings about the choice.
+    pub async fn find_for_new_cluster(
+        &self,
+        name: Option<&str>,
+    ) -> Result<(Manifest, u64, Vec<String>), Problem> {
+        let (manifest, passed) = self.find_complete(name).await?;
+        refuse_newer_doubtful(self, &manifest, name).await?;
+        let newest = self.manifests(self.ctrl.inc, 1).await?.0.pop();
+        let highest = newest.map_or(0, |newest| newest.revision);
+        let found = self.executor.cluster_in_bucket().await;
+        let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
+        let was_restored = found.is_some_and(|(_, incs)| incs.first() > Some(&manifest.inc));
+        let warnings = [
+            manifest.doubt.map(|doubt| format!("the snapshot is doubtful: {}", doubt.sentence())),
+            (highest > manifest.revision).then(|| {
+                format!(
+                    "the source has reached revision {highest}; the writes after {} are left out",
+                    manifest.revision
+                )
+            }),
+            (passed > 0).then(|| format!("{passed} newer snapshots are incomplete or unusable")),
+            was_restored
+                .then(|| "the source was restored or rolled back since, or was about to be".into()),
+        ];
+        Ok((manifest, highest, warnings.into_iter().flatten().collect()))
+    }
+}
+
 /// Only an operator can tell whether a doubtful snapshot is right, and adoptions were in the source's lock table.
-pub(super) async fn refuse_newer_doubtful(
+async fn refuse_newer_doubtful(
     catalog: &SnapshotCatalog,
     chosen: &Manifest,
     name: Option<&str>,

@@ -31,7 +31,7 @@ pub use flags::SetupFlags;
 use std::{collections::BTreeMap, path::Path};
 
 const UNIT: &str = "ETCDADM_MEMBER_SYSTEMD_UNIT_NAME";
-const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
+pub(super) const SNAPSHOTS: &str = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
 const PRUNE: &str = "REQUORUM_PRUNE";
 const ETCD_DIR: &str = "REQUORUM_ETCD_DIR";
 

@@ -186,6 +186,10 @@ async fn earlier_run(
         )
         .next("repeat those flags, or begin anew: docs/reference/bundle.md#kube-rebuild"));
     }
+    if !context.values.contains_key(setup::SNAPSHOTS) {
+        return Err(Problem::new(Code::Usage, "the new cluster needs a prefix of its own")
+            .next("add --snapshots s3://BUCKET/NEW-PREFIX"));
+    }
     let settings = context.settings()?;
     if begun.is_none() && discover(&context.executor(node_config(settings)).await?).await?.is_some()
     {
@@ -253,13 +257,15 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         }
     })?;
     let (snapshot, bundle) = earlier.as_ref().map(|it| (&*it.snapshot, &*it.bundle)).unzip();
-    let manifest = old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
+    let (manifest, _, of_snapshot) =
+        old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
     let identities = versions.snapshot_identities();
     let (version, mut warnings) =
         versions.choose(&old, &manifest, bundle.or(flags.bundle.as_deref())).await?;
     let node = NewNode::new(&version.bundle, identities, &flags.node, &context.values)?;
     let lines = setting_lines(context, flags, &node)?;
-    warnings.extend(node.warnings.iter().cloned().chain([TWO_CLUSTERS.into()]));
+    warnings
+        .extend(of_snapshot.into_iter().chain(node.warnings.clone()).chain([TWO_CLUSTERS.into()]));
     let plan = RebuildDocument {
         schema: "requorum.kube-rebuild/1",
         dry_run: flags.dry_run,
@@ -268,6 +274,8 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         bundle: version.name.clone(),
         bundle_saved: version.saved,
         kubernetes: node.configured("/kubernetesVersion").map(Into::into),
+        node_name: flags.node.node_name.clone(),
+        address: flags.node.address,
         files: node.check(earlier.is_some())?,
         settings: lines.iter().filter_map(|it| Some(it.split_once('=')?.0.into())).collect(),
         warnings,

@@ -78,8 +78,13 @@ impl HostCluster {
         self.refuses(NEW, &rebuild, "already has a cluster").await;
         let other = rebuild.replace("/second", "/third");
         self.refuses(NEW, &other, "was begun in").await;
-        self.refuses(NEW, &(other + " --again --address 192.0.2.1"), "does not have the address")
-            .await;
+        for (flag, why) in [
+            ("--address 192.0.2.1", "does not have the address"),
+            ("--snapshot 2h", "no snapshot that old"),
+            ("--bundle none", ".age, etcd"),
+        ] {
+            self.refuses(NEW, &format!("{other} --again {flag}"), why).await;
+        }
         Ok(())
     }
 
@@ -168,7 +173,7 @@ impl HostCluster {
         for (identity, fingerprint, why) in [
             (&Identity::generate(), printed.trim(), "does not decrypt"),
             (identity, &"0".repeat(64), "not signed by"),
-            (identity, printed.trim(), "still reports"),
+            (identity, printed.trim(), "still reports: etcd"),
         ] {
             self.put(NEW, "/root/bundle.key", identity.to_string().expose_secret())?;
             self.refuses(NEW, &format!("{rebuild} --fingerprint {fingerprint}"), why).await;
