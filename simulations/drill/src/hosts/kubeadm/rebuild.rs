@@ -1,6 +1,9 @@
 //! Destroys a whole control plane, and rebuilds it as `docs/guides/rebuild-a-control-plane.md` says.
 
-use super::{ALL, control_plane::TOKEN};
+use super::{
+    ALL, PATCHES,
+    control_plane::{Certificates, TOKEN},
+};
 use crate::{
     hosts::test_cluster::HostCluster,
     stores::{BUCKET, PREFIX},
@@ -25,7 +28,7 @@ const FILES: &str = "find /etc/kubernetes /etc/requorum /var/lib/{etcd,kubelet,r
 impl HostCluster {
     pub(in crate::hosts) async fn kubeadm_rebuild(&mut self) -> Result<(), Trouble> {
         let (on, identity) = (ALL[0], Identity::generate());
-        self.build("3.6").await?;
+        let certificates = self.build("3.6").await?;
         self.turn_bundles_on(&identity).await?;
         self.rotate_keys().await?;
         self.sh(ALL[1], "mv /etc/kubernetes/pki/ca.key /root").await?;
@@ -56,18 +59,7 @@ impl HostCluster {
         ALL.iter().try_for_each(|name| self.hosts.lose(name).map(drop))?;
         let (lost, rebuild) = (Instant::now(), rebuild + " --kubeconfig /root/old.conf");
         self.point_to(WORKER, NEW).await?;
-        let manifest = "/etc/kubernetes/manifests/etcd.yaml";
-        for file in [manifest, "/var/lib/kubelet/config.yaml"] {
-            let line = format!(
-                "{rebuild} & until test -s {file}; do kill -0 $!; sleep 0.05; done; kill $!; wait"
-            );
-            self.sh(NEW, &line).await?;
-        }
-        for damage in [format!("mv {manifest} /root"), format!("touch {manifest}")] {
-            self.sh(NEW, &damage).await?;
-            self.refuses(NEW, &rebuild, "is missing or empty").await;
-        }
-        self.sh(NEW, &format!("mv /root/etcd.yaml {manifest}")).await?;
+        self.interrupt(&rebuild).await?;
         self.print(self.sh(NEW, &rebuild).await?);
         let secret = "kubectl --kubeconfig /root/old.conf get secret db -o jsonpath={.data.word} | base64 -d | grep -x secret";
         self.holds("an old kubeconfig reads the Secret", NEW, secret).await?;
@@ -85,7 +77,65 @@ impl HostCluster {
         ] {
             self.refuses(NEW, &format!("{other} --again {flag}"), why).await;
         }
-        Ok(())
+        self.add_a_node(&certificates, &identity).await
+    }
+
+    /// Kills the command twice. Meanwhile a rival waits at its question.
+    async fn interrupt(&mut self, rebuild: &str) -> Result<(), Trouble> {
+        let manifest = "/etc/kubernetes/manifests/etcd.yaml";
+        let until = |test: &str| format!("until {test}; do kill -0 $!; sleep 0.05; done");
+        let [first, second] = [manifest, "/var/lib/kubelet/config.yaml"].map(|file| {
+            format!("{rebuild} & {}; kill $!; wait $! || true", until(&format!("test -s {file}")))
+        });
+        let rival = rebuild.replace("/second", "/rival").replace("SystemVerification --yes", "all");
+        let asks = until("grep -qs y/N said");
+        let line = format!(
+            "cd /root; mkfifo answer; script -qec '{rival}' /dev/null <>answer >said & {asks}
+             {first}; echo y >answer; wait; {second}"
+        );
+        self.sh(NEW, &line).await?;
+        self.holds("of two rebuilds only one begins", NEW, "grep 'was begun in' /root/said")
+            .await?;
+        for damage in [format!("mv {manifest} /root"), format!("touch {manifest}")] {
+            self.sh(NEW, &damage).await?;
+            self.refuses(NEW, rebuild, "is missing or empty").await;
+        }
+        self.sh(NEW, &format!("mv /root/etcd.yaml {manifest}")).await.map(drop)
+    }
+
+    async fn add_a_node(
+        &mut self,
+        certificates: &Certificates,
+        identity: &Identity,
+    ) -> Result<(), Trouble> {
+        let (on, of_nodes) = ("etcd6", "/etc/requorum/identity.age");
+        self.hosts.launch(&[on]).await?;
+        self.prepare(on, NEW, "3.6").await?;
+        for file in [ENCRYPTION, of_nodes] {
+            self.put(on, file, &self.quietly(NEW, &format!("cat {file}")).await?)?;
+        }
+        for line in
+            self.quietly(NEW, "grep ^REQUORUM_SNAPSHOT_ /etc/requorum/environment").await?.lines()
+        {
+            self.set(on, line).await?;
+        }
+        // Until it joins, it is a workstation. A full disk must not pass for a gap in the history.
+        let list = format!(
+            "mkdir /root/small; mount -t tmpfs -o size=64k none /root/small; TMPDIR=/root/small \
+             AWS_REGION=eu-central-1 requorum kube deleted -o json --snapshots s3://{BUCKET}/{PREFIX}/second"
+        );
+        self.refuses(on, &list, "to download a snapshot").await;
+        let patch = format!(
+            r#"[{{"op": "add", "path": "/spec/containers/0/command/-", "value": "--encryption-provider-config={ENCRYPTION}"}}]"#
+        );
+        self.put(on, "/etc/kubernetes/patches/kube-apiserver+json.json", &patch)?;
+        self.join_with_kubeadm(on, certificates, PATCHES).await?;
+        self.set_up(on, "second").await?;
+        self.sh(on, &format!("requorum setup --bundle-recipient {} --yes", identity.to_public()))
+            .await?;
+        self.start_agent(on).await?;
+        let works = format!("kubectl get secret db; {IS_PROTECTED}; {IS_SAVED}");
+        self.holds("a second node joins, and is protected", on, &works).await
     }
 
     fn put(&self, on: &str, file: &str, text: &str) -> Result<(), Trouble> {
