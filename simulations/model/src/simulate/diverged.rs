@@ -141,7 +141,12 @@ impl Sim {
         };
         old.request.as_ref().is_some_and(|it| it.rollback)
             && self.branches.is_chosen(self.seat_of(machine))
-            && here.dir().member.iter().chain(&here.dir().database).any(is_saved)
+            && here
+                .dir()
+                .member
+                .as_ref()
+                .or_else(|| here.dir().database.as_ref())
+                .is_some_and(is_saved)
     }
 
     pub(super) fn is_diverged_snapshot(&self, sha256: &Digest) -> bool {

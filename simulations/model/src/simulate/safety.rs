@@ -337,15 +337,17 @@ impl Sim {
                 self.is_over(state, &log.in_force, place, |id| intact.contains(id))
             })
         };
-        let mut logs = theirs.filter_map(|(id, fence)| Some((id, fence.log.as_ref()?)));
-        let is_put_back = logs.clone().any(|(id, log)| {
-            self.log_of(old.inc, *id).is_some_and(|it| (it.log.len() as u64) < log.last_index)
-        });
-        let found = logs.any(|(id, log)| {
+        let logs = theirs.filter_map(|(id, fence)| Some((id, fence.log.as_ref()?)));
+        let is_put_back = |voters: &[MemberId]| {
+            logs.clone().filter(|(id, _)| voters.contains(id)).any(|(id, log)| {
+                self.log_of(old.inc, *id).is_some_and(|it| (it.log.len() as u64) < log.last_index)
+            })
+        };
+        let found = logs.clone().any(|(id, log)| {
             let config = &log.in_force;
             let here = config.iter().filter(|id| intact.contains(id)).count();
             // if data has disappeared or was put back since its fence, the agents know only what that showed
-            let elected = self.log_of(old.inc, *id).filter(|_| !is_put_back).map_or_else(
+            let elected = self.log_of(old.inc, *id).filter(|_| !is_put_back(config)).map_or_else(
                 || elects(*id, log, fences.iter().filter(|(id, _)| intact.contains(id))),
                 |state| self.could_lead(state, config, |id| intact.contains(id)),
             );
