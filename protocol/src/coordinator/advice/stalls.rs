@@ -86,6 +86,9 @@ impl ClusterView<'_> {
             let stage = op.stage.name();
             return Some((format!("the membership change of {name} (stage {stage})"), since));
         }
+        if self.is_at_rest() && self.quorum_is_proven() && self.await_seal().is_some() {
+            return Some(("the seal of the voters, before which no node rejoins,".into(), since));
+        }
         if let (NextStep::Replace(name), _) = self.next() {
             let seat_id = ctrl.seat_named(&name)?.id;
             let delay = self.timers().replace.times(ctrl.is_member(seat_id).into());

@@ -37,6 +37,7 @@ pub(super) struct Faults {
     pub(super) version: Option<EtcdVersion>,
     /// None of its snapshots reaches the bucket.
     pub(super) mute: bool,
+    pub(super) fails_seals: bool,
     /// Its etcd still reads a large database and does not answer.
     opening: bool,
     /// The names in its peer certificate, if it has one.

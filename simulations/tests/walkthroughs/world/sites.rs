@@ -16,6 +16,9 @@ impl World {
             ("witness" | "away", _) => self.write_witness(verb, rest),
             ("cut-link", ["on"]) => self.behind_link = self.machines.len() / 2,
             ("cut-link", ["off"]) => self.behind_link = 0,
+            ("seals", [how]) => {
+                self.faults.iter_mut().for_each(|it| it.fails_seals = *how == "fail")
+            }
             _ => return false,
         }
         true
@@ -49,7 +52,8 @@ impl World {
 
     pub(super) fn seal(&mut self, machine: usize) -> Outcome {
         let here = &self.machines[machine];
-        let Some((_, state)) = here.running().filter(|_| here.leader().is_some()) else {
+        let works = here.leader().is_some() && !self.faults[machine].fails_seals;
+        let Some((_, state)) = here.running().filter(|_| works) else {
             let text = "etcd has no leader".into();
             return Outcome::Failed(Failure { kind: FailureKind::Unavailable, text });
         };
