@@ -20,12 +20,14 @@ impl ClusterView<'_> {
         };
         let away = self.ctrl.seats.iter().filter(|it| !self.ctrl.is_member(it.id));
         let spare = seats.iter().filter(|id| self.why_needed(&[**id]).is_none());
+        let can_shrink = self.has_three_sites() && self.ctrl.members.len() == 3;
+        let second_loss = || self.why_no_failover(&seats).filter(|_| can_shrink);
         Some(WitnessSummary {
             sites: sites()
                 .map(|site| (self.names(site), self.why_needed(site).is_none()))
                 .collect(),
             may_fail: spare.map(|id| self.name(*id)).collect(),
-            obstacle: sites().find_map(|site| self.why_needed(site)),
+            obstacle: sites().find_map(|site| self.why_needed(site)).or_else(second_loss),
             away: away.map(|it| it.name.clone()).collect(),
             shrinks,
         })
@@ -98,7 +100,10 @@ impl ClusterView<'_> {
             (self.ctrl.drift.is_some(), "etcd's voters differ from the records"),
             (self.diverged_seats().next().is_some(), "data has diverged"),
             (self.report_doubtful_snapshot().is_some(), "the latest snapshot is doubtful"),
-            (!self.is_sealed(), "the voters are not sealed yet"),
+            (
+                self.ctrl.members.len().is_multiple_of(2) && !self.is_sealed(),
+                "the voters are not sealed yet",
+            ),
         ];
         obstacles.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why.into())
     }

@@ -245,10 +245,7 @@ impl Sim {
 
     fn summaries(&self) -> impl Iterator<Item = witness::WitnessSummary> {
         self.agents.iter().filter_map(|agent| {
-            let checks =
-                agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now))?;
-            // A check that has failed during the faults is repeated only after its backoff.
-            checks.witness.filter(|_| checks.failures.is_empty())
+            agent.coordinator.check_summary(self.machines[agent.machine].moment(self.now))?.witness
         })
     }
 
