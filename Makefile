@@ -238,7 +238,7 @@ bench-keys: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-keys
 	target/release/bench-keys
 
-# Compares the time of `kube deleted` with that of `snapshot get`. Run it on an idle machine.
+# Compares the time of `kube deleted` with that of `snapshot get`. Takes 25 minutes on an idle machine.
 bench-kube: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-keys
 	target/release/bench-keys --kube

@@ -190,6 +190,6 @@ async fn copy(from: &Path, to: &Path) -> Fallible<()> {
 pub(super) fn peak(pid: u32) -> Fallible<f64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
-    let kilobytes = line.and_then(|rest| rest.split_whitespace().next()).unwrap_or("0");
+    let kilobytes = line.and_then(|rest| rest.split_whitespace().next()).ok_or("it is ending")?;
     Ok(kilobytes.parse::<f64>()? * 1.024 / 1_000.0)
 }
