@@ -159,3 +159,31 @@ async fn objects_come_back_with_what_they_took_along() {
     shop.kubectl("create -f definition").await;
     shop.undelete("widget/one -n shop", 12, "no longer has version v1").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Kubernetes: make test-kubernetes"]
+async fn neither_advice_nor_a_write_makes_kubernetes_reclaim_a_volume() {
+    let cluster = cluster::cluster().await;
+    let shop = Shop::open(&cluster).await;
+    let are_bound =
+        || shop.0.eventually("get pv,pvc -n shop", |it| it.matches("Bound").count() == 4);
+    let finalizers =
+        |list| format!(r#"patch pvc lost --type merge -p {{"metadata":{{"finalizers":{list}}}}}"#);
+    are_bound().await;
+    shop.kubectl(&finalizers(r#"["example.com/in-use"]"#)).await;
+    shop.kubectl("delete pvc/lost pv/lost --wait=false").await;
+    let rescue = r#"patch pv lost -p '{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}'"#;
+    assert!(says(&shop.kube("deleted", 0).await, rescue));
+    shop.undelete("pvc/lost -n shop", 12, rescue).await;
+    shop.kubectl(&rescue.replace('\'', "")).await;
+    shop.kubectl(&finalizers("[]")).await;
+    shop.0.eventually("get pv,pvc -n shop", |it| !it.contains("lost")).await;
+
+    shop.undelete("pv/lost", 12, "name its claim too").await;
+    shop.undelete("pvc/lost -n shop", 12, "name pv/lost too").await;
+    let order =
+        shop.listed("undelete pv/lost pvc/lost -n shop --dry-run", "objects", "namespace").await;
+    assert_eq!(order, ["persistentvolumeclaim/lost shop", "persistentvolume/lost null"]);
+    shop.undelete("pv/lost pvc/lost -n shop", 0, "wrote 2 objects").await;
+    are_bound().await;
+}

@@ -20,13 +20,9 @@ pub(super) struct Causes<'a> {
 /// The uids and keys of the objects whose deletion deletes this one.
 fn parents(deletion: &Deletion) -> impl Iterator<Item = String> {
     let owners = deletion.object.owners.iter().map(|it| it.uid.clone());
-    let other = match deletion.object.spec.as_deref() {
-        Some(Spec::Volume { claim_uid, is_reclaimed: true }) => Some(claim_uid.clone()),
-        _ => deletion
-            .key
-            .strip_prefix("services/endpoints/")
-            .map(|it| format!("services/specs/{it}")),
-    };
+    let service =
+        deletion.key.strip_prefix("services/endpoints/").map(|it| format!("services/specs/{it}"));
+    let other = deletion.object.reclaimed_with().map(String::from).or(service);
     owners.chain(other).chain(Path::of(&deletion.key).containers()).filter(|it| !it.is_empty())
 }
 

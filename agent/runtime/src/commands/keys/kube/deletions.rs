@@ -1,6 +1,6 @@
 //! Follows all objects through the history, and notes when each deletion began and ended.
 
-use super::{object::Object, storage::Storage};
+use super::{object::Object, rules::rescues, storage::Storage};
 use crate::{
     commands::keys::{
         past::{Sources, problem},
@@ -92,7 +92,7 @@ impl<'a> Deletions<'a> {
         Ok(found.objects)
     }
 
-    /// What limits the history that was read, besides gaps.
+    /// What limits the history that was read, besides gaps, and which data can still be kept.
     pub(super) fn warnings(&self, sources: &Sources<'_, '_>) -> Vec<String> {
         let earlier = self.bucket_failure.iter().map(|why| {
             format!("deletions before etcd's last compaction are not known: {}", why.clause())
@@ -103,6 +103,7 @@ impl<'a> Deletions<'a> {
         });
         earlier
             .chain(later.map(|why| format!("changes since the last snapshot are not known: {why}")))
+            .chain(rescues(&self.objects))
             .collect()
     }
 

@@ -281,6 +281,14 @@ impl Object {
         (&self.uid, self.hash) == (&other.uid, other.hash)
     }
 
+    /// The uid of the claim without which Kubernetes deletes this volume's storage.
+    pub(crate) fn reclaimed_with(&self) -> Option<&str> {
+        let Spec::Volume { is_reclaimed: true, claim_uid } = self.spec.as_deref()? else {
+            return None;
+        };
+        Some(&**claim_uid).filter(|it| !it.is_empty())
+    }
+
     /// The cluster IPs and node ports of a Service.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = &String> {
         let found = if let Some(Spec::Service { addresses }) = self.spec.as_deref() {

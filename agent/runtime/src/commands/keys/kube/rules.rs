@@ -73,9 +73,24 @@ fn planned(candidates: &Candidates) -> impl Iterator<Item = (&str, &Object)> + C
     candidates.iter().filter(|(_, it)| it.left_out.is_none()).map(|(key, it)| (&**key, &it.object))
 }
 
-/// Whether a volume's storage is deleted together with its claim.
-pub(super) fn is_reclaimed(volume: &Object) -> bool {
-    matches!(volume.spec.as_deref(), Some(Spec::Volume { is_reclaimed: true, claim_uid }) if !claim_uid.is_empty())
+/// Whether writing this object before its claim may make Kubernetes delete a volume's storage.
+pub(super) fn needs_its_claim(key: &str, object: &Object) -> bool {
+    object.reclaimed_with().is_some()
+        || (object.uid.is_empty() && Path::of(key).folder == "persistentvolumes")
+}
+
+/// How to keep the storage of each terminating claim that would take it along.
+pub(super) fn rescues(present: &Objects) -> impl Iterator<Item = String> {
+    present.iter().filter(|(_, it)| it.is_being_deleted).filter_map(|(key, claim)| {
+        let Spec::Claim { volume } = claim.spec.as_deref()? else { return None };
+        present.get(&*format!("persistentvolumes/{volume}"))?.reclaimed_with()?;
+        let (label, volume) = (Path::of(key).label(claim), escaped(volume.as_bytes()));
+        let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
+        Some(format!(
+            "{label} is terminating, and loses its data once no pod uses it; to keep that, first run \
+             `kubectl patch pv {volume} -p '{patch}'`"
+        ))
+    })
 }
 
 fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why> {
@@ -102,9 +117,9 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
         None if object.is_being_deleted => {
             ("deleted-separately", "its own deletion had begun before")
         }
-        None if is_reclaimed(object) && !candidate.is_named => (
+        None if object.reclaimed_with().is_some() && !candidate.is_named => (
             "storage-deleted",
-            "by its reclaim policy its storage was deleted; if that still exists, name it too",
+            "by its reclaim policy its storage was probably deleted; if that still exists, name it too",
         ),
         None => return None,
     };
@@ -139,7 +154,7 @@ impl<'a> Outcome<'a> {
             (
                 "needs-another",
                 format!(
-                    "it needs {kind}/{}, which was deleted; name that too, once it is gone",
+                    "it needs {kind}/{}, which was deleted; name that too",
                     Path::of(&missing).name
                 ),
             )
@@ -153,6 +168,8 @@ impl<'a> Outcome<'a> {
                     "it would be deleted again without its owner, the former {kind}/{name}; undelete that, or read the value with `requorum keys get`"
                 ),
             )
+        } else if object.reclaimed_with().is_some_and(|claim| !self.owners.contains(claim)) {
+            ("needs-another", "Kubernetes would delete its storage, because its claim is missing; name its claim too".into())
         } else if self.lacks_version(key, object) {
             let version = &object.version;
             (
@@ -187,11 +204,13 @@ impl<'a> Outcome<'a> {
             .get(&*format!("persistentvolumes/{volume}"))
             .map(|it| it.spec.as_deref())
         {
-            None if !volume.is_empty() => "was deleted",
+            None if !volume.is_empty() => {
+                format!("was deleted (if its storage still exists, name pv/{volume} too)")
+            }
             Some(Some(Spec::Volume { claim_uid, .. }))
                 if !["", &claim.uid].contains(&&**claim_uid) =>
             {
-                "belongs to another claim"
+                "belongs to another claim".into()
             }
             _ => return None,
         };
@@ -204,6 +223,7 @@ impl<'a> Outcome<'a> {
 
 /// The keys to write, in groups that should each be one transaction. Dependents directly follow their owner: any
 /// earlier the garbage collector would delete them, and any later the owner's controller would make new ones.
+/// The volumes that need their claims are the last group.
 pub(super) fn order(candidates: &Candidates) -> Vec<Vec<&str>> {
     let rank = |key| {
         let path = Path::of(key);
@@ -220,6 +240,8 @@ pub(super) fn order(candidates: &Candidates) -> Vec<Vec<&str>> {
             places.extend(place);
         }
     }
+    let volumes = planned(candidates).filter(|(key, it)| needs_its_claim(key, it));
+    let volumes = Vec::from_iter(volumes.filter_map(|(key, _)| places.remove(key).map(|_| key)));
     let owners = BTreeSet::from_iter(
         places.values().filter(|(top, depth)| top.0 && *depth > 0).map(|it| it.0),
     );
@@ -227,5 +249,5 @@ pub(super) fn order(candidates: &Candidates) -> Vec<Vec<&str>> {
         places.into_iter().map(|(key, (top, depth))| (top, depth, key)),
     ));
     let groups = sorted.chunk_by(|one, next| one.0 == next.0 || !owners.contains(&next.0));
-    groups.map(|group| group.iter().map(|it| it.2).collect()).collect()
+    groups.map(|group| group.iter().map(|it| it.2).collect()).chain([volumes]).collect()
 }

@@ -260,9 +260,15 @@ impl UndeletePlan {
                 }
                 _ => None,
             };
-            if rules::is_reclaimed(bound.map_or(&it.object, |it| it)) {
-                let label = Path::of(key).label(&it.object);
-                self.warnings.insert(format!("the storage of {label} may be deleted, because its reclaim policy is not Retain"));
+            let label = Path::of(key).label(&it.object);
+            if bound.map_or(&it.object, |it| it).reclaimed_with().is_some() {
+                self.warnings.insert(format!(
+                    "the storage of {label} may be gone, because its reclaim policy is not Retain"
+                ));
+            } else if rules::needs_its_claim(key, &it.object) {
+                self.warnings.insert(format!(
+                    "{label} can't be read; unless its reclaim policy is Retain, Kubernetes deletes its storage if its claim is missing"
+                ));
             }
         }
     }
@@ -296,7 +302,9 @@ impl UndeletePlan {
             let is_there = *reason == "exists" || (*reason == "recreated" && path.is_container());
             (!is_there).then(|| Problem::new(Code::Refused, text).because(why.clone()))
         });
-        refusal.map_or(Ok(()), Err)
+        let Some(refusal) = refusal else { return Ok(()) };
+        let rescues = Vec::from_iter(rules::rescues(&self.basis.0));
+        Err(if rescues.is_empty() { refusal } else { refusal.next(rescues.join("; ")) })
     }
 
     /// Applies the rules again, because a download or the prompt may have taken long. Returns what they now leave out.
@@ -326,6 +334,7 @@ impl UndeletePlan {
         done.warnings.extend(record(sources, by, text).await.err());
         let mut writer = Writer::new(&*live);
         for group in rules::order(&self.candidates) {
+            self.check_claims(&group, &writer, storage)?;
             writer.write(group.into_iter().map(|key| self.read(key))).await?;
         }
         let mut failure = None;
@@ -354,6 +363,27 @@ impl UndeletePlan {
             });
         }
         Ok((UndeleteDocument { written: writer.written, ..done }, failure))
+    }
+
+    /// A StatefulSet may have made a new claim just before the old one was written.
+    fn check_claims(
+        &self,
+        group: &[&str],
+        writer: &Writer<'_>,
+        storage: &Storage,
+    ) -> Result<(), Problem> {
+        let is_claim =
+            |key: &Vec<u8>| Path::of(storage.relative(key)).folder == "persistentvolumeclaims";
+        if group.iter().any(|key| rules::needs_its_claim(key, &self.candidates[*key].object))
+            && writer.changed.union(&writer.too_large).any(is_claim)
+        {
+            return Err(Problem::new(
+                Code::PartlyWritten,
+                "a claim could not be written, so the volumes were left out",
+            )
+            .next("run the command again"));
+        }
+        Ok(())
     }
 
     async fn read(&self, key: &str) -> Result<KeyWrite, Problem> {
