@@ -68,7 +68,7 @@ pub(super) fn deleted_text(listing: &DeletedDocument) -> String {
         ["REVISION", "AFTER", "BEFORE", "STATE", "NAMESPACE", "OBJECT"].map(|it| (it, Align::Left));
     head[0].1 = Align::Right;
     let mut lines = vec![match listing.deletions.is_empty() {
-        true => "no deletions found; --since looks further back".into(),
+        true => "no deletions found; to look further back, add --since, or after a rebuild --snapshots with the old prefix".into(),
         false => table(head, listing.deletions.iter().map(row).collect()),
     }];
     let hidden = Some(listing.hidden).filter(|it| *it > 0).map(count);
@@ -90,7 +90,8 @@ fn remarks(left_out: &[LeftOutDocument], warnings: &[String]) -> Vec<String> {
 
 pub(super) fn plan_text(plan: &UndeleteDocument) -> String {
     let revisions = BTreeSet::from_iter(plan.objects.iter().map(|it| it.revision));
-    let revisions = Vec::from_iter(revisions.iter().map(u64::to_string)).join(" or ");
+    let ends = BTreeSet::from_iter(revisions.first().into_iter().chain(revisions.last()));
+    let revisions = Vec::from_iter(ends.into_iter().map(u64::to_string)).join(" to ");
     let mut lines = vec![match plan.objects.len() {
         0 => "nothing to write".into(),
         objects => format!("{} to write, as of revision {revisions}:", count(objects)),

@@ -128,6 +128,7 @@ async fn objects_come_back_with_what_they_took_along() {
     {
         shop.kubectl(&format!("delete deploy/web secret/token --cascade={cascade}")).await;
         shop.0.eventually("get pods,rs -n shop -o name", str::is_empty).await;
+        assert!(!says(&shop.kube("undelete deploy/web -n shop --dry-run", 0).await, "terminating"));
         shop.undelete("deploy/web secret/token -n shop", 0, "wrote 4 objects").await;
         shop.runs(now).await;
         shop.kubectl("rollout undo deploy/web").await;

@@ -43,6 +43,9 @@ pub(super) async fn record(
 ) -> Result<(), String> {
     let unrecorded = |why: String| format!("the command was not recorded in the history: {why}");
     let catalog = sources.catalog().await.map_err(|why| unrecorded(why.clause()))?;
+    if catalog.executor.known_cluster().await.is_some_and(|own| own != catalog.uid) {
+        return Err(unrecorded("the prefix belongs to another cluster".into()));
+    }
     let recorded = catalog.executor.record_command(&catalog.ctrl, "keys", by, text);
     recorded.await.map_err(|why| unrecorded(why.to_string()))
 }

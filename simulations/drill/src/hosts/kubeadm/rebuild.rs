@@ -211,6 +211,7 @@ impl HostCluster {
             }
             self.eventually(ALL[0], write).await?;
         }
+        self.sh(ALL[0], "kubectl create configmap old; kubectl delete configmap old").await?;
         self.sh(ALL[0], "kubectl delete secret db; requorum kube deleted | grep secret/db").await?;
         self.sh(ALL[0], "requorum kube undelete secret/db --because oops --yes").await.map(drop)
     }
@@ -241,6 +242,11 @@ impl HostCluster {
         self.holds("an old token of a service account works", NEW, &whoami).await?;
         self.holds("the new cluster is protected", NEW, IS_PROTECTED).await?;
         self.holds("it saves a bundle of its own", NEW, IS_SAVED).await?;
+        let undelete = format!(
+            "requorum kube undelete cm/old --snapshots s3://{BUCKET}/{PREFIX}/first --because oops --yes | \
+             grep 'belongs to another cluster'; kubectl get configmap old"
+        );
+        self.holds("a deletion in the old cluster is undone", NEW, &undelete).await?;
         self.sh(NEW, &format!("kubectl delete node {}", ALL.join(" "))).await?;
         // The snapshot shows the worker as ready too, so it has to run a new pod.
         let spec = format!(r#"{{"spec":{{"hostNetwork":true,"nodeName":"{WORKER}"}}}}"#);

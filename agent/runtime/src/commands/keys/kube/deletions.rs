@@ -24,7 +24,7 @@ pub(super) struct Deletion {
     pub(super) before: Option<u64>,
     /// The first known revision at which it had begun. Without a gap, that is the next one.
     pub(super) began: u64,
-    /// The last write after that one.
+    /// The last write after that one, unless only status and metadata are known to have changed.
     pub(super) written: Option<u64>,
     /// When the key was deleted; `None` while finalizers or a grace period delay that.
     pub(super) gone: Option<u64>,
@@ -160,7 +160,9 @@ impl<'a> Deletions<'a> {
     /// Takes one change. `None` deletes the key.
     fn change(&mut self, key: &str, object: Option<Object>, revision: u64) {
         self.revision = Some(revision - 1);
-        if let Some(deletion) = self.last_of(key).filter(|it| it.gone.is_none() && object.is_some())
+        if let Some((deletion, now)) =
+            self.last_of(key).filter(|it| it.gone.is_none()).zip(object.as_ref())
+            && (now.generation == 0 || now.generation != deletion.object.generation)
         {
             deletion.written = Some(revision);
         }

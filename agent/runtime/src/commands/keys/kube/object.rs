@@ -18,6 +18,8 @@ pub(crate) struct Object {
     pub(super) group: Box<str>,
     pub(super) version: Box<str>,
     pub(super) uid: Box<str>,
+    /// Counts the changes of its spec; 0 for kinds such as Secrets.
+    pub(super) generation: i64,
     /// If it can't be read, a hash of its value; otherwise 0.
     pub(super) hash: u64,
     /// Kubernetes deletes it once these are gone.
@@ -71,6 +73,8 @@ messages! {
     struct Metadata {
         #[prost(string, tag = 5)]
         uid: String,
+        #[prost(int64, tag = 7)]
+        generation: i64,
         #[prost(message, optional, tag = 9)]
         deletion_timestamp: Option<Ignored>,
         #[prost(btree_map = "string, string", tag = 11)]
@@ -270,6 +274,7 @@ impl Object {
                 0
             },
             uid: metadata.uid.into(),
+            generation: metadata.generation,
             owners: metadata.owner_references.into_iter().chain(account).collect(),
             is_being_deleted: metadata.deletion_timestamp.is_some(),
             is_managed,
