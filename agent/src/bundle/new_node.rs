@@ -11,6 +11,7 @@ use crate::{
 use agent_host::pod::{
     api_server::ApiServer,
     control_plane::{
+        authority,
         files::{COMPONENTS, ISSUED},
         placing,
     },
@@ -250,6 +251,26 @@ impl NewNode {
         };
         let present = self.present.iter().map(|it| Ok((it.clone(), "same")));
         self.files.iter().map(state).chain(present).collect()
+    }
+
+    /// Fails if the old control plane still serves. Its agents may only be stopped, and kubeadm would change it.
+    pub(crate) async fn check_endpoint(&self, bundle: &Bundle) -> Result<(), Problem> {
+        let host = self.configured("/controlPlaneEndpoint").or_else(|| self.server.address());
+        let Some((host, certificate)) = host.zip(bundle.files.get(&self.pki().join("ca.crt")))
+        else {
+            return Ok(());
+        };
+        let has_port = host.contains(':') && host.parse::<IpAddr>().is_err();
+        let address = if has_port {
+            host.into()
+        } else {
+            format!("{host}:{}", self.server.port().unwrap_or(6443))
+        };
+        if authority::is_served_at(&certificate.0, &address).await {
+            return Err(Problem::new(Code::Held, format!("nothing was written: an API server of this cluster answers at {address}"))
+                .next("run `requorum status` on its machine, which may have newer data; if that must not be used, switch it off"));
+        }
+        Ok(())
     }
 
     /// The file for `kubeadm --config`, and its content.

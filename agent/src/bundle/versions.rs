@@ -146,6 +146,7 @@ impl Versions {
         manifest: &Manifest,
         named: Option<&str>,
     ) -> Result<(Version, Vec<String>), Problem> {
+        let settings = self.all[0].bundle.settings.clone();
         let until = manifest.taken.map_or(u64::MAX, |it| it.saturating_add(DELAY));
         self.all.sort_by_key(|it| (it.saved.max(until), Reverse(it.saved)));
         let first = self.all[0].name.clone();
@@ -159,8 +160,10 @@ impl Versions {
         let samples = Samples::of(catalog, manifest, &storage).await?;
         let flaw =
             |it: &Version| it.bundle.storage().map_or_else(Some, |it| samples.why_unreadable(&it));
-        let chosen =
+        let mut chosen =
             self.all.swap_remove(self.all.iter().position(|it| flaw(it).is_none()).unwrap_or(0));
+        // Earlier data is no reason to go back to a retired recipient, or to plain snapshots.
+        chosen.bundle.settings = settings;
         match flaw(&chosen) {
             Some(why) if named.is_none() => Err(Problem::new(
                 Code::Refused,

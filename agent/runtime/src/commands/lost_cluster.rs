@@ -4,9 +4,16 @@ use super::{
     catalog::SnapshotCatalog,
     stores::{read_cluster_record, store_problem},
 };
-use crate::exit::{Code, Problem};
+use crate::{
+    exit::{Code, Problem},
+    report::units::duration,
+};
 use agent_ports::object_store::ListedObject;
-use protocol::{limits::Timers, pace::AgentPace};
+use protocol::{
+    limits::{Timers, VOTE_BYTES},
+    pace::AgentPace,
+    wire::parse_vote,
+};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -71,6 +78,25 @@ impl LastVotes<'_> {
             .map_or(Duration::MAX, Duration::from_secs);
         Duration::from_millis(AgentPace::longest_silence(pace, timers).0)
             .saturating_sub(age.saturating_add(self.at.elapsed()))
+    }
+
+    /// A warning if the votes show writes after a snapshot's revision.
+    pub async fn later_writes(&self, saved: u64) -> Option<String> {
+        let (ports, mut last) = (&self.catalog.executor.ports, (0, None));
+        for it in &self.listed {
+            let object = ports.store.get(&it.key, VOTE_BYTES).await.ok().flatten();
+            let vote = object.and_then(|it| parse_vote(&it.bytes).ok());
+            last = last.max((vote.map_or(0, |it| it.revision), it.age));
+        }
+        let (revision, age) = last;
+        let when = age
+            .map(|it| format!(" {} ago", duration(it + self.at.elapsed().as_secs())))
+            .unwrap_or_default();
+        (revision > saved).then(|| {
+            format!(
+                "an old agent reported revision {revision}{when}; the writes after {saved} are lost"
+            )
+        })
     }
 
     /// Fails if an agent has voted since.

@@ -4,18 +4,22 @@ use crate::pod::manifest::{items, yaml_as_json};
 use agent_ports::limits;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rustls::{
+    ClientConfig, RootCertStore,
     SignatureScheme::{ECDSA_NISTP256_SHA256, ECDSA_NISTP384_SHA384, ED25519, RSA_PSS_SHA256},
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer, pem::PemObject as _},
 };
 use sha2::{Digest as _, Sha256};
-use std::path::Path;
+use std::{path::Path, sync::Arc, time::Duration};
+use tokio::{net::TcpStream, time::timeout};
+use tokio_rustls::TlsConnector;
 use webpki::RawPublicKeyEntity;
 use x509_cert::{
     certificate::{CertificateInner, Raw},
     der::{Decode as _, Encode as _},
 };
 
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Precedes what is signed. No certificate begins like this, so neither kind of signature can pass for the other.
 const PURPOSE: &[u8] = b"requorum.bundle/1\n";
 
@@ -51,6 +55,25 @@ pub fn verify(public_key: &[u8], signature: &[u8], message: &[u8]) -> bool {
     RawPublicKeyEntity::try_from(&key).is_ok_and(|key| {
         algorithms.iter().any(|it| key.verify_signature(*it, &message, signature).is_ok())
     })
+}
+
+/// Whether an API server with a certificate of this authority answers at `HOST:PORT`. A load balancer accepts
+/// connections without one.
+pub async fn is_served_at(certificate: &[u8], address: &str) -> bool {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(certificate).flatten());
+    let handshake = async {
+        let config = ClientConfig::builder_with_provider(ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .ok()?;
+        let tls = TlsConnector::from(Arc::new(
+            config.with_root_certificates(roots).with_no_client_auth(),
+        ));
+        tls.connect("kubernetes".try_into().ok()?, TcpStream::connect(address).await.ok()?)
+            .await
+            .ok()
+    };
+    matches!(timeout(HANDSHAKE_TIMEOUT, handshake).await, Ok(Some(_)))
 }
 
 /// The fingerprints of the authorities that a kubeconfig's current context trusts.

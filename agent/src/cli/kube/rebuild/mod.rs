@@ -184,6 +184,7 @@ async fn earlier_run(
             Code::Refused,
             format!("a rebuild with `{}` has begun on this machine", other.flags),
         )
+        .because(format!("this one has `{}`", flags.fixed()))
         .next("repeat those flags, or begin anew: docs/reference/bundle.md#kube-rebuild"));
     }
     if !context.values.contains_key(setup::SNAPSHOTS) {
@@ -207,13 +208,21 @@ async fn earlier_run(
 async fn await_silence<'a>(
     context: &Context<'_>,
     old: &'a SnapshotCatalog,
+    is_begun: bool,
 ) -> Result<LastVotes<'a>, Problem> {
     let (timers, output) = (&context.settings()?.timers, context.output);
     let votes = old.last_votes().await?;
     if !votes.time_left(None, timers).is_zero() {
         render::notice("checking that the old cluster's agents are silent", output);
         wake_agents(context, &old.executor).await?;
-        votes.await_silence(timers).await?;
+        votes.await_silence(timers).await.map_err(|why| {
+            match is_begun && why.code == Code::Held {
+                true => {
+                    why.because("an earlier run may have started a second cluster on this machine")
+                }
+                false => why,
+            }
+        })?;
     }
     Ok(votes)
 }
@@ -248,14 +257,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
     let old = open_old(context, flags, Some(&versions)).await?;
     successor(context, flags, &old).await?;
-    let votes = await_silence(context, &old).await.map_err(|problem| {
-        match earlier.is_some() && problem.code == Code::Held {
-            true => {
-                problem.because("an earlier run may have started a second cluster on this machine")
-            }
-            false => problem,
-        }
-    })?;
+    let votes = await_silence(context, &old, earlier.is_some()).await?;
     let (snapshot, bundle) = earlier.as_ref().map(|it| (&*it.snapshot, &*it.bundle)).unzip();
     let (manifest, _, of_snapshot) =
         old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
@@ -264,6 +266,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         versions.choose(&old, &manifest, bundle.or(flags.bundle.as_deref())).await?;
     let node = NewNode::new(&version.bundle, identities, &flags.node, &context.values)?;
     let lines = setting_lines(context, flags, &node)?;
+    warnings.extend(votes.later_writes(manifest.revision).await);
     warnings
         .extend(of_snapshot.into_iter().chain(node.warnings.clone()).chain([TWO_CLUSTERS.into()]));
     let plan = RebuildDocument {
@@ -280,6 +283,9 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         settings: lines.iter().filter_map(|it| Some(it.split_once('=')?.0.into())).collect(),
         warnings,
     };
+    if earlier.is_none() {
+        node.check_endpoint(&version.bundle).await?;
+    }
     render::rebuild_plan(&plan, output);
     if !flags.dry_run {
         let question = "write these files, and start the control plane?";

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 const WORKER: &str = "etcd4";
 const NEW: &str = "etcd5";
+const ADDED: &str = "etcd6";
 const API_WITHIN: Duration = Duration::from_mins(3);
 const FIRST: &str = "{aescbc: {keys: [{name: first, secret: MDEyMzQ1Njc4OWFiY2RlZg==}]}}";
 const SECOND: &str = "{aescbc: {keys: [{name: second, secret: ZmVkY2JhOTg3NjU0MzIxMA==}]}}";
@@ -52,6 +53,9 @@ impl HostCluster {
         let is_shown = "(requorum status -o json || true) | grep 'bundle can.t be saved'";
         self.holds("another node shows a failing bundle", on, is_shown).await?;
         self.sh(ALL[1], "mv /root/ca.key /etc/kubernetes/pki").await?;
+        self.set(on, "REQUORUM_REHEARSAL_INTERVAL=43200s").await?;
+        self.sh(on, "systemctl restart requorum").await?;
+        self.eventually(on, IS_SAVED).await?;
         self.holds("that ends with its cause", on, IS_PROTECTED).await?;
         self.eventually(on, "requorum save").await?;
 
@@ -67,17 +71,39 @@ impl HostCluster {
         self.print(&took);
         self.checks.note("the API serves within 3 minutes", lost.elapsed() <= API_WITHIN, took);
         self.check_rebuilt(token.trim()).await?;
-        self.refuses(NEW, &rebuild, "already has a cluster").await;
-        let other = rebuild.replace("/second", "/third");
-        self.refuses(NEW, &other, "was begun in").await;
-        for (flag, why) in [
-            ("--address 192.0.2.1", "does not have the address"),
-            ("--snapshot 2h", "no snapshot that old"),
-            ("--bundle none", ".age, etcd"),
-        ] {
-            self.refuses(NEW, &format!("{other} --again {flag}"), why).await;
-        }
+        self.check_second_rebuild(&rebuild).await?;
         self.add_a_node(&certificates, &identity).await
+    }
+
+    async fn check_second_rebuild(&mut self, rebuild: &str) -> Result<(), Trouble> {
+        self.refuses(NEW, rebuild, "already has a cluster").await;
+        self.hosts.launch(&[ADDED]).await?;
+        self.prepare(ADDED, NEW, "3.6").await?;
+        self.copy_to_added(["/root/bundle.key", "/root/old.conf"]).await?;
+        let other = rebuild.replace("/second", "/third") + " --dry-run";
+        for (flags, why) in [
+            ("", "was begun in"),
+            ("--again --address 192.0.2.1", "does not have the address"),
+            ("--again --snapshot 2h", "no snapshot that old"),
+            ("--again", "answers at api:6443"),
+        ] {
+            self.refuses(ADDED, &format!("{other} {flags}"), why).await;
+        }
+        self.point_to(ADDED, ADDED).await?;
+        let line = format!(
+            "name=$( ({other} --again --bundle none 2>&1 || true) | grep -o 'etcd3/[^,]*age' | tail -n 1)
+             {other} --again --snapshot 2m --bundle $name >/root/said
+             grep 'old agent reported' /root/said; grep REHEARSAL_INTERVAL /root/said"
+        );
+        self.holds("an earlier state has the last settings, and a warning", ADDED, &line).await?;
+        self.point_to(ADDED, NEW).await
+    }
+
+    async fn copy_to_added(&self, files: [&str; 2]) -> Result<(), Trouble> {
+        for file in files {
+            self.put(ADDED, file, &self.quietly(NEW, &format!("cat {file}")).await?)?;
+        }
+        Ok(())
     }
 
     /// Kills the command twice. Meanwhile a rival waits at its question.
@@ -108,12 +134,8 @@ impl HostCluster {
         certificates: &Certificates,
         identity: &Identity,
     ) -> Result<(), Trouble> {
-        let (on, of_nodes) = ("etcd6", "/etc/requorum/identity.age");
-        self.hosts.launch(&[on]).await?;
-        self.prepare(on, NEW, "3.6").await?;
-        for file in [ENCRYPTION, of_nodes] {
-            self.put(on, file, &self.quietly(NEW, &format!("cat {file}")).await?)?;
-        }
+        let on = ADDED;
+        self.copy_to_added([ENCRYPTION, "/etc/requorum/identity.age"]).await?;
         for line in
             self.quietly(NEW, "grep ^REQUORUM_SNAPSHOT_ /etc/requorum/environment").await?.lines()
         {
