@@ -80,7 +80,8 @@ pub(in crate::cli) struct UndeleteFlags {
 }
 
 impl CommonFlags {
-    fn storage(&self, context: &Context<'_>) -> Result<Storage, Problem> {
+    /// `writes`: the node's own API server has to read the objects, whichever keys the operator has kept.
+    fn storage(&self, context: &Context<'_>, writes: bool) -> Result<Storage, Problem> {
         let invalid = |why: String| {
             Problem::new(Code::Usage, "the API server's settings can't be read")
                 .because(why)
@@ -95,8 +96,12 @@ impl CommonFlags {
             Err(_) if self.etcd_prefix.is_some() => None,
             read => read.map_err(invalid)?,
         };
+        let own = server.as_ref().and_then(ApiServer::encryption_file);
+        let is_known = server.is_some()
+            && self.etcd_prefix.is_none()
+            && own.as_ref().is_none_or(|it| it.exists());
         let file =
-            self.encryption_provider_config.clone().or_else(|| server.as_ref()?.encryption_file());
+            self.encryption_provider_config.clone().filter(|_| !(writes && is_known)).or(own);
         let encryption = match file {
             None => server.as_ref().map(|_| Encryption::default()),
             Some(file) => {
@@ -130,7 +135,7 @@ impl CommonFlags {
 
 pub(super) async fn deleted(context: &Context<'_>, flags: &DeletedFlags) -> Result<(), Problem> {
     let common = &flags.common;
-    let (storage, catalog) = (common.storage(context)?, context.lazy_catalog());
+    let (storage, catalog) = (common.storage(context, false)?, context.lazy_catalog());
     let live = connect(context, &storage.keys()).await.map(|it| it.keys);
     let (sources, since) = (
         Sources::new(storage.keys(), live, &catalog),
@@ -145,7 +150,7 @@ pub(super) async fn deleted(context: &Context<'_>, flags: &DeletedFlags) -> Resu
 
 pub(super) async fn undelete(context: &Context<'_>, flags: &UndeleteFlags) -> Result<(), Problem> {
     let (common, output) = (&flags.common, context.output);
-    let (storage, catalog) = (common.storage(context)?, context.lazy_catalog());
+    let (storage, catalog) = (common.storage(context, true)?, context.lazy_catalog());
     let connection = connect(context, &storage.keys()).await;
     let sources = Sources::new(storage.keys(), connection.clone().map(|it| it.keys), &catalog);
     let because = flags.because.clone().unwrap_or_default();

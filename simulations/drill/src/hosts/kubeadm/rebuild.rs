@@ -235,6 +235,11 @@ impl HostCluster {
         }
         self.sh(ALL[0], "kubectl create configmap old; kubectl delete configmap old").await?;
         self.sh(ALL[0], "kubectl delete secret db; requorum kube deleted | grep secret/db").await?;
+        let with_old_keys = format!(
+            "cp {ENCRYPTION} /root/keys; trap 'cp /root/keys {ENCRYPTION}' EXIT; sed -i s/second/third/ {ENCRYPTION}
+             requorum kube undelete secret/db --encryption-provider-config /root/keys --dry-run"
+        );
+        self.refuses(ALL[0], &with_old_keys, "could not read it").await;
         self.sh(ALL[0], "requorum kube undelete secret/db --because oops --yes").await.map(drop)
     }
 

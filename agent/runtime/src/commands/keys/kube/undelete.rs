@@ -411,7 +411,7 @@ fn unreadable(value: &[u8]) -> Why {
     );
     let clause = format!(
         "the API server could not read it, and listing its kind would fail; first put {needed} back into the \
-         encryption configuration"
+         encryption configuration of all API servers, and restart them"
     );
     ("key-missing", clause)
 }
