@@ -126,3 +126,22 @@ async fn a_plan_is_checked_again_after_its_question() {
         assert!(read(&mut etcd).await.1.is_empty());
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_restore_writes_no_volume_that_kubernetes_would_reclaim() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    let claim = "persistentvolumeclaims/shop/data";
+    let spec = json!({ "claimRef": { "uid": claim }, "persistentVolumeReclaimPolicy": "Delete" });
+    let volume = json!({ "apiVersion": "v1", "kind": "PersistentVolume", "spec": spec });
+    put(&mut etcd, claim, json!({})).await;
+    etcd.put("/registry/persistentvolumes/data", volume.to_string(), None).await.expect("written");
+    delete(&mut etcd, claim).await;
+    delete(&mut etcd, "persistentvolumes/data").await;
+    let restore = "keys restore --revision 3 --because oops --prefix /registry/";
+    let alone = json(host, &format!("{restore}persistentvolumes/ --yes")).await;
+    assert_eq!(alone["skipped"], json!({ "claim-missing": 1 }));
+    assert_eq!(confirm_after(host, restore, put(&mut etcd, claim, json!({}))).await, Some(19));
+    delete(&mut etcd, claim).await;
+    assert_eq!(json(host, &format!("{restore} --yes")).await["written"], 2);
+}

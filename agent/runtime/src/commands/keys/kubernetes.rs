@@ -3,7 +3,8 @@
 use super::kube::names::namespace_of;
 use agent_ports::keys::KeySelection;
 
-const REGISTRY: &str = "/registry/";
+pub(super) const REGISTRY: &str = "/registry/";
+pub(super) const CLAIMS: &[u8] = b"/registry/persistentvolumeclaims/";
 pub(super) const SERVICES: &str = "/registry/services/specs/";
 /// The resources whose objects a controller makes again if they have an owner.
 const DERIVED: [&str; 4] = ["pods", "replicasets", "controllerrevisions", "endpointslices"];

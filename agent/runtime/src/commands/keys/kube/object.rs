@@ -17,7 +17,7 @@ pub(crate) struct Object {
     pub(super) kind: Box<str>,
     pub(super) group: Box<str>,
     pub(super) version: Box<str>,
-    pub(super) uid: Box<str>,
+    pub(crate) uid: Box<str>,
     /// Counts the changes of its spec; 0 for kinds such as Secrets.
     pub(super) generation: i64,
     /// If it can't be read, a hash of its value; otherwise 0.

@@ -334,7 +334,9 @@ impl UndeletePlan {
         done.warnings.extend(record(sources, by, text).await.err());
         let mut writer = Writer::new(&*live);
         for group in rules::order(&self.candidates) {
-            self.check_claims(&group, &writer, storage)?;
+            if group.iter().any(|key| rules::needs_its_claim(key, &self.candidates[*key].object)) {
+                writer.check_claims(&storage.prefix)?;
+            }
             writer.write(group.into_iter().map(|key| self.read(key))).await?;
         }
         let mut failure = None;
@@ -363,27 +365,6 @@ impl UndeletePlan {
             });
         }
         Ok((UndeleteDocument { written: writer.written, ..done }, failure))
-    }
-
-    /// A StatefulSet may have made a new claim just before the old one was written.
-    fn check_claims(
-        &self,
-        group: &[&str],
-        writer: &Writer<'_>,
-        storage: &Storage,
-    ) -> Result<(), Problem> {
-        let is_claim =
-            |key: &Vec<u8>| Path::of(storage.relative(key)).folder == "persistentvolumeclaims";
-        if group.iter().any(|key| rules::needs_its_claim(key, &self.candidates[*key].object))
-            && writer.changed.union(&writer.too_large).any(is_claim)
-        {
-            return Err(Problem::new(
-                Code::PartlyWritten,
-                "a claim could not be written, so the volumes were left out",
-            )
-            .next("run the command again"));
-        }
-        Ok(())
     }
 
     async fn read(&self, key: &str) -> Result<KeyWrite, Problem> {
