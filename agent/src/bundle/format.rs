@@ -142,6 +142,18 @@ impl Bundle {
         ))
     }
 
+    /// The files that another node's bundle has with other content, apart from its address, or that only one has.
+    pub(super) fn differences(&self, other: &Self) -> BTreeSet<PathBuf> {
+        let [own, other] = [self, other].map(|bundle| {
+            let server = bundle.api_server().ok();
+            let text = |it: &Base64| {
+                server.as_ref().map(|server| server.without_address(&limits::decode(&it.0)))
+            };
+            BTreeSet::from_iter(bundle.files.iter().map(|(path, it)| (path, text(it))))
+        });
+        own.symmetric_difference(&other).map(|it| it.0.clone()).collect()
+    }
+
     pub(super) fn storage(&self) -> Result<Storage, String> {
         let server = self.api_server()?;
         let encryption = server.encryption_file().map(|path| {
@@ -166,6 +178,17 @@ pub(super) fn identities(text: &str) -> Vec<Identity> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_bundles_of_two_nodes_do_not_differ_by_their_addresses() {
+        let [first, second, third] = [(1, "policy"), (2, "policy"), (1, "other")].map(|(host, file)| {
+            let pod = format!("spec: {{containers: [{{command: [kube-apiserver, --advertise-address=192.0.2.{host}]}}]}}");
+            let files = ["manifests/kube-apiserver.yaml", file].map(|it| (it.into(), Base64(pod.clone().into())));
+            Bundle { files: files.into(), ..Bundle::default() }
+        });
+        assert!(first.differences(&second).is_empty());
+        assert_eq!(first.differences(&third), ["other".into(), "policy".into()].into());
+    }
 
     #[test]
     fn a_bundle_opens_only_whole_under_its_name_and_from_its_authority() {

@@ -105,6 +105,24 @@ fn check_path(path: &Path, allowed: &[PathBuf]) -> Result<(), Problem> {
     Ok(())
 }
 
+/// Fails if this machine is part of a cluster. `is_begun`: an earlier run has found it unused.
+pub(crate) fn check_unused(data_dir: Option<&str>, is_begun: bool) -> Result<(), Problem> {
+    // Until etcd's manifest has the gate, a configured kubelet would found an empty etcd.
+    let is_resumed = is_begun
+        && fs::metadata(StaticPod::MANIFEST)
+            .is_ok_and(|it| it.len() > 0 || !Path::new(KUBELET_FILE).exists());
+    let member = Path::new(data_dir.unwrap_or("/var/lib/etcd")).join("member");
+    let signs = [member, StaticPod::MANIFEST.into(), KUBELET_FILE.into()];
+    match signs.iter().find(|it| it.exists() && !is_resumed) {
+        None => Ok(()),
+        Some(_) if is_begun => Err(refused(format!("{} is missing or empty", StaticPod::MANIFEST))
+            .next("put it back, or begin anew: docs/reference/bundle.md#kube-rebuild")),
+        Some(sign) => Err(refused(format!("{} exists", sign.display())).next(
+            "if this machine is left of the old control plane, it may have newer data: run `requorum status`; otherwise use one that is not part of a cluster",
+        )),
+    }
+}
+
 /// kubeadm's preflight checks miss these, and the pods would never start.
 fn check_machine(bundle: &Bundle, flags: &NodeFlags) -> Result<(), Problem> {
     if let Some(address) = flags.address.filter(|it| UdpSocket::bind((*it, 0)).is_err()) {
@@ -219,20 +237,7 @@ impl NewNode {
 
     /// What happens to each file. `is_begun`: an earlier run has found this machine unused.
     pub(crate) fn check(&self, is_begun: bool) -> Result<BTreeMap<PathBuf, &'static str>, Problem> {
-        // Until etcd's manifest has the gate, a configured kubelet would found an empty etcd.
-        let is_resumed = is_begun
-            && fs::metadata(StaticPod::MANIFEST)
-                .is_ok_and(|it| it.len() > 0 || !Path::new(KUBELET_FILE).exists());
-        let data_dir = Path::new(self.configured("/etcd/local/dataDir").unwrap_or("/var/lib/etcd"));
-        let signs = [StaticPod::MANIFEST.into(), KUBELET_FILE.into(), data_dir.join("member")];
-        if let Some(sign) = signs.iter().find(|it| it.exists() && !is_resumed) {
-            return Err(match is_begun {
-                true => refused(format!("{} is missing or empty", StaticPod::MANIFEST))
-                    .next("put it back, or begin anew: docs/reference/bundle.md#kube-rebuild"),
-                false => refused(format!("{} exists", sign.display()))
-                    .next("use a machine that is not part of a cluster"),
-            });
-        }
+        check_unused(self.configured("/etcd/local/dataDir"), is_begun)?;
         let state = |(path, content): (&PathBuf, &Vec<u8>)| {
             let state = match placing::is_same(path, content)
                 .map_err(|why| refused(format!("{path:?}: {why}")))?

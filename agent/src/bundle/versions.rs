@@ -4,7 +4,10 @@ use super::{
     format::{Bundle, FOLDER, Rejection, identities},
     saving::time_of,
 };
-use crate::exit::{Code, Problem};
+use crate::{
+    exit::{Code, Problem},
+    report::units::moment,
+};
 use agent_host::pod::control_plane::authority;
 use agent_ports::{limits, object_store::StoreError};
 use agent_runtime::commands::{
@@ -139,6 +142,23 @@ impl Versions {
         (!keys.is_empty()).then(|| Vec::from_iter(keys).join("\n") + "\n")
     }
 
+    /// Names the other nodes' bundles of the same time that have other files, such as a manifest without a typo.
+    fn alternatives(&self, chosen: &Version) -> Vec<String> {
+        let mut nodes = BTreeSet::from([chosen.name.split('/').next()]);
+        let others = self.all.iter().filter(|it| nodes.insert(it.name.split('/').next()));
+        let warning = |it: &Version| {
+            let files = Vec::from_iter(chosen.bundle.differences(&it.bundle));
+            (!files.is_empty()).then(|| {
+                format!(
+                    "another node differed in {files:?}; --bundle {} uses its files of {}",
+                    it.name,
+                    moment(it.saved)
+                )
+            })
+        };
+        others.take(NAMES_SHOWN).filter_map(warning).collect()
+    }
+
     /// The bundle whose keys read the snapshot's objects: the last one before it if possible, or else the first after.
     pub(crate) async fn choose(
         mut self,
@@ -161,9 +181,10 @@ impl Versions {
         let flaw =
             |it: &Version| it.bundle.storage().map_or_else(Some, |it| samples.why_unreadable(&it));
         let mut chosen =
-            self.all.swap_remove(self.all.iter().position(|it| flaw(it).is_none()).unwrap_or(0));
+            self.all.remove(self.all.iter().position(|it| flaw(it).is_none()).unwrap_or(0));
         // Earlier data is no reason to go back to a retired recipient, or to plain snapshots.
         chosen.bundle.settings = settings;
+        self.warnings.extend(self.alternatives(&chosen));
         match flaw(&chosen) {
             Some(why) if named.is_none() => Err(Problem::new(
                 Code::Refused,

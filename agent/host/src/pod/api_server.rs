@@ -67,7 +67,12 @@ impl ApiServer {
 
     /// Whether a text has this server's address.
     pub fn is_named_in(&self, text: &str) -> bool {
-        self.address().is_some_and(|it| with_address(text, it, "") != text)
+        self.without_address(text) != text
+    }
+
+    /// A text with this server's address taken out.
+    pub fn without_address(&self, text: &str) -> String {
+        self.address().map_or_else(|| text.into(), |it| with_address(text, it, ""))
     }
 
     /// The value of `--etcd-prefix`.

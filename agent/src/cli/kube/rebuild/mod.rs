@@ -169,7 +169,9 @@ fn setting_lines(
         )
         .next(format!("set it in {}, or unset it here", config::OWN_FILE)));
     }
-    setup::missing_lines(&wanted, &stored)
+    setup::missing_lines(&wanted, &stored).map_err(|why| {
+        why.next("correct that line or the flag; on a machine that was used before, begin anew: docs/reference/bundle.md#kube-rebuild")
+    })
 }
 
 /// What an unfinished run has chosen. Without one the new prefix must be free.
@@ -202,7 +204,8 @@ async fn earlier_run(
             Problem::new(Code::Foreign, text).next("if this machine is rebuilt already, see `requorum status`; otherwise give --snapshots a new prefix")
         );
     }
-    Ok(begun)
+    // This comes before any advice to change the settings of a surviving node.
+    new_node::check_unused(None, begun.is_some()).map(|()| begun)
 }
 
 async fn await_silence<'a>(

@@ -81,6 +81,7 @@ impl HostCluster {
         self.prepare(ADDED, NEW, "3.6").await?;
         self.copy_to_added(["/root/bundle.key", "/root/old.conf"]).await?;
         let other = rebuild.replace("/second", "/third") + " --dry-run";
+        self.refuses(NEW, &other, "member exists").await;
         for (flags, why) in [
             ("", "was begun in"),
             ("--again --address 192.0.2.1", "does not have the address"),
