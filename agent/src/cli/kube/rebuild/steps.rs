@@ -108,7 +108,9 @@ impl Steps<'_> {
         if !is_started {
             self.run("kubeadm init phase kubelet-start", &config).await?;
         }
-        self.run("systemctl enable --now kubelet.service", &[]).await?;
+        self.run("systemctl enable kubelet.service", &[]).await?;
+        // A kubelet whose node is not registered may not start a pod whose manifest was corrected.
+        self.run("systemctl restart kubelet.service", &[]).await?;
         // The nodes' role may not create a table. If one is missing, the restore says so.
         drop(self.run("requorum create-table", &[]).await);
         let has_tools = |it: &Value| it["what"] == "tools" && it["outcome"] == "ok";
@@ -122,12 +124,12 @@ impl Steps<'_> {
         })
         .await?;
         let rest = self.run(&format!("kubeadm init --skip-phases {SKIPPED}"), &config).await;
-        rest.map_err(|problem| match self.node.configured("/controlPlaneEndpoint") {
-            Some(endpoint) => problem.next(format!(
-                "check that {endpoint} leads to this machine, and run this command again"
-            )),
-            None => problem,
-        })?;
+        let endpoint =
+            self.node.configured("/controlPlaneEndpoint").unwrap_or("the API server's address");
+        rest.map_err(|problem| problem.next(format!(
+            "if a log in /var/log/pods shows an error, correct that pod's file in /etc/kubernetes/manifests; check that \
+             {endpoint} leads to this machine; then run this command again"
+        )))?;
         // That reason stays with REQUORUM_MODE=off.
         let is_protected = |it: &Value| {
             let reasons = it["overview"]["protection"]["reasons"].as_array();

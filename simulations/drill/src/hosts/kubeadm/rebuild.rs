@@ -67,7 +67,7 @@ impl HostCluster {
         self.print(self.sh(NEW, &rebuild).await?);
         let secret = "kubectl --kubeconfig /root/old.conf get secret db -o jsonpath={.data.word} | base64 -d | grep -x secret";
         self.holds("an old kubeconfig reads the Secret", NEW, secret).await?;
-        let took = format!("after {:.0?}, with two interruptions", lost.elapsed());
+        let took = format!("after {:.0?}, with three interruptions", lost.elapsed());
         self.print(&took);
         self.checks.note("the API serves within 3 minutes", lost.elapsed() <= API_WITHIN, took);
         self.check_rebuilt(token.trim()).await?;
@@ -107,7 +107,7 @@ impl HostCluster {
         Ok(())
     }
 
-    /// Kills the command twice. Meanwhile a rival waits at its question.
+    /// Kills the command three times: while a rival waits at its question, with a kubelet, and with a failing API server.
     async fn interrupt(&mut self, rebuild: &str) -> Result<(), Trouble> {
         let manifest = "/etc/kubernetes/manifests/etcd.yaml";
         let until = |test: &str| format!("until {test}; do kill -0 $!; sleep 0.05; done");
@@ -127,7 +127,13 @@ impl HostCluster {
             self.sh(NEW, &damage).await?;
             self.refuses(NEW, rebuild, "is missing or empty").await;
         }
-        self.sh(NEW, &format!("mv /root/etcd.yaml {manifest}")).await.map(drop)
+        let server = "/etc/kubernetes/manifests/kube-apiserver.yaml";
+        let fails = until("grep -qs mistyped /var/log/pods/*apiserver*/*/*.log");
+        let line = format!(
+            "mv /root/etcd.yaml {manifest}; sed -i s/allow-privileged/mistyped/ {server}
+             {rebuild} & {fails}; kill $!; wait; sed -i s/mistyped/allow-privileged/ {server}"
+        );
+        self.sh(NEW, &line).await.map(drop)
     }
 
     async fn add_a_node(
