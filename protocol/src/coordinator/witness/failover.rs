@@ -121,9 +121,12 @@ impl<'a> ClusterView<'a> {
             }
             Some(_) => true,
         };
-        let why = if half.iter().any(|id| self.has_fallen_silent(*id)) {
+        // Otherwise both halves could be given up in turn, each just before it is done.
+        let patience = if self.ctrl.aborts > 0 { 2 } else { 1 };
+        let silence = half.iter().map(|id| self.core.known.votes.unchanged_for(*id)).max()?;
+        let why = if silence >= self.timers().lin.times(patience) {
             "an agent there is not voting"
-        } else if !is_fenced && self.in_phase() >= self.timers().gather {
+        } else if !is_fenced && self.in_phase() >= self.timers().gather.times(patience) {
             "a member there is not fenced yet"
         } else if is_fenced && !self.is_failover() {
             "its logs may lack acknowledged writes"
@@ -214,12 +217,12 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the nodes of the committed plan are too silent to start it. Others can restore the same source.
     pub(crate) fn is_winner_gone(&self) -> bool {
-        let silent = self.ctrl.members.iter().filter(|it| self.has_fallen_silent(it.seat_id));
+        let silent = self
+            .ctrl
+            .members
+            .iter()
+            .filter(|it| self.core.known.votes.unchanged_for(it.seat_id) >= self.timers().lin);
         self.witness().is_some() && silent.count() >= blocking(self.ctrl.members.len())
-    }
-
-    fn has_fallen_silent(&self, seat_id: SeatId) -> bool {
-        self.core.known.votes.unchanged_for(seat_id) >= self.timers().lin
     }
 
     /// What the commit of a failover adds to the record.
