@@ -140,8 +140,19 @@ async fn keys_restore_writes_no_volume_that_kubernetes_would_reclaim() {
     delete(&mut etcd, "persistentvolumes/data").await;
     let restore = "keys restore --revision 3 --because oops --prefix /registry/";
     let alone = json(host, &format!("{restore}persistentvolumes/ --yes")).await;
-    assert_eq!(alone["skipped"], json!({ "claim-missing": 1 }));
-    assert_eq!(confirm_after(host, restore, put(&mut etcd, claim, json!({}))).await, Some(19));
+    let skipped = json!({ "storage-at-risk": 1 });
+    assert_eq!(alone["skipped"], skipped);
+
+    // During the question a new claim takes the name.
+    let other =
+        json!({ "kind": "PersistentVolumeClaim", "metadata": { "uid": "other" } }).to_string();
+    let meanwhile =
+        async { drop(etcd.put(format!("/registry/{claim}"), other, None).await.expect("written")) };
+    assert_eq!(confirm_after(host, restore, meanwhile).await, Some(0));
+    assert_eq!(read(&mut etcd).await.1.len(), 1);
     delete(&mut etcd, claim).await;
     assert_eq!(json(host, &format!("{restore} --yes")).await["written"], 2);
+
+    let overwrite = "keys restore --revision 6 --prefix /registry/ --overwrite --dry-run";
+    assert_eq!(json(host, overwrite).await["skipped"], skipped);
 }

@@ -3,8 +3,7 @@
 use super::kube::names::namespace_of;
 use agent_ports::keys::KeySelection;
 
-pub(super) const REGISTRY: &str = "/registry/";
-pub(super) const CLAIMS: &[u8] = b"/registry/persistentvolumeclaims/";
+const REGISTRY: &str = "/registry/";
 pub(super) const SERVICES: &str = "/registry/services/specs/";
 /// The resources whose objects a controller makes again if they have an owner.
 const DERIVED: [&str; 4] = ["pods", "replicasets", "controllerrevisions", "endpointslices"];

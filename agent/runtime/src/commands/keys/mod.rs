@@ -6,6 +6,7 @@ mod show;
 mod log;
 pub mod kubernetes;
 mod replay;
+mod volumes;
 mod writer;
 pub mod restore;
 pub mod kube;

@@ -8,7 +8,8 @@ use super::{
     kube::{encryption::key_name, object::Object},
     kubernetes,
     past::{Past, PastPoint, Sources},
-    writer::{Writer, check_permission, record},
+    volumes,
+    writer::{Writer, check_permission, record, stopped},
 };
 use crate::{
     commands::adoption::check_trusted,
@@ -20,14 +21,12 @@ use protocol::past_keys::why_skipped;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A key to write, and the revision of its present value; 0 if it is missing.
-type Planned = (StoredKey, u64);
+pub(super) type Planned = (StoredKey, u64);
 
 /// The keys that would be written, and those that are left out.
 pub struct KeyRestorePlan {
     past: Past,
     writes: Vec<Planned>,
-    /// So many of the last writes are volumes that need their claims.
-    volumes: usize,
     document: RestoredKeysDocument,
 }
 
@@ -57,7 +56,9 @@ impl KeyRestorePlan {
                 None => writes.push((then, now.map_or(0, |it| it.modified))),
             }
         }
-        let (writes, volumes) = for_kubernetes(writes, &past, &present, &mut document).await?;
+        let writes = for_kubernetes(writes, &past, &present, &mut document).await?;
+        let writes = volumes::keep_bound_claims(writes, &past, &present, &mut document).await?;
+        let writes = volumes::require_claims(writes, &past, &present, &mut document).await?;
         if writes.is_empty() {
             check_empty_plan(&past, &sources.keys, &document).await?;
         }
@@ -66,7 +67,7 @@ impl KeyRestorePlan {
             since: Some(if *over == 0 { "deleted" } else { "changed" }),
             ..KeyDocument::new(then, None)
         }));
-        Ok(Self { past, writes, volumes, document })
+        Ok(Self { past, writes, document })
     }
 
     /// The plan as it is shown.
@@ -86,7 +87,7 @@ impl KeyRestorePlan {
         by: String,
         because: &str,
     ) -> Result<(RestoredKeysDocument, Option<Problem>), Problem> {
-        let Self { past, writes, volumes, mut document } = self;
+        let Self { past, writes, mut document } = self;
         let (count, which) = (document.keys.len(), selected(&sources.keys));
         let text =
             format!("restores {count} keys {which} from revision {}: {because}", past.revision);
@@ -96,11 +97,14 @@ impl KeyRestorePlan {
         };
         let live = sources.live()?;
         let mut writer = Writer::new(&*live);
-        let (first, volumes) = writes.split_at(writes.len() - volumes);
+        let (last, first): (Vec<_>, Vec<_>) = writes.into_iter().partition(volumes::is_volume);
         writer.write(first.iter().map(&read)).await?;
-        if !volumes.is_empty() {
-            writer.check_claims(kubernetes::REGISTRY)?;
-            writer.write(volumes.iter().map(&read)).await?;
+        if !last.is_empty() {
+            // A claim may have been deleted or made anew since the plan.
+            let checked = async {
+                volumes::require_claims(last, &past, &sources.present().await?, &mut document).await
+            };
+            writer.write(checked.await.map_err(stopped)?.iter().map(&read)).await?;
         }
         document.written = writer.written;
         writer.too_large.iter().for_each(|_| document.skip("too-large"));
@@ -141,16 +145,16 @@ async fn check_empty_plan(
 }
 
 /// Leaves out the objects that would do harm, and puts namespaces first and owned objects last. The garbage collector
-/// deletes an object whose owner is missing. Volumes that need their claims follow, and their number is returned.
+/// deletes an object whose owner is missing.
 async fn for_kubernetes(
     plan: Vec<Planned>,
     past: &Past,
     present: &Past,
     document: &mut RestoredKeysDocument,
-) -> Result<(Vec<Planned>, usize), Problem> {
+) -> Result<Vec<Planned>, Problem> {
     let (mut ranked, mut namespaces, mut encryption) =
         (Vec::new(), BTreeSet::new(), BTreeSet::new());
-    let (mut in_use, mut volumes) = (Vec::new(), Vec::new());
+    let mut in_use = Vec::new();
     if plan.iter().any(|(it, _)| it.key.starts_with(kubernetes::SERVICES.as_bytes())) {
         for service in present.list(&KeySelection::below(kubernetes::SERVICES.as_bytes())).await? {
             let object = Object::parse(&present.value(&service).await?);
@@ -181,8 +185,6 @@ async fn for_kubernetes(
             document.skip("made-by-controller");
         } else if object.is_being_deleted {
             document.skip("being-deleted");
-        } else if let Some(claim) = object.reclaimed_with() {
-            volumes.push((claim.into(), (stored, over)));
         } else {
             encryption.extend(key_name(&value));
             ranked.push(((!is_namespace, has_owner), (stored, over)));
@@ -197,39 +199,7 @@ async fn for_kubernetes(
     document.warnings.extend(encryption.iter().map(|key| {
         format!("some objects are encrypted with {key}; if the API servers no longer have that key, listing their kind fails")
     }));
-    let volumes = with_claims(volumes, &plan, [past, present], document).await?;
-    let count = volumes.len();
-    Ok((plan.into_iter().chain(volumes).collect(), count))
-}
-
-/// The volumes whose claim exists or is planned. Kubernetes would delete the storage of the others.
-async fn with_claims(
-    mut volumes: Vec<(Box<str>, Planned)>,
-    plan: &[Planned],
-    [past, present]: [&Past; 2],
-    document: &mut RestoredKeysDocument,
-) -> Result<Vec<Planned>, Problem> {
-    if volumes.is_empty() {
-        return Ok(Vec::new());
-    }
-    let existing = present.list(&KeySelection::below(kubernetes::CLAIMS)).await?;
-    let planned = plan
-        .iter()
-        .map(|(it, _)| (past, it))
-        .filter(|(_, it)| it.key.starts_with(kubernetes::CLAIMS));
-    let mut claims = BTreeMap::new();
-    for (source, it) in existing.iter().map(|it| (present, it)).chain(planned) {
-        claims.insert(&it.key, Object::parse(&source.value(it).await?));
-    }
-    let uids = BTreeSet::from_iter(
-        claims.into_values().filter(|it| !it.is_being_deleted).map(|it| it.uid),
-    );
-    for (_, (it, _)) in volumes.extract_if(.., |(claim, _)| !uids.contains(claim)) {
-        let key = escaped(&it.key);
-        document.warnings.push(format!("{key} is not written, because Kubernetes would delete its storage; restore its claim first"));
-        document.skip("claim-missing");
-    }
-    Ok(volumes.into_iter().map(|(_, it)| it).collect())
+    Ok(plan)
 }
 
 /// Objects without their namespace can't be changed or deleted, and those in one that is being deleted are deleted again.

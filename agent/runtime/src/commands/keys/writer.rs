@@ -125,7 +125,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-fn stopped(cause: Problem) -> Problem {
+pub(super) fn stopped(cause: Problem) -> Problem {
     Problem { code: Code::PartlyWritten, ..cause }
         .next("some keys may be written: fix the cause, and run the same command again")
 }

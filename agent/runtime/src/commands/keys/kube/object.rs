@@ -14,7 +14,7 @@ use std::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Object {
     /// In lower case. Like all other fields it is empty if the object can't be read.
-    pub(super) kind: Box<str>,
+    pub(crate) kind: Box<str>,
     pub(super) group: Box<str>,
     pub(super) version: Box<str>,
     pub(crate) uid: Box<str>,
