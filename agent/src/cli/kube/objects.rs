@@ -102,6 +102,10 @@ impl CommonFlags {
             && own.as_ref().is_none_or(|it| it.exists());
         let file =
             self.encryption_provider_config.clone().filter(|_| !(writes && is_known)).or(own);
+        if self.encryption_provider_config.is_some() && self.encryption_provider_config != file {
+            let text = "using the encryption configuration of this node's API server, which has to read the objects";
+            render::notice(text, context.output);
+        }
         let encryption = match file {
             None => server.as_ref().map(|_| Encryption::default()),
             Some(file) => {

@@ -125,6 +125,19 @@ async fn a_plan_is_checked_again_after_its_question() {
         assert_eq!(confirm_after(host, undelete, meanwhile).await, Some(12));
         assert!(read(&mut etcd).await.1.is_empty());
     }
+
+    let claim = "/registry/persistentvolumeclaims/shop/data";
+    put(&mut etcd, "namespaces/shop", json!({})).await;
+    for key in [claim, "/registry/persistentvolumes/data"] {
+        etcd.put(key, "k8s:enc:kms:v2:it:old", None).await.expect("written");
+    }
+    for key in ["namespaces/shop", "persistentvolumeclaims/shop/data", "persistentvolumes/data"] {
+        delete(&mut etcd, key).await;
+    }
+    let meanwhile =
+        async { drop(etcd.put(claim, "k8s:enc:kms:v2:it:new", None).await.expect("written")) };
+    let undelete = "kube undelete ns/shop pv/data --because oops";
+    assert_eq!(confirm_after(host, undelete, meanwhile).await, Some(12));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -24,6 +24,7 @@ const WORKLOADS: [&str; 8] = [
     "cronjobs",
     "pods",
 ];
+const CLAIMS: &str = "persistentvolumeclaims";
 /// The longest chain of owners that is put in order.
 const DEPTH_MAX: usize = 16;
 
@@ -54,6 +55,15 @@ struct Outcome<'a> {
 pub(super) fn leave_out(candidates: &mut Candidates, present: &Objects) {
     for (key, it) in &mut *candidates {
         it.left_out = by_itself(key, it, present).or_else(|| it.left_out.take());
+    }
+    let is_taken = |it: &Candidate| matches!(it.left_out, Some(("recreated" | "terminating", _)));
+    if candidates.iter().any(|(key, it)| Path::of(key).folder == CLAIMS && is_taken(it)) {
+        let why = "it can't be read, and may lose its storage because a claim is left out";
+        for (key, it) in &mut *candidates {
+            if it.object.uid.is_empty() && needs_its_claim(key, &it.object) {
+                it.left_out.get_or_insert_with(|| ("needs-another", why.into()));
+            }
+        }
     }
     loop {
         let outcome = Outcome::new(candidates, present);
@@ -108,9 +118,14 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
         Some(_) if Path::of(key).is_container() => {
             ("recreated", "it was created again; the new one gets the content")
         }
-        Some(_) if object.uid.is_empty() => {
-            ("recreated", "it exists with another value; to get the old one back, delete it first")
-        }
+        Some(_) if object.uid.is_empty() => (
+            "recreated",
+            "it exists with another value, which can't be decrypted and may be the same object",
+        ),
+        Some(_) if Path::of(key).folder == CLAIMS => (
+            "recreated",
+            "a new claim has its name; to get the old one back, delete that first, which can erase its volume",
+        ),
         Some(_) => {
             ("recreated", "a new object has its name; to get the old one back, delete that first")
         }

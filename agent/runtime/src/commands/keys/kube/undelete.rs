@@ -141,7 +141,7 @@ impl UndeletePlan {
             let text =
                 format!("{label} can't be decrypted, so it is not known when its deletion began");
             return Err(Problem::new(Code::Refused, text)
-                .next("pass --encryption-provider-config; with a KMS, use `requorum keys log` and `requorum keys restore`"));
+                .next("put its key into the API server's encryption configuration, and name that with --encryption-provider-config; with a KMS, use `requorum keys log` and `requorum keys restore`"));
         }
         let before = root(at).before.or(found.all[at].before);
         let before = before.ok_or_else(|| {
@@ -313,10 +313,10 @@ impl UndeletePlan {
         sources: &Sources<'_, '_>,
         storage: &Storage,
     ) -> Result<Vec<LeftOutDocument>, Problem> {
-        let present =
+        self.basis.0 =
             Deletions::catch_up(sources, storage, std::mem::take(&mut self.basis)).await?;
         self.candidates.retain(|_, it| it.left_out.is_none());
-        rules::leave_out(&mut self.candidates, &present);
+        rules::leave_out(&mut self.candidates, &self.basis.0);
         self.check().map(|()| self.document(false).left_out)
     }
 
