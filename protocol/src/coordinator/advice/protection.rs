@@ -121,7 +121,7 @@ impl ClusterView<'_> {
     pub(super) fn overdue_save(&self, reports: &AgentReports) -> Option<Reason> {
         let is_explained = self.records.save_unreadable
             || self.report_doubtful_snapshot().is_some()
-            || reports.any(ReasonCode::SaveFailed).is_some();
+            || reports.reasons.iter().any(|(_, it)| it.is_unsaved_snapshot());
         let interval = Some(self.timers().snapshot).filter(|it| it.0 > 0 && !is_explained)?;
         let period =
             self.records.save.as_ref().map_or(interval, |saver| saver.period.max(interval));

@@ -21,11 +21,7 @@ pub(super) async fn run(task: BackgroundTask) {
 /// Without a quorum, kubeadm's configuration can't be read, and the operator has more urgent work.
 fn unsaved_bundle(task: &BackgroundTask) -> Option<Reason> {
     task.executor.checks()?.spare_voters?;
-    let why = task.executor.reports.lock().bundle_failure.clone()?;
-    Some(Reason::new(
-        ReasonCode::SaveFailed,
-        format!("the control plane's bundle can't be saved: {why}"),
-    ))
+    task.executor.reports.lock().bundle_failure.as_deref().map(Reason::unsaved_bundle)
 }
 
 fn look(task: &BackgroundTask) {
