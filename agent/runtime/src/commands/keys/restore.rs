@@ -9,19 +9,16 @@ use super::{
     kubernetes,
     past::{Past, PastPoint, Sources},
     volumes,
-    writer::{Writer, check_permission, record, stopped},
+    writer::{Planned, Writer, check_permission, record, stopped},
 };
 use crate::{
     commands::adoption::check_trusted,
     exit::{Code, Problem},
     report::keys::{KeyDocument, RestoredKeysDocument, escaped},
 };
-use agent_ports::keys::{KeySelection, KeyWrite, StoredKey};
+use agent_ports::keys::{KeySelection, KeyWrite};
 use protocol::past_keys::why_skipped;
 use std::collections::{BTreeMap, BTreeSet};
-
-/// A key to write, and the revision of its present value; 0 if it is missing.
-pub(super) type Planned = (StoredKey, u64);
 
 /// The keys that would be written, and those that are left out.
 pub struct KeyRestorePlan {

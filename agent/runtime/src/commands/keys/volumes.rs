@@ -1,6 +1,6 @@
 //! Keeps `keys restore` from parting a volume and its claim. Kubernetes then deletes the storage, unless it is retained.
 
-use super::{kube::object::Object, past::Past, restore::Planned};
+use super::{kube::object::Object, past::Past, writer::Planned};
 use crate::{
     exit::Problem,
     report::keys::{RestoredKeysDocument, escaped},

@@ -5,7 +5,7 @@ use crate::{
     exit::{Code, Problem},
     report::keys::escaped,
 };
-use agent_ports::keys::{KeyWrite, KeysError, LiveKeys, WRITES_MAX};
+use agent_ports::keys::{KeyWrite, KeysError, LiveKeys, StoredKey, WRITES_MAX};
 use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
 
@@ -13,6 +13,9 @@ use std::collections::BTreeSet;
 const BYTES_MAX: usize = 1 << 20;
 /// How many values are read at the same time.
 const READS_AT_ONCE: usize = 16;
+
+/// A key to write, and the revision of its present value; 0 if it is missing.
+pub(super) type Planned = (StoredKey, u64);
 
 pub(super) async fn check_permission(live: &dyn LiveKeys, keys: &[&[u8]]) -> Result<(), Problem> {
     let mut open = Vec::from_iter(keys.chunks(WRITES_MAX));

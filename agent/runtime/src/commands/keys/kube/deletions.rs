@@ -1,6 +1,10 @@
 //! Follows all objects through the history, and notes when each deletion began and ended.
 
-use super::{object::Object, rules::rescues, storage::Storage};
+use super::{
+    object::{Object, Objects},
+    rules::rescues,
+    storage::Storage,
+};
 use crate::{
     commands::keys::{
         past::{Sources, problem},
@@ -11,9 +15,6 @@ use crate::{
 };
 use agent_ports::keys::{KeyHistory, StoredKey};
 use std::{collections::BTreeMap, ops::RangeInclusive};
-
-/// By key. Boxed, because half of a tree that is filled in order stays empty.
-pub(super) type Objects = BTreeMap<Box<str>, Box<Object>>;
 
 /// One deletion of one object.
 #[derive(Debug)]

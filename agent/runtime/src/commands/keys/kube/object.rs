@@ -10,6 +10,9 @@ use std::{
     hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
 };
 
+/// By key. Boxed, because half of a tree that is filled in order stays empty.
+pub(super) type Objects = BTreeMap<Box<str>, Box<Object>>;
+
 /// One version of an object.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Object {

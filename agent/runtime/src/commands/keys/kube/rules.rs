@@ -1,9 +1,8 @@
 //! Decides which deleted objects are written back, and in which order (`docs/reference/kube.md#what-is-left-out`).
 
 use super::{
-    deletions::Objects,
     names::{DEFINITIONS, Path},
-    object::{Object, Reference, Spec},
+    object::{Object, Objects, Reference, Spec},
 };
 use crate::report::keys::escaped;
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,11 +3,11 @@
 
 use super::{
     causes::Causes,
-    deletions::{Deletions, Objects},
+    deletions::Deletions,
     encryption::key_name,
     listing::document,
     names::{ObjectName, Path, namespace_of},
-    object::{Object, Spec},
+    object::{Object, Objects, Spec},
     rules::{self, Candidate, Candidates, Why},
     storage::Storage,
 };
