@@ -27,6 +27,8 @@ struct Branch {
     acked: BTreeSet<u64>,
     /// The machines whose data an operator has agreed to set aside.
     confirmed: BTreeSet<usize>,
+    /// Those whose data could not be saved, and for which an operator has approved a restore all the same.
+    given_up: BTreeSet<usize>,
     /// The record has followed its last survivor, so it is the cluster's history now.
     is_followed: bool,
 }
@@ -60,6 +62,7 @@ impl Branches {
             forced: state.log.entry(last).filter(|_| !state.is_new()).map(|it| (last, it.clone())),
             acked: BTreeSet::new(),
             confirmed: confirmed.unwrap_or_default(),
+            given_up: BTreeSet::new(),
             is_followed: false,
         });
     }
@@ -210,6 +213,7 @@ impl Sim {
                     self.branches.kept = new.request.as_ref().and_then(|it| it.source.clone());
                     self.confirm(&recorded, new);
                 } else if new.inc > old.inc {
+                    self.note_approvals(&recorded, old);
                     self.check_choice(&recorded, new);
                 }
             }
@@ -235,6 +239,15 @@ impl Sim {
                 ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_of(*machine));
             if is_replaced || ctrl.request.as_ref().is_some_and(|it| it.rollback) {
                 self.branches.all[*branch].confirmed.insert(*machine);
+            }
+        }
+    }
+
+    fn note_approvals(&mut self, recorded: &[(usize, usize)], old: &ClusterRecord) {
+        for (machine, branch) in recorded {
+            let seat = Some(self.seat_of(*machine));
+            if old.approved.iter().any(|it| it.attempt == old.attempt && it.about == seat) {
+                self.branches.all[*branch].given_up.insert(*machine);
             }
         }
     }
@@ -268,7 +281,8 @@ impl Sim {
         }
     }
 
-    /// Diverged data with any key is moved aside only after an operator's command, and with a snapshot in the bucket.
+    /// Diverged data with any key is moved aside only after an operator's command, and with a snapshot in the bucket
+    /// or an approval that names its seat.
     pub(super) fn check_set_aside(&mut self, machine: usize) {
         let here = &self.machines[machine];
         let Some((state, branch)) = here.dir().member.as_ref().zip(self.branch_at(machine)) else {
@@ -285,7 +299,9 @@ impl Sim {
                 "S29: {} moves diverged data aside without an operator",
                 here.instance
             ));
-        } else if !last.is_none_or(is_saved) {
+        } else if !last.is_none_or(is_saved)
+            && !self.branches.all[branch].given_up.contains(&machine)
+        {
             self.fail(format!(
                 "S29: {} moves diverged writes aside that no snapshot has",
                 here.instance

@@ -92,7 +92,11 @@ impl Sim {
         let pause = if self.faults_ended { 1_000 } else { 100 << self.rng.u8(..10) };
         self.sites.next_work = self.now + pause * self.options.pace.stretch();
         let (records, machine) = (self.records(), self.rng.usize(..self.machines.len()));
-        let Some(ctrl) = records.ctrl.as_ref().filter(|it| self.accepts(machine, it)) else {
+        // Most machines may be destroyed, so in the end the operator looks for one that runs.
+        let mut tried =
+            if self.faults_ended { 0..self.machines.len() } else { machine..machine + 1 };
+        let Some(ctrl) = records.ctrl.as_ref().filter(|it| tried.any(|at| self.accepts(at, it)))
+        else {
             return;
         };
         let added = self.table.added(&ctrl.uid);
