@@ -319,11 +319,18 @@ impl Sim {
         };
         let name = here.instance.clone();
         let history = self.history.by_cluster.get(&state.cluster);
-        let Some(history) = history.filter(|_| self.branches.all[branch].forced.is_some()) else {
+        // A restored cluster has no history until its first election.
+        let is_recorded =
+            history.is_some() || self.history.incarnation(state.cluster) == Some(self.present());
+        if !is_recorded || self.branches.all[branch].forced.is_none() {
             return self.fail(format!("S29: {name} {how} diverged data"));
-        };
+        }
         let keys = state.keys();
-        let lost = history.acked.iter().map(|(_, key)| *key).find(|key| !keys.contains(key));
+        let lost = history
+            .iter()
+            .flat_map(|it| &it.acked)
+            .map(|(_, key)| *key)
+            .find(|key| !keys.contains(key));
         let exists = |key: u64| {
             let members = self.members_of(self.present());
             let mut intact = members.iter().filter(|(at, _)| !self.machines[*at].dir().spoiled);
