@@ -120,7 +120,9 @@ impl<'a> ClusterView<'a> {
             "the restore is requested, and keeps {kept}. Data has diverged on {all}. Each node's present `member` is \
              saved first, and `requorum restore --undo --because TEXT` brings it back{given_up}"
         );
-        let after = self.with_request(RestoreRequest { source, ..request });
+        let mut after = self.with_request(RestoreRequest { source, ..request });
+        // The seat may have had other data when a restore without it was approved.
+        after.approved.retain(|it| it.about.is_none_or(|id| self.diverged_at(id).is_none()));
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Requested, text)))
     }
 
