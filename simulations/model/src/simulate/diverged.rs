@@ -27,8 +27,8 @@ struct Branch {
     acked: BTreeSet<u64>,
     /// The machines whose data an operator has agreed to set aside.
     confirmed: BTreeSet<usize>,
-    /// Those whose data could not be saved, and for which an operator has approved a restore all the same.
-    given_up: BTreeSet<usize>,
+    /// The writes that a machine held when an operator approved a restore without its confirmed data, by attempt.
+    given_up: BTreeSet<(u64, usize, u64)>,
     /// The record has followed its last survivor, so it is the cluster's history now.
     is_followed: bool,
 }
@@ -43,6 +43,8 @@ pub(super) struct Branches {
     confirmed_seats: BTreeSet<SeatId>,
     /// The branch that each machine held when its diverged data was last recorded.
     seen: BTreeMap<usize, Option<usize>>,
+    /// The attempts that were committed while there was a branch.
+    committed: BTreeSet<u64>,
     /// The source that the last choice has named.
     kept: Option<String>,
     /// The branch that each node has saved last, by its [`node_source`].
@@ -213,8 +215,10 @@ impl Sim {
                     self.branches.kept = new.request.as_ref().and_then(|it| it.source.clone());
                     self.confirm(&recorded, new);
                 } else if new.inc > old.inc {
-                    self.note_approvals(&recorded, old);
+                    self.branches.committed.insert(old.attempt);
                     self.check_choice(&recorded, new);
+                } else {
+                    self.note_approvals(&recorded, old, new);
                 }
             }
             _ => {}
@@ -243,11 +247,20 @@ impl Sim {
         }
     }
 
-    fn note_approvals(&mut self, recorded: &[(usize, usize)], old: &ClusterRecord) {
-        for (machine, branch) in recorded {
-            let seat = Some(self.seat_of(*machine));
-            if old.approved.iter().any(|it| it.attempt == old.attempt && it.about == seat) {
-                self.branches.all[*branch].given_up.insert(*machine);
+    fn note_approvals(
+        &mut self,
+        recorded: &[(usize, usize)],
+        old: &ClusterRecord,
+        new: &ClusterRecord,
+    ) {
+        let Some(approval) = new.approved.iter().find(|it| !old.approved.contains(it)) else {
+            return;
+        };
+        for &(machine, branch) in recorded {
+            if approval.about == Some(self.seat_of(machine)) && !self.hides_a_branch(machine) {
+                let held =
+                    self.acked_at(machine).into_iter().map(|key| (approval.attempt, machine, key));
+                self.branches.all[branch].given_up.extend(held);
             }
         }
     }
@@ -290,6 +303,10 @@ impl Sim {
         };
         let last = self.acked_at(machine).pop();
         let is_saved = |key| self.bucket.contents.values().any(|it| it.keys.contains(&key));
+        let is_given_up = |key| {
+            let given_up = &self.branches.all[branch].given_up;
+            self.branches.committed.iter().any(|it| given_up.contains(&(*it, machine, key)))
+        };
         // Before its first election it can't be told from the member that an agent had restored in its place.
         let noted = here.dir().incarnation.as_ref().map(|it| it.inc);
         let is_hidden = state.is_new() && noted > here.root.ran.as_ref().map(|ran| ran.inc);
@@ -299,15 +316,25 @@ impl Sim {
                 "S29: {} moves diverged data aside without an operator",
                 here.instance
             ));
-        } else if !last.is_none_or(is_saved)
-            && !self.branches.all[branch].given_up.contains(&machine)
-        {
+        } else if !last.is_none_or(|key| is_saved(key) || is_given_up(key)) {
             self.fail(format!(
                 "S29: {} moves diverged writes aside that no snapshot has",
                 here.instance
             ));
         }
         self.history.count("diverged data set aside");
+    }
+
+    /// Whether a member has the recorded cluster id, and all keys of the recorded source.
+    fn has_recorded_source(&self, state: &MemberState) -> bool {
+        let (records, keys) = (self.records(), state.keys());
+        let ctrl = records.ctrl.as_ref().filter(|it| it.cluster_id == Some(state.cluster));
+        ctrl.and_then(|it| it.source.as_ref()).is_some_and(|source| {
+            source.object.as_ref().is_none_or(|object| {
+                let content = self.bucket.contents.get(&object.sha256);
+                content.is_some_and(|it| it.keys.iter().all(|key| keys.contains(key)))
+            })
+        })
     }
 
     /// An agent treats its machine's data as that of the recorded cluster. If it is a branch, it must be a forced last
@@ -320,8 +347,7 @@ impl Sim {
         let name = here.instance.clone();
         let history = self.history.by_cluster.get(&state.cluster);
         // A restored cluster has no history until its first election.
-        let is_recorded =
-            history.is_some() || self.history.incarnation(state.cluster) == Some(self.present());
+        let is_recorded = history.is_some() || self.has_recorded_source(&state);
         if !is_recorded || self.branches.all[branch].forced.is_none() {
             return self.fail(format!("S29: {name} {how} diverged data"));
         }
