@@ -169,3 +169,40 @@ async fn keys_restore_writes_no_volume_that_kubernetes_would_reclaim() {
     let overwrite = "keys restore --revision 6 --prefix /registry/ --overwrite --dry-run";
     assert_eq!(json(host, overwrite).await["skipped"], skipped);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn encrypted_claims_and_volumes_are_never_parted() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    let pair = ["persistentvolumeclaims/shop/data", "persistentvolumes/data"];
+    let keys = pair.map(|it| format!("/registry/{it}"));
+    put(&mut etcd, "namespaces/shop", json!({})).await;
+    for value in ["k8s:enc:kms:v2:it:old", "k8s:enc:kms:v2:it:new"] {
+        for key in &keys {
+            etcd.put(&**key, value, None).await.expect("written");
+        }
+    }
+    let restore = "keys restore --revision 4 --because oops --yes --prefix /registry/";
+    let done = json(host, &format!("{restore} --overwrite")).await;
+    assert_eq!(done["skipped"], json!({ "storage-at-risk": 2 }));
+
+    // Only its write shows that this claim can't come back.
+    let mut value = b"k8s:enc:kms:v2:it:".to_vec();
+    value.resize(1536 << 10, 0);
+    while let Err(why) = etcd.put(&*keys[0], &*value, None).await {
+        assert!(why.to_string().contains("too large"), "{why}");
+        value.pop();
+    }
+    for key in pair {
+        delete(&mut etcd, key).await;
+    }
+    assert_eq!(json(host, &format!("{restore}persistentvolumes/")).await["written"], 0);
+    for line in
+        [&restore.replace('4', "7"), "kube undelete pvc/data pv/data -n shop --because oops --yes"]
+    {
+        let said = exits(host, line, agent::exit::Code::PartlyWritten as i32).await;
+        assert!(said.contains("too large"), "{said}");
+        assert_eq!(read(&mut etcd).await.1.len(), 1, "{line}");
+    }
+    assert_eq!(json(host, restore).await["written"], 2);
+}

@@ -97,10 +97,7 @@ impl KeyRestorePlan {
         let (last, first): (Vec<_>, Vec<_>) = writes.into_iter().partition(volumes::is_volume);
         writer.write(first.iter().map(&read)).await?;
         if !last.is_empty() {
-            // A claim may have been deleted or made anew since the plan.
-            let checked = async {
-                volumes::require_claims(last, &past, &sources.present().await?, &mut document).await
-            };
+            let checked = volumes::still_claimed(last, &past, sources, &writer, &mut document);
             writer.write(checked.await.map_err(stopped)?.iter().map(&read)).await?;
         }
         document.written = writer.written;
@@ -224,7 +221,7 @@ async fn check_namespaces(
             (Some(false), _) | (None, None) => continue,
             (Some(true), _) => (
                 "is being deleted",
-                "wait until it is gone; `requorum kube deleted` says how to keep its volumes",
+                "run `requorum kube deleted` now, which says how to keep its volumes; then wait until it is gone",
             ),
             (None, Some(true)) => (
                 "was already being deleted at that revision",

@@ -1,6 +1,11 @@
-//! Keeps `keys restore` from parting a volume and its claim. Kubernetes then deletes the storage, unless it is retained.
+//! Keeps a command from parting a volume and its claim. Kubernetes then deletes the storage, unless it is retained.
+//! A volume that can't be read may belong to any claim, and may not be retained.
 
-use super::{kube::object::Object, past::Past, writer::Planned};
+use super::{
+    kube::{object::Object, storage::Storage},
+    past::{Past, Sources},
+    writer::{Planned, Writer, stopped},
+};
 use crate::{
     exit::Problem,
     report::keys::{RestoredKeysDocument, escaped},
@@ -8,60 +13,132 @@ use crate::{
 use agent_ports::keys::KeySelection;
 use std::collections::{BTreeMap, BTreeSet};
 
-const CLAIMS: &[u8] = b"/registry/persistentvolumeclaims/";
-const VOLUMES: &[u8] = b"/registry/persistentvolumes/";
-const UNREADABLE: &str = "some volumes or claims are encrypted, and can't be checked: Kubernetes deletes the storage of \
-    a volume whose claim is missing or another one, unless its reclaim policy is Retain";
+const CLAIMS: &str = "persistentvolumeclaims/";
+const VOLUMES: &str = "persistentvolumes/";
 
-pub(super) fn is_volume((it, _): &Planned) -> bool {
-    it.key.starts_with(VOLUMES)
+type ByKey = BTreeMap<Vec<u8>, Object>;
+
+/// `keys restore` knows neither another prefix nor the keys of the API server.
+fn default_storage() -> Storage {
+    Storage::new("registry", None)
 }
 
-fn is_claim((it, _): &Planned) -> bool {
-    it.key.starts_with(CLAIMS)
+fn is_in(folder: &str, (it, _): &Planned) -> bool {
+    it.key.strip_prefix(b"/registry/").is_some_and(|it| it.starts_with(folder.as_bytes()))
 }
 
-async fn objects(state: &Past, prefix: &[u8]) -> Result<BTreeMap<Vec<u8>, Object>, Problem> {
-    let mut found = BTreeMap::new();
-    for it in state.list(&KeySelection::below(prefix)).await? {
-        found.insert(it.key.clone(), Object::parse(&state.value(&it).await?));
+pub(super) fn is_volume(planned: &Planned) -> bool {
+    is_in(VOLUMES, planned)
+}
+
+async fn objects(state: &Past, storage: &Storage, folder: &str) -> Result<ByKey, Problem> {
+    let (keys, mut found) =
+        (KeySelection::below([&storage.prefix, folder].concat().as_bytes()), ByKey::new());
+    for it in state.list(&keys).await? {
+        found.insert(it.key.clone(), storage.parse(&it.key, &state.value(&it).await?));
     }
     Ok(found)
 }
 
-fn warn_if_unreadable(object: &Object, document: &mut RestoredKeysDocument) {
-    if object.kind.is_empty() && document.warnings.iter().all(|it| it != UNREADABLE) {
-        document.warnings.push(UNREADABLE.into());
+/// The claims that a volume finds when it is written.
+pub(super) struct Claims {
+    uids: BTreeSet<String>,
+    /// All claims that an unreadable volume may need are there.
+    are_complete: bool,
+}
+
+impl Claims {
+    fn new(all: &ByKey, are_complete: bool) -> Self {
+        let staying = all.values().filter(|it| !it.is_being_deleted);
+        Self { uids: staying.map(|it| it.uid.to_string()).collect(), are_complete }
+    }
+
+    /// Reads them after `writer` has written the planned ones, because a claim may have been deleted or made anew since
+    /// the plan. The claims among `expected` are those that an unreadable volume may need.
+    pub(super) async fn read(
+        sources: &Sources<'_, '_>,
+        storage: &Storage,
+        writer: &Writer<'_>,
+        expected: impl Iterator<Item = &Vec<u8>>,
+    ) -> Result<Self, Problem> {
+        let all = async { objects(&sources.present().await?, storage, CLAIMS).await };
+        let all = all.await.map_err(stopped)?;
+        // Values can't be compared, because controllers update a claim as soon as it is back.
+        let are_complete = expected
+            .filter(|key| key[storage.prefix.len()..].starts_with(CLAIMS.as_bytes()))
+            .all(|key| {
+                all.get(key).is_some_and(|it| !it.is_being_deleted) && !writer.has_skipped(key)
+            });
+        Ok(Self::new(&all, are_complete))
+    }
+
+    /// Whether the storage of this volume stays.
+    pub(super) fn keep(&self, volume: &Object) -> bool {
+        match volume.reclaimed_with() {
+            Some(claim) => self.uids.contains(claim),
+            None => self.are_complete || !volume.kind.is_empty(),
+        }
+    }
+
+    /// Leaves out the volumes whose storage does not stay.
+    async fn filter(
+        &self,
+        volumes: Vec<Planned>,
+        past: &Past,
+        document: &mut RestoredKeysDocument,
+    ) -> Result<Vec<Planned>, Problem> {
+        let mut kept = Vec::new();
+        for it in volumes {
+            if self.keep(&Object::parse(&past.value(&it.0).await?)) {
+                kept.push(it);
+            } else {
+                let why = "its storage without its claim; restore that first, or use `requorum kube undelete` if either is encrypted";
+                skip(&it.0.key, why, document);
+            }
+        }
+        Ok(kept)
     }
 }
 
-/// Leaves out each claim that would overwrite another one on which a volume's storage depends.
+fn skip(key: &[u8], why: &str, document: &mut RestoredKeysDocument) {
+    let text = format!("{} is not written, because Kubernetes could delete {why}", escaped(key));
+    document.warnings.push(text);
+    document.skip("storage-at-risk");
+}
+
+/// Leaves out each claim that may overwrite another one on which a volume's storage depends.
 pub(super) async fn keep_bound_claims(
     mut plan: Vec<Planned>,
     past: &Past,
     present: &Past,
     document: &mut RestoredKeysDocument,
 ) -> Result<Vec<Planned>, Problem> {
-    let overwrites = Vec::from_iter(plan.iter().filter(|it| is_claim(it) && it.1 != 0));
+    let overwrites = Vec::from_iter(plan.iter().filter(|it| is_in(CLAIMS, it) && it.1 != 0));
     if overwrites.is_empty() {
         return Ok(plan);
     }
-    let (claims, volumes) = (objects(present, CLAIMS).await?, objects(present, VOLUMES).await?);
-    claims.values().chain(volumes.values()).for_each(|it| warn_if_unreadable(it, document));
-    let (needed, mut kept) =
-        (BTreeSet::from_iter(volumes.values().filter_map(Object::reclaimed_with)), BTreeSet::new());
+    let claims = objects(present, &default_storage(), CLAIMS).await?;
+    let volumes = objects(present, &default_storage(), VOLUMES).await?;
+    let needed = BTreeSet::from_iter(volumes.values().filter_map(Object::reclaimed_with));
+    let has_unreadable = volumes.values().any(|it| it.kind.is_empty());
+    let mut kept = BTreeSet::new();
     for (it, _) in overwrites {
         let then = Object::parse(&past.value(it).await?);
-        if claims.get(&it.key).is_some_and(|now| now.uid != then.uid && needed.contains(&*now.uid))
-        {
-            document.warnings.push(format!(
-                "{} is not written, because Kubernetes would delete the storage of the present claim; first set its \
-                 volume's reclaim policy to Retain",
-                escaped(&it.key)
-            ));
-            document.skip("storage-at-risk");
-            kept.insert(it.key.clone());
-        }
+        let Some(now) = claims.get(&it.key).filter(|now| !now.is_same(&then)) else { continue };
+        let next = if has_unreadable || (now.uid.is_empty() && !needed.is_empty()) {
+            let revision = past.revision;
+            format!(
+                ", then pipe `requorum keys get KEY --revision {revision}` into `etcdctl put KEY`, because encrypted objects can't be checked"
+            )
+        } else if needed.contains(&*now.uid) {
+            String::new()
+        } else {
+            continue;
+        };
+        let why =
+            "the storage of the present claim; first set its volume's reclaim policy to Retain";
+        skip(&it.key, &[why, &next].concat(), document);
+        kept.insert(it.key.clone());
     }
     plan.retain(|(it, _)| !kept.contains(&it.key));
     Ok(plan)
@@ -78,25 +155,26 @@ pub(super) async fn require_claims(
     if volumes.is_empty() {
         return Ok(plan);
     }
-    let mut claims = objects(present, CLAIMS).await?;
-    for (it, _) in plan.iter().filter(|it| is_claim(it)) {
-        claims.insert(it.key.clone(), Object::parse(&past.value(it).await?));
-    }
-    let uids =
-        BTreeSet::from_iter(claims.values().filter(|it| !it.is_being_deleted).map(|it| &*it.uid));
-    for (it, over) in volumes {
-        let volume = Object::parse(&past.value(&it).await?);
-        warn_if_unreadable(&volume, document);
-        if volume.reclaimed_with().is_none_or(|claim| uids.contains(claim)) {
-            plan.push((it, over));
-        } else {
-            document.warnings.push(format!(
-                "{} is not written, because Kubernetes would delete its storage without its claim; restore that first, \
-                 or use `requorum kube undelete` if it is encrypted",
-                escaped(&it.key)
-            ));
-            document.skip("storage-at-risk");
-        }
-    }
+    let then = objects(past, &default_storage(), CLAIMS).await?;
+    let mut claims = objects(present, &default_storage(), CLAIMS).await?;
+    claims.extend(
+        plan.iter().filter_map(|(it, _)| Some((it.key.clone(), then.get(&it.key)?.clone()))),
+    );
+    let are_complete =
+        then.iter().all(|(key, it)| claims.get(key).is_some_and(|now| now.is_same(it)));
+    plan.extend(Claims::new(&claims, are_complete).filter(volumes, past, document).await?);
     Ok(plan)
+}
+
+/// The planned volumes that may still be written, now that `writer` has written all other keys.
+pub(super) async fn still_claimed(
+    volumes: Vec<Planned>,
+    past: &Past,
+    sources: &Sources<'_, '_>,
+    writer: &Writer<'_>,
+    document: &mut RestoredKeysDocument,
+) -> Result<Vec<Planned>, Problem> {
+    let then = objects(past, &default_storage(), CLAIMS).await?;
+    let claims = Claims::read(sources, &default_storage(), writer, then.keys()).await?;
+    claims.filter(volumes, past, document).await
 }

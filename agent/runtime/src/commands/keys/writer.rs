@@ -107,14 +107,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// Must precede the volumes of Kubernetes. A StatefulSet may have made a new claim in place of an old one.
-    pub(super) fn check_claims(&self, prefix: &str) -> Result<(), Problem> {
-        let claims = format!("{prefix}persistentvolumeclaims/");
-        if self.changed.union(&self.too_large).any(|key| key.starts_with(claims.as_bytes())) {
-            let text = "a claim could not be written, so the volumes were left out";
-            return Err(Problem::new(Code::PartlyWritten, text).next("run the command again"));
-        }
-        Ok(())
+    pub(super) fn has_skipped(&self, key: &[u8]) -> bool {
+        self.changed.contains(key) || self.too_large.contains(key)
     }
 
     pub(super) fn finish(&self, revision: u64) -> Result<(), Problem> {

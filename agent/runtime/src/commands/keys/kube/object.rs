@@ -285,7 +285,7 @@ impl Object {
     }
 
     /// Whether both are known to be versions of one object.
-    pub(super) fn is_same(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.uid, self.hash) == (&other.uid, other.hash)
     }
 

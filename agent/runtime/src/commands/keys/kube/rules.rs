@@ -57,7 +57,7 @@ pub(super) fn leave_out(candidates: &mut Candidates, present: &Objects) {
     }
     let is_taken = |it: &Candidate| matches!(it.left_out, Some(("recreated" | "terminating", _)));
     if candidates.iter().any(|(key, it)| Path::of(key).folder == CLAIMS && is_taken(it)) {
-        let why = "it can't be read, and may lose its storage because a claim is left out";
+        let why = "it can't be read, and may lose its storage because a claim is left out; if its own claim exists or its policy was Retain, undelete it alone";
         for (key, it) in &mut *candidates {
             if it.object.uid.is_empty() && needs_its_claim(key, &it.object) {
                 it.left_out.get_or_insert_with(|| ("needs-another", why.into()));
@@ -119,7 +119,7 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
         }
         Some(_) if object.uid.is_empty() => (
             "recreated",
-            "it exists with another value, which can't be decrypted and may be the same object",
+            "it exists with another value, which can't be decrypted and may be the same object; check it with kubectl, and only if it is a new one, delete that first (for a claim that can erase its volume)",
         ),
         Some(_) if Path::of(key).folder == CLAIMS => (
             "recreated",

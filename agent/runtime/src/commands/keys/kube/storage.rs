@@ -10,7 +10,7 @@ use std::borrow::Cow;
 
 /// How an API server stores its objects.
 pub struct Storage {
-    pub(super) prefix: String,
+    pub(crate) prefix: String,
     /// `None`: it is not known.
     pub(super) encryption: Option<Encryption>,
 }
@@ -46,7 +46,7 @@ impl Storage {
             .map_or(Cow::Borrowed(value), Cow::Owned)
     }
 
-    pub(super) fn parse(&self, key: &[u8], value: &[u8]) -> Object {
+    pub(crate) fn parse(&self, key: &[u8], value: &[u8]) -> Object {
         Object::parse(&self.plain(key, value))
     }
 

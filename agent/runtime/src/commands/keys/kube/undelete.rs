@@ -14,6 +14,7 @@ use super::{
 use crate::{
     commands::keys::{
         past::{Past, Sources, problem},
+        volumes::Claims,
         writer::{Writer, check_permission, record},
     },
     exit::{Code, Problem},
@@ -333,9 +334,13 @@ impl UndeletePlan {
         let text = format!("undeletes {}: {because}", self.named.join(", "));
         done.warnings.extend(record(sources, by, text).await.err());
         let mut writer = Writer::new(&*live);
-        for group in rules::order(&self.candidates) {
-            if group.iter().any(|key| rules::needs_its_claim(key, &self.candidates[*key].object)) {
-                writer.check_claims(&storage.prefix)?;
+        let mut unclaimed = BTreeSet::new();
+        for mut group in rules::order(&self.candidates) {
+            let object = |key: &str| &self.candidates[key].object;
+            if group.iter().any(|key| rules::needs_its_claim(key, object(key))) {
+                let expected = self.candidates.keys().map(|key| &self.places[key].stored.key);
+                let claims = Claims::read(sources, storage, &writer, expected).await?;
+                unclaimed.extend(group.extract_if(.., |key| !claims.keep(object(key))));
             }
             writer.write(group.into_iter().map(|key| self.read(key))).await?;
         }
@@ -346,6 +351,11 @@ impl UndeletePlan {
             } else if writer.too_large.contains(&stored.key) {
                 failure = writer.finish(*revision).err();
                 ("too-large", "it is too large for a conditional write")
+            } else if unclaimed.contains(&**key) {
+                (
+                    "needs-another",
+                    "Kubernetes could delete its storage, because a claim did not come back",
+                )
             } else {
                 continue;
             };
