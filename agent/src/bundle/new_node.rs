@@ -118,7 +118,7 @@ pub(crate) fn check_unused(data_dir: Option<&str>, is_begun: bool) -> Result<(),
         Some(_) if is_begun => Err(refused(format!("{} is missing or empty", StaticPod::MANIFEST))
             .next("put it back, or begin anew: docs/reference/bundle.md#kube-rebuild")),
         Some(sign) => Err(refused(format!("{} exists", sign.display())).next(
-            "if this machine is left of the old control plane, it may have newer data: run `requorum status`; otherwise use one that is not part of a cluster",
+            "if this machine was a node of the old control plane, it may have newer data: run `requorum status`; otherwise use a machine that is not part of a cluster",
         )),
     }
 }
@@ -271,8 +271,10 @@ impl NewNode {
         } else {
             format!("{host}:{}", self.server.port().unwrap_or(6443))
         };
-        if authority::is_served_at(&certificate.0, &address).await {
-            return Err(Problem::new(Code::Held, format!("nothing was written: an API server of this cluster answers at {address}"))
+        // An earlier run may have started this machine's API server.
+        let own = self.server.certificate_file().filter(|_| Path::new(KUBELET_FILE).exists());
+        if authority::is_served_at(&certificate.0, &address, own.as_deref()).await {
+            return Err(Problem::new(Code::Held, format!("this run wrote nothing: another API server of this cluster answers at {address}"))
                 .next("run `requorum status` on its machine, which may have newer data; if that must not be used, switch it off"));
         }
         Ok(())

@@ -82,7 +82,16 @@ impl ApiServer {
 
     /// Where the host has the file of `--encryption-provider-config`.
     pub fn encryption_file(&self) -> Option<PathBuf> {
-        let inside = self.0.setting("encryption-provider-config").filter(|it| !it.is_empty())?;
+        self.file("encryption-provider-config")
+    }
+
+    /// The same for `--tls-cert-file`.
+    pub fn certificate_file(&self) -> Option<PathBuf> {
+        self.file("tls-cert-file")
+    }
+
+    fn file(&self, flag: &str) -> Option<PathBuf> {
+        let inside = self.0.setting(flag).filter(|it| !it.is_empty())?;
         Some(self.0.on_host(inside).unwrap_or_else(|| inside.into()))
     }
 

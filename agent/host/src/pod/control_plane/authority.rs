@@ -58,8 +58,8 @@ pub fn verify(public_key: &[u8], signature: &[u8], message: &[u8]) -> bool {
 }
 
 /// Whether an API server with a certificate of this authority answers at `HOST:PORT`. A load balancer accepts
-/// connections without one.
-pub async fn is_served_at(certificate: &[u8], address: &str) -> bool {
+/// connections without one. The server with the certificate in the file `except` does not count.
+pub async fn is_served_at(certificate: &[u8], address: &str, except: Option<&Path>) -> bool {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(certificate).flatten());
     let handshake = async {
@@ -73,7 +73,9 @@ pub async fn is_served_at(certificate: &[u8], address: &str) -> bool {
             .await
             .ok()
     };
-    matches!(timeout(HANDSHAKE_TIMEOUT, handshake).await, Ok(Some(_)))
+    let Ok(Some(stream)) = timeout(HANDSHAKE_TIMEOUT, handshake).await else { return false };
+    let except = except.and_then(|it| CertificateDer::from_pem_file(it).ok());
+    stream.get_ref().1.peer_certificates().and_then(<[_]>::first) != except.as_ref()
 }
 
 /// The fingerprints of the authorities that a kubeconfig's current context trusts.

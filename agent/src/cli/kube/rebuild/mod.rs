@@ -286,9 +286,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         settings: lines.iter().filter_map(|it| Some(it.split_once('=')?.0.into())).collect(),
         warnings,
     };
-    if earlier.is_none() {
-        node.check_endpoint(&version.bundle).await?;
-    }
+    node.check_endpoint(&version.bundle).await?;
     render::rebuild_plan(&plan, output);
     if !flags.dry_run {
         let question = "write these files, and start the control plane?";
@@ -300,6 +298,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
             Some(_) => node.remove_unfinished(),
             None => steps.preflight(&context.state_dir).await?,
         }
+        node.check_endpoint(&version.bundle).await?;
         votes.check().await?;
         // Another rebuild may have begun meanwhile. Each lists again after its write, so one sees the other.
         old.add_successor(&successor(context, flags, &old).await?).await;

@@ -97,7 +97,34 @@ impl HostCluster {
              grep 'old agent reported' /root/said; grep REHEARSAL_INTERVAL /root/said"
         );
         self.holds("an earlier state has the last settings, and a warning", ADDED, &line).await?;
-        self.point_to(ADDED, NEW).await
+        self.check_late_api_server(&other.replace("--yes --kubeconfig", "--again --kubeconfig"))
+            .await
+    }
+
+    /// An API server begins to answer during the question, and still does when a rebuild is resumed.
+    async fn check_late_api_server(&mut self, dry_run: &str) -> Result<(), Trouble> {
+        let plan = self.sh(ADDED, &format!("{dry_run} -o json 2>/dev/null")).await?;
+        let rebuild = dry_run.replace(" --dry-run", "");
+        let asks = format!(
+            "cd /root; mkfifo answer; setsid script -qec '{rebuild}' /dev/null <>answer &>said &
+             until grep -qs y/N said; do kill -0 $!; sleep 0.05; done"
+        );
+        self.sh(ADDED, &asks).await?;
+        self.point_to(ADDED, NEW).await?;
+        self.sh(ADDED, "echo y >/root/answer").await?;
+        self.holds("the API is checked after the question", ADDED, "grep 'answers at' /root/said")
+            .await?;
+        let begun = "/etc/kubernetes/pki/requorum-rebuild.json";
+        let choices =
+            plan.replacen('{', &format!(r#"{{"flags": "--from s3://{BUCKET}/{PREFIX}/first","#), 1);
+        for on in [ADDED, NEW] {
+            self.put(on, begun, &choices)?;
+        }
+        self.refuses(ADDED, dry_run, "answers at api:6443").await;
+        self.holds("its own API server does not count", NEW, &dry_run.replace("/third", "/second"))
+            .await?;
+        self.sh(NEW, &format!("rm {begun}")).await?;
+        self.sh(ADDED, &format!("rm {begun}")).await.map(drop)
     }
 
     async fn copy_to_added(&self, files: [&str; 2]) -> Result<(), Trouble> {
