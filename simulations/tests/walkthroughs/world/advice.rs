@@ -3,16 +3,21 @@
 use super::World;
 use protocol::{
     coordinator::{Advice, AgentReports, ClusterState, Mode, OperatorAction},
-    reason::ReasonCode,
+    reason::{Reason, ReasonCode},
 };
 
 impl World {
     /// The state and the advice of each agent that runs.
     fn advice(&self) -> Vec<(Option<ClusterState>, Advice)> {
+        self.advice_with(Vec::new())
+    }
+
+    /// The same with reasons that come from outside the coordinators.
+    fn advice_with(&self, reasons: Vec<(String, Reason)>) -> Vec<(Option<ClusterState>, Advice)> {
         let agents = self.agents.iter().filter(|agent| !agent.paused);
         let agents: Vec<_> =
             agents.map(|it| (it, self.machines[it.machine].moment(self.now))).collect();
-        let mut reports = AgentReports { unix_time: self.now / 1000, ..AgentReports::default() };
+        let mut reports = AgentReports { unix_time: self.now / 1000, reasons, ..AgentReports::default() };
         for (agent, now) in &agents {
             let reasons = agent.notes.iter().cloned().chain(agent.core.findings(*now));
             reports
@@ -31,6 +36,14 @@ impl World {
     /// Whether any agent says that the cluster is protected.
     pub(super) fn is_protected(&self) -> bool {
         self.advice().iter().any(|(_, advice)| advice.protection.gaps.is_empty())
+    }
+
+    /// Handles `gaps` and `gaps bundle-fails=NAME`.
+    pub(super) fn show_gaps(&mut self, words: &[&str]) {
+        let names = words.iter().filter_map(|it| it.strip_prefix("bundle-fails="));
+        let reasons = names.map(|it| (it.into(), Reason::unsaved_bundle("a key is missing")));
+        let (_, advice) = self.advice_with(reasons.collect()).swap_remove(0);
+        self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
     }
 
     /// Handles `advice`.

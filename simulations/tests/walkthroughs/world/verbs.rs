@@ -95,6 +95,7 @@ impl World {
             ("run", ["until", what, "within", span]) => self.run_until(what, span),
             ("run", [span]) => drop(self.run(seconds(span), |_| false)),
             ("advice", []) => self.show_advice(),
+            ("gaps", words) => self.show_gaps(words),
             ("outlook", []) => self.show_outlook(),
             ("preview", [kind]) => self.show_preview(kind),
             ("records", []) => self.show_records(),
