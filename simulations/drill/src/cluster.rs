@@ -16,6 +16,7 @@ use super::{
 use age::{secrecy::ExposeSecret as _, x25519::Identity};
 use protocol::lock::LockKind;
 use sim_pace::Pace;
+use sim_stores::link::Link;
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr, TcpListener},
@@ -242,6 +243,22 @@ impl Cluster {
         hosts
             .map(|(host, ip)| host.beside(&ip.to_string(), dir.join(&host.name), &settings))
             .collect()
+    }
+
+    /// Restarts each agent with a link of its own to the bucket.
+    ///
+    /// # Errors
+    /// If a link or an agent can't be started.
+    pub async fn link_to_bucket(&mut self) -> Result<Vec<Link>, Trouble> {
+        let (url, mut links) = (self.stores.objects.direct_url(), Vec::new());
+        for host in &mut self.hosts {
+            let link = Link::to(&url).await.map_err(|why| Trouble::of("a link", why))?;
+            host.kill_agent();
+            host.set("AWS_ENDPOINT_URL_S3", &link.url());
+            host.start_agent()?;
+            links.push(link);
+        }
+        Ok(links)
     }
 
     /// The directory with all data and logs.

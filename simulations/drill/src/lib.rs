@@ -22,6 +22,6 @@ pub mod rig;
 pub mod hosts;
 
 pub use sim_stores::{
-    cloud_server, object_files, object_server, object_store, outside, policy, relay, stores,
+    cloud_server, link, object_files, object_server, object_store, outside, policy, relay, stores,
     table_server, trouble,
 };

@@ -3,6 +3,7 @@
 pub mod trouble;
 pub mod policy;
 pub mod relay;
+pub mod link;
 pub mod object_files;
 pub mod object_store;
 mod object_access;

@@ -163,10 +163,18 @@ impl Stores {
         if let Some(outside) = &self.outside {
             return Ok(S3Store::new(outside.at.client().await?, &outside.at.name));
         }
+        Self::bucket_at(self.objects.direct_url()).await
+    }
+
+    /// The same through a relay.
+    ///
+    /// # Errors
+    /// If no client can be made.
+    pub async fn bucket_at(url: String) -> Result<S3Store, Trouble> {
         let Credentials { access, secret } = Client::Owner.credentials();
         let settings = AwsOverrides {
             region: Some(REGION.into()),
-            s3_endpoint: Some(self.objects.direct_url()),
+            s3_endpoint: Some(url),
             credentials: Some((access, secret)),
             ..AwsOverrides::default()
         };

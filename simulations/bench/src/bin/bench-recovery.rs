@@ -15,7 +15,10 @@ struct Arguments {
     /// failure period in seconds.
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000,1000:saving,1000:cold,10:all,1000:all")]
     cases: Vec<recovery::Case>,
-    /// Sizes in MB for which etcd's write latency is measured. Either flag without a value leaves its part out.
+    /// Cases with a link to the bucket, as MB@MBITS. Behind one, `:first` sets REQUORUM_RESTORE=survivor-first.
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "1000@100,1000@100:first,1000@10:first")]
+    links: Vec<recovery::link::LinkCase>,
+    /// Sizes in MB for which etcd's write latency is measured. Each of these flags without a value leaves its part out.
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000")]
     latency: Vec<u64>,
     /// Number of rounds.
@@ -30,6 +33,9 @@ async fn run(arguments: Arguments) -> Fallible<String> {
     let recoveries =
         recovery::run(&options, &arguments.cases, arguments.rounds, &arguments.paths.page).await?;
     Ok(recoveries
+        + "\n"
+        + &recovery::link::run(&options, &arguments.links, arguments.rounds, &arguments.paths.page)
+            .await?
         + "\n"
         + &recovery::run_latency(&options, &arguments.latency, &arguments.paths.page).await?)
 }

@@ -1,5 +1,4 @@
-//! A recovery by a script that knows at once what to do: each machine downloads the snapshot and restores it, and then
-//! etcd is started on all. Nothing is fenced or compared.
+//! Recoveries by scripts that know at once what to do. Nothing is fenced or compared.
 
 use super::super::{Fallible, snapshot_runner::BUMP, ways::done};
 use agent::{
@@ -8,7 +7,7 @@ use agent::{
 };
 use futures::future::try_join_all;
 use sim_drill::{cluster::Cluster, host::Host, writer::Writer};
-use std::{path::Path, time::Instant};
+use std::{path::Path, slice::from_mut, time::Instant};
 use tokio::process::Command;
 
 /// The snapshot as a plain file in the bucket.
@@ -24,7 +23,8 @@ async fn store_snapshot(cluster: &Cluster, etcd_dir: &Path) -> Fallible<()> {
     Ok(std::fs::remove_file(file)?)
 }
 
-/// Recovers beside the cluster. Returns the seconds for the save, and those from the download to the first write.
+/// Recovers beside the cluster: each machine downloads a snapshot and restores it, and then etcd is started on all.
+/// Returns the seconds for the save, and those from the download to the first write.
 pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64; 2]> {
     super::await_rest(cluster).await?;
     cluster.hosts.iter().try_for_each(Host::pause_agent)?; // a save would slow this down
@@ -35,13 +35,7 @@ pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64
     let (mut hosts, store) = (cluster.second()?, cluster.stores.bucket().await?);
     let began = Instant::now();
     try_join_all(hosts.iter().map(|host| restore(host, &store, etcd_dir))).await?;
-    let started = Instant::now();
-    hosts.iter_mut().try_for_each(|host| host.start_etcd(etcd_dir))?;
-    let urls: Vec<_> = hosts.iter().map(|host| host.client_url.clone()).collect();
-    let writer = Writer::start(&urls);
-    let written =
-        cluster.until("etcd takes a write", async |_| writer.first_after(started)).await?;
-    writer.stop().await;
+    let written = first_write(cluster, &mut hosts, etcd_dir).await?;
     for host in &mut hosts {
         host.vanish()?;
     }
@@ -49,14 +43,51 @@ pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64
     Ok([saved, written - began].map(|took| took.as_secs_f64()))
 }
 
+/// Ends the cluster, and recovers on its first machine alone. Returns the seconds to the first write with `etcdutl
+/// snapshot restore` of the member's database, and with `--force-new-cluster`.
+pub(super) async fn recover_alone(cluster: &mut Cluster, etcd_dir: &Path) -> Fallible<[f64; 2]> {
+    super::await_rest(cluster).await?;
+    cluster.hosts.iter_mut().try_for_each(Host::power_off)?;
+    let (mut beside, mut survivor) = (cluster.second()?.remove(0), cluster.hosts.remove(0));
+    beside.set("ETCD_INITIAL_CLUSTER", &format!("{}={}", beside.name, beside.peer_url));
+    let (mut command, began) = (etcdutl(&beside, etcd_dir), Instant::now());
+    command.arg("--skip-hash-check").arg(survivor.data_dir().join("member/snap/db"));
+    done(command).await?;
+    let restored = first_write(cluster, from_mut(&mut beside), etcd_dir).await? - began;
+    beside.vanish()?;
+    survivor.set("ETCD_FORCE_NEW_CLUSTER", "true");
+    let began = Instant::now();
+    let forced = first_write(cluster, from_mut(&mut survivor), etcd_dir).await? - began;
+    survivor.vanish()?;
+    Ok([restored, forced].map(|took| took.as_secs_f64()))
+}
+
+/// Starts etcd on these hosts.
+async fn first_write(cluster: &Cluster, hosts: &mut [Host], etcd_dir: &Path) -> Fallible<Instant> {
+    let started = Instant::now();
+    hosts.iter_mut().try_for_each(|host| host.start_etcd(etcd_dir))?;
+    let urls: Vec<_> = hosts.iter().map(|host| host.client_url.clone()).collect();
+    let writer = Writer::start(&urls);
+    let written =
+        cluster.until("etcd takes a write", async |_| writer.first_after(started)).await?;
+    writer.stop().await;
+    Ok(written)
+}
+
 async fn restore(host: &Host, store: &S3Store, etcd_dir: &Path) -> Fallible<()> {
     let file = host.state_dir().join(KEY);
     store.download(KEY, &file).await?.ok_or("the snapshot is not in the bucket")?;
+    let mut command = etcdutl(host, etcd_dir);
+    command.arg(file);
+    done(command).await
+}
+
+fn etcdutl(host: &Host, etcd_dir: &Path) -> Command {
     let mut command = Command::new(etcd_dir.join("etcdutl"));
     command.args(["snapshot", "restore", "--name", &host.name, "--mark-compacted"]);
     command.args(["--initial-advertise-peer-urls", &host.peer_url]);
     command.args(["--initial-cluster", &host.env()["ETCD_INITIAL_CLUSTER"]]);
     command.args(["--bump-revision", &BUMP.to_string(), "--data-dir"]);
-    command.arg(host.data_dir()).arg(file);
-    done(command).await
+    command.arg(host.data_dir());
+    command
 }

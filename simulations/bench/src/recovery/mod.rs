@@ -8,6 +8,7 @@ mod case;
 mod chart;
 mod cores;
 mod latency;
+pub mod link;
 mod manual;
 mod outage;
 mod page_cache;
@@ -81,17 +82,7 @@ pub async fn run(
     let Some(largest) = cases.iter().map(|case| case.megabytes).max() else {
         return Ok(String::new());
     };
-    let disk = rustix::fs::statvfs(std::env::temp_dir())?;
-    let tenth = disk.f_blocks * disk.f_frsize / 10 / 1_000_000;
-    let resting: u64 = cases.iter().map(|case| case.megabytes * RESTING_COPIES).sum();
-    let needed = resting + WORKING_COPIES * largest + tenth;
-    let free = disk.f_bavail * disk.f_frsize / 1_000_000;
-    if free < needed {
-        let next = "set TMPDIR, or choose fewer or smaller --cases";
-        return Err(
-            format!("{needed} MB are needed for temporary files, {free} are free: {next}").into()
-        );
-    }
+    check_space(cases.iter().map(|case| case.megabytes).sum(), largest)?;
     let machine = Mutex::new(());
     let measure = async |case: &Case| {
         let count = if case.megabytes > LARGE || case.waits_long() { 1 } else { rounds };
@@ -106,6 +97,21 @@ pub async fn run(
     std::fs::write(file.with_file_name(chart::FILE), chart::svg(&all)?)?;
     page::write_part(file, &part)?;
     Ok(part)
+}
+
+/// `all` and `largest`: the MB of the databases that exist at the same time.
+fn check_space(all: u64, largest: u64) -> Fallible<()> {
+    let disk = rustix::fs::statvfs(std::env::temp_dir())?;
+    let tenth = disk.f_blocks * disk.f_frsize / 10 / 1_000_000;
+    let needed = RESTING_COPIES * all + WORKING_COPIES * largest + tenth;
+    let free = disk.f_bavail * disk.f_frsize / 1_000_000;
+    if free < needed {
+        let next = "set TMPDIR, or choose fewer or smaller cases";
+        return Err(
+            format!("{needed} MB are needed for temporary files, {free} are free: {next}").into()
+        );
+    }
+    Ok(())
 }
 
 /// Measures etcd's write latency with databases of these sizes in MB, and writes its part of the page.
@@ -142,19 +148,12 @@ async fn round(options: &DrillOptions, case: Case, machine: &Mutex<()>) -> Falli
     await_rest(&cluster).await?;
     if !case.waits_long() {
         drop(turn);
-        let is_slow = async |cluster: &Cluster| {
-            tokio::time::sleep(Duration::from_secs(2)).await; // another case is being measured
-            outage::is_slow(cluster).await.then_some(())
-        };
-        cluster.until("the agents are at the slow pace", is_slow).await?;
+        outage::await_slow_pace(&cluster).await?;
         turn = machine.lock().await;
     }
     let eviction = (case.variant == Variant::Cold).then(|| Eviction::start(cluster.dir().into()));
-    let outage = outage::measure(&cluster, case).await?;
-    let mut peak_mb: f64 = 0.0;
-    for host in &cluster.hosts {
-        peak_mb = peak_mb.max(peak(host.agent_pid().ok_or("an agent has ended")?)?);
-    }
+    let outage = outage::measure(&cluster, case, (&[], 0)).await?;
+    let peak_mb = peak_of_agents(&cluster)?;
     let [save, script] = manual::recover(&cluster, &options.etcd_dir).await?;
     eprintln!(
         "{case}: confirmed after {:.1} s, first write after {:.1} s; the script takes {save:.1} + {script:.1} s",
@@ -162,6 +161,11 @@ async fn round(options: &DrillOptions, case: Case, machine: &Mutex<()>) -> Falli
     );
     drop((eviction, cluster, turn));
     Ok(Round { outage, script, script_with_save: save + script, peak_mb })
+}
+
+fn peak_of_agents(cluster: &Cluster) -> Fallible<f64> {
+    let of = |host: &Host| peak(host.agent_pid().ok_or("an agent has ended")?);
+    cluster.hosts.iter().try_fold(0.0, |most, host| Ok(of(host)?.max(most)))
 }
 
 /// A cluster with a database of the case's size, and a snapshot of it.

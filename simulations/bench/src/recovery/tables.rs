@@ -31,7 +31,7 @@ pub(super) fn part(all: &[Measured]) -> Fallible<String> {
     ))
 }
 
-fn early_window() -> f64 {
+pub(super) fn early_window() -> f64 {
     Pace::Production.timers().confirm_early().0 as f64 / 1000.0
 }
 
@@ -52,7 +52,7 @@ fn row(measured: &Measured) -> Fallible<String> {
     ))
 }
 
-fn cell(Spread { median, least, most, count, .. }: &Spread, digits: usize) -> String {
+pub(super) fn cell(Spread { median, least, most, count, .. }: &Spread, digits: usize) -> String {
     if *count == 1 {
         format!("{median:.digits$}")
     } else {

@@ -4,7 +4,7 @@
 //! are counted in a run, and [`months`] extrapolates them.
 
 mod months;
-mod objects;
+pub(crate) mod objects;
 
 use super::{Fallible, cost::counted, page};
 use agent::{

@@ -76,7 +76,7 @@ fn value(random: &mut Rng, number: u64) -> Vec<u8> {
 }
 
 /// A client that overwrites random objects.
-pub(super) struct Objects {
+pub(crate) struct Objects {
     client: Client,
     random: Rng,
     keys: u64,
@@ -85,7 +85,7 @@ pub(super) struct Objects {
 
 impl Objects {
     /// Fills the database to this size, and makes the writes of three compactions, so that it has free pages.
-    pub(super) async fn fill(url: &str, bytes: u64) -> Fallible<Self> {
+    pub(crate) async fn fill(url: &str, bytes: u64) -> Fallible<Self> {
         let client = Client::connect([url], None).await?;
         let mut objects = Self { client, random: Rng::with_seed(1), keys: 0, written: 0 };
         let history = 2 * WRITES * COMPACTION * 6000; // about what the revisions between two compactions take

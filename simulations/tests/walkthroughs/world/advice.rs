@@ -17,7 +17,8 @@ impl World {
         let agents = self.agents.iter().filter(|agent| !agent.paused);
         let agents: Vec<_> =
             agents.map(|it| (it, self.machines[it.machine].moment(self.now))).collect();
-        let mut reports = AgentReports { unix_time: self.now / 1000, reasons, ..AgentReports::default() };
+        let mut reports =
+            AgentReports { unix_time: self.now / 1000, reasons, ..AgentReports::default() };
         for (agent, now) in &agents {
             let reasons = agent.notes.iter().cloned().chain(agent.core.findings(*now));
             reports

@@ -1,0 +1,164 @@
+//! Measures recoveries with a slow link between each node and the bucket, beside two that need only the survivor.
+
+use super::{
+    SETTINGS, await_rest,
+    case::{Case, Variant},
+    check_space, manual,
+    outage::{self, Outage},
+    peak_of_agents,
+    tables::{cell, early_window},
+};
+use crate::{Fallible, figures::Spread, page, storage::objects::Objects};
+use agent_ports::{local_file::LocalFile, object_store::ObjectStore as _};
+use futures::future::try_join_all;
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::Host,
+    link::Link,
+    stores::Stores,
+};
+use sim_pace::Pace;
+use std::{path::Path, str::FromStr, time::Instant};
+use tokio::sync::Mutex;
+
+const SURVIVOR_FIRST: &[(&str, &str)] =
+    &[SETTINGS[0], SETTINGS[1], ("REQUORUM_RESTORE", "survivor-first")];
+
+/// The MB of the database and the Mbit/s of the link: `1000@100`, or with survivor first `1000@100:first`.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkCase {
+    megabytes: u64,
+    megabits: u64,
+    is_first: bool,
+}
+
+impl FromStr for LinkCase {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let case = text.trim_end_matches(":first").split_once('@').and_then(|(size, rate)| {
+            Some(Self {
+                megabytes: size.parse().ok()?,
+                megabits: rate.parse().ok()?,
+                is_first: text.ends_with(":first"),
+            })
+        });
+        case.ok_or("write MB@MBITS, and perhaps :first")
+    }
+}
+
+/// Times are in seconds.
+struct Round {
+    outage: Outage,
+    etcdutl: f64,
+    forced: f64,
+    target: f64,
+    peak_mb: f64,
+}
+
+/// Measures, and writes its part of the page.
+///
+/// # Errors
+/// If any step failed.
+pub async fn run(
+    options: &DrillOptions,
+    cases: &[LinkCase],
+    rounds: usize,
+    file: &Path,
+) -> Fallible<String> {
+    let sizes = cases.iter().map(|it| it.megabytes);
+    let Some(largest) = sizes.clone().max() else { return Ok(String::new()) };
+    check_space(sizes.sum(), largest)?;
+    let machine = Mutex::new(());
+    let measure = async |case: &LinkCase| {
+        let mut all = Vec::new();
+        while all.len() < rounds {
+            all.push(round(options, *case, &machine).await?);
+            eprint!("{}", row(*case, &all)?);
+        }
+        row(*case, &all)
+    };
+    let part = part(&try_join_all(cases.iter().map(measure)).await?.concat())?;
+    page::write_part(file, &part)?;
+    Ok(part)
+}
+
+async fn round(options: &DrillOptions, case: LinkCase, machine: &Mutex<()>) -> Fallible<Round> {
+    let LinkCase { megabytes, megabits, is_first } = case;
+    let settings = if is_first { SURVIVOR_FIRST } else { SETTINGS };
+    let turn = machine.lock().await;
+    let mut cluster =
+        Cluster::start(&DrillOptions { pace: Pace::Production, settings, ..options.clone() })
+            .await?;
+    cluster.ready().await?;
+    cluster.hosts.iter_mut().for_each(Host::kill_agent); // they would save while it is filled
+    Objects::fill(&cluster.hosts[0].client_url.url, megabytes * 1_000_000).await?;
+    let links = cluster.link_to_bucket().await?;
+    drop(turn);
+    outage::await_slow_pace(&cluster).await?;
+    let _turn = machine.lock().await;
+    await_rest(&cluster).await?;
+    let outage =
+        outage::measure(&cluster, Case { megabytes, variant: Variant::Plain }, (&links, megabits))
+            .await?;
+    let peak_mb = peak_of_agents(&cluster)?;
+    let mut by_bucket = 0.0;
+    if !is_first {
+        by_bucket = transfer(&cluster, megabits).await?
+            + manual::recover(&cluster, &options.etcd_dir).await?[1];
+    }
+    let [etcdutl, forced] = manual::recover_alone(&mut cluster, &options.etcd_dir).await?;
+    let target = early_window() + if is_first { 3.0 * etcdutl } else { 1.25 * by_bucket };
+    drop(cluster);
+    Ok(Round { outage, etcdutl, forced, target, peak_mb })
+}
+
+/// The seconds for one download and one upload of a compressed full snapshot.
+async fn transfer(cluster: &Cluster, megabits: u64) -> Fallible<f64> {
+    let link = Link::to(&cluster.stores.objects.direct_url()).await?;
+    let (store, file) = (Stores::bucket_at(link.url()).await?, cluster.dir().join("pack"));
+    let packs = store.list_stored("").await?.into_iter().filter(|it| it.key.ends_with(".pack"));
+    let full = packs.max_by_key(|it| it.size).ok_or("no snapshot is compressed")?;
+    link.set_megabits(megabits);
+    let began = Instant::now();
+    store.download(&full.key, &file).await?;
+    store.upload("copy", &mut LocalFile::open(&file).await?).await?;
+    Ok(began.elapsed().as_secs_f64())
+}
+
+fn row(case: LinkCase, rounds: &[Round]) -> Fallible<String> {
+    let spread =
+        |figure: fn(&Round) -> f64| Spread::of(rounds.iter().map(figure)).ok_or("no rounds");
+    Ok(format!(
+        "| {} MB, {} Mbit/s{} | {} | **{}** | {} | {} | {} | {} | {} | {:.0} |\n",
+        case.megabytes,
+        case.megabits,
+        if case.is_first { ", survivor first" } else { "" },
+        rounds.len(),
+        cell(&spread(|it| it.outage.first_write)?, 1),
+        cell(&spread(|it| it.outage.all_voters - it.outage.first_write)?, 1),
+        cell(&spread(|it| it.etcdutl)?, 1),
+        cell(&spread(|it| it.forced)?, 1),
+        cell(&spread(|it| it.target)?, 1),
+        cell(&spread(|it| it.outage.first_write / it.target)?, 2),
+        spread(|it| it.peak_mb)?.most,
+    ))
+}
+
+fn part(rows: &str) -> Fallible<String> {
+    Ok(format!(
+        "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
+         The failure is that of [Recovery](#recovery), with Kubernetes-like data. Each node reaches the bucket through a \
+         relay of its own, with a round trip of 30 ms and, from the failure on, the given rate in each direction. It loses \
+         no packets. The members and DynamoDB are on loopback.\n\n\
+         Two baselines need only the survivor, and begin at the moment of the failure: `etcdutl snapshot restore` of its \
+         database and a start, and `etcd --force-new-cluster`. Neither fences anything, and both can lose acknowledged \
+         writes. The target is {2} s + 1.25 × (one upload and one download of a compressed snapshot + the script). With \
+         [survivor first](../protocol/survivor-first.md) it is {2} s + 3 × `etcdutl`.\n\n\
+         | case | rounds | failure to first write | from then to three voters | `etcdutl` | forced | target | ratio to the target | peak MB of an agent |\n\
+         |---|--:|--:|--:|--:|--:|--:|--:|--:|\n{rows}",
+        page::LINK,
+        page::machine()?,
+        early_window(),
+    ))
+}
