@@ -24,7 +24,9 @@ pub(super) fn chained() -> SaveRequest {
 }
 
 async fn save(snapshots: &SnapshotStore, save: &SaveRequest) -> EffectResult {
-    snapshots.save(UID, SeatId(0), save).await
+    let saved = snapshots.save(UID, SeatId(0), save).await;
+    snapshots.finish_exports().await;
+    saved
 }
 
 pub(super) async fn saved(snapshots: &SnapshotStore, what: &SaveRequest) -> Manifest {
@@ -172,7 +174,7 @@ async fn an_export_extends_the_chain_and_keeps_no_second_copy() {
 async fn a_doubtful_or_failed_save_leaves_the_export_as_it_is() {
     let fakes = FakePorts::new(40);
     let (snapshots, request) = (fakes.snapshots(), SaveRequest { export: true, ..chained() });
-    saved(&snapshots, &request).await;
+    let first = saved(&snapshots, &request).await;
     let sound = fakes.file();
     for fault in [Fault::Stall, Fault::Put, Fault::DataDeleted] {
         fakes.write(3);
@@ -182,6 +184,7 @@ async fn a_doubtful_or_failed_save_leaves_the_export_as_it_is() {
     }
     fakes.set_live_keys(3);
     assert_eq!(saved(&snapshots, &request).await.doubt, Some(Doubt::Shrunk));
+    snapshots.export_stream(&first, false).await.expect_err("the keys vanished after the save");
     assert_eq!(fakes.object("p/snapshot.db"), sound);
 }
 

@@ -29,7 +29,7 @@ use protocol::{time::Moment, wire::Keys};
 pub use save::export;
 use std::sync::Arc;
 use temporary_file::TemporaryFile;
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, task::JoinSet};
 
 /// The ports that a [`SnapshotStore`] uses.
 #[derive(Clone)]
@@ -74,6 +74,10 @@ struct State {
     restoring: Mutex<()>,
     /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.
     last_full: Mutex<Option<UploadedParts>>,
+    /// The exports that no save waits for.
+    exports: Mutex<JoinSet<()>>,
+    /// Held during an export from a stream.
+    exporting: Mutex<()>,
     /// Whether the bucket was tested for `If-Match` on completed uploads.
     copy_condition_tested: Mutex<bool>,
 }

@@ -14,7 +14,8 @@ use std::{
     io::{self, BufRead, BufReader, Read, Seek as _, Write},
     mem,
     rc::Rc,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
 };
 use zstd::stream::{read::Decoder, write::Encoder};
 
@@ -124,15 +125,25 @@ struct ReadState {
     sha256: RefCell<Sha256>,
 }
 
+/// How often a file that is being downloaded is checked for more bytes.
+pub(crate) const GROWTH_POLL: Duration = Duration::from_millis(20);
+
 /// Reads the stored bytes of the blocks.
 struct Source {
     file: io::Take<File>,
+    download: Weak<()>,
     read_state: Rc<ReadState>,
 }
 
 impl Read for Source {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        let read = self.file.read(into).inspect_err(|_| self.read_state.failed.set(true))?;
+        let read = loop {
+            let may_grow = self.download.strong_count() > 0 && self.file.limit() > 0;
+            match self.file.read(into).inspect_err(|_| self.read_state.failed.set(true))? {
+                0 if may_grow => std::thread::sleep(GROWTH_POLL),
+                read => break read,
+            }
+        };
         self.read_state.sha256.borrow_mut().update(&into[..read]);
         Ok(read)
     }
@@ -154,17 +165,21 @@ pub(crate) struct BlockDecoder {
 }
 
 impl BlockDecoder {
-    /// Opens the blocks, which are the first `length` bytes of `file` and have the digest `sha256`.
+    /// Opens the blocks, which are the first `length` bytes of `file` and have the digest `sha256`. The file may
+    /// grow as long as `download` is alive.
     pub(crate) fn open(
         stored: BlockEncoding,
-        mut file: File,
+        (mut file, download): (File, Weak<()>),
         (length, sha256): (u64, &Digest),
         keys: &SnapshotKeys,
     ) -> Result<Self, BlockError> {
         let read_state = Rc::<ReadState>::default();
         let second_handle = file.try_clone().map_err(BlockError::Disk)?;
-        let source =
-            Source { file: second_handle.take(length), read_state: Rc::clone(&read_state) };
+        let source = Source {
+            file: second_handle.take(length),
+            download,
+            read_state: Rc::clone(&read_state),
+        };
         let raw = BufReader::with_capacity(SnapshotKeys::header_max(), source);
         let stream = match stored {
             BlockEncoding::Plain => Decoding::Plain(raw),

@@ -4,26 +4,32 @@
 //! away.
 
 use crate::driver::snapshot::format::{
-    codec::{BlockDecoder, BlockError},
+    codec::{BlockDecoder, BlockError, GROWTH_POLL},
     keys::SnapshotKeys,
 };
 use protocol::{cluster::Digest, pack::Pack};
 use sha2::{Digest as _, Sha256};
-use std::{fs::File, os::unix::fs::FileExt as _, path::Path};
+use std::{fs::File, os::unix::fs::FileExt as _, path::Path, sync::Weak};
 
 /// Bytes that are written at once.
 const PIECE: usize = 1 << 20;
 
-/// Writes the blocks of a pack to the file `onto`. They are the first `stored` bytes of `object`.
+/// Writes the blocks of a pack to the file `onto`. They are the first `stored` bytes of `object`, which may grow as
+/// long as `download` is alive.
 pub(crate) fn apply_pack(
     pack: &Pack,
     (object, stored): (&Path, u64),
+    download: Weak<()>,
     onto: &Path,
     keys: &SnapshotKeys,
 ) -> Result<(), BlockError> {
+    while download.strong_count() > 0 && !object.exists() {
+        std::thread::sleep(GROWTH_POLL);
+    }
     let from = File::open(object).map_err(BlockError::Disk)?;
     let onto = File::options().write(true).open(onto).map_err(BlockError::Disk)?;
-    let mut from = BlockDecoder::open(pack.stored, from, (stored, &pack.stored_sha256), keys)?;
+    let mut from =
+        BlockDecoder::open(pack.stored, (from, download), (stored, &pack.stored_sha256), keys)?;
     let (mut buffer, mut sha256) = (vec![0; PIECE], Sha256::new());
     for segment in pack.segments() {
         let mut done = 0;

@@ -1,11 +1,11 @@
-//! Keeps the file of the snapshot that was verified last, so that a leader which verifies a snapshot before
-//! the commit need not download it again for the restore.
+//! Keeps the file of the snapshot that was verified or salvaged last, so that a restore need not download it.
 //!
 //! The file takes space next to the member's data. It is removed when etcd starts, when another snapshot is
 //! verified, and after ten minutes. Its digest is checked again before it is used.
 
-use crate::driver::snapshot::temporary_file::DownloadedSnapshot;
-use protocol::registry::ObjectRef;
+use crate::driver::snapshot::temporary_file::{DownloadedSnapshot, TemporaryFile};
+use agent_ports::snapshots::VerifiedFile;
+use protocol::{cluster::Digest, manifest::Manifest, registry::ObjectRef};
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::Mutex, task::AbortHandle, time::sleep};
 
@@ -47,6 +47,19 @@ impl SnapshotCache {
             file,
             _end: End(end.abort_handle()),
         });
+    }
+
+    /// The same for a file that had the digest `found` when it was uploaded.
+    pub(crate) async fn keep_uploaded(
+        &self,
+        manifest: &Manifest,
+        file: TemporaryFile,
+        found: &Digest,
+    ) {
+        if let Some(verified) = VerifiedFile::new(&file.0, found, &manifest.sha256) {
+            let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
+            self.keep(&object_ref, DownloadedSnapshot { _file: file, verified }).await;
+        }
     }
 
     /// Whether the file of this snapshot is kept.

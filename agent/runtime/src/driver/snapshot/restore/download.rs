@@ -21,7 +21,11 @@ use crate::{
 use agent_ports::{chunk_source::SizeAndDigest, snapshots::VerifiedFile};
 use futures_util::future::join_all;
 use protocol::{cluster::Digest, event::Failure, manifest::Manifest, registry::ObjectRef};
-use std::{path::Path, time::Duration};
+use std::{
+    path::Path,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 /// How often the progress of a download is measured.
 const MEASURED_EVERY: Duration = Duration::from_millis(250);
@@ -55,10 +59,10 @@ impl SnapshotStore {
         &self,
         uid: &str,
         key: &str,
+        file: TemporaryFile,
         (work, before): (&MeasuredWork, u64),
     ) -> Result<(TemporaryFile, SizeAndDigest), Failure> {
         let full = self.keys(uid).under(key);
-        let file = self.scratch();
         let moved = self.download_to(&full, &file.0, work, before).await?;
         let moved = moved.ok_or_else(|| bad(format!("{full} is not in the bucket")))?;
         Ok((file, moved))
@@ -104,7 +108,7 @@ impl SnapshotStore {
             made.map_err(|error| disk_failed(&error, "creating the snapshot's file"))?;
             return Ok((file, SizeAndDigest { size: 0, sha256: Digest::of(b"") }));
         };
-        let downloaded = self.download_object(uid, &base.key, (work, 0)).await;
+        let downloaded = self.download_object(uid, &base.key, self.scratch(), (work, 0)).await;
         let (file, found) = downloaded.map_err(DataFailure::of(&base.key))?;
         if found.sha256 != base.sha256 {
             let (key, found, wanted) = (&base.key, &found.sha256, &base.sha256);
@@ -180,14 +184,17 @@ impl SnapshotStore {
         for batch in batches {
             work.set_done(done);
             let downloads =
-                batch.iter().map(|it| self.download_object(uid, &it.key, (&work, done)));
+                batch.iter().map(|it| self.download_pack(uid, it, &file.0, (&work, done)));
             let downloaded = join_all(downloads).await;
             done = done.saturating_add(stored_bytes(&batch));
             for (part, blocks) in batch.into_iter().zip(downloaded) {
                 let failed = DataFailure::of(&part.key);
                 let (made, size) =
                     (ObjectRef { key: part.key.clone(), sha256: part.pack.sha256 }, part.pack.size);
-                let applied = async { self.apply(part, blocks?.0, &file.0).await };
+                let applied = async {
+                    let Some(blocks) = blocks? else { return Ok(()) };
+                    self.apply(&part, &blocks.0, Weak::new(), &file.0).await
+                };
                 applied.await.map_err(failed)?;
                 each(so_far(&made), made, size).await;
             }
@@ -208,15 +215,39 @@ impl SnapshotStore {
         Ok(DownloadedSnapshot { _file: file, verified })
     }
 
-    /// Writes the blocks of a downloaded pack to the file `onto`.
+    /// Downloads a pack. One that is alone in its batch is written to the file `onto` meanwhile. Returns the pack's file
+    /// unless that has succeeded: only the complete file can show that a pack is damaged.
+    async fn download_pack(
+        &self,
+        uid: &str,
+        part: &PackInChain,
+        onto: &Path,
+        progress: (&MeasuredWork, u64),
+    ) -> Result<Option<TemporaryFile>, Failure> {
+        let (file, running) = (self.scratch(), Arc::new(()));
+        let (path, is_running) = (file.0.clone(), Arc::downgrade(&running));
+        let download = async move {
+            let _running = running;
+            self.download_object(uid, &part.key, file, progress).await
+        };
+        let apply = async {
+            part.stored > BATCH_BYTES && self.apply(part, &path, is_running, onto).await.is_ok()
+        };
+        let (downloaded, is_applied) = tokio::join!(download, apply);
+        Ok(Some(downloaded?.0).filter(|_| !is_applied))
+    }
+
+    /// Writes the blocks of a pack to the file `onto`.
     async fn apply(
         &self,
-        PackInChain { key, pack, stored }: PackInChain,
-        blocks: TemporaryFile,
+        &PackInChain { ref key, ref pack, stored }: &PackInChain,
+        blocks: &Path,
+        download: Weak<()>,
         onto: &Path,
     ) -> Result<(), Failure> {
+        let (pack, blocks) = (pack.clone(), blocks.to_owned());
         let (onto, keys) = (onto.to_owned(), self.config.snapshot_keys.clone());
-        let apply = move || apply_pack(&pack, (&blocks.0, stored), &onto, &keys);
+        let apply = move || apply_pack(&pack, (&blocks, stored), download, &onto, &keys);
         let applied = tokio::task::spawn_blocking(apply).await.map_err(unavailable)?;
         applied.map_err(|error| match error {
             BlockError::Damaged(why) => bad(format!("the blocks of {key} are damaged: {why}")),
@@ -257,7 +288,6 @@ mod tests {
         pack::{BLOCK, BlockEncoding, BlockRange, Pack},
         wire::{Keys, encode_pack_tail},
     };
-    use std::sync::Arc;
 
     const UID: &str = "u";
 
@@ -304,6 +334,31 @@ mod tests {
                     object_ref.key
                 );
             }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pack_is_applied_while_its_file_grows() {
+        let (fakes, file) = (FakePorts::new(1), vec![7; 600 * BLOCK]);
+        let store = fakes.snapshots();
+        let found = store.packs_to_base(UID, &put(&fakes, None, &file, 600)).await;
+        let part = found.expect("its index").0.remove(0);
+        for is_finished in [true, false] {
+            let (blocks, onto, running) = (store.scratch(), store.scratch(), Arc::new(()));
+            std::fs::write(&onto.0, []).expect("created");
+            let apply = store.apply(&part, &blocks.0, Arc::downgrade(&running), &onto.0);
+            let download = async {
+                let mut to = std::fs::File::create(&blocks.0).expect("created");
+                let mut append = || std::io::Write::write_all(&mut to, &file[..300 * BLOCK]);
+                append().expect("written");
+                while onto.0.metadata().is_ok_and(|it| it.len() == 0) {
+                    tokio::task::yield_now().await;
+                }
+                is_finished.then(append).transpose().expect("written");
+                drop(running);
+            };
+            assert_eq!(tokio::join!(apply, download).0.is_ok(), is_finished);
+            assert_eq!(std::fs::read(&onto.0).is_ok_and(|it| it == file), is_finished);
         }
     }
 

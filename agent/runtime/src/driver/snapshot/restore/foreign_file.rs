@@ -9,7 +9,9 @@ use crate::driver::{
     failures::{bad, disk_failed, store_failed},
     snapshot::{SnapshotStore, save::upload::StoredData, space, temporary_file::TemporaryFile},
 };
-use protocol::{cluster::Digest, event::Failure, version::EtcdVersion, wire::Keys};
+use protocol::{
+    cluster::Digest, event::Failure, manifest::SnapshotTrigger, version::EtcdVersion, wire::Keys,
+};
 use std::{fs::File, io::Write as _, path::Path};
 
 /// A downloaded file.
@@ -91,7 +93,7 @@ impl SnapshotStore {
             append(file, &found.sha256)
                 .map_err(|error| disk_failed(&error, "adding a digest to the file"))?;
         }
-        let data = self.upload_file(uid, inc, file).await?;
+        let data = self.upload_file(uid, self.new_key(inc, SnapshotTrigger::Adopted), file).await?;
         Ok(CopiedFile { data, revision, had_digest, min_etcd: inspected.min_etcd })
     }
 

@@ -1,132 +1,153 @@
-//! Renews `snapshot.db` from the stream that a save reads, if the save stores no plain file to copy.
+//! Renews `snapshot.db` from a stream of its own, if the save before it has stored no plain file to copy.
 //!
-//! Whether a snapshot is doubtful is known only after its last byte. So the upload runs beside the save, and is
-//! completed only once the save approves it. If the upload fails, the save continues.
+//! That upload is many times larger than a regular save, which therefore does not wait for it. Whether a snapshot is
+//! doubtful is known only after its last byte, so the stream is judged then, before the upload is completed.
 
-use super::export::{DIGEST, ExportTarget, own_snapshot_line};
+use super::export::{DIGEST, own_snapshot_line};
+use crate::driver::{
+    failures::{store_failed, unavailable},
+    snapshot::SnapshotStore,
+};
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
-    etcd::{SnapshotStream, StreamFacts},
-    object_store::{PutOutcome, StoreError},
+    etcd::{MemberEndpoint, SnapshotStream},
+    object_store::PutOutcome,
 };
 use async_trait::async_trait;
-use protocol::{cluster::Digest, wire::Keys};
-use tokio::sync::mpsc;
+use protocol::{
+    effect::SaveRequest,
+    event::Failure,
+    manifest::{Manifest, SnapshotTrigger},
+    observation::AlarmKind,
+    snapshot_checks,
+    wire::Keys,
+};
 
-/// How many chunks may wait for the upload.
-const WAITING_MAX: usize = 8;
+/// One export runs, and one waits. That one will have all later writes too.
+const EXPORTS_MAX: usize = 2;
 
-enum Piece {
-    Chunk(Vec<u8>),
-    /// All chunks were sent, and the snapshot may be exported.
-    Approved(SizeAndDigest),
+/// A snapshot that fails at its end if it must not be exported.
+struct JudgedStream<'a> {
+    store: &'a SnapshotStore,
+    endpoint: MemberEndpoint,
+    stream: Box<dyn SnapshotStream>,
+    /// The sound snapshot that it is compared with.
+    saved: &'a Manifest,
+    spares_foreign: bool,
+    /// The last bytes so far.
+    end: Vec<u8>,
 }
 
-/// The save's side. If it is dropped without approval, the upload is aborted.
-pub(crate) struct ExportCopy {
-    to: mpsc::Sender<Piece>,
-    /// Size and digest of the stream, once it has ended without an error.
-    whole: Option<SizeAndDigest>,
-}
-
-impl ExportCopy {
-    /// Lets the upload replace `snapshot.db`.
-    pub(crate) async fn approve(self) {
-        if let Some(whole) = self.whole {
-            drop(self.to.send(Piece::Approved(whole)).await); // the upload reports its own failure
+impl JudgedStream<'_> {
+    async fn approve(&mut self) -> Result<(), Failure> {
+        let (store, saved) = (self.store, self.saved);
+        let streamed = self
+            .stream
+            .stream_facts()
+            .ok_or_else(|| unavailable("etcd's snapshot did not finish"))?;
+        let status = store.status(&self.endpoint).await?;
+        let corrupt = status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
+        let save = SaveRequest::whole(SnapshotTrigger::Timer, saved.inc);
+        let facts = store.read_content(&self.endpoint, streamed, &save, saved.size, corrupt).await;
+        let exported = Manifest {
+            revision: streamed.revision,
+            live_keys: facts.live_keys,
+            unleased_keys: facts.unleased_keys,
+            ..saved.clone()
+        };
+        let doubt =
+            snapshot_checks::doubt(&exported, &facts.context(std::slice::from_ref(saved), &save));
+        if doubt.is_some() || status.cluster_id != saved.cluster_id {
+            return Err(unavailable("etcd's data has become doubtful, or was replaced"));
         }
+        if self.spares_foreign {
+            // before the upload is completed, because the answer to that may be lost
+            store
+                .export_target(&saved.uid)
+                .record(&own_snapshot_line(&self.end))
+                .await
+                .map_err(store_failed)?;
+        }
+        Ok(())
     }
 }
 
-/// A snapshot whose chunks are also passed to an export.
-pub(crate) struct CopiedStream<'a, S> {
-    pub(crate) source: S,
-    pub(crate) copy: Option<&'a mut ExportCopy>,
-}
-
 #[async_trait]
-impl<S: ChunkSource> ChunkSource for CopiedStream<'_, S> {
+impl ChunkSource for JudgedStream<'_> {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
         let from = into.len();
-        let more = self.source.next(into).await?;
-        if let Some(copy) = &mut self.copy {
-            drop(copy.to.send(Piece::Chunk(into[from..].to_vec())).await); // the upload reports its own failure
-            copy.whole = (!more).then(|| self.source.size_and_digest());
+        let more = self.stream.next(into).await?;
+        let last = |bytes: &[u8]| bytes.len().saturating_sub(DIGEST as usize);
+        self.end.extend_from_slice(&into[from.max(last(into))..]);
+        self.end.drain(..last(&self.end));
+        if !more {
+            self.approve().await.map_err(|it| it.text)?;
         }
         Ok(more)
     }
 
     fn size_and_digest(&self) -> SizeAndDigest {
-        self.source.size_and_digest()
+        self.stream.size_and_digest()
     }
 }
 
-impl<S: SnapshotStream> SnapshotStream for CopiedStream<'_, S> {
-    fn stream_facts(&self) -> Option<StreamFacts> {
-        self.source.stream_facts()
-    }
-
-    fn database_size(&self) -> u64 {
-        self.source.database_size()
-    }
-}
-
-/// The upload's side.
-struct ReceivedChunks<'a> {
-    from: mpsc::Receiver<Piece>,
-    target: ExportTarget<'a>,
-    /// The last bytes so far.
-    end: Vec<u8>,
-    whole: SizeAndDigest,
-    spares_foreign: bool,
-}
-
-#[async_trait]
-impl ChunkSource for ReceivedChunks<'_> {
-    async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
-        match self.from.recv().await.ok_or("the snapshot is incomplete or doubtful")? {
-            Piece::Chunk(chunk) => {
-                let last = |bytes: &[u8]| bytes.len().saturating_sub(DIGEST as usize);
-                self.end.extend_from_slice(&chunk[last(&chunk)..]);
-                self.end.drain(..last(&self.end));
-                into.extend_from_slice(&chunk);
-                Ok(true)
-            }
-            Piece::Approved(whole) => {
-                self.whole = whole;
-                if self.spares_foreign {
-                    // before the upload is completed, because the answer to that may be lost
-                    let recorded = self.target.record(&own_snapshot_line(&self.end)).await;
-                    recorded.map_err(|error| error.to_string())?;
-                }
-                Ok(false)
-            }
-        }
-    }
-
-    fn size_and_digest(&self) -> SizeAndDigest {
-        self.whole
-    }
-}
-
-/// Prepares an export. The future uploads what the copy is given, and must run beside the save. A file of another
-/// cluster is copied aside here, because etcd's stream should not wait for that.
-pub(crate) async fn begin(
-    target: ExportTarget<'_>,
-    spares_foreign: bool,
-) -> (ExportCopy, impl Future<Output = Result<(), StoreError>>) {
-    let key = Keys::exported_snapshot(target.prefix);
-    let over = target.keep_foreign_file(&key, u64::MAX, spares_foreign).await;
-    let (to, from) = mpsc::channel(WAITING_MAX);
-    let upload = async move {
-        let whole = SizeAndDigest { size: 0, sha256: Digest::of(b"") };
-        let mut chunks = ReceivedChunks { from, target, end: Vec::new(), whole, spares_foreign };
-        match target.store.replace(&key, &mut chunks, over?.as_deref()).await? {
-            PutOutcome::Done { etag } => target.record(&etag).await,
-            PutOutcome::Conflict => Err(StoreError::Unavailable(format!(
+impl SnapshotStore {
+    /// Exports the member's present state, unless it is doubtful when compared with `saved`.
+    pub(crate) async fn export_stream(
+        &self,
+        saved: &Manifest,
+        spares_foreign: bool,
+    ) -> Result<(), Failure> {
+        let _alone = self.state.exporting.lock().await;
+        let target = self.export_target(&saved.uid);
+        let key = Keys::exported_snapshot(target.prefix);
+        let over =
+            target.keep_foreign_file(&key, u64::MAX, spares_foreign).await.map_err(store_failed)?;
+        let endpoint = self.ports.endpoint.current().await;
+        let stream = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
+        let mut chunks =
+            JudgedStream { store: self, endpoint, stream, saved, spares_foreign, end: Vec::new() };
+        match target
+            .store
+            .replace(&key, &mut chunks, over.as_deref())
+            .await
+            .map_err(store_failed)?
+        {
+            PutOutcome::Done { etag } => target.record(&etag).await.map_err(store_failed),
+            PutOutcome::Conflict => Err(unavailable(format!(
                 "another process replaced {key} during the export; its file stays until the next export"
             ))),
         }
-    };
-    (ExportCopy { to, whole: None }, upload)
+    }
+
+    /// The same beside later saves.
+    pub(crate) async fn export_in_background(&self, saved: Manifest, spares_foreign: bool) {
+        let (mut exports, store) = (self.state.exports.lock().await, self.clone());
+        while exports.try_join_next().is_some() {}
+        if exports.len() < EXPORTS_MAX {
+            exports.spawn(async move {
+                if let Err(failure) = store.export_stream(&saved, spares_foreign).await {
+                    tracing::warn!("{}", not_exported(&saved, failure).text);
+                }
+            });
+        }
+    }
+
+    pub(crate) async fn cancel_exports(&self) {
+        self.state.exports.lock().await.shutdown().await;
+    }
+
+    #[cfg(test)]
+    pub(crate) async fn finish_exports(&self) {
+        std::mem::take(&mut *self.state.exports.lock().await).join_all().await;
+    }
+}
+
+pub(super) fn not_exported(saved: &Manifest, failure: Failure) -> Failure {
+    let text = format!(
+        "the snapshot {} is in the bucket, but snapshot.db could not be updated: {}",
+        saved.key(),
+        failure.text
+    );
+    Failure { text, ..failure }
 }

@@ -4,7 +4,7 @@
 //! The object is used only if etcd's own digest matches.
 
 use super::{
-    export_stream::{self, CopiedStream, ExportCopy},
+    export_stream::not_exported,
     publish::{ComparedWith, SnapshotOrigin},
 };
 use crate::driver::{
@@ -29,49 +29,47 @@ impl SnapshotStore {
         save: &SaveRequest,
     ) -> EffectResult {
         self.remove_cached_file().await; // the live member may need the space
-        let (target, spares_foreign) = (self.export_target(uid), save.keeps_foreign_file);
-        let (manifest, exported) = if save.export && !self.stores_plain_file(save) {
-            let (mut copy, upload) = export_stream::begin(target, spares_foreign).await;
-            let saving = async move {
-                let (manifest, _) = self.save_stream(uid, seat_id, save, Some(&mut copy)).await?;
-                if save.exports(manifest.doubt, true) {
-                    copy.approve().await;
-                }
-                Ok::<_, Failure>(manifest)
-            };
-            let (manifest, exported) = tokio::join!(saving, upload);
-            (manifest?, exported)
+        let (is_regular, spares_foreign) =
+            (save.reason == SnapshotTrigger::Timer, save.keeps_foreign_file);
+        if !is_regular {
+            self.cancel_exports().await; // a restore or an operator waits for the link
+        }
+        let (manifest, data) = self.save_stream(uid, seat_id, save).await?;
+        if !save.exports(manifest.doubt, true) {
+            return Ok(Outcome::Saved(manifest));
+        }
+        let exported = if self.stores_plain_file(save) {
+            self.export_target(uid).renew(&data, spares_foreign).await.map_err(store_failed)
+        } else if is_regular {
+            self.export_in_background(manifest.clone(), spares_foreign).await;
+            Ok(())
         } else {
-            let (manifest, data) = self.save_stream(uid, seat_id, save, None).await?;
-            let exported = if save.exports(manifest.doubt, true) {
-                target.renew(&data, spares_foreign).await
-            } else {
-                Ok(())
-            };
-            (manifest, exported)
+            self.export_stream(&manifest, spares_foreign).await
         };
-        if save.exports(manifest.doubt, true) {
-            self.test_copy_condition(uid, &manifest.key()).await;
-            exported.or_else(|error| export_failed(&manifest, store_failed(error)))?;
+        self.test_copy_condition(uid, &manifest.key()).await;
+        // The snapshot itself is stored already, so only a save by hand fails if its export does.
+        match exported.map_err(|failure| not_exported(&manifest, failure)) {
+            Err(failure) if manifest.reason == SnapshotTrigger::Hand => return Err(failure),
+            Err(failure) => tracing::warn!("{}", failure.text),
+            Ok(()) => {}
         }
         Ok(Outcome::Saved(manifest))
     }
 
-    /// Stores etcd's stream, of which `copy` gets the same bytes. Returns the manifest and the key of the new object. If
-    /// the same content was published before, the manifest names another object.
+    /// Stores etcd's stream. Returns the manifest and the key of the new object. If the same content was published
+    /// before, the manifest names another object.
     async fn save_stream(
         &self,
         uid: &str,
         seat_id: SeatId,
         save: &SaveRequest,
-        copy: Option<&mut ExportCopy>,
     ) -> Result<(Manifest, String), Failure> {
         let endpoint = self.ports.endpoint.current().await;
         let status = self.status(&endpoint).await?;
         let before = self.manifests_before(uid, save).await?;
         let snapshot = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
         let work = self.begin_work("saves a snapshot", snapshot.database_size());
-        let mut snapshot = CopiedStream { source: CountedChunks::new(snapshot, work), copy };
+        let mut snapshot = CountedChunks::new(snapshot, work);
         let mut chain = self.state.chain.lock().await;
         let (data, step) = self.store_snapshot(uid, save, &mut snapshot, &mut chain).await?;
         let streamed = snapshot.stream_facts();
@@ -142,18 +140,4 @@ impl SnapshotStore {
             (read, _) => read,
         }
     }
-}
-
-/// The snapshot itself is stored already, so only a save by hand fails if its export does.
-fn export_failed(saved: &Manifest, failure: Failure) -> Result<(), Failure> {
-    let text = format!(
-        "the snapshot {} is in the bucket, but snapshot.db could not be updated: {}",
-        saved.key(),
-        failure.text
-    );
-    if saved.reason == SnapshotTrigger::Hand {
-        return Err(Failure { text, ..failure });
-    }
-    tracing::warn!("{text}");
-    Ok(())
 }

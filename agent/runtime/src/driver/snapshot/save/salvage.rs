@@ -26,6 +26,7 @@ impl SnapshotStore {
         cluster_id: ClusterId,
     ) -> EffectResult {
         self.remove_cached_file().await; // the copy of the member and its snapshot need the space
+        self.cancel_exports().await; // a restore needs the link
         let file = self.scratch();
         let _work = self.begin_work("makes a snapshot from a copy of its data", 0);
         // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
@@ -63,7 +64,10 @@ impl SnapshotStore {
             }
             self.check_file(&file.0).await
         };
-        let stored = tokio::try_join!(check, self.upload_file(uid, inc, &file.0));
+        let stored = tokio::try_join!(
+            check,
+            self.upload_file(uid, self.new_key(inc, SnapshotTrigger::Salvage), &file.0)
+        );
         let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
@@ -77,7 +81,9 @@ impl SnapshotStore {
             reason: SnapshotTrigger::Salvage,
         };
         let published = self.publish_without_comparison(uid, seat_id, &data, origin).await;
-        Ok(Outcome::Saved(published.map_err(not_bad)?))
+        let manifest = published.map_err(not_bad)?;
+        self.state.cache.keep_uploaded(&manifest, file, &data.file.sha256).await;
+        Ok(Outcome::Saved(manifest))
     }
 
     /// Stores the diverged data in place among the snapshots of incarnation `inc`, whose id is `cluster_id`.

@@ -1,11 +1,11 @@
 //! Stores the data of a snapshot in the bucket: as a pack with the blocks that changed, as a pack with all blocks,
 //! or as a plain file.
 //!
-//! A whole file is packed if it begins a chain or must be encrypted. The others are saved for a restore that may
-//! follow at once, or by an operator, and any tool can read them.
+//! A whole file is packed if it begins a chain, if a recovery waits for it, or if it must be encrypted. The others are
+//! saved for an operator, and any tool can read them.
 
 use super::{
-    chain::next_key,
+    chain::{is_pack, next_key},
     diff::HashedBlocks,
     open_chain::{ChainStep, OpenChain},
 };
@@ -21,6 +21,7 @@ use agent_ports::{
 use protocol::{
     effect::SaveRequest,
     event::Failure,
+    manifest::SnapshotTrigger,
     pack::{Blocks, Chain, is_young_enough},
     registry::ObjectRef,
     wire::Keys,
@@ -45,7 +46,25 @@ impl SnapshotStore {
 
     /// Whether a save stores a plain file.
     pub(crate) fn stores_plain_file(&self, save: &SaveRequest) -> bool {
-        self.chain_of(save).is_none() && !self.config.snapshot_keys.encrypts()
+        self.chain_of(save).is_none() && !self.packs(save.reason)
+    }
+
+    /// Whether a file outside any chain is packed.
+    fn packs(&self, reason: SnapshotTrigger) -> bool {
+        let is_awaited = matches!(
+            reason,
+            SnapshotTrigger::Salvage | SnapshotTrigger::Suspicion | SnapshotTrigger::Opened
+        );
+        (is_awaited && self.config.incremental) || self.config.snapshot_keys.encrypts()
+    }
+
+    /// A fresh key for a file outside any chain. Its ending decides how the file is stored.
+    pub(crate) fn new_key(&self, inc: u64, reason: SnapshotTrigger) -> String {
+        if self.packs(reason) {
+            next_key(inc, &[])
+        } else {
+            Keys::data(inc, &uuid::Uuid::new_v4().to_string())
+        }
     }
 
     /// Stores a snapshot as a full file or as a pack of the open chain. The returned step must be joined to
@@ -69,13 +88,13 @@ impl SnapshotStore {
             return self.store_changes(uid, save.inc, snapshot, chain).await;
         }
         let Some(name) = name else {
-            let data = self.store_whole(uid, save.inc, snapshot).await?;
+            let data = self.store_whole(uid, self.new_key(save.inc, save.reason), snapshot).await?;
             return Ok((data, ChainStep::None));
         };
         *chain = None; // frees its table of blocks before another is made
         let mut blocks = Blocks::new();
         let mut hashed = HashedBlocks::new(snapshot, &mut blocks);
-        let data = self.store_packed(uid, save.inc, &mut hashed).await?;
+        let data = self.store_whole(uid, next_key(save.inc, &[]), &mut hashed).await?;
         let base = OpenChain {
             name: name.to_owned(),
             inc: save.inc,
@@ -115,35 +134,23 @@ impl SnapshotStore {
         Ok((StoredData { key, file: moved, needs: chain.keys.clone() }, step))
     }
 
-    /// Stores a file outside any chain.
+    /// Stores all blocks of a file.
     async fn store_whole(
         &self,
         uid: &str,
-        inc: u64,
+        key: String,
         chunks: &mut dyn ChunkSource,
     ) -> Result<StoredData, Failure> {
-        if self.config.snapshot_keys.encrypts() {
-            return self.store_packed(uid, inc, chunks).await;
+        if is_pack(&key) {
+            let mut pack =
+                PackUpload::whole(chunks, &self.config.snapshot_keys).map_err(unavailable)?;
+            self.upload_pack(uid, &key, &mut pack).await?;
+            return Ok(StoredData { key, file: chunks.size_and_digest(), needs: Vec::new() });
         }
-        let key = Keys::data(inc, &uuid::Uuid::new_v4().to_string());
         // parts that equal those of the last plain file are copied inside the bucket, and not sent again
         let (full, mut before) = (self.keys(uid).under(&key), self.state.last_full.lock().await);
         let stored = self.ports.store.upload_reusing_parts(&full, chunks, &mut before).await;
         Ok(StoredData { key, file: stored.map_err(store_failed)?, needs: Vec::new() })
-    }
-
-    /// Stores a pack with all blocks of a file.
-    async fn store_packed(
-        &self,
-        uid: &str,
-        inc: u64,
-        chunks: &mut dyn ChunkSource,
-    ) -> Result<StoredData, Failure> {
-        let key = next_key(inc, &[]);
-        let mut pack =
-            PackUpload::whole(chunks, &self.config.snapshot_keys).map_err(unavailable)?;
-        self.upload_pack(uid, &key, &mut pack).await?;
-        Ok(StoredData { key, file: chunks.size_and_digest(), needs: Vec::new() })
     }
 
     /// Checks a whole file and stores it.
@@ -154,7 +161,10 @@ impl SnapshotStore {
         file: &Path,
     ) -> Result<(StoredData, InspectedSnapshot), Failure> {
         let inspected = self.check_file(file).await?;
-        Ok((self.upload_file(uid, inc, file).await?, inspected))
+        Ok((
+            self.upload_file(uid, self.new_key(inc, SnapshotTrigger::Adopted), file).await?,
+            inspected,
+        ))
     }
 
     pub(crate) async fn check_file(&self, file: &Path) -> Result<InspectedSnapshot, Failure> {
@@ -164,13 +174,13 @@ impl SnapshotStore {
     pub(crate) async fn upload_file(
         &self,
         uid: &str,
-        inc: u64,
+        key: String,
         file: &Path,
     ) -> Result<StoredData, Failure> {
         let size = std::fs::metadata(file).map_or(0, |file| file.len());
         let chunks = self.ports.snapshots.read_chunks(file).await?;
         let mut chunks = CountedChunks::new(chunks, self.begin_work("uploads a snapshot", size));
-        self.store_whole(uid, inc, &mut chunks).await
+        self.store_whole(uid, key, &mut chunks).await
     }
 
     async fn upload_pack(

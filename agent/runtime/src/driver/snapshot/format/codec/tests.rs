@@ -14,6 +14,7 @@ use protocol::{
     registry::ObjectRef,
     wire::{PACK_TRAILER, parse_pack_index, parse_pack_trailer},
 };
+use std::sync::Weak;
 use std::{future::Future, path::Path};
 use tempfile::TempDir;
 
@@ -95,7 +96,7 @@ fn applied_in(
     let (object, onto) = (dir.join("object"), dir.join("onto"));
     std::fs::write(&object, [stored, b"index and trailer"].concat()).expect("the object");
     std::fs::write(&onto, over).expect("the file before");
-    let applied = apply_pack(pack, (&object, stored.len() as u64), &onto, keys);
+    let applied = apply_pack(pack, (&object, stored.len() as u64), Weak::new(), &onto, keys);
     let file = std::fs::read(&onto).expect("the file");
     assert!(
         file.len() as u64 <= pack.size.max(over.len() as u64),
@@ -119,7 +120,8 @@ fn stored_plain(object: &[u8], keys: &SnapshotKeys) -> (Vec<u8>, Pack) {
     std::fs::write(scratch.path().join("o"), &stored).expect("the object");
     let file = File::open(scratch.path().join("o")).expect("the object");
     let whose = (stored.len() as u64, &pack.stored_sha256);
-    let mut from = BlockDecoder::open(pack.stored, file, whose, keys).expect("it opens");
+    let mut from =
+        BlockDecoder::open(pack.stored, (file, Weak::new()), whose, keys).expect("it opens");
     let mut plain = vec![0; usize::try_from(pack.bytes()).expect("it fits")];
     from.fill(&mut plain).expect("it decodes");
     from.end().expect("that is all");
