@@ -9,7 +9,7 @@ use super::{
     names::SnapshotName,
     origin::OriginFile,
     restore::file::check_quota,
-    stores::{discover, failed, read_cluster_record, read_plan, unless_failed},
+    stores::{discover, failed, plans, read_cluster_record, read_plan, unless_failed},
 };
 use crate::{
     driver::{
@@ -350,7 +350,7 @@ pub fn members(seats: &[Seat]) -> String {
 }
 
 impl SnapshotCatalog {
-    /// The snapshot to begin with, the highest revision that this cluster has saved, and warnings about the choice.
+    /// The snapshot to begin with, the highest revision that this cluster is known to have had, and warnings about the choice.
     pub async fn find_for_new_cluster(
         &self,
         name: Option<&str>,
@@ -361,7 +361,15 @@ impl SnapshotCatalog {
         let highest = newest.map_or(0, |newest| newest.revision);
         let found = self.executor.cluster_in_bucket().await;
         let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
-        let was_restored = found.is_some_and(|(_, incs)| incs.first() > Some(&manifest.inc));
+        let later =
+            found.and_then(|(_, incs)| incs.first().copied()).filter(|it| *it > manifest.inc);
+        // A restored cluster serves clients before it has a snapshot, and perhaps before its source is uploaded.
+        let plans = match later {
+            Some(inc) => plans(&self.executor, &self.uid, inc).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let highest = plans.iter().map(|(_, it)| it.source.revision).fold(highest, u64::max);
+        let served = plans.iter().map(|(_, it)| it.agreed_revision()).fold(highest, u64::max);
         let warnings = [
             manifest.doubt.map(|doubt| format!("the snapshot is doubtful: {}", doubt.sentence())),
             (highest > manifest.revision).then(|| {
@@ -371,10 +379,10 @@ impl SnapshotCatalog {
                 )
             }),
             (passed > 0).then(|| format!("{passed} newer snapshots are incomplete or unusable")),
-            was_restored
-                .then(|| "the source was restored or rolled back since, or was about to be".into()),
+            later
+                .map(|_| "the source was restored or rolled back since, or was about to be".into()),
         ];
-        Ok((manifest, highest, warnings.into_iter().flatten().collect()))
+        Ok((manifest, served, warnings.into_iter().flatten().collect()))
     }
 }
 
