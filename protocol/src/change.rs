@@ -386,6 +386,16 @@ pub fn draft(ctrl: &ClusterRecord, draft: Option<Plan>) -> Change {
     Change { name: "draft", ..operator_command(ctrl, after) }
 }
 
+/// Carries a change of the attribute `local`. Any agent may.
+pub(crate) fn local_salvage(ctrl: &ClusterRecord) -> Change {
+    Change { name: "local salvage", ..operator_command(ctrl, ctrl.clone()) }
+}
+
+/// Carries the attribute `survivor_first` of a seat's owner.
+pub(crate) fn survivor_first(seat_id: SeatId, records: &Records, owner: &Owner) -> Change {
+    diverged::to_seat("survivor first", seat_id, records, text("owner.nonce", &owner.nonce.0))
+}
+
 /// Records another pace. Any agent may.
 pub fn pace(ctrl: &ClusterRecord, pace: AgentPace) -> Change {
     Change { name: "pace", ..operator_command(ctrl, ClusterRecord { pace, ..ctrl.clone() }) }

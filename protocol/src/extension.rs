@@ -6,6 +6,7 @@
 use crate::{
     checks::{CheckInput, CheckReport},
     event::Event,
+    manifest::Manifest,
     provenance::{PeerCheck, Provenance},
     registry::added::{AddedFields, FieldChange, OtherDataDir},
 };
@@ -53,6 +54,13 @@ pub enum Addition {
     Checks(Box<CheckReport>),
     /// With `CommitEmptyEntry`: first commit an update of this node's member that changes nothing.
     Seal,
+    /// With `SalvageCopy` and `SalvageRunning`: store nothing in the bucket. Sync the file, and keep it for `Prepare`
+    /// and `Restore`, also across a restart.
+    KeepLocal,
+    /// With `Verify`, in its place: upload the kept file, then this manifest. `Bad`: the file is missing or damaged.
+    Upload(Box<Manifest>),
+    /// With `Discard`: also delete the kept files.
+    DiscardLocal,
 }
 
 impl Input {

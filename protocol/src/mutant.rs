@@ -132,23 +132,41 @@ mutants! {
     PreviousVotersForgotten "previous-voters-forgotten" "the voters before a removal leave the record before the seal",
 }
 
-impl WitnessMutant {
-    /// Switches this fault on for the whole process, until [`Mutant::switch`] is called.
-    #[cfg(debug_assertions)]
-    pub fn switch_on(self) {
-        ACTIVE.store(Mutant::ALL.len() + self as usize, core::sync::atomic::Ordering::Relaxed);
-    }
-
-    #[cfg(debug_assertions)]
-    pub(crate) fn is_on(self) -> bool {
-        ACTIVE.load(core::sync::atomic::Ordering::Relaxed) == Mutant::ALL.len() + self as usize
-    }
-
-    #[cfg(not(debug_assertions))]
-    pub(crate) const fn is_on(self) -> bool {
-        false
-    }
+mutants! {
+    /// A fault in one rule of survivor first.
+    #[non_exhaustive]
+    SurvivorMutant:
+    ShortSalvageTaken "short-salvage-taken" "a local salvage is restored although the fenced log ends later",
+    OthersPlanned "others-planned" "nodes that lack the local salvage become voters",
+    SalvageDiscarded "salvage-discarded" "a local source is deleted before its upload",
+    GoesBackUnasked "goes-back-unasked" "the predecessor's data is restored without an approval",
 }
+
+/// The switches of a further kind of fault, whose numbers begin at `$first`.
+macro_rules! switches {
+    ($kind:ty, $first:expr) => {
+        impl $kind {
+            /// Switches this fault on for the whole process, until [`Mutant::switch`] is called.
+            #[cfg(debug_assertions)]
+            pub fn switch_on(self) {
+                ACTIVE.store($first + self as usize, core::sync::atomic::Ordering::Relaxed);
+            }
+
+            #[cfg(debug_assertions)]
+            pub(crate) fn is_on(self) -> bool {
+                ACTIVE.load(core::sync::atomic::Ordering::Relaxed) == $first + self as usize
+            }
+
+            #[cfg(not(debug_assertions))]
+            pub(crate) const fn is_on(self) -> bool {
+                false
+            }
+        }
+    };
+}
+
+switches!(WitnessMutant, Mutant::ALL.len());
+switches!(SurvivorMutant, Mutant::ALL.len() + WitnessMutant::ALL.len());
 
 #[cfg(debug_assertions)]
 static ACTIVE: core::sync::atomic::AtomicUsize = core::sync::atomic::AtomicUsize::new(usize::MAX);

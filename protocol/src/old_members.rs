@@ -8,7 +8,7 @@ use crate::{
     cluster::SeatId,
     coordinator::{ClusterState, ClusterStatus},
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    registry::{ClusterRecord, Phase, RestoreSource, adoption},
+    registry::{ApprovalReason, ClusterRecord, Phase, RestoreSource, WaitingFor, adoption},
     snapshot_checks::{rewound_after, unsound_member, was_served},
 };
 
@@ -112,6 +112,13 @@ pub fn is_undo_useless(
     };
     let is_kept =
         Manifest::inc_of(&object.key) == Some(inc) && was_restored(revision, source, catalogue);
+    // The source is lost, or was never uploaded, and the agents have nothing as good.
+    let proposal = ctrl.parked_question().and_then(|it| it.proposal);
+    let has_nothing = ctrl.parked == Some(WaitingFor::Approval(ApprovalReason::NoSource));
+    let is_missing = restored(ctrl, catalogue).is_none();
+    if is_kept && is_missing && (has_nothing || proposal.is_some_and(|it| it.revision < revision)) {
+        return false;
+    }
     if ctrl.opened {
         return is_kept;
     }

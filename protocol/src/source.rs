@@ -171,7 +171,7 @@ pub(crate) fn of_lineage<'a>(
 /// The snapshots of incarnation `inc` that may be restored, newest first: they can be read, and they are not
 /// doubtful or an operator adopted them. Snapshots of other clusters come last, because their revisions can't
 /// be compared.
-fn newest_first<'a>(
+pub(crate) fn newest_first<'a>(
     ctrl: &ClusterRecord,
     inc: u64,
     catalogue: &'a [Manifest],

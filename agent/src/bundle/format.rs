@@ -16,7 +16,7 @@ use std::{
 pub(super) const FOLDER: &str = "bundle/";
 const SCHEMA: &str = "requorum.bundle/1";
 /// The settings that a rebuilt cluster inherits. Those of the way to the stores may differ for it.
-pub(crate) const INHERITED: [&str; 12] = [
+pub(crate) const INHERITED: [&str; 13] = [
     "REQUORUM_BUNDLE_RECIPIENTS",
     "REQUORUM_SNAPSHOT_RECIPIENTS",
     "REQUORUM_SNAPSHOT_EXPORT",
@@ -26,6 +26,7 @@ pub(crate) const INHERITED: [&str; 12] = [
     "REQUORUM_PRUNE",
     "REQUORUM_MODE",
     "REQUORUM_MAX_LOSS",
+    "REQUORUM_RESTORE",
     "REQUORUM_LOCK",
     "REQUORUM_TABLE",
     "REQUORUM_WEBHOOK_URL",

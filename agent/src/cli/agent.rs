@@ -7,7 +7,11 @@ pub use agent_runtime::commands::stores::store_problem;
 
 use crate::{
     bundle::saving::BundleSaver,
-    config::{Settings, SourcedValues, added::rehearsal_interval, boot_id},
+    config::{
+        Settings, SourcedValues,
+        added::{rehearsal_interval, survivor_first},
+        boot_id,
+    },
     driver::{
         Executor, NodeConfig, Ports,
         background::{self, BackgroundSettings},
@@ -183,6 +187,7 @@ pub async fn run_with(
         &policy,
     );
     let mut agent = Agent::new(policy, identity(settings), ports, node_config)
+        .with_survivor_first(survivor_first(&values))
         .with_watchdog(watchdog)
         .with_unit(settings.owner.kind().unit())
         .with_request_counter(requests);

@@ -4,13 +4,22 @@
 use super::{
     snapshots::{DAY, REHEARSAL_INTERVAL, rehearsals},
     sources::SourcedValues,
+    table::RESTORE,
     variables::Environment,
 };
 use protocol::time::Span;
 
+fn only(name: &str, values: &SourcedValues) -> Environment {
+    Environment::from_iter(
+        values.get(name).map(|set| (name.into(), set.value.trim().to_lowercase())),
+    )
+}
+
 /// The time between two tests of a restore; zero if they are off.
 pub(crate) fn rehearsal_interval(values: &SourcedValues) -> Span {
-    let set = values.get_key_value(REHEARSAL_INTERVAL);
-    let set = set.map(|(name, set)| (name.clone(), set.value.trim().to_lowercase()));
-    rehearsals(&Environment::from_iter(set)).unwrap_or(DAY)
+    rehearsals(&only(REHEARSAL_INTERVAL, values)).unwrap_or(DAY)
+}
+
+pub(crate) fn survivor_first(values: &SourcedValues) -> bool {
+    RESTORE.read(&only(RESTORE.0, values)).unwrap_or_default()
 }

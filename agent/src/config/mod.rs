@@ -212,7 +212,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         joins: table::JOIN.read(env)?,
         prunes: table::PRUNE.read(env)?,
         restart_means: table::RESTART_MEANS.read(env)?,
-        prepares: table::PREPARE.read(env)?,
+        prepares: table::RESTORE.read(env).and_then(|_| table::PREPARE.read(env))?,
         confirms_early: !choices::CLUSTER_LIMIT.iter().any(|name| env.contains_key(*name)),
         slows: table::PACE.read(env)?,
         threshold: table::THRESHOLD.read(env)?,
@@ -375,6 +375,7 @@ mod tests {
             ("REQUORUM_RESTART_MEANS", "yes"),
             ("REQUORUM_PACE", "slow"),
             ("REQUORUM_PREPARE", "always"),
+            ("REQUORUM_RESTORE", "survivor"),
             ("REQUORUM_MIN_MEMBERS", "0"),
             ("REQUORUM_MAX_LOSS", "-1"),
         ];

@@ -4,7 +4,7 @@
 //! Passwords are not shown.
 
 use super::{
-    added::rehearsal_interval,
+    added::{rehearsal_interval, survivor_first},
     etcd_tls::USER,
     snapshots::REHEARSAL_INTERVAL,
     table::{self, SETTINGS, Secret},
@@ -36,6 +36,7 @@ pub fn shown(settings: &Settings, sourced: &SourcedValues) -> Vec<SettingDocumen
         rows.insert(name.to_owned(), value);
     }
     rows.insert(REHEARSAL_INTERVAL.into(), format!("{}s", rehearsal_interval(sourced).0 / 1000));
+    rows.insert(table::RESTORE.0.into(), table::RESTORE.word(survivor_first(sourced)));
     let origin = |name: &str| sourced.get(name).map(|set| set.origin.clone());
     rows.into_iter()
         .map(|(name, value)| SettingDocument {

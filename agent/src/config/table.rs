@@ -34,6 +34,8 @@ pub(super) const PACE: Choice<bool> =
     Choice("REQUORUM_PACE", &[("automatic", true), ("fast", false)]);
 pub(super) const PREPARE: Choice<bool> =
     Choice("REQUORUM_PREPARE", &[("on", true), ("off", false)]);
+pub(super) const RESTORE: Choice<bool> =
+    Choice("REQUORUM_RESTORE", &[("together", false), ("survivor-first", true)]);
 pub(super) const PRUNE: Choice<bool> =
     Choice("REQUORUM_PRUNE", &[("off", false), ("automatic", true)]);
 pub(super) const RESTART_MEANS: Choice<RestartMeans> = Choice(
@@ -106,6 +108,7 @@ pub(super) static SETTINGS: &[Setting] = &[
     word(PACE.0).shown(|s| PACE.word(s.slows)),
     word(PREPARE.0).shown(|s| PREPARE.word(s.prepares)),
     word(RESTART_MEANS.0).yaml(RECOVERY, "restartMeans").shown(|s| RESTART_MEANS.word(s.restart_means)),
+    word(RESTORE.0),
     word(THRESHOLD.0).yaml(RECOVERY, "threshold").shown(|s| THRESHOLD.word(s.threshold)),
     word(TIMERS.0),
     text("ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT").shown(|s| seconds(s.timers.confirm)),

@@ -14,7 +14,12 @@ use alloc::{boxed::Box, format, vec, vec::Vec};
 pub(crate) const RECORD_DIVERGED: &str = "diverged";
 
 /// A write to a seat's row that changes only an added attribute.
-fn to_seat(name: &'static str, seat_id: SeatId, records: &Records, guard: Guard) -> Change {
+pub(super) fn to_seat(
+    name: &'static str,
+    seat_id: SeatId,
+    records: &Records,
+    guard: Guard,
+) -> Change {
     let before = records.seat(seat_id).clone();
     let record = Box::new(RecordChange::Seat { seat_id, after: before.clone(), before });
     Change { name, guard, record, checks: Vec::new() }

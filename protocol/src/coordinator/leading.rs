@@ -126,8 +126,12 @@ impl ClusterView<'_> {
     /// it can't reach the bucket. Then it leaves the lease to others for two lease terms after each failure.
     fn fails_repeatedly(&self) -> bool {
         let pause = self.timers().lease_ttl.times(2);
+        // Only a survivor that has gone first can add the others, and that needs no snapshot.
+        let is_needed =
+            self.is_at_rest() && self.gone_first() == Some(self.seat_id) && self.reaches_quorum();
         [Lane::Data, Lane::Votes]
             .into_iter()
+            .filter(|lane| !is_needed || *lane != Lane::Data)
             .any(|lane| self.core.lanes.is_failing(lane, self.now, FAILURES_OF_A_LEADER, pause))
     }
 

@@ -80,6 +80,7 @@ impl Coordinator {
             commands,
             lanes,
             checks: None,
+            survivor_first: false,
             counter: 0,
             observes: false,
         }
@@ -89,6 +90,13 @@ impl Coordinator {
     /// operators' commands.
     pub fn observer(policy: Policy, me: Identity) -> Self {
         Self { observes: true, ..Self::new(policy, me) }
+    }
+
+    /// Sets whether this agent agrees to `docs/protocol/survivor-first.md`. That needs [`Self::step`].
+    #[must_use]
+    pub fn with_survivor_first(mut self, is_on: bool) -> Self {
+        (self.survivor_first, self.known.local.has_file) = (is_on, is_on);
+        self
     }
 
     /// The id of this coordinator's cluster, once it is known.
@@ -141,6 +149,9 @@ impl Coordinator {
 
     fn take_outcome(&mut self, now: Moment, lane: Lane, asked: Moment, outcome: Outcome) {
         let Some(effect) = self.lanes.end(lane) else { return };
+        if lane == Lane::Data && self.known.take_local(now, &effect, &outcome) {
+            return self.lanes.succeeded(lane);
+        }
         if outcome == Outcome::Cancelled {
             return;
         }
@@ -199,7 +210,10 @@ impl Coordinator {
             let lane = effect.lane();
             let failed = self.why_retried(&effect, &reason);
             let begins = self.begin(now, effect, Some(&reason), turn);
-            additions.extend(addition.filter(|_| begins).map(|addition| (lane, addition)));
+            if let Some(addition) = addition.filter(|_| begins) {
+                self.known.local.began(&addition, self.known.table.ctrl().map(|it| it.attempt));
+                additions.push((lane, addition));
+            }
             // A reason that needs an operator is reported even while its effect's lane is busy or backing off.
             let is_shown = begins || reason.code.needs_operator();
             turn.reasons.extend(failed.or_else(|| is_shown.then_some(reason)));
@@ -303,6 +317,7 @@ impl Coordinator {
             }
         };
         let mut steps = Vec::new();
+        steps.extend(view.overdue_upload());
         steps.extend(view.member_part());
         steps.extend(view.pace_part());
         steps.extend(view.ask_cloud());
@@ -314,9 +329,11 @@ impl Coordinator {
         steps.extend(view.record_progress());
         steps.extend(view.list_for_last_survivor().or_else(|| view.list_for_rewind()));
         steps.extend(view.saver_part());
+        steps.extend(view.local_part());
         steps.extend(view.draft_part());
         steps.extend(view.prepare_part());
         steps.extend(view.open_choice().map(Step::Wait));
+        steps.extend(view.report_single_disk().map(Step::Wait));
         steps.extend(view.report_alarms());
         steps.extend(view.report_doubtful_snapshot());
         steps.extend(view.report_etcd_refusal());

@@ -202,6 +202,7 @@ impl Coordinator {
         known.saves.requested = before.saves.requested;
         known.snapshots.bad = before.snapshots.bad;
         known.plans.unable = before.plans.unable;
+        known.local = before.local;
         known.preparation = before.preparation.timeless();
         known.instance_history = before.instance_history.timeless();
     }

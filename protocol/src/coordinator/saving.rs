@@ -47,7 +47,10 @@ impl ClusterView<'_> {
             return Some(step);
         }
         let is_saved = self.holds_nothing_new() || self.is_salvaged_early();
-        let suspects = self.ctrl.phase == Phase::Idle && self.is_failing_long() && !is_saved;
+        let suspects = self.ctrl.phase == Phase::Idle
+            && self.is_failing_long()
+            && !is_saved
+            && !self.skips_saves();
         let why = "saves a snapshot of this member, because etcd seems to have lost its quorum";
         suspects
             .then(|| {

@@ -23,6 +23,8 @@ pub struct Coordinator {
     pub(crate) lanes: Lanes,
     /// `None` if this agent does not check the backups.
     pub(crate) checks: Option<Box<Checks>>,
+    /// `REQUORUM_RESTORE=survivor-first`.
+    pub(crate) survivor_first: bool,
     pub(crate) counter: u64,
     /// This coordinator has no etcd member. It only reports the status and records operators' commands.
     pub(crate) observes: bool,

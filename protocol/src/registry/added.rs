@@ -4,7 +4,8 @@
 
 use super::{question::Proposal, records::Records};
 use crate::{
-    cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
+    cluster::{ClusterId, Digest, Instance, MemberId, Nonce, SeatId},
+    manifest::Manifest,
     provenance::LogSamples,
     version::EtcdVersion,
 };
@@ -16,6 +17,9 @@ use core::fmt;
 pub struct AddedFields {
     pub(crate) confirmed: Option<Confirmation>,
     pub(crate) witness: Option<Witness>,
+    pub(crate) local: Option<LocalSalvage>,
+    /// The last process of each seat that had `REQUORUM_RESTORE=survivor-first`.
+    pub(crate) survivor_first: BTreeMap<SeatId, Nonce>,
     pub(crate) origins: BTreeMap<SeatId, RecordedOrigin>,
     pub(crate) diverged: BTreeMap<SeatId, Diverged>,
 }
@@ -28,8 +32,27 @@ pub struct FieldChange(pub(crate) Box<Field>);
 pub(crate) enum Field {
     Confirmed(Option<Confirmation>),
     Witness(Option<Witness>),
+    Local(Option<LocalSalvage>),
+    SurvivorFirst(Nonce),
     Origin(RecordedOrigin),
     Diverged(Option<Diverged>),
+}
+
+/// The attribute `local` of the cluster record: a salvage whose upload was put off (`docs/protocol/survivor-first.md`).
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct LocalSalvage {
+    /// The machine that has the file.
+    pub(crate) instance: Instance,
+    pub(crate) manifest: Manifest,
+    pub(crate) upload: Upload,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Upload {
+    Pending,
+    Done,
+    /// The file is missing or damaged.
+    Impossible,
 }
 
 /// The attribute `witness` of the cluster record.
@@ -166,6 +189,11 @@ impl AddedFields {
         let record = records.seat(seat_id);
         let is_current = diverged.inc == ctrl.inc && ctrl.seat(seat_id).is_some();
         (is_current && record.is_held_by(&diverged.instance, ctrl.inc)).then_some(diverged)
+    }
+
+    /// The salvage on record that has yet to be uploaded.
+    pub fn local_salvage(&self) -> Option<&Manifest> {
+        self.local.as_ref().filter(|it| it.upload == Upload::Pending).map(|it| &it.manifest)
     }
 
     /// Whether an operator's command has named this diverged data.

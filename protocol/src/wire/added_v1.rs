@@ -1,22 +1,23 @@
-//! The format of the [`AddedFields`]: `confirmed` and `witness` in the row `ctrl`, `origin` and `diverged` in the rows of seats.
+//! The format of the [`AddedFields`]: `confirmed`, `witness` and `local` in the row `ctrl`, the others in the rows of seats.
 //! Conditions use `diverged.id` and `diverged.v`, so their type and meaning never change.
 
 use super::{
     WireError,
     ctrl_v1::{LAYOUT, LAYOUT_WITH_WITNESS},
     fields::{Fields, Node},
+    manifest_v1::{encode_manifest, parse_manifest},
     names::parse_row,
     registry_v1::WireChange,
 };
 use crate::{
-    cluster::Instance,
+    cluster::{Instance, Nonce},
     extension::Addition,
     provenance::LogSamples,
     registry::{
         Proposal, Row,
         added::{
-            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, NamedHalf,
-            OtherDataDir, RecordedOrigin, Witness,
+            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, LocalSalvage,
+            NamedHalf, OtherDataDir, RecordedOrigin, Upload, Witness,
         },
     },
 };
@@ -33,6 +34,8 @@ const CAUSES: [(Cause, &str); 4] = [
     (Cause::Forced, "forced"),
     (Cause::Copied, "copied"),
 ];
+const UPLOADS: [(Upload, &str); 3] =
+    [(Upload::Pending, "pending"), (Upload::Done, "done"), (Upload::Impossible, "impossible")];
 
 /// Reads the added attributes from the rows that `parse_records` has accepted.
 ///
@@ -49,8 +52,12 @@ pub fn parse_added<'a>(
             Some(Row::Ctrl) => {
                 added.confirmed = at.get("confirmed").optional(read_confirmation)?;
                 added.witness = at.get("witness").optional(read_witness)?;
+                added.local = at.get("local").optional(read_local)?;
             }
             Some(Row::Seat(id)) => {
+                let nonce =
+                    at.get("survivor_first").optional(|it| it.map()?.get("nonce").text())?;
+                added.survivor_first.extend(nonce.map(|it| (id, Nonce(it))));
                 added.origins.extend(at.get("origin").optional(read_origin)?.map(|it| (id, it)));
                 added
                     .diverged
@@ -74,6 +81,8 @@ impl WireChange {
                 self.set.insert("layout".into(), layout.into());
                 ("witness", it.as_ref().map(witness))
             }
+            Field::Local(it) => ("local", it.as_ref().map(local)),
+            Field::SurvivorFirst(it) => ("survivor_first", Some(json!({ "nonce": it.0 }))),
             Field::Origin(it) => ("origin", Some(origin(it))),
             Field::Diverged(it) => ("diverged", it.as_ref().map(diverged)),
         };
@@ -146,6 +155,24 @@ fn read_witness(node: &Node<'_>) -> Result<Witness, WireError> {
         failovers: at.get("failovers").number32()?,
         shrinks: at.get("shrink").optional(Node::flag)?.unwrap_or_default(),
         away: away.into_iter().flatten().collect(),
+    })
+}
+
+fn local(it: &LocalSalvage) -> Value {
+    json!({
+        "instance": it.instance.0,
+        "manifest": String::from_utf8_lossy(&encode_manifest(&it.manifest)),
+        "upload": UPLOADS.iter().find(|(state, _)| *state == it.upload).map(|(_, name)| name),
+    })
+}
+
+fn read_local(node: &Node<'_>) -> Result<LocalSalvage, WireError> {
+    let at = node.map()?;
+    let upload = |text: &str| UPLOADS.iter().find(|(_, name)| *name == text).map(|it| it.0);
+    Ok(LocalSalvage {
+        instance: Instance(at.get("instance").text()?),
+        manifest: parse_manifest(at.get("manifest").text()?.as_bytes())?,
+        upload: at.get("upload").named(upload)?,
     })
 }
 
@@ -270,11 +297,17 @@ mod tests {
         match field {
             Field::Confirmed(it) => expected.confirmed = it,
             Field::Witness(it) => expected.witness = it,
+            Field::Local(it) => expected.local = it,
+            Field::SurvivorFirst(it) => expected.survivor_first.extend([(SeatId(1), it)]),
             Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
             Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
         }
         let row =
-            if expected.confirmed.is_some() || expected.has_witness() { "ctrl" } else { "slot#1" };
+            if expected.confirmed.is_some() || expected.has_witness() || expected.local.is_some() {
+                "ctrl"
+            } else {
+                "slot#1"
+            };
         assert_eq!(parse_added([(row, stored)]), Ok(expected), "{name}");
     }
 
@@ -298,6 +331,19 @@ mod tests {
         let half = Some(NamedHalf { attempt: 4, seats: [SeatId(0)].into(), is_withdrawn: true });
         let it = Witness { half, sealed: [MEMBER].into(), failovers: 2, ..it };
         check("witness_full", Field::Witness(Some(it)));
+    }
+
+    #[test]
+    fn survivor_first_keeps_its_stored_format() {
+        check("survivor_first", Field::SurvivorFirst(Nonce("n-1".into())));
+        for (upload, name) in UPLOADS {
+            let it = LocalSalvage {
+                instance: Instance("i-1".into()),
+                manifest: crate::example::manifest(7),
+                upload,
+            };
+            check(&format!("local_{name}"), Field::Local(Some(it)));
+        }
     }
 
     #[test]

@@ -67,8 +67,12 @@ pub fn attack(mutant: Mutant, seeds: u64) -> Option<MutantFound> {
 
 /// Searches for an invariant that a fault in witness mode breaks.
 pub(crate) fn attack_witness(mutant: WitnessMutant) -> Option<MutantFound> {
-    let sub = explore::witness::model_for(mutant)?;
-    mutant.switch_on();
+    attack_in(explore::witness::model_for(mutant)?, || mutant.switch_on())
+}
+
+/// The same for any mutant with a sub-model of its own.
+pub(crate) fn attack_in(sub: &SubModel, switch_on: impl FnOnce()) -> Option<MutantFound> {
+    switch_on();
     let attacked = explored(sub);
     Mutant::switch(None);
     let (broken, after) = attacked?;

@@ -16,4 +16,5 @@ mod new_cluster;
 mod released_stores;
 mod repair_table;
 mod sites;
+mod slow_link;
 mod storage;

@@ -122,6 +122,20 @@ async fn either_of_two_nodes_goes_on_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn slow_either_of_two_nodes_goes_first() {
+    let settings = &[("REQUORUM_RESTORE", "survivor-first")];
+    let mut sites = Sites::of(started(&DrillOptions { settings, ..options(2) }).await).await;
+    for site in [1, 0] {
+        sites.cluster.ready().await.expect("the last upload has ended");
+        sites.lose(site).await;
+        sites.bring_back(site).await;
+        assert!(sites.cluster.hosts[1 - site].log().contains("can join without the bucket"));
+    }
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn either_of_two_nodes_is_away_without_a_restore() {
     let cluster = started(&options(2)).await;
     assert!(says(&exits(&cluster.hosts[0], "away", 12).await, "only in witness mode"));

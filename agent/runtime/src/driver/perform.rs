@@ -133,11 +133,16 @@ async fn dispatch(
             let saved = snapshots.salvage_diverged(&uid, seat(context)?, *inc, *cluster_id).await;
             saved.map_err(|failure| advised(failure.into()))
         }
-        Effect::Data(effect) => move_data(executor, context, &uid, effect).await.map_err(advised),
+        Effect::Data(effect) => {
+            move_data(executor, context, &uid, effect, addition).await.map_err(advised)
+        }
         Effect::Draft(DraftEffect::Prepare(draft)) => {
             snapshots.prepare(&uid, draft).await.map_err(advised)
         }
         Effect::Draft(DraftEffect::Discard { keep }) => {
+            if addition == Some(&Addition::DiscardLocal) {
+                snapshots.discard_local().await;
+            }
             snapshots.discard(*keep).await.map_err(advised)
         }
         Effect::Etcd(_) if addition == Some(&Addition::Seal) => {
@@ -154,18 +159,22 @@ async fn move_data(
     context: &EffectContext,
     uid: &str,
     effect: &DataEffect,
+    addition: Option<&Addition>,
 ) -> DataResult {
-    let snapshots = &executor.snapshots;
+    let (snapshots, is_local) = (&executor.snapshots, addition == Some(&Addition::KeepLocal));
+    if let Some(Addition::Upload(manifest)) = addition {
+        return Ok(snapshots.upload_local(manifest).await?);
+    }
     Ok(match effect {
         DataEffect::FetchPlan(object_ref) => executor.fetch_plan(uid, object_ref).await?,
         DataEffect::PutPlan(plan) => executor.put_plan(uid, plan).await?,
         DataEffect::Restore(plan, digest) => snapshots.restore(uid, plan, *digest).await?,
         DataEffect::Save(save) => snapshots.save(uid, seat(context)?, save).await?,
         DataEffect::SalvageCopy { inc, cluster_id } => {
-            snapshots.salvage(uid, seat(context)?, *inc, *cluster_id).await?
+            snapshots.salvage(uid, seat(context)?, *inc, *cluster_id, is_local).await?
         }
         DataEffect::SalvageRunning { inc, cluster_id } => {
-            snapshots.salvage_running(uid, seat(context)?, *inc, *cluster_id).await?
+            snapshots.salvage_running(uid, seat(context)?, *inc, *cluster_id, is_local).await?
         }
         DataEffect::OpenCopy => snapshots.open_copy().await?,
         DataEffect::ReadCatalogue { inc, pointers } => {

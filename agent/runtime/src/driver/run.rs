@@ -157,6 +157,12 @@ impl Agent {
         Self { core: self.core.with_checks(interval, keys), ..self }
     }
 
+    /// Sets whether it has `REQUORUM_RESTORE=survivor-first`.
+    #[must_use]
+    pub fn with_survivor_first(self, is_on: bool) -> Self {
+        Self { core: self.core.with_survivor_first(is_on), ..self }
+    }
+
     /// An executor that shares this agent's reports and events.
     pub fn executor(&self) -> Executor {
         self.executor.clone()

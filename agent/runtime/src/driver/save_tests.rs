@@ -276,13 +276,34 @@ async fn a_restore_knows_a_snapshot_before_a_long_chain_and_which_object_is_dama
 async fn a_salvage_that_fails_its_check_after_the_upload_gets_no_manifest() {
     let fakes = FakePorts::new(4);
     fakes.add_log();
-    let salvage = async || fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(7)).await;
+    let salvage = async || fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(7), false).await;
     fakes.fail_next(Fault::Damaged);
     let failure = salvage().await.expect_err("the file is damaged");
     assert_eq!(failure.kind, FailureKind::Unavailable, "the member's data is not at fault");
     assert_eq!((fakes.listed("/data/").len(), fakes.listed("/snap/").len()), (1, 0));
     let Ok(Outcome::Saved(manifest)) = salvage().await else { panic!("the next try succeeds") };
     assert_eq!(fetched(&fakes, &manifest).await, fakes.file());
+}
+
+#[tokio::test]
+async fn a_recovery_stores_compressed_files_and_keeps_its_salvage() {
+    let fakes = FakePorts::new(40);
+    let snapshots = fakes.snapshots();
+    fakes.add_log();
+    let is_small = |it: &Manifest| {
+        it.needs.is_empty()
+            && fakes.object(&fakes.listed(&it.data)[0]).len() < fakes.file().len() / 10
+    };
+    for reason in [SnapshotTrigger::Suspicion, SnapshotTrigger::Opened] {
+        assert!(is_small(&saved(&snapshots, &SaveRequest::whole(reason, 1)).await));
+        fakes.write(3);
+    }
+    let salvaged = snapshots.salvage(UID, SeatId(0), 1, ClusterId(7), false).await;
+    let Ok(Outcome::Saved(it)) = salvaged else { panic!("{salvaged:?}") };
+    assert!(is_small(&it));
+    fakes.put(fakes.listed(&it.data).remove(0), Vec::new()); // a download would fail
+    let object = protocol::registry::ObjectRef { key: it.data, sha256: it.sha256 };
+    assert!(snapshots.cached_or_fetched(UID, &object, it.size).await.is_ok());
 }
 
 /// Writes through a member wait while it computes HashKV.

@@ -72,7 +72,8 @@ impl ClusterView<'_> {
         voted.chain(self.answer().map(|status| status.revision)).max().unwrap_or(0)
     }
 
-    pub(crate) fn saved_revision(&self) -> Option<u64> {
+    /// The revision of the newest trusted snapshot that an agent has saved in this incarnation.
+    pub(crate) fn newest_snapshot(&self) -> Option<u64> {
         let known = &self.core.known;
         let votes = self.ctrl.seats.iter().filter_map(|seat| known.votes.last(seat.id));
         let voted = votes.filter_map(|vote| Some((vote.manifest.clone()?, vote.doubt)));
@@ -84,14 +85,30 @@ impl ClusterView<'_> {
                 doubt.is_none() || adoption::includes_key(&self.ctrl.adopted, key)
             })
             .filter_map(|(key, _)| key.strip_prefix(&folder)?.split_once('-')?.0.parse().ok());
+        saved.max()
+    }
+
+    pub(crate) fn saved_revision(&self) -> Option<u64> {
         // without a snapshot of its own, an incarnation is restored from its source again
-        let source = self.ctrl.source.iter().filter(|source| source.object.is_some());
-        let highest = saved.chain(source.map(|source| source.revision + source.bump)).max()?;
+        let source = self
+            .ctrl
+            .source
+            .iter()
+            .filter(|source| source.object.is_some() && self.local_source().is_none());
+        let highest = source
+            .map(|source| source.revision + source.bump)
+            .chain(self.newest_snapshot())
+            .max()?;
         // an etcd that was never written to reports revision 1, and its snapshot has revision 0
         let highest = highest.max(1);
         // a snapshot has the revision of its newest key, which compaction may have removed
-        let is_trusted =
-            known.saves.last.as_ref().is_some_and(|(_, manifest)| manifest.doubt.is_none());
+        let is_trusted = self
+            .core
+            .known
+            .saves
+            .last
+            .as_ref()
+            .is_some_and(|(_, manifest)| manifest.doubt.is_none());
         let current = self.answer().filter(|_| is_trusted && self.holds_nothing_new());
         Some(current.map_or(highest, |status| status.revision.max(highest)))
     }

@@ -107,7 +107,9 @@ impl ClusterView<'_> {
                 let text = "the latest snapshot is doubtful, so a restore would wait for approval";
                 Reason::new(ReasonCode::DoubtfulSnapshot, text)
             }),
-            self.overdue_save(reports).or_else(|| reports.backup.saved.is_none().then(none)),
+            self.local_gap()
+                .or_else(|| self.overdue_save(reports))
+                .or_else(|| reports.backup.saved.is_none().then(none)),
         ];
         gaps.into_iter().flatten()
     }

@@ -16,3 +16,4 @@ mod rewind;
 pub(crate) mod lanes;
 pub(crate) mod checks;
 pub(crate) mod commands;
+pub(crate) mod local_work;

@@ -7,6 +7,7 @@ use crate::{
     cluster::{Digest, SeatId},
     coordinator::known::{
         instance_history::InstanceHistory,
+        local_work::LocalWork,
         machine::{EtcdHistory, FenceProgress, MachineHistory},
         pace::PaceHistory,
         preparation::{Preparation, PreparedMember},
@@ -18,8 +19,8 @@ use crate::{
     effect::{
         DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, SaveRequest, TableEffect,
     },
-    event::{Failure, Outcome},
-    extension::Reading,
+    event::{Failure, FailureKind, Outcome},
+    extension::{Addition, Reading},
     lease::LeaseWatch,
     limits::Timers,
     manifest::{Doubt, Manifest, SnapshotTrigger},
@@ -28,7 +29,7 @@ use crate::{
     pace::AgentPace,
     provenance::Provenance,
     received_votes::ReceivedVotes,
-    registry::added::AddedFields,
+    registry::added::{AddedFields, Upload},
     registry::{
         ApprovalReason, Change, ClusterRecord, RecordChange, Records, WaitingFor, WriteOutcome,
     },
@@ -81,6 +82,7 @@ pub(crate) struct VolatileState {
     pub(crate) snapshots: KnownSnapshots,
     pub(crate) plans: KnownPlans,
     pub(crate) preparation: Preparation,
+    pub(crate) local: LocalWork,
     /// The failure of each lane's last effect; a success removes it.
     pub(crate) failures: BTreeMap<Lane, Failure>,
     /// Work on snapshots that failed and has not succeeded since. It is kept by kind, because a save that
@@ -110,7 +112,7 @@ impl VolatileState {
             (self.etcd.progress, self.etcd.revision) = Default::default();
         }
         match reading {
-            Some(Reading::Fields(added)) => self.added = added,
+            Some(Reading::Fields(added)) => self.take_added(added),
             Some(Reading::Sealed) if *outcome == Outcome::Ok => self.etcd.sealed = Some(asked),
             Some(Reading::OtherDataDir(dir)) => {
                 (self.provenance, self.rewind) = Default::default();
@@ -132,6 +134,41 @@ impl VolatileState {
             }
             Some(Reading::Checks(_) | Reading::Sealed) | None => {}
         }
+    }
+
+    fn take_added(&mut self, added: Arc<AddedFields>) {
+        if let Some(before) = self.added.local_salvage().filter(|_| self.added.local != added.local)
+        {
+            // It may be in the bucket now.
+            self.snapshots.bad.retain(|(_, it)| *it != before.sha256);
+            (self.snapshots.catalogue, self.snapshots.ended) = (None, None);
+        }
+        self.added = added;
+    }
+
+    /// Records the outcome of work on a local salvage. Returns false if it is left to the rules for its effect.
+    pub(crate) fn take_local(&mut self, now: Moment, effect: &Effect, outcome: &Outcome) -> bool {
+        self.local.was_last =
+            matches!(self.local.running, Some(Addition::Upload(_))) && outcome.failure().is_some();
+        match (self.local.running.take(), outcome) {
+            (Some(Addition::KeepLocal), Outcome::Saved(manifest)) => {
+                self.preparation.is_salvaged = true;
+                self.local.made = Some((now, manifest.clone()));
+            }
+            (Some(Addition::Upload(it)), Outcome::Ok) => {
+                (self.local.made, self.local.ended) = (None, Some((it.sha256, Upload::Done)));
+                let last = self.saves.last.as_ref().map(|(_, last)| (last.inc, last.last_entry()));
+                if last <= Some((it.inc, it.last_entry())) {
+                    self.saves.last = Some((now, *it));
+                }
+            }
+            (Some(Addition::Upload(it)), Outcome::Failed(why)) if why.kind == FailureKind::Bad => {
+                (self.local.made, self.local.ended) = (None, Some((it.sha256, Upload::Impossible)));
+            }
+            _ => return false,
+        }
+        self.succeeded(effect);
+        true
     }
 
     fn watch_for_rewind(&mut self, found: &Provenance) {
@@ -437,6 +474,7 @@ impl VolatileState {
             if status.linearizable {
                 self.etcd.reached = Some((status.cluster_id, asked));
                 self.preparation.reached_quorum();
+                self.local.made = None;
             }
             let inc = observation.persistent_state.ran.as_ref().map_or(0, |ran| ran.inc);
             // Another cluster may answer at the member's client URL.

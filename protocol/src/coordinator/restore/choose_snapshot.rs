@@ -11,6 +11,7 @@ use crate::{
     fence::{self, FenceStatus},
     limits::{ABORTS_PER_WINDOW, REVISION_END},
     manifest::{Doubt, Manifest},
+    mutant::SurvivorMutant,
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ApprovalReason, Proposal, RestoreSource, WaitingFor, adoption},
@@ -85,6 +86,7 @@ impl ClusterView<'_> {
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn tested(&self, source: &RestoreSource, since: Moment) -> Result<(), Step> {
         let Some(pin) = &source.object else { return Ok(()) };
+        self.await_upload(source).map_or(Ok(()), Err)?;
         let mut verified = self.core.known.snapshots.verified.iter();
         if verified.any(|(sha256, asked)| *sha256 == pin.sha256 && *asked >= since) {
             return Ok(());
@@ -130,9 +132,10 @@ impl ClusterView<'_> {
         };
         let loss = self.loss(&chosen.0);
         let proposal = Proposal { revision: chosen.0.revision, loss };
-        self.ask_about_doubtful(catalogue, &chosen.0, proposal)
+        self.ask_about_doubtful(&self.with_offered(catalogue), &chosen.0, proposal)
             .or_else(|| self.ask_about_copies(standing, proposal))
             .or_else(|| self.ask_about_loss(proposal))
+            .or_else(|| self.ask_about_going_back(&chosen.0, proposal))
             .map(|question| self.keep_looking(question))
             .or_else(|| self.count_members(&chosen.0))
             .or_else(|| self.commit(standing, chosen, loss))
@@ -173,8 +176,16 @@ impl ClusterView<'_> {
         // A snapshot that was intact in an earlier attempt may be gone now.
         let since = self.core.known.since.phase.map(|(_, since)| since).unwrap_or_default();
         let Some((source, fallbacks)) = self.best_source(catalogue) else {
-            return Err(self.await_source());
+            let older = self.before_local_source()?.filter(|_| self.data_is_back().is_none());
+            let source = source::from_manifest(
+                older.ok_or_else(|| self.await_source())?,
+                self.highest_seen(catalogue),
+            );
+            return self.tested(&source, since).map(|()| (source, Vec::new()));
         };
+        if self.restores_alone(&source).is_some() {
+            return Ok((source, fallbacks)); // etcd has checked it when it was made
+        }
         self.prepared_or_proven(&source, since).map(|()| (source, fallbacks))
     }
 
@@ -183,6 +194,7 @@ impl ClusterView<'_> {
         &self,
         catalogue: &[Manifest],
     ) -> Option<(RestoreSource, Vec<String>)> {
+        let catalogue = &*self.with_offered(catalogue);
         let highest = self.highest_seen(catalogue);
         match source::choose(self.ctrl, catalogue, &self.bad_snapshots()) {
             SourceChoice::Manifest(manifest, fallbacks) => {
@@ -366,10 +378,19 @@ impl ClusterView<'_> {
         Step::Do(Effect::Table(TableEffect::Write(change::park(self.ctrl, Some(parked)))), reason)
     }
 
-    /// The seats of the new members: those whose agents vote, whose volume is mounted, whose settings
+    /// The seats of the new members.
+    pub(crate) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
+        let alone = source.and_then(|it| self.restores_alone(it));
+        match alone.filter(|_| !SurvivorMutant::OthersPlanned.is_on()) {
+            Some(only) => self.able_seats(None).into_iter().filter(|it| it.id == only).collect(),
+            None => self.able_seats(source),
+        }
+    }
+
+    /// The seats that can take part: those whose agents vote, whose volume is mounted, whose settings
     /// allow a restore, and that can read and open `source`. A node that is being removed takes part only if the
     /// others are too few.
-    pub(crate) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
+    pub(super) fn able_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
         let mut seats = self.present_seats();
         seats.retain(|seat| self.why_left_out(seat.id, source).is_none());
         self.keep_one_side(&mut seats);
@@ -386,7 +407,7 @@ impl ClusterView<'_> {
 
     pub(crate) fn too_few_nodes(&self, source: Option<&RestoreSource>) -> Option<Reason> {
         let needed = self.members_needed();
-        let live = self.new_seats(source).len();
+        let live = self.able_seats(source).len();
         if live >= needed && (needed == 1 || !self.lacks_a_half(source)) {
             return None;
         }

@@ -99,6 +99,7 @@ impl ClusterView<'_> {
             || self.core.known.fence.final_snapshot == Some(self.ctrl.attempt)
             || self.is_saved_lately()
             || self.is_salvaged_early()
+            || self.skips_saves()
         {
             return None;
         }

@@ -29,6 +29,13 @@ impl ClusterView<'_> {
                 "the new incarnation has a snapshot",
             );
         }
+        if self.reaches_quorum() && self.local_source().is_some() {
+            return self.go(
+                Phase::Healing,
+                ReasonCode::Healing,
+                "the others can join without the bucket",
+            );
+        }
         if self.reaches_quorum() {
             let why = "takes the first snapshot of the new incarnation";
             return Step::act(self.save(SnapshotTrigger::Opened, None), ReasonCode::Saving, why);
@@ -56,6 +63,11 @@ impl ClusterView<'_> {
     pub(crate) fn lead_healing(&self) -> Option<Step> {
         let missing = self.seat_without_service();
         if self.ctrl.op.is_none() && missing.is_none() {
+            // Nothing is pruned in this phase, so the predecessor's snapshots stay.
+            if self.local_source().is_some() {
+                let text = "waits until the restored data and a first snapshot are in the bucket";
+                return self.request_waits().or_else(|| Step::wait(ReasonCode::Healing, text));
+            }
             return self.go(Phase::Idle, ReasonCode::AllWell, "every seat has a healthy voter");
         }
         // Without a quorum a replacement can only wait, and its reason would hide that of the requested restore.

@@ -12,6 +12,8 @@ pub(crate) mod restoring;
 pub(crate) mod versions;
 mod preparing;
 mod early;
+mod survivor_first;
+mod local_salvage;
 mod diverged;
 pub(crate) mod preview;
 pub(crate) mod without;

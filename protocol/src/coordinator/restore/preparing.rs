@@ -13,6 +13,7 @@ use crate::{
         policy::Mode,
     },
     effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
+    extension::Addition,
     limits::EARLY_SALVAGES,
     manifest::{Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
@@ -83,8 +84,9 @@ impl<'a> ClusterView<'a> {
         if status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
             return None; // only a snapshot from etcd itself names that doubt
         }
-        Step::act(
+        Step::act_with(
             DataEffect::SalvageRunning { inc: self.ctrl.inc, cluster_id: self.ctrl.cluster_id? },
+            self.goes_first().then_some(Addition::KeepLocal),
             ReasonCode::Preparing,
             "saves a snapshot from a copy of its data, because a restore is likely",
         )
@@ -118,7 +120,8 @@ impl<'a> ClusterView<'a> {
         // Agents see different votes for a moment, and must not undo each other's writes at once.
         let changed = self.core.known.preparation.draft_changed;
         let is_young = changed.is_some_and(|at| self.now.since(at) < self.timers().vote);
-        if is_young || self.new_seats(None).first()?.id != self.seat_id {
+        let first = self.offered().map(|it| it.taken_by);
+        if is_young || first.or_else(|| Some(self.new_seats(None).first()?.id))? != self.seat_id {
             return None;
         }
         let pointers = self.pointers();
@@ -133,10 +136,11 @@ impl<'a> ClusterView<'a> {
                 text,
             );
         };
-        if self
-            .ctrl
-            .voters_with_agents()
-            .any(|member| self.is_unsaved(member.seat_id, &read.manifests, since))
+        if first.is_none()
+            && self
+                .ctrl
+                .voters_with_agents()
+                .any(|member| self.is_unsaved(member.seat_id, &read.manifests, since))
         {
             return None;
         }
@@ -351,8 +355,11 @@ impl<'a> ClusterView<'a> {
         }
         if let Some(Effect::Data(DataEffect::Verify(source))) = self.core.lanes.running(Lane::Data)
         {
-            lanes.extend(self.preparation_replaces_test(source).then_some(Lane::Data));
+            let is_test = self.core.known.local.running.is_none();
+            lanes.extend((is_test && self.preparation_replaces_test(source)).then_some(Lane::Data));
         }
+        lanes.extend(self.delays_survivor().then_some(Lane::Data));
+        lanes.dedup();
         lanes
     }
 }

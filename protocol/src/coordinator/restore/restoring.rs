@@ -148,9 +148,15 @@ impl ClusterView<'_> {
             return self.take_prepared(plan, digest).or_else(restore);
         }
         if has_failed || reported.is_none_or(|restored| restored.attempt != self.ctrl.attempt) {
+            // A survivor that goes first has no other member to be compared with.
+            let is_alone = self.gone_first().is_some() && self.policy().prepares;
             return self.report(RestoreReport {
                 plan: digest,
-                content: self.prepared_content(plan),
+                content: if is_alone {
+                    self.offline_content()
+                } else {
+                    self.prepared_content(plan)
+                },
                 attempt: self.ctrl.attempt,
                 started: None,
                 failed: false,
@@ -306,10 +312,11 @@ impl ClusterView<'_> {
         let enough = ready >= quorum(all)
             && (ready + failed == all || self.in_phase() >= self.timers().restore);
         if ready == all && is_same_content(&reports) {
+            let why = alloc::format!("{all} members were prepared with the same data");
             return self.go(
                 Phase::Open,
                 ReasonCode::Opening,
-                &alloc::format!("{all} members were prepared with the same data"),
+                if all == 1 { "its member is prepared" } else { &why },
             );
         }
         if ready == all || enough {
@@ -322,6 +329,10 @@ impl ClusterView<'_> {
         let late = self.in_phase() >= self.timers().restore.times(2);
         let hopeless = late
             || self.is_winner_gone()
+            || self.gone_first().is_some_and(|id| {
+                let are_others_able = || self.new_seats(None).iter().any(|it| it.id != id);
+                self.records.is_attested(id, self.ctrl.inc) || (failed > 0 && are_others_able())
+            })
             || (all - failed < quorum(all) && !self.needs_only_space(&reports));
         if hopeless && !mutant::is(Mutant::NoReplan) {
             return self.replan();

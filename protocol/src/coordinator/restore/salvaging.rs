@@ -54,6 +54,9 @@ impl ClusterView<'_> {
             // The leader waits for this record even if the bucket already lists the snapshot.
             return self.record_salvage(Some(manifest.key()), "records the snapshot of its data");
         }
+        if let Some(step) = self.salvage_locally(&log) {
+            return Some(step);
+        }
         let catalogue = match self.catalogue() {
             Ok(catalogue) => catalogue,
             Err(step) => return Some(step),
@@ -143,9 +146,13 @@ impl ClusterView<'_> {
         if let Some(key) = self.salvage_of(seat_id).and_then(|salvage| salvage.manifest.as_ref()) {
             return self.unreadable_salvage(seat_id, catalogue, key);
         }
-        if source::snapshot_instead_of_salvage(self.ctrl, catalogue, &self.bad_snapshots(), &log)
-            .is_some()
-        {
+        // A local salvage is worth a short wait, because a snapshot would have to be downloaded.
+        let is_coming = self.sole_survivor() == Some(seat_id)
+            && self.salvage_of(seat_id).is_none()
+            && self.in_phase() < self.timers().gather;
+        let held =
+            source::snapshot_instead_of_salvage(self.ctrl, catalogue, &self.bad_snapshots(), &log);
+        if self.is_held_locally(&log) || (held.is_some() && !is_coming) {
             return None;
         }
         let name = self.name(seat_id);
@@ -167,7 +174,7 @@ impl ClusterView<'_> {
         // The leader could not read this snapshot, but the other machine may have, and then it saves nothing.
         // So the leader tests it again.
         match source::snapshot_instead_of_salvage(self.ctrl, catalogue, &[], &log) {
-            Some(held) if !mutant::is(Mutant::BadForEver) => {
+            Some(held) if !is_coming && !mutant::is(Mutant::BadForEver) => {
                 let effect = Effect::Data(DataEffect::Verify(source::from_manifest(held, 0)));
                 Step::act(effect, ReasonCode::Salvaging, text)
             }

@@ -29,11 +29,11 @@ use protocol::{
     observation::{EntryId, InstanceState, NodeObservation},
     plan::Plan,
     registry::added::AddedFields,
-    registry::{ClusterRecord, Records},
+    registry::{Change, ClusterRecord, RecordChange, Records, RestoreSource},
     time::Span,
     vote::Vote,
 };
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 /// An agent process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,7 +41,7 @@ pub(super) struct ModelAgent {
     pub(super) core: Coordinator,
     /// The effects that it asked for and that are not done yet, in the order of lanes.
     pub(super) pending: Vec<Effect>,
-    /// The addition of the pending write. Only witness mode needs it.
+    /// The addition of the pending write. Only witness mode and survivor first need it.
     pub(super) addition: Option<Addition>,
 }
 
@@ -73,11 +73,28 @@ pub(super) struct TurnView<'a> {
     pub(super) machine_at_once: bool,
     /// The whole time for confirming a loss never passes.
     pub(super) only_early: bool,
+    pub(super) survivor_first: bool,
     /// How many other members answer a ping; `None`: all calls to etcd fail.
     pub(super) answering: Option<usize>,
 }
 
 impl TurnView<'_> {
+    /// A second commit is beyond all bounds. But one that goes back after a survivor has served clients must meet S15,
+    /// because no operator approves here.
+    fn allows(&self, change: &Change) -> bool {
+        let goes_back = || {
+            let RecordChange::Ctrl { before: Some(old), after } = &*change.record else {
+                return false;
+            };
+            let object = after.source.as_ref().and_then(|it| it.object.as_ref());
+            old.opened
+                && old.members.len() == 1
+                && after.inc > old.inc
+                && object.and_then(|it| Manifest::inc_of(&it.key)) < Some(old.inc)
+        };
+        self.bounds.allow(change, self.records) || (self.survivor_first && goes_back())
+    }
+
     /// The cloud's answer about these machines.
     fn instance_states(&self, doubted: &[Instance]) -> Outcome {
         if self.conditions == TurnConditions::NoStores {
@@ -101,6 +118,8 @@ pub(super) struct TurnState<'a> {
     pub(super) requested: Vec<Effect>,
     /// Whether etcd was started although a fence marker or a retired incarnation forbids it.
     pub(super) forbidden_start: bool,
+    /// The addition of each lane's last effect in this turn.
+    pub(super) additions: BTreeMap<Lane, Option<Addition>>,
 }
 
 impl TurnState<'_> {
@@ -126,7 +145,9 @@ impl TurnState<'_> {
         self.run_effects(view, &mut effects);
         self.agent.pending.sort_by_key(Effect::lane);
         let writes = self.agent.pending.iter().any(|it| it.lane() == Lane::LockTable);
-        self.agent.addition.take_if(|_| !writes || !view.added.has_witness());
+        self.agent
+            .addition
+            .take_if(|_| !writes || !(view.added.has_witness() || view.survivor_first));
         self.agent.core.end_turn();
     }
 
@@ -134,6 +155,8 @@ impl TurnState<'_> {
         if output.turn.effects.iter().any(|it| it.effect.lane() == Lane::LockTable) {
             self.agent.addition = output.addition(Lane::LockTable).cloned();
         }
+        let lanes = output.turn.effects.iter().map(|it| it.effect.lane());
+        self.additions.extend(lanes.map(|lane| (lane, output.addition(lane).cloned())));
         effects.extend(output.turn.effects.into_iter().map(|requested| requested.effect));
     }
 
@@ -194,9 +217,7 @@ impl TurnState<'_> {
                 self.requested.push(effect.clone());
                 self.change_machine(change)
             }
-            Effect::Table(TableEffect::Write(change))
-                if !view.bounds.allow(change, view.records) =>
-            {
+            Effect::Table(TableEffect::Write(change)) if !view.allows(change) => {
                 failed(FailureKind::Unavailable)
             }
             Effect::Table(TableEffect::Write(_)) => return None,
@@ -221,7 +242,7 @@ impl TurnState<'_> {
                 let of = |manifest: &&Manifest| manifest.inc == *inc;
                 Outcome::Catalogue(self.bucket.values().filter(of).cloned().collect())
             }
-            Effect::Data(DataEffect::Verify(_)) => Outcome::Ok,
+            Effect::Data(DataEffect::Verify(source)) => self.verify(view, source),
             Effect::Etcd(call) => self.call_etcd(view, call)?,
             Effect::ReadInstanceStates(doubted) => view.instance_states(doubted),
         };
@@ -275,6 +296,23 @@ impl TurnState<'_> {
         done(self.machine.perform(effect))
     }
 
+    fn is_in_bucket(&self, source: &RestoreSource) -> bool {
+        source.object.iter().all(|pin| self.bucket.values().any(|it| it.sha256 == pin.sha256))
+    }
+
+    fn verify(&mut self, view: &TurnView<'_>, source: &RestoreSource) -> Outcome {
+        if let Some(Addition::Upload(it)) = &self.additions[&Lane::Data]
+            && self.machine.keeps(&it.sha256)
+        {
+            // In a turn that finds the other site silent all timeouts have passed, so no upload would be put off.
+            if view.conditions == TurnConditions::Alone {
+                return failed(FailureKind::Unavailable);
+            }
+            self.bucket.insert(it.key(), (**it).clone());
+        }
+        if self.is_in_bucket(source) { Outcome::Ok } else { failed(FailureKind::Bad) }
+    }
+
     fn work_on_draft(&mut self, effect: &DraftEffect) -> Outcome {
         let keep = if let DraftEffect::Discard { keep } = effect {
             keep.map(|plan| plan.short())
@@ -283,6 +321,7 @@ impl TurnState<'_> {
         };
         if let Some(disk) = &mut self.machine.volume {
             disk.restored.retain(|name, _| Some(name) == keep.as_ref());
+            disk.local.retain(|_| self.additions[&Lane::Draft].is_none());
         }
         let DraftEffect::Prepare(draft) = effect else { return Outcome::Ok };
         match (self.restore(draft, &draft.draft_digest()), &draft.source.object) {
@@ -297,6 +336,9 @@ impl TurnState<'_> {
     fn restore(&mut self, plan: &Plan, digest: &Digest) -> Outcome {
         let object = plan.source.object.as_ref().expect("a restore needs a snapshot");
         let content = self.objects.content(&object.sha256).expect("the snapshot was saved");
+        if !self.is_in_bucket(&plan.source) && !self.machine.keeps(&object.sha256) {
+            return failed(FailureKind::Bad);
+        }
         let seat = self.machine.seat;
         let members = plan.members();
         let me = members.iter().find(|member| usize::from(member.seat_id.0) == seat);
@@ -333,8 +375,12 @@ impl TurnState<'_> {
         let EntryId { term, index: applied } = Member::entry_id(entries);
         // A salvage is another file than a later snapshot of the same entries.
         let tail = if entries > member.commit { "+" } else { "" };
-        let text =
-            format!("{}/{}/{revision}/{applied}/{content}{tail}", member.inc, member.cluster);
+        let local =
+            if self.additions[&Lane::Data] == Some(Addition::KeepLocal) { "-local" } else { "" };
+        let text = format!(
+            "{}/{}/{revision}/{applied}/{content}{tail}{local}",
+            member.inc, member.cluster
+        );
         let manifest = Manifest {
             uid: view.records.ctrl.as_ref().map(|ctrl| ctrl.uid.clone()).unwrap_or_default(),
             inc: member.inc,
@@ -350,6 +396,11 @@ impl TurnState<'_> {
             ..protocol::example::manifest(revision)
         };
         self.objects.put_content(manifest.sha256, content);
+        if let Some(disk) = self.machine.volume.as_mut().filter(|_| !local.is_empty()) {
+            disk.local.retain(|it| *it != manifest.sha256);
+            disk.local.push(manifest.sha256);
+            return Outcome::Saved(manifest);
+        }
         let kept = self.bucket.entry(manifest.key()).or_insert_with(|| manifest.clone());
         let saved = Manifest { reason, ..kept.clone() };
         Outcome::Saved(saved)

@@ -9,10 +9,11 @@
 use super::{
     SearchReport, run,
     submodels::{self, SubModel},
+    survivor_first,
 };
-use crate::mutation_gate::{Layer, MutantFound, attack, attack_witness};
+use crate::mutation_gate::{Layer, MutantFound, attack, attack_in, attack_witness};
 use clap::Parser;
-use protocol::mutant::{Mutant, WitnessMutant};
+use protocol::mutant::{Mutant, SurvivorMutant, WitnessMutant};
 use std::{
     process::ExitCode,
     sync::{
@@ -40,7 +41,7 @@ const STATES: [(&str, u64); 9] = [
 #[derive(Debug, Parser)]
 #[command(name = "explore")]
 struct Cli {
-    /// Number of seats. The sub-models of witness mode have their own.
+    /// Number of seats. The sub-models of witness mode and survivor first have their own.
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u8).range(3..=5))]
     members: u8,
     /// Accepted and ignored: every sub-model runs with its own faults.
@@ -120,8 +121,12 @@ fn check_mutants(name: &str, seeds: u64) -> ExitCode {
     let general = general.map(|it| (it.name(), it.what(), attack(*it, seeds)));
     let of_witness = WitnessMutant::ALL.iter().filter(|it| meant(it.name()));
     let of_witness = of_witness.map(|it| (it.name(), it.what(), attack_witness(*it)));
+    let of_survivor = SurvivorMutant::ALL.iter().filter(|it| meant(it.name()));
+    let of_survivor = of_survivor.map(|it| {
+        (it.name(), it.what(), attack_in(survivor_first::model_for(*it), || it.switch_on()))
+    });
     let (mut killed, mut survived) = (0, Vec::new());
-    for (name, what, found) in general.chain(of_witness) {
+    for (name, what, found) in general.chain(of_witness).chain(of_survivor) {
         let Some(MutantFound { by, after, broken }) = found else {
             println!("{name:<26} SURVIVED: {what}");
             survived.push(name);
@@ -147,8 +152,8 @@ const HEAD: &str = "sub-model        states  generated depth   turns  seconds  e
 fn chosen(cli: &Cli) -> Vec<SubModel> {
     let named = |sub: &&SubModel| cli.model.as_ref().is_none_or(|name| *name == sub.name);
     let sized = |sub: &SubModel| sub.clone().with_members(usize::from(cli.members));
-    let of_witness = super::witness::ALL.iter().filter(named).cloned();
-    submodels::ALL.iter().filter(named).map(sized).chain(of_witness).collect()
+    let of_own_size = super::witness::ALL.iter().chain(survivor_first::ALL).filter(named).cloned();
+    submodels::ALL.iter().filter(named).map(sized).chain(of_own_size).collect()
 }
 
 /// Runs on two threads, and prints the reports in the order of the table.

@@ -106,6 +106,9 @@ impl World {
         if old_quorum(&machines, ctrl.inc) {
             return Some(OLD_QUORUM);
         }
+        if let Some(broken) = self.check_kept(state) {
+            return Some(broken);
+        }
         if self.sub.has_witness()
             && let Some(broken) = self.check_failover(state).or_else(|| self.check_absence(state))
         {

@@ -6,7 +6,7 @@
 
 use super::etcd::{Member, Run};
 use protocol::{
-    cluster::{Instance, Nonce},
+    cluster::{Digest, Instance, Nonce},
     effect::{MachineEffect, StartEtcd},
     observation::{
         AttemptId, DataIncarnation, LogState, MemberData, MemberHost, NodeObservation,
@@ -26,6 +26,8 @@ pub(super) struct ModelVolume {
     pub(super) marker: Option<AttemptId>,
     /// Members that were restored beside the present one, by their plan.
     pub(super) restored: BTreeMap<String, Member>,
+    /// The salvages that are kept here.
+    pub(super) local: Vec<Digest>,
     /// Members that were moved aside. Nothing is ever deleted (S16).
     pub(super) aside: Vec<Member>,
 }
@@ -51,7 +53,15 @@ pub(super) struct ModelMachine {
 impl ModelVolume {
     pub(super) fn empty(fs: String) -> Self {
         let restored = BTreeMap::new();
-        Self { fs, member: None, belongs: None, marker: None, restored, aside: Vec::new() }
+        Self {
+            fs,
+            member: None,
+            belongs: None,
+            marker: None,
+            restored,
+            local: Vec::new(),
+            aside: Vec::new(),
+        }
     }
 }
 
@@ -139,6 +149,10 @@ impl ModelMachine {
             etcd_error: None,
             versions: InstalledVersions::default(),
         }
+    }
+
+    pub(super) fn keeps(&self, salvage: &Digest) -> bool {
+        self.volume.as_ref().is_some_and(|it| it.local.contains(salvage))
     }
 
     pub(super) fn data(&self) -> MemberData {

@@ -21,6 +21,7 @@ mod raft;
 mod store;
 pub mod submodels;
 mod trace;
+pub(crate) mod survivor_first;
 mod transitions;
 mod votes;
 pub(crate) mod witness;

@@ -53,7 +53,7 @@ impl World {
         if left.has(FaultKind::Crash) {
             into.push(Action::Crash(at));
         }
-        if !agent.pending.is_empty() {
+        if !agent.pending.is_empty() || self.is_idle(state, at) {
             return;
         }
         into.extend([

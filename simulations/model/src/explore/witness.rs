@@ -6,6 +6,7 @@ use super::{
     coverage::Coverage,
     faults::{ALWAYS, FaultKind},
     submodels::{BASE, Bounds, SubModel, decision},
+    survivor_first::HALF_FIRST,
     world::{State, World},
 };
 use protocol::{away, cluster::quorum, mutant::WitnessMutant, observation::Identity, witness};
@@ -123,7 +124,7 @@ pub(crate) fn model_for(mutant: WitnessMutant) -> Option<&'static SubModel> {
 
 impl SubModel {
     pub(super) fn has_witness(&self) -> bool {
-        ALL.iter().any(|it| it.name == self.name)
+        ALL.iter().any(|it| it.name == self.name) || self.name == HALF_FIRST
     }
 
     /// Whether an agent may find all others silent in any turn.
@@ -133,7 +134,7 @@ impl SubModel {
 
     /// Whether no read succeeds. Appends and acknowledgements that were under way still arrive.
     pub(super) fn is_link_cut(&self) -> bool {
-        self.name == SITE_OFF
+        matches!(self.name, SITE_OFF | HALF_FIRST)
     }
 
     /// Whether no agent ever runs on this machine.

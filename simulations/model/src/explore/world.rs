@@ -4,6 +4,7 @@
 //! one turn. Agents, machines and tables are stored once each, and a state holds their numbers.
 
 use super::{
+    action::Action,
     action::TurnConditions,
     agent::{ModelAgent, TurnState, TurnView},
     etcd::{Acknowledgements, Member, Run},
@@ -248,6 +249,10 @@ impl World {
             self.first.agents[at] = turned.agent;
             self.first.machines[at] = turned.machine;
             self.first.bucket = turned.bucket;
+            if self.sub.has_survivor_first() {
+                let recorded = self.apply(&self.first.clone(), Action::Perform(at, 0));
+                self.first = recorded.expect("it records its setting").state;
+            }
         }
     }
 
@@ -285,7 +290,8 @@ impl World {
             boot_id: String::new(),
             location: None,
         };
-        let mut core = Coordinator::new(policy, me);
+        let mut core =
+            Coordinator::new(policy, me).with_survivor_first(self.sub.has_survivor_first());
         core.end_turn();
         self.agents.put(ModelAgent { core, pending: Vec::new(), addition: None })
     }
@@ -350,6 +356,7 @@ impl World {
             objects: &mut self.objects,
             requested: Vec::new(),
             forbidden_start: false,
+            additions: [].into(),
         };
         let view = TurnView {
             records,
@@ -362,6 +369,7 @@ impl World {
             bounds: self.sub.bounds,
             machine_at_once: self.sub.machine_at_once,
             only_early: self.sub.is_only_early(),
+            survivor_first: self.sub.has_survivor_first(),
             answering: self.sub.answering(),
         };
         turn.run(&view);

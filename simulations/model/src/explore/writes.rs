@@ -56,7 +56,10 @@ pub(super) fn written(
 fn head(change: &Change, old: &ClusterRecord, new: &ClusterRecord) -> Option<&'static str> {
     let epoch = |ctrl: &ClusterRecord| ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
     let RecordChange::Ctrl { before: read, .. } = &*change.record else { return None };
-    let of_a_leader = !matches!(change.name, "acquire" | "operator" | "draft" | "pace" | "genesis");
+    let of_a_leader = !matches!(
+        change.name,
+        "acquire" | "operator" | "draft" | "local salvage" | "pace" | "genesis"
+    );
     if epoch(new) < epoch(old)
         || (of_a_leader && read.as_ref().is_some_and(|read| epoch(read) != epoch(old)))
     {
@@ -136,7 +139,8 @@ impl World {
         if would_live {
             return Some(RECOVERABLE);
         }
-        self.source_is_right(before, &counted, old, new)
+        self.check_local_source(before, new, &intact)
+            .or_else(|| self.source_is_right(before, &counted, old, new))
     }
 
     /// S12 and S15: the snapshot is of the incarnation that ends, and no recorded salvage reaches further.
@@ -150,7 +154,11 @@ impl World {
         let pin = new.source.as_ref()?.object.as_ref()?;
         let bucket = self.buckets.get(before.bucket);
         let is_it = |manifest: &&Manifest| (manifest.sha256, manifest.inc) == (pin.sha256, old.inc);
-        let Some(chosen) = bucket.values().find(is_it) else { return Some(LINEAGE) };
+        let Some(chosen) =
+            bucket.values().chain(self.tables.added(before.table).local_salvage()).find(is_it)
+        else {
+            return Some(LINEAGE);
+        };
         let salvaged = counted.seats.iter().filter_map(|(_, record)| {
             let salvage = record.salvage.as_ref()?;
             let of_now = salvage.attempt == old.attempt;

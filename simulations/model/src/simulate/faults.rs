@@ -48,6 +48,7 @@ pub(super) enum FollowUp {
     RestoreWithout,
     JoinAgain(usize, bool),
     ManualWork(ManualWork),
+    Strike(usize, Planned),
 }
 
 /// A copy of a machine's disks.
@@ -63,11 +64,7 @@ impl Sim {
         if let Some(next) = self.options.faults.get(index + 1) {
             self.schedule(next.at.saturating_sub(self.now), ScheduledEvent::StartFault(index + 1));
         }
-        if self.faults_ended
-            || !self.is_allowed(planned.fault)
-            || ((self.options.scenario.is_none() || planned.fault.loses_data())
-                && self.is_change_unrecorded())
-        {
+        if !self.may_strike(planned.fault) {
             return;
         }
         self.history.last_fault_at = self.now;
@@ -80,8 +77,28 @@ impl Sim {
         let is_of_site = super::sites::OF_SITES.contains(&planned.fault) && planned.pick % 5 < 4;
         if self.options.has_sites() && is_of_site {
             self.strike_site(machine, planned)
+        } else if self.options.has_survivor_first()
+            && planned.fault.loses_data()
+            && planned.pick % 7 < 3
+        {
+            let others = living.into_iter().filter(|at| *at != machine);
+            others.for_each(|at| self.strike(at, Planned { fault: Fault::Wiped, ..planned }));
         } else {
             self.inject(machine, planned)
+        }
+    }
+
+    fn may_strike(&mut self, fault: Fault) -> bool {
+        let needs_record = self.options.scenario.is_none() || fault.loses_data();
+        !self.faults_ended
+            && self.is_allowed(fault)
+            && !(needs_record && self.is_change_unrecorded())
+    }
+
+    fn strike(&mut self, machine: usize, planned: Planned) {
+        if self.may_strike(planned.fault) && !self.machines[machine].terminated {
+            self.history.last_fault_at = self.now;
+            self.inject(machine, planned);
         }
     }
 
@@ -382,6 +399,7 @@ impl Sim {
                 self.swap_volumes(one, other, duration);
             }
             FollowUp::StartAfterGate(machine) => self.start_after_gate(machine),
+            FollowUp::Strike(machine, planned) => self.strike(machine, planned),
             FollowUp::ManualWork(work) => self.work_manually(work),
             FollowUp::PutBack(machine, image) => self.put_back(machine, *image),
             FollowUp::DeleteTable(copy) => self.delete_table(copy),

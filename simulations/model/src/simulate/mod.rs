@@ -29,6 +29,7 @@ mod diverged;
 mod operators;
 mod turnover;
 mod sites;
+mod survivor_first;
 mod history;
 mod closure;
 mod safety;
@@ -161,6 +162,7 @@ pub struct Sim {
     branches: diverged::Branches,
     backups: checks::Backups,
     sites: sites::Sites,
+    local: survivor_first::LocalSalvages,
     hash: DefaultHasher,
     events: u64,
     event_log: Option<Vec<String>>,
@@ -219,6 +221,7 @@ impl Sim {
             branches: diverged::Branches::default(),
             backups: checks::Backups::default(),
             sites: sites::Sites::default(),
+            local: survivor_first::LocalSalvages::default(),
             hash: DefaultHasher::new(),
             events: 0,
             event_log: keep_log.then(Vec::new),

@@ -26,6 +26,8 @@ pub(super) const CHECKS_FROM: u64 = 1_000_840_000;
 
 /// The first seed in witness mode.
 const SITES_FROM: u64 = 2_000_000_000_000;
+/// The first seeds with `REQUORUM_RESTORE=survivor-first`: without witness mode, and with it.
+const SURVIVOR_FIRST_FROM: [u64; 2] = [1_500_000_000_000, 3_000_000_000_000];
 /// The first seed in which members may be away.
 const ABSENCES_FROM: u64 = SITES_FROM + 5_000;
 
@@ -171,6 +173,10 @@ impl Options {
     /// Whether that is so, and members are taken out: on request, and by `--shrink`.
     pub(super) const fn has_absences(&self) -> bool {
         self.seed >= ABSENCES_FROM && !self.seed.is_multiple_of(3)
+    }
+
+    pub(super) const fn has_survivor_first(&self) -> bool {
+        self.seed >= SURVIVOR_FIRST_FROM[self.has_sites() as usize]
     }
 
     /// Whether it has sites, and no fault loses data or needs an operator.

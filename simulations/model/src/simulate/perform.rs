@@ -143,7 +143,8 @@ impl Sim {
             {
                 self.save_diverged(machine, uid, inc, cluster_id)
             }
-            Effect::Data(effect) => self.work_on_data(machine, uid, effect),
+            Effect::Data(effect) => self.work_on_data(machine, uid, effect, addition),
+            Effect::Draft(effect) if addition.is_some() => self.discard_local(machine, &effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Etcd(EtcdEffect::Ping(urls)) => self.ping(machine, &urls),
             Effect::Etcd(_) if addition == Some(Addition::Seal) => return self.seal(machine),
@@ -203,10 +204,16 @@ impl Sim {
         let written = self.table.write_with(uid, change, addition, tag);
         let after = self.table.records(uid);
         if written == WriteOutcome::Applied {
-            self.check_branches(change, addition.is_some(), &before, &added);
+            self.check_branches(
+                change,
+                addition.is_some() && change.name != "local salvage",
+                &before,
+                &added,
+            );
         }
         if before != after {
             self.changed(change, &before, &after);
+            self.check_survivor_first(&before, &after, &added);
             self.check_new_fence(change, &before, &after);
             if let Some(old) = before.ctrl.as_ref().filter(|_| added.has_witness()) {
                 self.note_failover(old, addition.is_some());

@@ -42,7 +42,11 @@ impl Sim {
         machine: usize,
         uid: &str,
         effect: DataEffect,
+        addition: Option<Addition>,
     ) -> Outcome {
+        if let Some(Addition::Upload(manifest)) = addition {
+            return self.upload_local(machine, &manifest);
+        }
         let outcome = match effect {
             DataEffect::FetchPlan(pin) => match self.bucket.plan(&pin) {
                 Some(plan) => Outcome::Plan(plan.clone()),
@@ -64,7 +68,7 @@ impl Sim {
                 bad("etcd refuses a copy of this member")
             }
             DataEffect::SalvageCopy { inc, .. } | DataEffect::SalvageRunning { inc, .. } => {
-                self.salvage(machine, uid, inc)
+                self.salvage(machine, uid, inc, addition == Some(Addition::KeepLocal))
             }
             DataEffect::ReadCatalogue { inc, pointers } => {
                 let stale = self.chance(self.options.rates.stale);
@@ -163,7 +167,8 @@ impl Sim {
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
         }
         let Some(object) = &plan.source.object else { return bad("the plan names no snapshot") };
-        let Some(content) = self.bucket.sound(&object.sha256) else {
+        let Some(content) = self.bucket.readable(self.machines[machine].dir(), &object.sha256)
+        else {
             return bad("the snapshot is damaged");
         };
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
@@ -201,19 +206,20 @@ impl Sim {
     }
 
     /// Takes a snapshot of a copy of the stopped member's data, with its whole log applied.
-    fn salvage(&mut self, machine: usize, uid: &str, inc: u64) -> Outcome {
+    fn salvage(&mut self, machine: usize, uid: &str, inc: u64, is_local: bool) -> Outcome {
         let Some(mut state) = self.machines[machine].to_salvage(inc).cloned() else {
             return unavailable("there is no member to salvage");
         };
-        if state.commit == state.log.len() {
-            return self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc, None), None);
-        }
         let known = state.revision();
+        let doubt = (state.commit < state.log.len()).then_some(Doubt::Uncommitted);
         state.commit = state.log.len();
-        let doubt = Some(Doubt::Uncommitted);
-        let saved =
-            self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc, None), doubt);
-        if let Outcome::Saved(manifest) = &saved {
+        let saved = match is_local {
+            true => self.keep_local(machine, &state, state.manifest(uid, inc, doubt)),
+            false => {
+                self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc, None), doubt)
+            }
+        };
+        if let (Outcome::Saved(manifest), Some(_)) = (&saved, doubt) {
             self.history.count("the end of a log");
             self.history.known.insert(manifest.sha256, known);
         }

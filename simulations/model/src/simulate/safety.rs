@@ -65,6 +65,7 @@ impl Sim {
             "acquire"
                 | "operator"
                 | "draft"
+                | "local salvage"
                 | "pace"
                 | "genesis"
                 | "repair"
@@ -487,7 +488,8 @@ impl Sim {
             ));
         }
         let Some(object) = object else { return };
-        let (inc, all) = (self.lineage_of(old), self.history.manifests.iter());
+        let inc = self.approved_lineage(old, source).unwrap_or_else(|| self.lineage_of(old));
+        let all = self.history.manifests.iter();
         let mut it = all.map(|(_, m)| m).filter(|m| m.sha256 == object.sha256 && m.inc == inc);
         let trusted = it.clone().any(|manifest| may_be_restored(manifest, &old.adopted));
         let mine = it.next().is_some();

@@ -150,7 +150,14 @@ impl Sim {
         };
         let has_operator =
             old.request.is_some() || records.seats.iter().any(|it| it.1.attest.is_some());
-        let is_half = new.members.len() < quorum(old.voters_with_agents().count()) && !has_operator;
+        // A survivor that goes first is the only member, however many nodes take part.
+        let fenced = records
+            .seats
+            .iter()
+            .filter(|it| it.1.fence.as_ref().is_some_and(|it| it.attempt == old.attempt));
+        let nodes =
+            if self.local_source(new).is_some() { fenced.count() } else { new.members.len() };
+        let is_half = nodes < quorum(old.voters_with_agents().count()) && !has_operator;
         let is_approved = old.approved.iter().any(|it| it.parked.name() != "approval-ask");
         let source = new.source.as_ref().and_then(|it| it.object.as_ref());
         if let Some((cluster, source)) = old.cluster_id.zip(source)

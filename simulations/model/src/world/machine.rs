@@ -42,13 +42,16 @@ pub struct Volume {
     pub incarnation: Option<DataIncarnation>,
     /// `.requorum/swap.json`.
     pub swap: Option<String>,
-    /// `.requorum/new`, by plan.
+    /// `.requorum/new`, by plan, and `.requorum/local`.
     pub restored: BTreeMap<String, MemberState>,
     /// The fence marker.
     pub fence_marker: Option<AttemptId>,
     /// `.requorum/old`, with the incarnations.
     pub aside: Vec<(u64, MemberState)>,
 }
+
+/// How the names of local salvages begin in [`Volume::restored`].
+pub(super) const LOCAL: &str = "local/";
 
 /// The role of a member in Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -384,7 +387,11 @@ impl Machine {
             let mut peers = state.peers().iter();
             peers.any(|peer| peer.id == state.id && peer.peer_url == self.peer_url)
         };
-        self.dir().restored.iter().filter(move |(_, state)| mine(state)).map(|(plan, _)| plan)
+        self.dir()
+            .restored
+            .iter()
+            .filter(move |(name, state)| mine(state) && !name.starts_with(LOCAL))
+            .map(|(plan, _)| plan)
     }
 
     /// Whether the disks are as they were at the last observation.
@@ -512,7 +519,9 @@ impl Machine {
     pub fn discard(&mut self, keep: Option<Digest>) {
         let Volume { restored, swap, .. } = self.dir_mut();
         restored.retain(|name, _| {
-            swap.as_ref() == Some(name) || keep.is_some_and(|keep| keep.short() == *name)
+            name.starts_with(LOCAL)
+                || swap.as_ref() == Some(name)
+                || keep.is_some_and(|keep| keep.short() == *name)
         });
     }
 

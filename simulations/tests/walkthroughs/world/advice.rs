@@ -9,16 +9,18 @@ use protocol::{
 impl World {
     /// The state and the advice of each agent that runs.
     fn advice(&self) -> Vec<(Option<ClusterState>, Advice)> {
-        self.advice_with(Vec::new())
+        self.advice_with(|_| ())
     }
 
-    /// The same with reasons that come from outside the coordinators.
-    fn advice_with(&self, reasons: Vec<(String, Reason)>) -> Vec<(Option<ClusterState>, Advice)> {
+    /// The same after a change of the reports.
+    fn advice_with(
+        &self,
+        change: impl FnOnce(&mut AgentReports),
+    ) -> Vec<(Option<ClusterState>, Advice)> {
         let agents = self.agents.iter().filter(|agent| !agent.paused);
         let agents: Vec<_> =
             agents.map(|it| (it, self.machines[it.machine].moment(self.now))).collect();
-        let mut reports =
-            AgentReports { unix_time: self.now / 1000, reasons, ..AgentReports::default() };
+        let mut reports = AgentReports { unix_time: self.now / 1000, ..AgentReports::default() };
         for (agent, now) in &agents {
             let reasons = agent.notes.iter().cloned().chain(agent.core.findings(*now));
             reports
@@ -28,6 +30,7 @@ impl World {
                 agent.core.backup_state(*now, reports.unix_time, vec![reports.backup.clone()]);
             reports.backup = backup.unwrap_or(reports.backup);
         }
+        change(&mut reports);
         let advice = agents.iter().map(|(agent, now)| {
             (agent.core.outlook(*now).ok().map(|it| it.state), agent.core.advice(*now, &reports))
         });
@@ -39,11 +42,16 @@ impl World {
         self.advice().iter().any(|(_, advice)| advice.protection.gaps.is_empty())
     }
 
-    /// Handles `gaps` and `gaps bundle-fails=NAME`.
+    /// Handles `gaps` and `gaps bundle-fails=NAME`, as if nothing were saved for another hour.
     pub(super) fn show_gaps(&mut self, words: &[&str]) {
         let names = words.iter().filter_map(|it| it.strip_prefix("bundle-fails="));
         let reasons = names.map(|it| (it.into(), Reason::unsaved_bundle("a key is missing")));
-        let (_, advice) = self.advice_with(reasons.collect()).swap_remove(0);
+        let (_, advice) = self
+            .advice_with(|it| {
+                it.reasons.extend(reasons);
+                it.unix_time += 3600;
+            })
+            .swap_remove(0);
         self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
     }
 

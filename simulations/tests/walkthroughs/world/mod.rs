@@ -114,6 +114,7 @@ pub(crate) struct World {
     data_delay: u64,
     /// Observations include the provenance of the data.
     reads_provenance: bool,
+    survivor_first: bool,
     /// The clusters that operators have started without the gate since the last commit.
     started_manually: BTreeSet<ClusterId>,
     acked: Vec<u64>,
@@ -154,6 +155,7 @@ impl World {
             logs_refused: false,
             data_delay: 400,
             reads_provenance: false,
+            survivor_first: false,
             started_manually: BTreeSet::new(),
             acked: Vec::new(),
             lines: Vec::new(),
@@ -184,7 +186,8 @@ impl World {
         self.agents.push(Agent {
             process,
             machine,
-            core: Coordinator::new(self.policy_of(machine), me),
+            core: Coordinator::new(self.policy_of(machine), me)
+                .with_survivor_first(self.survivor_first),
             paused: false,
             held: Vec::new(),
             wake_at: self.now,

@@ -6,6 +6,7 @@ use protocol::{
     effect::Lane,
     effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
     event::{Failure, FailureKind, Outcome},
+    extension::Addition,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{InstanceState, TableState},
     plan::Plan,
@@ -61,12 +62,15 @@ impl World {
                     | DataEffect::SalvageRunning { .. }
             ) | Effect::Draft(DraftEffect::Prepare(_))
         );
+        if let Some(outcome) = self.work_on_local(agent, effect.lane()) {
+            return outcome;
+        }
         if moves && self.machines[machine].disk_full {
             let text = "/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned();
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
         }
         if let Effect::Data(DataEffect::SalvageCopy { inc, cluster_id }) = effect
-            && self.agents[agent].additions[&Lane::Data].is_some()
+            && self.agents[agent].additions[&Lane::Data] == Some(Addition::Diverged)
         {
             return self.save_diverged(machine, inc, cluster_id);
         }
@@ -74,6 +78,23 @@ impl World {
             return self.seal(machine);
         }
         self.execute(agent, effect, reason)
+    }
+
+    /// Uploads or deletes a local salvage. Returns `None` if the effect itself has yet to be performed.
+    fn work_on_local(&mut self, agent: usize, lane: Lane) -> Option<Outcome> {
+        let machine = self.agents[agent].machine;
+        let volume = self.machines[machine].dir_mut();
+        match self.agents[agent].additions[&lane].as_ref()? {
+            Addition::Upload(_) if self.faults[machine].mute => Some(unavailable(NO_SNAPSHOT)),
+            Addition::Upload(manifest) => {
+                Some(self.bucket.upload_local(self.now, volume, manifest))
+            }
+            Addition::DiscardLocal => {
+                volume.discard_local();
+                None
+            }
+            _ => None,
+        }
     }
 
     /// Performs an effect if the stores answer and the disk has space.
@@ -129,7 +150,7 @@ impl World {
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Data(
                 DataEffect::SalvageCopy { inc, .. } | DataEffect::SalvageRunning { inc, .. },
-            ) => self.salvage(machine, &uid, inc),
+            ) => self.salvage(agent, &uid, inc),
             Effect::Data(DataEffect::ReadCatalogue { inc, pointers }) => {
                 Outcome::Catalogue(self.bucket.manifests(inc, self.now, &pointers))
             }
@@ -267,7 +288,8 @@ impl World {
     }
 
     fn restore(&mut self, machine: usize, plan: &Plan, digest: Digest) -> Outcome {
-        let Some(content) = self.content(&plan.source) else {
+        let (volume, object) = (self.machines[machine].dir(), plan.source.object.as_ref());
+        let Some(content) = object.and_then(|it| self.bucket.readable(volume, &it.sha256)) else {
             return bad("the snapshot is damaged");
         };
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
@@ -324,8 +346,10 @@ impl World {
     }
 
     /// Takes a snapshot of a stopped member's data, with its whole log applied.
-    fn salvage(&mut self, machine: usize, uid: &str, inc: u64) -> Outcome {
-        if self.faults[machine].mute {
+    fn salvage(&mut self, agent: usize, uid: &str, inc: u64) -> Outcome {
+        let (machine, is_local) =
+            (self.agents[agent].machine, self.agents[agent].additions[&Lane::Data].is_some());
+        if self.faults[machine].mute && !is_local {
             return unavailable(NO_SNAPSHOT);
         }
         let Some(mut state) = self.machines[machine].to_salvage(inc).cloned() else {
@@ -333,6 +357,21 @@ impl World {
         };
         let doubt = (state.commit < state.log.len()).then_some(Doubt::Uncommitted);
         state.commit = state.log.len();
+        if is_local {
+            let taken_by = self.machines[machine].root.seat_id.expect("it has a seat");
+            let mut manifest = Manifest {
+                taken_by,
+                reason: SnapshotTrigger::Salvage,
+                ..state.manifest(uid, inc, doubt)
+            };
+            self.bucket.keep_local(
+                self.machines[machine].dir_mut(),
+                &mut manifest,
+                &state,
+                state.content([].into()),
+            );
+            return Outcome::Saved(manifest);
+        }
         self.publish(machine, uid, &state, (SnapshotTrigger::Salvage, inc), doubt)
     }
 

@@ -54,6 +54,7 @@ impl World {
             ("cloud", "terminated") => self.policy.cloud = CloudTrust::Terminated,
             ("cloud", "unlisted") => self.policy.cloud = CloudTrust::Unlisted,
             ("threshold", "1/N") => self.policy.threshold = Threshold::OneNth,
+            ("restore", how) => self.survivor_first = how == "survivor-first",
             ("prepare", "off") => self.policy.prepares = false,
             ("failure-period", "unset") => self.policy.confirms_early = true,
             ("provenance", "read") => self.reads_provenance = true,

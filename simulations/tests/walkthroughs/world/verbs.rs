@@ -20,6 +20,7 @@ use simulations::world::{
 };
 
 const DISTURBANCES: &[&str] = &[
+    "lose-local",
     "kill-etcd",
     "operator-stops",
     "operator-starts",
@@ -171,6 +172,7 @@ impl World {
             self.machines[machine].dir_mut().spoiled |= verb == "spoil";
             self.machines[machine].terminated |= verb == "terminate";
             match verb {
+                "lose-local" => self.machines[machine].dir_mut().discard_local(),
                 "wipe" => self.machines[machine].wipe(),
                 "power-off" => self.faults[machine].boots += 1,
                 "operator-starts" => self.pass_gate(machine),

@@ -5,6 +5,7 @@ pub(super) mod save;
 pub(crate) mod restore;
 pub(super) mod format;
 pub mod catalogue;
+mod local;
 mod look;
 mod manifest_cache;
 pub mod space;

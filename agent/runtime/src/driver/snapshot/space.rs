@@ -64,7 +64,7 @@ impl SnapshotStore {
     }
 
     /// The agent's directory in the data directory.
-    fn own_dir(&self) -> PathBuf {
+    pub(super) fn own_dir(&self) -> PathBuf {
         let scratch = self.ports.snapshots.scratch();
         scratch.parent().map_or_else(|| scratch.clone(), Path::to_owned)
     }

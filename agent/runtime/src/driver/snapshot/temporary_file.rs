@@ -18,7 +18,8 @@ impl Drop for TemporaryFile {
 
 /// The downloaded file of a snapshot. It is removed when this value is dropped.
 pub struct DownloadedSnapshot {
-    pub(super) _file: TemporaryFile,
+    /// `None` for a local salvage, which stays.
+    pub(super) _file: Option<TemporaryFile>,
     /// The file and what its verification found.
     pub verified: VerifiedFile,
 }

@@ -58,7 +58,7 @@ impl SnapshotCache {
     ) {
         if let Some(verified) = VerifiedFile::new(&file.0, found, &manifest.sha256) {
             let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
-            self.keep(&object_ref, DownloadedSnapshot { _file: file, verified }).await;
+            self.keep(&object_ref, DownloadedSnapshot { _file: Some(file), verified }).await;
         }
     }
 
@@ -181,7 +181,10 @@ mod tests {
         executor.change_machine(&MachineEffect::Start(start)).await.expect_err("no etcd is here");
         assert!(!path.exists(), "gone before etcd starts");
         let (_, _, path) = cache_file(store).await;
-        store.salvage(UID, SeatId(0), 1, ClusterId(1)).await.expect_err("no database is here");
+        store
+            .salvage(UID, SeatId(0), 1, ClusterId(1), false)
+            .await
+            .expect_err("no database is here");
         assert!(!path.exists(), "gone before a salvage");
         let (_, _, path) = cache_file(store).await;
         saved(store, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;

@@ -212,7 +212,7 @@ impl SnapshotStore {
                 object_ref.key, object_ref.sha256
             ))
         })?;
-        Ok(DownloadedSnapshot { _file: file, verified })
+        Ok(DownloadedSnapshot { _file: Some(file), verified })
     }
 
     /// Downloads a pack. One that is alone in its batch is written to the file `onto` meanwhile. Returns the pack's file
@@ -258,13 +258,16 @@ impl SnapshotStore {
         })
     }
 
-    /// Returns the cached file if it belongs to this snapshot and is unchanged. Otherwise downloads it.
+    /// Returns the local or cached file if it belongs to this snapshot and is unchanged. Otherwise downloads it.
     pub(crate) async fn cached_or_fetched(
         &self,
         uid: &str,
         object_ref: &ObjectRef,
         size: u64,
     ) -> Result<DownloadedSnapshot, DataFailure> {
+        if let Ok(Some(verified)) = self.local_file(&object_ref.key, &object_ref.sha256).await {
+            return Ok(DownloadedSnapshot { _file: None, verified });
+        }
         if let Some(cached) = self.state.cache.take(object_ref).await {
             let found = self.hash_file(cached.verified.path()).await;
             if found.is_ok_and(|found| found.sha256 == object_ref.sha256 && found.size == size) {

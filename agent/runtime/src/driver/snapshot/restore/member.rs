@@ -63,7 +63,9 @@ impl SnapshotStore {
 
     /// The bytes that must be free to restore a snapshot. Its verified file may be on the disk already.
     async fn space_to_restore(&self, object_ref: &ObjectRef, size: u64) -> u64 {
-        let written_before = if self.state.cache.is_of(object_ref).await { size } else { 0 };
+        let is_here =
+            self.state.cache.is_of(object_ref).await || self.local_path(&object_ref.key).exists();
+        let written_before = if is_here { size } else { 0 };
         space::needed_to_restore(size).saturating_sub(written_before)
     }
 

@@ -56,21 +56,30 @@ impl SnapshotStore {
         data: &StoredData,
         origin: SnapshotOrigin,
     ) -> Result<Manifest, Failure> {
+        self.publish(self.uncompared_manifest(uid, seat_id, data, origin)).await
+    }
+
+    pub(crate) fn uncompared_manifest(
+        &self,
+        uid: &str,
+        seat_id: SeatId,
+        data: &StoredData,
+        origin: SnapshotOrigin,
+    ) -> Manifest {
         let (save, facts) =
             (SaveRequest::whole(origin.reason, origin.inc), SnapshotFacts::default());
         let compared_with = ComparedWith { save: &save, facts: &facts, before: &[] };
-        self.publish_snapshot(uid, seat_id, data, origin, &compared_with).await
+        self.new_manifest(uid, seat_id, data, origin, &compared_with)
     }
 
-    /// Writes the manifest and returns it. If the same content was published before, returns that manifest.
-    pub(crate) async fn publish_snapshot(
+    pub(crate) fn new_manifest(
         &self,
         uid: &str,
         seat_id: SeatId,
         data: &StoredData,
         origin: SnapshotOrigin,
         compared_with: &ComparedWith<'_>,
-    ) -> Result<Manifest, Failure> {
+    ) -> Manifest {
         let facts = compared_with.facts;
         let mut manifest = Manifest {
             uid: uid.to_owned(),
@@ -101,6 +110,12 @@ impl SnapshotStore {
             facts.finding,
         )
         .or_else(|| (!origin.committed).then_some(Doubt::Uncommitted));
+        manifest
+    }
+
+    /// Writes the manifest and returns it. If the same content was published before, returns that manifest.
+    pub(crate) async fn publish(&self, manifest: Manifest) -> Result<Manifest, Failure> {
+        let uid = &manifest.uid;
         let key = self.keys(uid).under(&manifest.key());
         let bytes = encode_manifest(&manifest);
         let put =

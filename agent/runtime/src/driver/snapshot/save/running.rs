@@ -96,7 +96,8 @@ impl SnapshotStore {
                 format!("{gone} was deleted during the save; the next save stores a full file");
             return Err(unavailable(text));
         }
-        let manifest = self.publish_snapshot(uid, seat_id, &data, origin, &compared_with).await?;
+        let manifest =
+            self.publish(self.new_manifest(uid, seat_id, &data, origin, &compared_with)).await?;
         if manifest.data == data.key {
             step.join(&mut chain); // not earlier: a pack must not build on data without a manifest
         }

@@ -17,13 +17,14 @@ use std::path::Path;
 
 impl SnapshotStore {
     /// Makes a snapshot from a copy of the member's data, to the end of its log. `cluster_id` is used
-    /// if there is no log to read it from.
+    /// if there is no log to read it from. `is_local`: it is kept on this machine, and not uploaded.
     pub(crate) async fn salvage(
         &self,
         uid: &str,
         seat_id: SeatId,
         inc: u64,
         cluster_id: ClusterId,
+        is_local: bool,
     ) -> EffectResult {
         self.remove_cached_file().await; // the copy of the member and its snapshot need the space
         self.cancel_exports().await; // a restore needs the link
@@ -64,10 +65,15 @@ impl SnapshotStore {
             }
             self.check_file(&file.0).await
         };
-        let stored = tokio::try_join!(
-            check,
-            self.upload_file(uid, self.new_key(inc, SnapshotTrigger::Salvage), &file.0)
-        );
+        let key = self.new_key(inc, SnapshotTrigger::Salvage);
+        let store = async {
+            if is_local {
+                self.keep_local(key, &file.0).await
+            } else {
+                self.upload_file(uid, key, &file.0).await
+            }
+        };
+        let stored = tokio::try_join!(check, store);
         let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
@@ -80,6 +86,9 @@ impl SnapshotStore {
             min_etcd: inspected.min_etcd,
             reason: SnapshotTrigger::Salvage,
         };
+        if is_local {
+            return Ok(Outcome::Saved(self.uncompared_manifest(uid, seat_id, &data, origin)));
+        }
         let published = self.publish_without_comparison(uid, seat_id, &data, origin).await;
         let manifest = published.map_err(not_bad)?;
         self.state.cache.keep_uploaded(&manifest, file, &data.file.sha256).await;
@@ -136,10 +145,11 @@ impl SnapshotStore {
         seat_id: SeatId,
         inc: u64,
         cluster_id: ClusterId,
+        is_local: bool,
     ) -> DataResult {
         let _alone = self.state.restoring.lock().await; // or both could count on the same free space
         let size = self.ports.machine.data().await.size;
         self.has_spare_space(space::needed_to_restore(size), "to copy the member")?;
-        Ok(self.salvage(uid, seat_id, inc, cluster_id).await?)
+        Ok(self.salvage(uid, seat_id, inc, cluster_id, is_local).await?)
     }
 }

@@ -1,0 +1,116 @@
+//! Saves and restores with a slow link between each node and the bucket.
+
+use crate::cluster::{bucket, etcd_dir, exits, get, program, put, until_prints};
+use agent_ports::object_store::ObjectStore as _;
+use sim_drill::{
+    cluster::{Cluster, DrillOptions},
+    host::{Host, Wipe},
+    link::Link,
+    stores::PREFIX,
+    verdict::connect_patiently,
+};
+
+const NO_SAVES: (&str, &str) = ("REQUORUM_SNAPSHOT_INTERVAL", "0s");
+const NO_TESTS: (&str, &str) = ("REQUORUM_REHEARSAL_INTERVAL", "0s");
+const FIRST: (&str, &str) = ("REQUORUM_RESTORE", "survivor-first");
+const MB: usize = 1 << 20;
+
+/// A cluster with 20 MB, of which `random` do not compress, and links of this rate. No agent has saved that yet.
+async fn filled(
+    members: usize,
+    settings: &'static [(&str, &str)],
+    random: usize,
+    megabits: u64,
+) -> (Cluster, Vec<Link>) {
+    let options = DrillOptions { members, settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let mut cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    put(&cluster.hosts[0], "saved").await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    cluster.hosts.iter_mut().for_each(Host::kill_agent);
+    let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    for at in 0..20 {
+        let mut value = vec![0; MB];
+        fastrand::Rng::with_seed(at).fill(&mut value[..MB * random / 20]);
+        etcd.put(at.to_string(), value, None).await.expect("written");
+    }
+    let links = cluster.link_to_bucket().await.expect("they start");
+    links.iter().for_each(|it| it.set_megabits(megabits));
+    until_prints(&cluster, "status", "HEALTHY").await;
+    put(&cluster.hosts[members - 1], "unsaved").await;
+    (cluster, links)
+}
+
+fn wipe(hosts: &[Host]) {
+    hosts.iter().try_for_each(|it| it.wipe(Wipe::Data)).expect("wiped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn saves_go_on_during_an_export() {
+    let (cluster, _links) = filled(3, &[NO_TESTS], 0, 2).await;
+    let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    for _ in 0..2 {
+        let done = etcd.put("next", "", None).await.expect("written");
+        let revision = done.header().expect("a header").revision();
+        until_prints(&cluster, "snapshot ls -o json", &format!("{revision:020}")).await;
+    }
+    let export = bucket(&cluster).await.tail(&format!("{PREFIX}/snapshot.db"), 1).await;
+    assert!(export.expect("read").is_some_and(|it| it.size < MB as u64), "it is still the old one");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_survivor_goes_first_and_uploads_after_a_power_cut() {
+    let (mut cluster, links) = filled(3, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;
+    wipe(&cluster.hosts[..2]);
+    cluster
+        .until("all serve", async |it| it.all_serve().await.then_some(()))
+        .await
+        .expect("in time");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+    until_prints(&cluster, "status", "etcd3 has not uploaded").await;
+    cluster.hosts[2].power_off().and_then(|()| cluster.hosts[2].start_agent()).expect("restarted");
+    links.iter().for_each(|it| it.set_megabits(Link::FAST));
+    cluster.healed(2).await.expect("it is restored");
+    let stored = bucket(&cluster).await.list_stored(PREFIX).await.expect("listed");
+    assert!(
+        stored.iter().any(|it| it.key.contains("inc/1/data") && it.size > MB as u64),
+        "{stored:?}"
+    );
+    let local = cluster.hosts[2].data_dir().join(".requorum/local");
+    cluster
+        .until("the file is deleted", async |_| (!local.exists()).then_some(()))
+        .await
+        .expect("in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_is_asked_if_all_disks_are_lost_before_the_upload() {
+    let (mut cluster, links) = filled(3, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;
+    wipe(&cluster.hosts[..2]);
+    until_prints(&cluster, "status", "etcd3 has not uploaded").await;
+    cluster.hosts[2].kill_agent(); // it has the file open
+    wipe(&cluster.hosts);
+    cluster.hosts[2].start_agent().expect("started");
+    links.iter().for_each(|it| it.set_megabits(Link::FAST));
+    until_prints(&cluster, "status", "etcd3, the only survivor").await;
+    exits(&cluster.hosts[0], "approve 2", 0).await;
+    cluster.healed(3).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "saved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_other_site_makes_up_for_a_source_that_was_never_uploaded() {
+    let (mut cluster, links) = filled(2, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;
+    until_prints(&cluster, "witness on --prefer etcd1", "witness mode is on").await;
+    cluster.until_any_site_may_fail().await.expect("in time");
+    cluster.hosts[1].power_off().expect("it is off");
+    until_prints(&cluster, "status", "new writes are on one disk").await;
+    cluster.hosts[0].kill_agent();
+    wipe(&cluster.hosts[..1]);
+    cluster.hosts.iter_mut().try_for_each(Host::start_agent).expect("started");
+    links.iter().for_each(|it| it.set_megabits(Link::FAST));
+    until_prints(&cluster, "status", "etcd1, the only survivor").await;
+    exits(&cluster.hosts[1], "restore --undo --because TEXT", 0).await;
+    cluster.healed(3).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}

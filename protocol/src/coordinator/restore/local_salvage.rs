@@ -1,0 +1,230 @@
+//! Makes, records, uploads and deletes a local salvage (docs/protocol/survivor-first.md).
+
+use super::survivor_first::holds_log;
+use crate::{
+    change,
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        policy::Mode,
+    },
+    effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
+    extension::Addition,
+    manifest::{Manifest, SnapshotTrigger},
+    mutant::SurvivorMutant,
+    observation::{AlarmKind, LogSummary},
+    reason::ReasonCode,
+    registry::{
+        ApprovalReason, Evidence, Phase, WaitingFor,
+        added::{Field, LocalSalvage, Upload},
+    },
+    source,
+};
+
+impl ClusterView<'_> {
+    pub(super) fn goes_first(&self) -> bool {
+        self.sole_survivor() == Some(self.seat_id)
+    }
+
+    /// Rule 2: whether a save would only delay the restore. Only a snapshot from etcd itself shows a CORRUPT alarm.
+    pub(crate) fn skips_saves(&self) -> bool {
+        let is_coming = || {
+            let failing = self.failing_since(self.seat_id).map(|at| self.now.since(at));
+            self.policy().mode != Mode::Off && failing < Some(self.timers().confirm.times(2))
+        };
+        self.sole_survivor().is_some()
+            && self.ctrl.paused.is_none()
+            && (self.ctrl.phase == Phase::Fencing || is_coming())
+            && !self.runs_without_a_log()
+            && self
+                .answer()
+                .is_none_or(|it| it.alarms.iter().all(|it| it.kind != AlarmKind::Corrupt))
+    }
+
+    /// Rule 2: the survivor's step after its fence. If that does not hold the log, an ordinary salvage follows.
+    pub(super) fn salvage_locally(&self, log: &LogSummary) -> Option<Step> {
+        let (inc, cluster_id) = self.served_last()?;
+        let is_whole = |it: &Manifest| it.inc == inc && holds_log(it, log);
+        let recorded = self.own_local().map(|it| &it.manifest);
+        if recorded.into_iter().chain(self.unrecorded()).any(is_whole) {
+            return Step::wait(ReasonCode::Salvaging, "has a snapshot of its data on this machine");
+        }
+        if !self.goes_first() || self.core.known.local.tried == Some(self.ctrl.attempt) {
+            return None;
+        }
+        let text = "makes a snapshot from a copy of its data, to restore it here first";
+        Step::act_with(
+            DataEffect::SalvageCopy { inc, cluster_id },
+            Addition::KeepLocal,
+            ReasonCode::Salvaging,
+            text,
+        )
+    }
+
+    /// The salvage on record that this machine has to upload.
+    fn own_local(&self) -> Option<&LocalSalvage> {
+        let local = self.added().local.as_ref()?;
+        (local.instance == self.core.me.instance
+            && local.upload == Upload::Pending
+            && !self.is_volume_away())
+        .then_some(local)
+    }
+
+    fn unrecorded(&self) -> Option<&Manifest> {
+        let (_, made) = self.core.known.local.made.as_ref()?;
+        (made.inc == self.ctrl.inc
+            && self.added().local_salvage() != Some(made)
+            && self.goes_first())
+        .then_some(made)
+    }
+
+    /// The steps of each agent.
+    pub(crate) fn local_part(&self) -> Option<Step> {
+        let owner = self.owner()?;
+        if self.core.survivor_first && !self.agrees(self.seat_id) {
+            let write =
+                TableEffect::Write(change::survivor_first(self.seat_id, self.records, owner));
+            let field = Addition::Field(Field::SurvivorFirst(owner.nonce.clone()).change());
+            return Step::act_with(
+                write,
+                field,
+                ReasonCode::AllWell,
+                "records that a survivor may go first",
+            );
+        }
+        if let Some(manifest) = self.unrecorded().cloned() {
+            let local = LocalSalvage {
+                instance: self.core.me.instance.clone(),
+                manifest,
+                upload: Upload::Pending,
+            };
+            return self
+                .record_local(Some(local), "records the snapshot that it keeps on this machine");
+        }
+        self.discard_local().or_else(|| self.upload_local()).or_else(|| self.supersede_local())
+    }
+
+    fn record_local(&self, local: Option<LocalSalvage>, text: &'static str) -> Option<Step> {
+        let write = TableEffect::Write(change::local_salvage(self.ctrl));
+        Step::act_with(
+            write,
+            Addition::Field(Field::Local(local).change()),
+            ReasonCode::Saving,
+            text,
+        )
+    }
+
+    /// Rule 4.
+    fn upload_local(&self) -> Option<Step> {
+        let local = self.own_local()?;
+        if let Some((_, upload)) =
+            self.core.known.local.ended.filter(|it| it.0 == local.manifest.sha256)
+        {
+            let text = match upload == Upload::Done {
+                true => "records that the snapshot of its data is in the bucket",
+                false => "records that the snapshot on this machine is missing or damaged",
+            };
+            let is_needed = upload != Upload::Done || self.local_source().is_some();
+            return self
+                .record_local(is_needed.then(|| LocalSalvage { upload, ..local.clone() }), text);
+        }
+        if self.defers_upload() {
+            return None;
+        }
+        Step::act_with(
+            DataEffect::Verify(source::from_manifest(&local.manifest, 0)),
+            Addition::Upload(local.manifest.clone().into()),
+            ReasonCode::Saving,
+            "uploads the snapshot that it has kept on this machine",
+        )
+    }
+
+    /// Whether the upload would delay a restore that is making progress.
+    fn defers_upload(&self) -> bool {
+        let (ctrl, limit) = (self.ctrl, self.timers().fence);
+        if matches!(ctrl.phase, Phase::Idle | Phase::Healing) {
+            let is_new = self
+                .core
+                .known
+                .local
+                .made
+                .as_ref()
+                .is_some_and(|(at, _)| self.now.since(*at) < limit);
+            return is_new && ctrl.paused.is_none() && self.offered().is_some();
+        }
+        let goes_on = if ctrl.phase == Phase::Fencing {
+            (self.offered().is_some() || self.has_later_log())
+                && ctrl.paused.is_none()
+                && self.copies().failed == 0
+                && matches!(ctrl.parked, None | Some(WaitingFor::Approval(ApprovalReason::Ask)))
+        } else {
+            self.mine.restore.as_ref().is_none_or(|it| !it.failed || it.attempt != ctrl.attempt)
+        };
+        goes_on && self.in_phase() < limit
+    }
+
+    /// Whether this seat's fence shows more than its local salvage has.
+    fn has_later_log(&self) -> bool {
+        let fence = self.mine.fence.as_ref().filter(|it| {
+            it.attempt == self.ctrl.attempt && it.kind == Evidence::Consent && self.ctrl.opened
+        });
+        let log = fence.and_then(|it| Some((it.inc, it.log.as_ref()?.last_saved())));
+        log > self.added().local_salvage().map(|it| (it.inc, it.last_entry()))
+    }
+
+    /// The upload takes turns with other work that keeps failing, for example for lack of space.
+    pub(crate) fn overdue_upload(&self) -> Option<Step> {
+        let known = &self.core.known;
+        self.owner()
+            .filter(|_| known.failures.contains_key(&Lane::Data) && !known.local.was_last)?;
+        self.upload_local()
+    }
+
+    /// Whether the running transfer delays a survivor that goes first.
+    pub(super) fn delays_survivor(&self) -> bool {
+        if let Some(Effect::Data(DataEffect::Save(save))) = self.core.lanes.running(Lane::Data) {
+            return save.reason != SnapshotTrigger::Hand && self.skips_saves();
+        }
+        matches!(self.core.known.local.running, Some(Addition::Upload(_))) && self.defers_upload()
+    }
+
+    /// Rule 5: takes the incarnation's first snapshot, and then removes the record.
+    fn supersede_local(&self) -> Option<Step> {
+        let local = self.local_source().filter(|it| !self.can_upload(it))?;
+        if !self.is_at_rest() || !self.reaches_quorum() || !self.is_first_healthy() {
+            return None;
+        }
+        if self.newest_snapshot().is_none() {
+            let is_tried = self.last_saved().is_some_and(|(_, it)| it.inc == self.ctrl.inc);
+            let why = "takes the first snapshot of the new incarnation";
+            return Step::act(self.save(SnapshotTrigger::Opened, None), ReasonCode::Saving, why)
+                .filter(|_| !is_tried);
+        }
+        let (votes, seat_id) = (&self.core.known.votes, local.manifest.taken_by);
+        let is_silent = self.ctrl.seat(seat_id).is_some() && self.vote(seat_id).is_none();
+        let waited = if is_silent { votes.unchanged_for(seat_id) } else { self.in_phase() };
+        let may_return = local.upload == Upload::Pending && waited < self.timers().fence;
+        self.record_local(None, "records that the new incarnation has a snapshot")
+            .filter(|_| !may_return)
+    }
+
+    /// Deletes the file once no record asks for its upload.
+    fn discard_local(&self) -> Option<Step> {
+        let known = &self.core.known.local;
+        let is_over = || {
+            // The volume may have come from the recorded machine.
+            let is_needed = (self.own_local().is_some() || self.local_gap().is_some())
+                && !SurvivorMutant::SalvageDiscarded.is_on();
+            !is_needed && self.is_at_rest() && self.reaches_quorum()
+        };
+        if !known.has_file || known.running.is_some() || !is_over() {
+            return None;
+        }
+        let discard = DraftEffect::Discard { keep: self.ctrl.plan.as_ref().map(|pin| pin.sha256) };
+        Step::act_with(
+            discard,
+            Addition::DiscardLocal,
+            ReasonCode::AllWell,
+            "deletes any snapshot that it has kept on this machine",
+        )
+    }
+}

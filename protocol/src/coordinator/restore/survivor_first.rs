@@ -1,0 +1,193 @@
+//! Decides when the only member with data is restored alone, from a salvage that is not in the bucket yet, and what
+//! happens if that member is lost (docs/protocol/survivor-first.md). `local_salvage` has the survivor's own steps.
+
+use crate::{
+    cluster::SeatId,
+    coordinator::cluster_view::{ClusterView, Step},
+    fence,
+    manifest::{Doubt, Manifest},
+    mutant::SurvivorMutant,
+    observation::LogSummary,
+    reason::{Reason, ReasonCode},
+    registry::{
+        ApprovalReason, Phase, Proposal, RestoreSource,
+        added::{LocalSalvage, Upload},
+    },
+    source,
+    vote::Health,
+};
+use alloc::{borrow::Cow, format, vec::Vec};
+
+fn is_source(local: &LocalSalvage, source: &RestoreSource) -> bool {
+    source.object.as_ref().is_some_and(|it| it.key == local.manifest.data)
+}
+
+pub(super) fn holds_log(salvage: &Manifest, log: &LogSummary) -> bool {
+    salvage.last_entry() >= log.last_saved() || SurvivorMutant::ShortSalvageTaken.is_on()
+}
+
+impl<'a> ClusterView<'a> {
+    /// Whether the last agent of a seat had the setting.
+    pub(super) fn agrees(&self, seat_id: SeatId) -> bool {
+        let agreed = self.added().survivor_first.get(&seat_id);
+        self.records.seat(seat_id).owner.as_ref().is_some_and(|it| Some(&it.nonce) == agreed)
+    }
+
+    fn all_agree(&self) -> bool {
+        !self.added().survivor_first.is_empty()
+            && self.ctrl.seats.iter().all(|it| self.agrees(it.id) || self.is_vacant(it.id))
+    }
+
+    /// Rule 1: the one voter with data, if it may go first. Votes stand in for the fences that are still to come.
+    pub(crate) fn sole_survivor(&self) -> Option<SeatId> {
+        let ctrl = self.ctrl;
+        let applies = self.all_agree()
+            && ctrl.is_guarded()
+            && ctrl.named_source().is_none()
+            && self.local_source().is_none()
+            && self.diverged_seats().next().is_none()
+            && !self.quorum_is_proven();
+        if !applies {
+            return None;
+        }
+        let standing =
+            (ctrl.phase == Phase::Fencing).then(|| fence::fence_status(ctrl, self.records));
+        let half = self.winning_half();
+        let may_have_data = |id: &SeatId| match (&standing, self.vote(*id)) {
+            (Some(it), _) if !it.missing.contains(id) => it.intact.contains(id),
+            _ if half.as_ref().is_some_and(|it| !it.contains(id)) => false,
+            _ if self.records.is_attested(*id, ctrl.inc) => false,
+            (_, Some(vote)) => !matches!(vote.health, Health::DataLost | Health::NeverRan),
+            (_, None) => !standing.as_ref().is_some_and(|it| it.blocks) && !self.expects_failover(),
+        };
+        let with_data =
+            Vec::from_iter(ctrl.members.iter().map(|it| it.seat_id).filter(may_have_data));
+        let [only] = with_data[..] else { return None };
+        let is_able = self.shortage_of(only).is_none()
+            && self.able_seats(None).iter().any(|it| it.id == only);
+        (is_able && !self.is_restart_enough()).then_some(only)
+    }
+
+    /// Whether the machine with the file runs, and has yet to upload it.
+    pub(super) fn can_upload(&self, local: &LocalSalvage) -> bool {
+        let vote = self.vote(local.manifest.taken_by);
+        local.upload == Upload::Pending
+            && vote
+                .is_some_and(|it| it.instance == local.instance && it.health != Health::Unmounted)
+    }
+
+    /// The local salvage that the next commit may use.
+    pub(super) fn offered(&self) -> Option<&'a Manifest> {
+        let it = &self.added().local.as_ref().filter(|it| self.can_upload(it))?.manifest;
+        (it.inc == self.ctrl.inc && self.sole_survivor() == Some(it.taken_by)).then_some(it)
+    }
+
+    /// Rule 3: the one seat that restores this source, if it is the local salvage.
+    pub(super) fn restores_alone(&self, source: &RestoreSource) -> Option<SeatId> {
+        self.added().local.as_ref().filter(|it| is_source(it, source))?;
+        Some(self.offered()?.taken_by)
+    }
+
+    /// Rule 3: the local salvage competes with the snapshots in the bucket, and replaces those of the same state.
+    pub(super) fn with_offered<'c>(&self, catalogue: &'c [Manifest]) -> Cow<'c, [Manifest]> {
+        let Some(local) = self.offered() else { return catalogue.into() };
+        let differs = |it: &&Manifest| {
+            (it.revision, it.last_entry()) != (local.revision, local.last_entry())
+                || !matches!(it.doubt, None | Some(Doubt::Uncommitted))
+        };
+        catalogue.iter().filter(differs).chain([local]).cloned().collect()
+    }
+
+    /// Whether the local salvage holds this fenced log.
+    pub(super) fn is_held_locally(&self, log: &LogSummary) -> bool {
+        self.offered().is_some_and(|it| holds_log(it, log))
+    }
+
+    /// The record of a local salvage from which the present incarnation was restored.
+    pub(crate) fn local_source(&self) -> Option<&'a LocalSalvage> {
+        let (local, source) = self.added().local.as_ref().zip(self.ctrl.source.as_ref())?;
+        is_source(local, source).then_some(local)
+    }
+
+    /// The seat that has gone first, while it has the only voter.
+    pub(crate) fn gone_first(&self) -> Option<SeatId> {
+        let seat_id = self.local_source()?.manifest.taken_by;
+        self.ctrl.members.iter().all(|it| it.seat_id == seat_id).then_some(seat_id)
+    }
+
+    /// Any further plan needs its source in the bucket.
+    pub(super) fn await_upload(&self, source: &RestoreSource) -> Option<Step> {
+        let local =
+            self.local_source().filter(|it| is_source(it, source) && self.can_upload(it))?;
+        let text =
+            format!("waits until {} has uploaded its data", self.name(local.manifest.taken_by));
+        Step::wait(ReasonCode::Salvaging, text)
+    }
+
+    /// Rule 6: the predecessor's newest snapshot, if nothing is left of an incarnation that began with a local salvage.
+    #[expect(clippy::result_large_err, reason = "the step is taken at once")]
+    pub(super) fn before_local_source(&self) -> Result<Option<&Manifest>, Step> {
+        let applies = self.ctrl.opened && self.ctrl.named_source().is_none();
+        let Some(LocalSalvage { manifest, .. }) = self.local_source().filter(|_| applies) else {
+            return Ok(None);
+        };
+        // Like the present incarnation's, these are listed again while there is nothing to restore.
+        let catalogue = self.catalogue_of(manifest.inc, self.listed_at().unwrap_or_default())?;
+        let usable =
+            source::newest_first(self.ctrl, manifest.inc, catalogue, &self.bad_snapshots());
+        Ok(usable.into_iter().find(|it| it.cluster_id == manifest.cluster_id))
+    }
+
+    /// Rule 6: asks before writes are given up that were only on the survivor's disk.
+    pub(super) fn ask_about_going_back(
+        &self,
+        chosen: &RestoreSource,
+        proposal: Proposal,
+    ) -> Option<Step> {
+        let local =
+            &self.added().local.as_ref().filter(|_| self.ctrl.named_source().is_none())?.manifest;
+        let goes_back = match self.local_source() {
+            Some(_) if self.ctrl.opened => {
+                Manifest::inc_of(&chosen.object.as_ref()?.key) < Some(self.ctrl.inc)
+            }
+            Some(_) => chosen.revision < local.revision,
+            None => local.inc == self.ctrl.inc && chosen.revision < local.revision,
+        };
+        if !goes_back || SurvivorMutant::GoesBackUnasked.is_on() {
+            return None;
+        }
+        let name = self.name(local.taken_by);
+        let why = format!(
+            "the last state of {name}, the only survivor, is in no log or snapshot that is left"
+        );
+        let mut otherwise = format!("bring back the disk of {name}");
+        if self.local_source().is_some() {
+            otherwise += ", or run `requorum restore --undo --because TEXT` on a node whose old data is newer";
+        }
+        self.propose(proposal, ApprovalReason::Loss, &why, &otherwise)
+    }
+
+    /// Why the cluster is not protected after a survivor has gone first.
+    pub(crate) fn local_gap(&self) -> Option<Reason> {
+        let local = self.local_source().filter(|it| it.upload != Upload::Done)?;
+        let text = format!(
+            "{} has not uploaded the data of the last restore",
+            self.name(local.manifest.taken_by)
+        );
+        let text =
+            self.report_single_disk().into_iter().fold(text, |text, it| text + ", and " + &it.text);
+        Some(Reason::new(ReasonCode::NoSnapshot, text))
+    }
+
+    pub(crate) fn report_single_disk(&self) -> Option<Reason> {
+        let [only] = self.ctrl.members[..] else { return None };
+        let is_healing = self.ctrl.phase == Phase::Healing && self.ctrl.seats.len() > 1;
+        (is_healing && self.agrees(only.seat_id)).then(|| {
+            let name = self.name(only.seat_id);
+            let text = format!(
+                "new writes are on one disk, that of {name}, until a second voter has them"
+            );
+            Reason::new(ReasonCode::Degraded, text)
+        })
+    }
+}

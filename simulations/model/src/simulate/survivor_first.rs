@@ -1,0 +1,166 @@
+//! Local salvages, the faults that strike their machines, and S33 (`docs/protocol/survivor-first.md`).
+
+use super::{
+    Sim,
+    faults::FollowUp,
+    lineage::may_be_restored,
+    planned::{Fault, Planned},
+};
+use crate::world::{etcd::MemberState, unavailable};
+use protocol::{
+    cluster::Digest,
+    effect::DraftEffect,
+    event::Outcome,
+    manifest::{Manifest, SnapshotTrigger},
+    registry::{ClusterRecord, Phase, Records, RestoreSource, added::AddedFields},
+};
+use std::collections::BTreeMap;
+
+/// The first three lose no data.
+const STRIKES: [Fault; 9] = [
+    Fault::AgentKilled,
+    Fault::PowerCut,
+    Fault::CutFromStores,
+    Fault::DiskFull,
+    Fault::Unmounted,
+    Fault::VolumeMoved,
+    Fault::Destroyed,
+    Fault::Wiped,
+    Fault::Wiped,
+];
+
+/// The salvages that a commit has used before their upload was on record.
+pub(super) type LocalSalvages = BTreeMap<Digest, Manifest>;
+
+/// Whether an operator has answered a question that proposed no better source.
+fn is_approved(old: &ClusterRecord, source: &RestoreSource) -> bool {
+    let answered = old.asked.as_ref().filter(|it| old.approved.contains(&it.approval));
+    answered.and_then(|it| it.proposal).is_some_and(|it| it.revision <= source.revision)
+}
+
+impl Sim {
+    /// Every other time a fault follows, because random ones seldom come before the upload.
+    pub(super) fn keep_local(
+        &mut self,
+        machine: usize,
+        state: &MemberState,
+        manifest: Manifest,
+    ) -> Outcome {
+        self.check_followed(machine, "backs up");
+        let mut manifest = Manifest {
+            taken_by: self.seat_of(machine),
+            reason: SnapshotTrigger::Salvage,
+            ..manifest
+        };
+        let content = state.content(self.alarms_of(state.cluster));
+        self.bucket.keep_local(self.machines[machine].dir_mut(), &mut manifest, state, content);
+        self.saved(&manifest);
+        if self.chance(500) {
+            let kinds = if self.options.has_only_outages() { 3 } else { STRIKES.len() };
+            let (fault, after) = (
+                STRIKES[self.rng.usize(..kinds)],
+                self.rng.u64(..self.options.timers().confirm.0 * 2),
+            );
+            let planned = Planned {
+                at: self.now + after,
+                fault,
+                pick: self.rng.u64(..1000),
+                duration: self.rng.u64(1..30_000),
+            };
+            self.follow_up(after, FollowUp::Strike(machine, planned));
+        }
+        Outcome::Saved(manifest)
+    }
+
+    /// Half of the tries fail, which stands for a slow link.
+    pub(super) fn upload_local(&mut self, machine: usize, manifest: &Manifest) -> Outcome {
+        if self.chance(500) {
+            return unavailable("the upload broke off");
+        }
+        let outcome = self.bucket.upload_local(self.now, self.machines[machine].dir(), manifest);
+        // A listing shows it only from now on.
+        let entries = self.history.manifests.iter_mut().filter(|it| it.1 == *manifest);
+        entries.for_each(|it| it.0 = self.now);
+        self.unless_lost(outcome)
+    }
+
+    pub(super) fn discard_local(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
+        let unsent = self.records().ctrl.as_ref().and_then(|it| self.unsent_source(it));
+        if unsent.is_some_and(|it| self.machines[machine].dir().has_local(&it)) {
+            self.fail(
+                "S33: a source is deleted before the bucket has it or a later snapshot".into(),
+            );
+        }
+        self.machines[machine].dir_mut().discard_local();
+        self.work_on_draft(machine, effect)
+    }
+
+    pub(super) fn local_source(&self, ctrl: &ClusterRecord) -> Option<&Manifest> {
+        self.local.get(&ctrl.source.as_ref()?.object.as_ref()?.sha256)
+    }
+
+    /// Whether any incarnation since that of this salvage has stored a snapshot that is not doubtful.
+    fn is_superseded(&self, local: &Manifest) -> bool {
+        let adopted = Vec::from_iter(self.records().ctrl.iter().flat_map(|it| it.adopted.clone()));
+        self.history.manifests.iter().any(|(_, it)| {
+            it.inc > local.inc
+                && may_be_restored(it, &adopted)
+                && self.bucket.manifest(&it.key()).is_some()
+        })
+    }
+
+    fn unsent_source(&self, ctrl: &ClusterRecord) -> Option<Digest> {
+        let local = self.local_source(ctrl).filter(|it| !self.is_superseded(it))?;
+        self.bucket.manifest(&local.key()).is_none().then_some(local.sha256)
+    }
+
+    /// S15's exception: the incarnation of a local source that is still on record, if an operator goes back to it.
+    pub(super) fn approved_lineage(
+        &self,
+        old: &ClusterRecord,
+        source: &RestoreSource,
+    ) -> Option<u64> {
+        let inc = self.local_source(old).filter(|_| old.resume != Some(Phase::Idle))?.inc;
+        (Manifest::inc_of(&source.object.as_ref()?.key) == Some(inc) && is_approved(old, source))
+            .then_some(inc)
+    }
+
+    /// S33, for a write that was applied to `before` and `added`.
+    pub(super) fn check_survivor_first(
+        &mut self,
+        before: &Records,
+        after: &Records,
+        added: &AddedFields,
+    ) {
+        let Some((old, new)) = before.ctrl.as_ref().zip(after.ctrl.as_ref()) else { return };
+        if new.phase == Phase::Idle && self.unsent_source(new).is_some() {
+            self.fail("S33: the predecessor's snapshots may be pruned before the upload".into());
+        }
+        let Some(source) = new.source.as_ref().filter(|_| new.inc > old.inc) else { return };
+        let is_source =
+            |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.sha256 == it.sha256);
+        if let Some(local) = added.local_salvage().filter(is_source) {
+            self.local.insert(local.sha256, local.clone());
+            self.history.count("survivor first");
+            let is_alone = new.members.iter().all(|it| it.seat_id == local.taken_by);
+            if self.unsent_source(new).is_some() && !(is_alone && old.is_guarded()) {
+                self.fail(
+                    "S33: a rollback or another node needs a source that is not uploaded".into(),
+                );
+            }
+        }
+        let after_commit = self.local_source(old).filter(|it| !self.is_superseded(it));
+        let before_commit = added.local_salvage().filter(|it| it.inc == old.inc);
+        let is_lost = (old.opened && after_commit.is_some())
+            || after_commit.or(before_commit).is_some_and(|it| source.revision < it.revision);
+        if is_lost && old.named_source().is_none() {
+            self.history.count("sole voter lost");
+            if !is_approved(old, source) {
+                self.fail(
+                    "S33: the writes of a survivor that went first are given up without approval"
+                        .into(),
+                );
+            }
+        }
+    }
+}
