@@ -81,7 +81,8 @@ impl Link {
 
 async fn connect(mut client: TcpStream, to: SocketAddr, ways: Arc<[Way; 2]>) -> io::Result<()> {
     let mut server = TcpStream::connect(to).await?;
-    client.set_nodelay(true).and(server.set_nodelay(true))?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
     let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
     tokio::try_join!(ways[0].carry(from_client, to_server), ways[1].carry(from_server, to_client))
         .map(drop)

@@ -148,21 +148,21 @@ impl ClusterView<'_> {
             return self.take_prepared(plan, digest).or_else(restore);
         }
         if has_failed || reported.is_none_or(|restored| restored.attempt != self.ctrl.attempt) {
-            // A survivor that goes first has no other member to be compared with.
-            let is_alone = self.gone_first().is_some() && self.policy().prepares;
             return self.report(RestoreReport {
                 plan: digest,
-                content: if is_alone {
-                    self.offline_content()
-                } else {
-                    self.prepared_content(plan)
-                },
+                content: self.content_to_report(plan),
                 attempt: self.ctrl.attempt,
                 started: None,
                 failed: false,
             });
         }
         None
+    }
+
+    /// A survivor that goes first needs no quarantine even without a draft, because there is no other member.
+    fn content_to_report(&self, plan: &Plan) -> Option<Digest> {
+        let is_alone = self.gone_first().is_some() && self.policy().prepares;
+        if is_alone { self.offline_content() } else { self.prepared_content(plan) }
     }
 
     /// Waits if this machine is a successor with a different peer URL, because the seat's member still has the old URL.

@@ -44,7 +44,9 @@ impl<'a> ClusterView<'a> {
         let applies = self.all_agree()
             && ctrl.is_guarded()
             && ctrl.named_source().is_none()
+            // Rule 6 needs a snapshot of this incarnation to go back to.
             && self.local_source().is_none()
+            && ![Some(ctrl.phase), ctrl.resume].contains(&Some(Phase::Open))
             && self.diverged_seats().next().is_none()
             && !self.quorum_is_proven();
         if !applies {

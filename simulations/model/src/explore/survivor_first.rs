@@ -46,10 +46,12 @@ pub(crate) const ALL: &[SubModel; 3] = &[
 
 /// The sub-model that must notice a mutant.
 pub(crate) const fn model_for(mutant: SurvivorMutant) -> &'static SubModel {
-    match mutant {
-        SurvivorMutant::ShortSalvageTaken => &ALL[1],
-        SurvivorMutant::GoesBackUnasked | SurvivorMutant::SalvageDiscarded => &ALL[2],
-        _ => &ALL[0],
+    if matches!(mutant, SurvivorMutant::OthersPlanned) {
+        &ALL[0]
+    } else if matches!(mutant, SurvivorMutant::ShortSalvageTaken) {
+        &ALL[1]
+    } else {
+        &ALL[2]
     }
 }
 

@@ -111,6 +111,13 @@ impl Sim {
                 self.has_member_of(*at, &here) || (here.fs == ran.fs && here.inc >= ran.inc)
             })
         };
+        // The root disk learns of a first start only after the lock table.
+        let recorded = self.records().seat(self.seat_of(machine)).ran.clone();
+        if recorded.is_some_and(|it| {
+            it.instance == ran.instance && it.inc > ran.inc && self.has_member_of(machine, &it)
+        }) {
+            return;
+        }
         if is_its(&machine) {
             return self.empty(machine); // its agent asks for the removal of the other member
         }

@@ -133,7 +133,8 @@ impl Sim {
         added: &AddedFields,
     ) {
         let Some((old, new)) = before.ctrl.as_ref().zip(after.ctrl.as_ref()) else { return };
-        if new.phase == Phase::Idle && self.unsent_source(new).is_some() {
+        if old.phase != Phase::Idle && new.phase == Phase::Idle && self.unsent_source(new).is_some()
+        {
             self.fail("S33: the predecessor's snapshots may be pruned before the upload".into());
         }
         let Some(source) = new.source.as_ref().filter(|_| new.inc > old.inc) else { return };
