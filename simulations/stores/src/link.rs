@@ -42,6 +42,7 @@ pub struct Link {
 #[derive(Debug, Default)]
 struct Way {
     bytes_a_second: AtomicU64,
+    carried: AtomicU64,
     /// When all that is queued will have been sent.
     free_at: Mutex<Option<Instant>>,
 }
@@ -71,6 +72,11 @@ impl Link {
     /// Where it listens.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
+    }
+
+    /// The bytes that have reached the server.
+    pub fn uploaded(&self) -> u64 {
+        self.ways[0].carried.load(Relaxed)
     }
 
     /// Sets the rate of each direction.
@@ -111,6 +117,7 @@ impl Way {
             while let Some((at, chunk)) = queued.recv().await {
                 sleep_until(at).await;
                 to.write_all(&chunk).await?;
+                self.carried.fetch_add(chunk.len() as u64, Relaxed);
             }
             to.shutdown().await
         };

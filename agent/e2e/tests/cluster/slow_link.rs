@@ -47,7 +47,10 @@ fn wipe(hosts: &[Host]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn saves_go_on_during_an_export() {
-    let (cluster, _links) = filled(3, &[NO_TESTS], 0, 2).await;
+    let (cluster, links) = filled(3, &[NO_TESTS], 0, 2).await;
+    let most = || links.iter().map(Link::uploaded).max();
+    let is_exporting = async |_: &Cluster| most().filter(|it| *it > 2 * MB as u64);
+    cluster.until("an export runs", is_exporting).await.expect("in time");
     let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     for _ in 0..2 {
         let done = etcd.put("next", "", None).await.expect("written");

@@ -6,6 +6,7 @@ use super::{
     common::{
         Cluster, Member,
         dirs::{Dirs, plan},
+        wait_until,
     },
 };
 use age::{secrecy::ExposeSecret as _, x25519::Identity};
@@ -16,6 +17,7 @@ use agent_host::{
 use agent_ports::{
     clock::Clock,
     service::{Service, ServiceError},
+    snapshots::Snapshots as _,
 };
 use agent_runtime::driver::{
     NodeConfig, Ports, effect_runner::EffectRunner, lock::Locks, snapshot::keys::SnapshotKeys,
@@ -218,9 +220,19 @@ async fn a_plain_copy_is_exported_only_on_request() {
     );
     cluster.members[0].put("b", SECRET);
     let exported = saved(&mine, SaveRequest { export: true, ..extending() }).await;
+    wait_until("the export", async || {
+        bucket.listed("p/snapshot.db").into_iter().find(|it| it == "p/snapshot.db")
+    })
+    .await;
     let plain = bucket.listed("").into_iter().filter(|key| contains_secret(&bucket.object(key)));
     assert_eq!(Vec::from_iter(plain), ["p/snapshot.db"], "there is no other plain copy");
-    assert_eq!(Digest::of(&bucket.object("p/snapshot.db")), exported.sha256);
+    // It comes from a second stream, so it has the same state in other bytes.
+    let file = dirs.state().join("exported.db");
+    std::fs::create_dir_all(dirs.state())
+        .and_then(|()| std::fs::write(&file, bucket.object("p/snapshot.db")))
+        .expect("written");
+    let found = dirs.tools().inspect(&file).await.expect("etcdutl accepts it");
+    assert_eq!((found.revision, found.trailer_matches), (exported.revision, true));
     cluster.members[0].put("c", SECRET);
     let end = saved(&mine, extending()).await;
     assert_eq!(end.needs, [regular.data, exported.data], "the chain continues");
