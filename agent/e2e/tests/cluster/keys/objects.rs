@@ -205,4 +205,19 @@ async fn encrypted_claims_and_volumes_are_never_parted() {
         assert_eq!(read(&mut etcd).await.1.len(), 1, "{line}");
     }
     assert_eq!(json(host, restore).await["written"], 2);
+
+    // The claim needs no write, but during the question it is marked for deletion, or made anew.
+    for is_deleted in [false, true] {
+        delete(&mut etcd, pair[1]).await;
+        let meanwhile = async {
+            if is_deleted {
+                delete(&mut etcd, pair[0]).await;
+            }
+            etcd.put(&*keys[0], "k8s:enc:kms:v2:it:new", None).await.expect("written");
+        };
+        assert_eq!(confirm_after(host, &restore.replace(" --yes", ""), meanwhile).await, Some(0));
+        assert_eq!(read(&mut etcd).await.1.len(), 2, "the volume is not written");
+        delete(&mut etcd, pair[0]).await;
+        assert_eq!(json(host, restore).await["written"], 2);
+    }
 }

@@ -97,7 +97,8 @@ impl KeyRestorePlan {
         let (last, first): (Vec<_>, Vec<_>) = writes.into_iter().partition(volumes::is_volume);
         writer.write(first.iter().map(&read)).await?;
         if !last.is_empty() {
-            let checked = volumes::still_claimed(last, &past, sources, &writer, &mut document);
+            let checked =
+                volumes::still_claimed(last, &first, &past, sources, &writer, &mut document);
             writer.write(checked.await.map_err(stopped)?.iter().map(&read)).await?;
         }
         document.written = writer.written;

@@ -40,6 +40,11 @@ async fn objects(state: &Past, storage: &Storage, folder: &str) -> Result<ByKey,
     Ok(found)
 }
 
+fn has_all(now: &ByKey, then: &ByKey) -> bool {
+    then.iter()
+        .all(|(key, it)| now.get(key).is_some_and(|now| now.is_same(it) && !now.is_being_deleted))
+}
+
 /// The claims that a volume finds when it is written.
 pub(super) struct Claims {
     uids: BTreeSet<String>,
@@ -54,22 +59,23 @@ impl Claims {
     }
 
     /// Reads them after `writer` has written the planned ones, because a claim may have been deleted or made anew since
-    /// the plan. The claims among `expected` are those that an unreadable volume may need.
+    /// the plan. An unreadable volume may need those among the `planned` keys, and those that were `unchanged` then.
     pub(super) async fn read(
         sources: &Sources<'_, '_>,
         storage: &Storage,
         writer: &Writer<'_>,
-        expected: impl Iterator<Item = &Vec<u8>>,
+        planned: impl Iterator<Item = &Vec<u8>>,
+        unchanged: &ByKey,
     ) -> Result<Self, Problem> {
         let all = async { objects(&sources.present().await?, storage, CLAIMS).await };
         let all = all.await.map_err(stopped)?;
         // Values can't be compared, because controllers update a claim as soon as it is back.
-        let are_complete = expected
+        let are_back = planned
             .filter(|key| key[storage.prefix.len()..].starts_with(CLAIMS.as_bytes()))
             .all(|key| {
                 all.get(key).is_some_and(|it| !it.is_being_deleted) && !writer.has_skipped(key)
             });
-        Ok(Self::new(&all, are_complete))
+        Ok(Self::new(&all, are_back && has_all(&all, unchanged)))
     }
 
     /// Whether the storage of this volume stays.
@@ -126,18 +132,15 @@ pub(super) async fn keep_bound_claims(
         let then = Object::parse(&past.value(it).await?);
         let Some(now) = claims.get(&it.key).filter(|now| !now.is_same(&then)) else { continue };
         let next = if has_unreadable || (now.uid.is_empty() && !needed.is_empty()) {
-            let revision = past.revision;
-            format!(
-                ", then pipe `requorum keys get KEY --revision {revision}` into `etcdctl put KEY`, because encrypted objects can't be checked"
-            )
+            ", then delete that claim and run this again, because encrypted objects can't be checked"
         } else if needed.contains(&*now.uid) {
-            String::new()
+            ""
         } else {
             continue;
         };
         let why =
             "the storage of the present claim; first set its volume's reclaim policy to Retain";
-        skip(&it.key, &[why, &next].concat(), document);
+        skip(&it.key, &[why, next].concat(), document);
         kept.insert(it.key.clone());
     }
     plan.retain(|(it, _)| !kept.contains(&it.key));
@@ -160,21 +163,24 @@ pub(super) async fn require_claims(
     claims.extend(
         plan.iter().filter_map(|(it, _)| Some((it.key.clone(), then.get(&it.key)?.clone()))),
     );
-    let are_complete =
-        then.iter().all(|(key, it)| claims.get(key).is_some_and(|now| now.is_same(it)));
+    let are_complete = has_all(&claims, &then);
     plan.extend(Claims::new(&claims, are_complete).filter(volumes, past, document).await?);
     Ok(plan)
 }
 
-/// The planned volumes that may still be written, now that `writer` has written all other keys.
+/// The planned volumes that may still be written, now that `writer` has written the `others`.
 pub(super) async fn still_claimed(
     volumes: Vec<Planned>,
+    others: &[Planned],
     past: &Past,
     sources: &Sources<'_, '_>,
     writer: &Writer<'_>,
     document: &mut RestoredKeysDocument,
 ) -> Result<Vec<Planned>, Problem> {
-    let then = objects(past, &default_storage(), CLAIMS).await?;
-    let claims = Claims::read(sources, &default_storage(), writer, then.keys()).await?;
+    let mut unchanged = objects(past, &default_storage(), CLAIMS).await?;
+    let planned =
+        ByKey::from_iter(others.iter().filter_map(|(it, _)| unchanged.remove_entry(&it.key)));
+    let claims =
+        Claims::read(sources, &default_storage(), writer, planned.keys(), &unchanged).await?;
     claims.filter(volumes, past, document).await
 }

@@ -338,8 +338,9 @@ impl UndeletePlan {
         for mut group in rules::order(&self.candidates) {
             let object = |key: &str| &self.candidates[key].object;
             if group.iter().any(|key| rules::needs_its_claim(key, object(key))) {
-                let expected = self.candidates.keys().map(|key| &self.places[key].stored.key);
-                let claims = Claims::read(sources, storage, &writer, expected).await?;
+                let planned = self.candidates.keys().map(|key| &self.places[key].stored.key);
+                let claims =
+                    Claims::read(sources, storage, &writer, planned, &BTreeMap::new()).await?;
                 unclaimed.extend(group.extract_if(.., |key| !claims.keep(object(key))));
             }
             writer.write(group.into_iter().map(|key| self.read(key))).await?;
