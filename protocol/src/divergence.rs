@@ -226,14 +226,18 @@ impl<'a> SeatHistory<'a> {
             let is_unstarted =
                 ran_here && (ran.inc + 1..ctrl.inc).contains(&noted.inc) && data.is_on(&ran.fs);
             // Another machine may have run its own member on this volume.
-            let is_recorded = ctrl
-                .predecessor()
-                .is_some_and(|it| it.inc == noted.inc && it.cluster_id == found.cluster_id)
-                || self.added.origins.values().any(|it| {
-                    (it.inc, it.cluster_id) == (noted.inc, found.cluster_id)
-                        && it.digest == found.origin.digest()
-                        && found.last_forced() == 0
-                });
+            let origins = || {
+                let all = self.added.origins.values();
+                all.filter(|it| (it.inc, it.cluster_id) == (noted.inc, found.cluster_id))
+            };
+            let is_of_another = found.started_on.as_ref().is_some_and(|it| *it != ran.instance)
+                && origins().all(|it| it.digest.is_none());
+            let is_recorded = is_of_another
+                || ctrl
+                    .predecessor()
+                    .is_some_and(|it| it.inc == noted.inc && it.cluster_id == found.cluster_id)
+                || origins()
+                    .any(|it| it.digest == found.origin.digest() && found.last_forced() == 0);
             let is_outdated = is_unstarted && !is_recorded && found.origin.digest().is_some();
             noted.inc != ctrl.inc && (noted.inc != ran.inc || expected.is_none()) && !is_outdated
         });

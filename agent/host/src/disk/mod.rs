@@ -211,7 +211,7 @@ impl Disk {
 
     fn record_ran(&self, ran: &MemberHost) -> Result<(), MachineError> {
         let plan = Some(ran.plan.as_str()).filter(|plan| !plan.is_empty());
-        self.paths.note(ran.inc, plan)?;
+        self.paths.note(ran.inc, plan, Some(ran))?;
         self.memory.remember_ran(ran) // last: after it, the member may start without the stores
     }
 
@@ -266,7 +266,11 @@ impl Machine for Disk {
         let read = self.on_disk(move |disk| {
             let mut reader = disk.provenance.lock().unwrap_or_else(PoisonError::into_inner);
             let database = disk.paths.member().join("snap/db");
-            Ok(disk.log_dir().and_then(|dir| reader.read(&dir, &database, term)).ok())
+            let found = disk.log_dir().and_then(|dir| reader.read(&dir, &database, term));
+            Ok(found.ok().map(|mut found| {
+                found.started_on = disk.paths.started_on(found.member_id);
+                found
+            }))
         });
         read.await.ok().flatten()
     }

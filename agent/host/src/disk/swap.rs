@@ -18,7 +18,10 @@ use agent_ports::{
     limits::{self, FILE_MAX},
     machine::MachineError,
 };
-use protocol::observation::DataIncarnation;
+use protocol::{
+    cluster::{Instance, MemberId},
+    observation::{DataIncarnation, MemberHost},
+};
 use serde::{Deserialize, Serialize};
 use std::{
     ffi::OsStr,
@@ -66,6 +69,16 @@ struct Note {
     version: u32,
     inc: u64,
     plan: Option<String>,
+    /// Missing until the first start, and with agents up to 0.3.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    started: Option<Started>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Started {
+    instance: String,
+    /// In hexadecimal, as etcd prints it.
+    member_id: String,
 }
 
 /// One step of a swap. After each, the disk shows which is next. If the log is outside the member's
@@ -135,9 +148,24 @@ impl SwapPaths {
         memory_file::read(&self.incarnation_json(), |note: &Note| note.version)
     }
 
+    /// The machine that has started this member here.
+    pub(crate) fn started_on(&self, member_id: MemberId) -> Option<Instance> {
+        let started = self.noted().ok()??.started?;
+        (started.member_id == format!("{:x}", member_id.0)).then_some(Instance(started.instance))
+    }
+
     /// Records the incarnation of the member in place, or of the one that etcd will create.
-    pub(crate) fn note(&self, inc: u64, plan: Option<&str>) -> Result<(), MachineError> {
-        let note = Note { version: 1, inc, plan: plan.map(ToOwned::to_owned) };
+    pub(crate) fn note(
+        &self,
+        inc: u64,
+        plan: Option<&str>,
+        ran: Option<&MemberHost>,
+    ) -> Result<(), MachineError> {
+        let started = ran.map(|it| Started {
+            instance: it.instance.0.clone(),
+            member_id: format!("{:x}", it.member_id.0),
+        });
+        let note = Note { version: 1, inc, plan: plan.map(ToOwned::to_owned), started };
         memory_file::write(&self.incarnation_json(), &note)
     }
 
@@ -384,7 +412,7 @@ impl Swap {
                 let new = self.new_dir();
                 paths.move_in(&new).map_err(|why| failed(&new, &why))
             }
-            SwapStep::Note => paths.note(self.record.new_inc, Some(plan)),
+            SwapStep::Note => paths.note(self.record.new_inc, Some(plan), None),
             SwapStep::Clear => {
                 let dir = self.new_dir();
                 let complete = dir.join("complete");

@@ -418,6 +418,20 @@ async fn a_forced_removal_shows_the_entries_that_it_has_overwritten() {
     }
 }
 
+#[tokio::test]
+async fn a_volume_names_the_machine_that_has_started_its_member() {
+    let dirs = Dirs::new();
+    logs::put(&dirs.data().join("member"), &logs::founded(3));
+    let read = async || dirs.disk().provenance(None).await.expect("the log is read");
+    let own = read().await.member_id;
+    assert_eq!(read().await.started_on, None);
+    for id in [own, MemberId(own.0 + 1)] {
+        let ran = common::dirs::member_host(2, id, "uuid:x");
+        dirs.disk().remember_ran(&ran).await.expect("recorded");
+        assert_eq!(read().await.started_on, (id == own).then_some(ran.instance));
+    }
+}
+
 /// The writes in a log from `index` on, as keys and values.
 fn writes_from(index: u64, member_dir: &Path) -> Vec<(String, String)> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -188,8 +188,7 @@ impl Sim {
                 if has_addition
                     && self.branches.all.is_empty()
                     && added.diverged(before, *seat_id).is_none()
-                    && self.has_diverged_record(*seat_id)
-                    && !self.holds_abandoned_member(*seat_id) =>
+                    && self.has_diverged_record(*seat_id) =>
             {
                 self.fail(
                     "S29: data counts as diverged although nobody has changed any by hand"
@@ -223,18 +222,6 @@ impl Sim {
             }
             _ => {}
         }
-    }
-
-    /// A volume may come back with a member that another machine ran in a restore that never opened. No record has its ids,
-    /// so the agent has to ask.
-    fn holds_abandoned_member(&self, seat_id: SeatId) -> bool {
-        let dirs = (0..self.machines.len())
-            .filter(|at| self.seat_of(*at) == seat_id)
-            .map(|at| self.machines[at].dir());
-        let mut incs = dirs.filter_map(|dir| {
-            self.history.incarnation(dir.member.as_ref().filter(|it| !it.is_new())?.cluster)
-        });
-        incs.any(|inc| inc < self.present() && !self.history.opened.contains(&inc))
     }
 
     fn confirm(&mut self, recorded: &[(usize, usize)], ctrl: &ClusterRecord) {
@@ -302,7 +289,10 @@ impl Sim {
             return;
         };
         let last = self.acked_at(machine).pop();
-        let is_saved = |key| self.bucket.contents.values().any(|it| it.keys.contains(&key));
+        let is_saved = |key| {
+            let mut uploaded = self.bucket.contents.iter().filter(|it| !self.unsent.contains(it.0));
+            uploaded.any(|(_, it)| it.keys.contains(&key))
+        };
         let is_given_up = |key| {
             let given_up = &self.branches.all[branch].given_up;
             self.branches.committed.iter().any(|it| given_up.contains(&(*it, machine, key)))

@@ -391,7 +391,7 @@ impl Sim {
             FollowUp::DiskFreed(machine) => self.machines[machine].disk_full = false,
             FollowUp::MakeReadable(sha256) => {
                 if let Some(content) = self.bucket.contents.get_mut(&sha256) {
-                    content.sound = true;
+                    content.sound = !self.unsent.contains(&sha256);
                 }
             }
             FollowUp::Destroy(machine) => self.destroy(machine),

@@ -62,12 +62,12 @@ pub use options::{Adopted, Options};
 pub use planned::{Fault, Planned};
 use protocol::{
     checks::Check,
-    cluster::{ClusterId, MemberId, Seat, SeatId},
+    cluster::{ClusterId, Digest, MemberId, Seat, SeatId},
     coordinator::Policy,
     effect::{Effect, Lane},
     extension::Addition,
     limits::SLOTS_MAX,
-    observation::{Alarm, TableState},
+    observation::{Alarm, MemberHost, TableState},
     registry::{Change, Records},
     time::Moment,
 };
@@ -163,6 +163,10 @@ pub struct Sim {
     backups: checks::Backups,
     sites: sites::Sites,
     local: survivor_first::LocalSalvages,
+    /// The local salvages that were never uploaded.
+    unsent: BTreeSet<Digest>,
+    /// What `incarnation.json` says about the first start, by file system. The released `Volume` has no field for it.
+    started: BTreeMap<String, MemberHost>,
     hash: DefaultHasher,
     events: u64,
     event_log: Option<Vec<String>>,
@@ -222,6 +226,8 @@ impl Sim {
             backups: checks::Backups::default(),
             sites: sites::Sites::default(),
             local: survivor_first::LocalSalvages::default(),
+            unsent: BTreeSet::new(),
+            started: BTreeMap::new(),
             hash: DefaultHasher::new(),
             events: 0,
             event_log: keep_log.then(Vec::new),

@@ -35,11 +35,23 @@ impl Sim {
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
         let seals = addition == Some(Addition::Seal);
+        if let Effect::Machine(MachineEffect::StoreRan(ran)) = &effect {
+            self.started.insert(self.machines[machine].dir().fs.clone(), ran.clone());
+        }
         let result = self.carry_out(process, machine, &uid, effect, addition);
         let reading = match &result {
             _ if !self.options.is_extended() => None,
             Deferred::Ready(Outcome::Observed(seen)) => {
-                self.machines[machine].provenance(&seen.etcd)
+                let here = &self.machines[machine];
+                let mut reading = here.provenance(&seen.etcd);
+                if let Some(Reading::Provenance(found)) = &mut reading {
+                    let ran = self
+                        .started
+                        .get(&here.dir().fs)
+                        .filter(|it| it.member_id == found.member_id);
+                    Arc::make_mut(found).started_on = ran.map(|it| it.instance.clone());
+                }
+                reading
             }
             Deferred::Ready(Outcome::Records(_)) | Deferred::Torn { .. } => {
                 Some(Reading::Fields(self.table.added(&uid)))

@@ -55,6 +55,7 @@ impl Sim {
         let content = state.content(self.alarms_of(state.cluster));
         self.bucket.keep_local(self.machines[machine].dir_mut(), &mut manifest, state, content);
         self.saved(&manifest);
+        self.unsent.insert(manifest.sha256);
         if self.chance(500) {
             let kinds = if self.options.has_only_outages() { 3 } else { STRIKES.len() };
             let (fault, after) = (
@@ -78,6 +79,9 @@ impl Sim {
             return unavailable("the upload broke off");
         }
         let outcome = self.bucket.upload_local(self.now, self.machines[machine].dir(), manifest);
+        if outcome == Outcome::Ok {
+            self.unsent.remove(&manifest.sha256);
+        }
         // A listing shows it only from now on.
         let entries = self.history.manifests.iter_mut().filter(|it| it.1 == *manifest);
         entries.for_each(|it| it.0 = self.now);
