@@ -107,6 +107,7 @@ impl ClusterView<'_> {
                 let text = "the latest snapshot is doubtful, so a restore would wait for approval";
                 Reason::new(ReasonCode::DoubtfulSnapshot, text)
             }),
+            self.report_single_disk().filter(|_| self.local_gap().is_none()),
             self.local_gap()
                 .or_else(|| self.overdue_save(reports))
                 .or_else(|| reports.backup.saved.is_none().then(none)),

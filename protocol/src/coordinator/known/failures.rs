@@ -200,6 +200,7 @@ impl VolatileState {
             // The operator got the failure as a reply, and decides whether to repeat the save.
             DataEffect::Save(save) if save.reason == SnapshotTrigger::Hand => {
                 self.saves.requested = false;
+                self.saves.is_exported = false; // the save has cancelled any running export
             }
             DataEffect::Save(save) if is_final_snapshot(save.reason) => {
                 self.final_snapshot_tried(); // a failing store must not delay the fence

@@ -71,8 +71,11 @@ impl ClusterView<'_> {
 
     fn unrecorded(&self) -> Option<&Manifest> {
         let (_, made) = self.core.known.local.made.as_ref()?;
+        // Rule 6 needs the record of a later log, also after this disk was put back to an older copy.
+        let stays =
+            |it: &Manifest| it == made || (it.inc, it.last_entry()) > (made.inc, made.last_entry());
         (made.inc == self.ctrl.inc
-            && self.added().local_salvage() != Some(made)
+            && !self.added().local_salvage().is_some_and(stays)
             && self.goes_first())
         .then_some(made)
     }

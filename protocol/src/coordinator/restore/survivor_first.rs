@@ -67,7 +67,12 @@ impl<'a> ClusterView<'a> {
         let [only] = with_data[..] else { return None };
         let is_able = self.shortage_of(only).is_none()
             && self.able_seats(None).iter().any(|it| it.id == only);
-        (is_able && !self.is_restart_enough()).then_some(only)
+        // Rule 6 needs the record of a salvage that may be lost, so no other must replace it.
+        let follows_another = self.added().local.as_ref().is_some_and(|it| {
+            it.manifest.inc == ctrl.inc
+                && (it.manifest.taken_by != only || it.upload == Upload::Impossible)
+        });
+        (is_able && !follows_another && !self.is_restart_enough()).then_some(only)
     }
 
     /// Whether the machine with the file runs, and has yet to upload it.
