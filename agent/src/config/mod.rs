@@ -154,6 +154,7 @@ pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
 /// [`Code::Usage`](crate::exit::Code::Usage), with a sentence that names the variable.
 pub fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
     names::refuse_unknown(env)?;
+    table::RESTORE.read(env)?; // the released `Settings` has no field for it
     let settings = read(env, true)?;
     seats::check(env, &settings.seats)?;
     Ok(settings)
@@ -212,7 +213,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         joins: table::JOIN.read(env)?,
         prunes: table::PRUNE.read(env)?,
         restart_means: table::RESTART_MEANS.read(env)?,
-        prepares: table::RESTORE.read(env).and_then(|_| table::PREPARE.read(env))?,
+        prepares: table::PREPARE.read(env)?,
         confirms_early: !choices::CLUSTER_LIMIT.iter().any(|name| env.contains_key(*name)),
         slows: table::PACE.read(env)?,
         threshold: table::THRESHOLD.read(env)?,

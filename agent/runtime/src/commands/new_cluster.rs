@@ -9,7 +9,7 @@ use super::{
     names::SnapshotName,
     origin::OriginFile,
     restore::file::check_quota,
-    stores::{discover, failed, plans, read_cluster_record, read_plan, unless_failed},
+    stores::{discover, each_plan, failed, read_cluster_record, read_plan, unless_failed},
 };
 use crate::{
     driver::{
@@ -365,9 +365,11 @@ impl SnapshotCatalog {
             found.and_then(|(_, incs)| incs.first().copied()).filter(|it| *it > manifest.inc);
         // A restored cluster serves clients before it has a snapshot, and perhaps before its source is uploaded.
         let plans = match later {
-            Some(inc) => plans(&self.executor, &self.uid, inc).await.unwrap_or_default(),
+            Some(inc) => each_plan(&self.executor, &self.uid, inc).await?,
             None => Vec::new(),
         };
+        let damage = plans.iter().find_map(|it| it.as_ref().err()).map(Problem::clause);
+        let plans = Vec::from_iter(plans.into_iter().flatten());
         let highest = plans.iter().map(|(_, it)| it.source.revision).fold(highest, u64::max);
         let served = plans.iter().map(|(_, it)| it.agreed_revision()).fold(highest, u64::max);
         let warnings = [
@@ -377,6 +379,9 @@ impl SnapshotCatalog {
                     "the source has reached revision {highest}; the writes after {} are left out",
                     manifest.revision
                 )
+            }),
+            damage.map(|why| {
+                format!("revisions of the source may be used again, so restart its clients: {why}")
             }),
             (passed > 0).then(|| format!("{passed} newer snapshots are incomplete or unusable")),
             later

@@ -149,6 +149,15 @@ pub async fn plans(
     uid: &str,
     inc: u64,
 ) -> Result<Vec<(ObjectRef, Plan)>, Problem> {
+    each_plan(executor, uid, inc).await?.into_iter().collect()
+}
+
+/// The same, with a problem in the place of each damaged one.
+pub(super) async fn each_plan(
+    executor: &Executor,
+    uid: &str,
+    inc: u64,
+) -> Result<Vec<Result<(ObjectRef, Plan), Problem>>, Problem> {
     let keys = executor.keys(uid);
     let unread = |error| unread(error, "reading the plans");
     let mut plans = Vec::new();
@@ -164,8 +173,8 @@ pub async fn plans(
         let plan = parse_plan(&object.bytes).map_err(|error| {
             let text = format!("the plan {key}: {error}; if this object is not a plan, delete it");
             failed(Failure { kind: FailureKind::Bad, text }, "reading the plans")
-        })?;
-        plans.push((ObjectRef { key, sha256: Digest::of(&object.bytes) }, plan));
+        });
+        plans.push(plan.map(|it| (ObjectRef { key, sha256: Digest::of(&object.bytes) }, it)));
     }
     Ok(plans)
 }

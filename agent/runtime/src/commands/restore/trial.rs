@@ -78,7 +78,12 @@ impl TriedSource {
         let (clock, key) =
             (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
         let began = clock.now();
+        let table = catalog.executor.read_table(&catalog.uid).await;
+        let local = table.as_ref().ok().and_then(|(_, added)| added.local_salvage());
         let verified = match key {
+            Some(key) if local.is_some_and(|it| it.data == *key) => Err(
+                "a survivor has gone first, and the cluster has no snapshot yet; `requorum status` shows the upload".into(),
+            ),
             Some(key) => {
                 catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
             }
