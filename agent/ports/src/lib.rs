@@ -18,6 +18,7 @@ pub mod service;
 pub mod permits;
 pub mod preflight;
 pub mod machine;
+pub mod sha256;
 pub mod snapshots;
 pub mod old_members;
 pub mod certificates;

@@ -3,12 +3,11 @@
 use crate::{
     chunk_source::{ChunkSource, SizeAndDigest},
     object_store::StoreError,
+    sha256::Sha256,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
-use protocol::cluster::Digest;
 use rustix::{fs::FallocateFlags, io::Errno};
-use sha2::{Digest as _, Sha256};
 use std::{
     fs::File,
     io::{self, Write as _},
@@ -99,7 +98,7 @@ impl RunningHash {
     }
 
     fn moved(&self) -> SizeAndDigest {
-        SizeAndDigest { size: self.size, sha256: Digest(self.sha256.clone().finalize().into()) }
+        SizeAndDigest { size: self.size, sha256: self.sha256.digest() }
     }
 }
 

@@ -2,7 +2,10 @@
 //!
 //! If a tool panics on a file, the file is bad. Only copies of a member's data are opened for writing.
 
-use crate::{chunk_source::ChunkSource, keys::KeyHistory};
+use crate::{
+    chunk_source::{ChunkSource, SizeAndDigest},
+    keys::KeyHistory,
+};
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, Digest},
@@ -141,6 +144,10 @@ pub trait Snapshots: Send + Sync {
     /// its structure when it opened the copy, and the digest was just computed.
     async fn inspect_salvaged(&self, file: &Path) -> Result<InspectedSnapshot, SnapshotError> {
         self.inspect(file).await
+    }
+    /// Size and digest of a file that [`Self::salvage`] has just written, if it is unchanged.
+    fn known_digest(&self, _file: &Path) -> Option<SizeAndDigest> {
+        None
     }
     /// Restores `file` for the member `name` of the plan to `.requorum/new/<plan>/`: with a fresh cluster token, a
     /// revision bump and `--mark-compacted`. The result is fsynced and then marked as complete. An existing result is

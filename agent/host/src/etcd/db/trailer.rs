@@ -1,9 +1,7 @@
 //! Checks the SHA-256 that etcd appends to a snapshot, while the snapshot is received in chunks of any size.
 //! This is the only end-to-end check of a bbolt file, and gRPC reports no error if a stream was cut short.
 
-use agent_ports::chunk_source::SizeAndDigest;
-use protocol::cluster::Digest;
-use sha2::{Digest as _, Sha256};
+use agent_ports::{chunk_source::SizeAndDigest, sha256::Sha256};
 
 /// Length of the digest at the end ([SRC] v3rpc/maintenance.go Snapshot).
 const TRAILER: usize = 32;
@@ -36,8 +34,9 @@ impl TrailerCheck {
 
     /// Size and digest of all received bytes, including the trailer.
     pub fn moved(&self) -> SizeAndDigest {
-        let sha256 = self.sha.clone().chain_update(&self.tail).finalize();
-        SizeAndDigest { size: self.size, sha256: Digest(sha256.into()) }
+        let mut sha = self.sha.clone();
+        sha.update(&self.tail);
+        SizeAndDigest { size: self.size, sha256: sha.digest() }
     }
 
     /// Checks that the snapshot is complete.
@@ -48,7 +47,7 @@ impl TrailerCheck {
                 "its size, {size} bytes, is not a whole number of pages plus a SHA-256"
             ));
         }
-        if self.sha.clone().finalize().as_slice() != self.tail {
+        if self.sha.digest().0[..] != self.tail {
             return Err(format!("the SHA-256 at the end of its {size} bytes does not match"));
         }
         Ok(())
@@ -58,10 +57,11 @@ impl TrailerCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::cluster::Digest;
 
     fn snapshot() -> Vec<u8> {
         let mut bytes: Vec<u8> = (0..1024_u32).map(|i| (i % 251) as u8).collect();
-        let digest = Sha256::digest(&bytes);
+        let digest = Digest::of(&bytes).0;
         bytes.extend_from_slice(&digest);
         bytes
     }

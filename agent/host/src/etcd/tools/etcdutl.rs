@@ -7,6 +7,7 @@
 use super::{
     child::run,
     failures::{blocking, reported_version, tool_error},
+    fresh_digest::FreshDigest,
     opening,
     rehearsal::{self, RehearsalRun},
     salvage::{self, StoppedMember},
@@ -25,9 +26,10 @@ use crate::{
     },
 };
 use agent_ports::{
-    chunk_source::ChunkSource,
+    chunk_source::{ChunkSource, SizeAndDigest},
     keys::KeyHistory,
     local_file::LocalFile,
+    sha256::Sha256,
     snapshots::{
         InspectedSnapshot, RecordedContent, RehearsalResult, RestoredMember, SalvagedData,
         SnapshotError, Snapshots, VerifiedFile, supports_restore,
@@ -39,7 +41,6 @@ use protocol::{
     plan::Plan,
 };
 use serde::Deserialize;
-use sha2::{Digest as _, Sha256};
 use std::{
     ffi::OsStr,
     fs::{self, File},
@@ -62,6 +63,7 @@ pub struct Etcdutl {
     data_dir: PathBuf,
     paths: SwapPaths,
     log: LogDir,
+    fresh: FreshDigest,
 }
 
 /// The trailer of a file.
@@ -85,7 +87,7 @@ impl Etcdutl {
         let data_dir = data_dir.into();
         let log = LogDir::new(&data_dir, None);
         let paths = SwapPaths::new(&data_dir, log.clone());
-        Self { etcd_dir: etcd_dir.into(), data_dir, paths, log }
+        Self { etcd_dir: etcd_dir.into(), data_dir, paths, log, fresh: FreshDigest::default() }
     }
 
     /// The same, for a member whose log may be outside its data dir.
@@ -223,9 +225,9 @@ impl Snapshots for Etcdutl {
             let used = Database::open(&database)?.used();
             let mut whole = File::options().read(true).write(true).open(&database)?;
             whole.set_len(used)?;
-            let mut digest = Sha256::new();
-            io::copy(&mut whole, &mut digest)?;
-            whole.write_all(&digest.finalize())?;
+            let mut sha = Sha256::default();
+            io::copy(&mut whole, &mut sha)?;
+            whole.write_all(&sha.digest().0)?;
             fs::rename(database, file)
         });
         finished.await.map(|()| left_out)
@@ -265,7 +267,14 @@ impl Snapshots for Etcdutl {
     }
 
     async fn salvage(&self, file: &Path) -> Result<SalvagedData, SnapshotError> {
-        salvage::salvage(&self.etcd_dir, &self.member()?, &self.scratch(), file).await
+        let (salvaged, sha256) =
+            salvage::salvage(&self.etcd_dir, &self.member()?, &self.scratch(), file).await?;
+        self.fresh.set(file, sha256);
+        Ok(salvaged)
+    }
+
+    fn known_digest(&self, file: &Path) -> Option<SizeAndDigest> {
+        self.fresh.of(file)
     }
 
     async fn salvage_replaced(
@@ -275,7 +284,7 @@ impl Snapshots for Etcdutl {
     ) -> Result<SalvagedData, SnapshotError> {
         let old = self.paths.own().join("old");
         let member = blocking(move || StoppedMember::replaced(&old, cluster_id)).await?;
-        salvage::salvage(&self.etcd_dir, &member, &self.scratch(), file).await
+        Ok(salvage::salvage(&self.etcd_dir, &member, &self.scratch(), file).await?.0)
     }
 
     async fn salvage_database(&self, file: &Path, last: u64) -> Result<(), SnapshotError> {
@@ -391,11 +400,11 @@ fn check_trailer(file: &Path) -> io::Result<Trailer> {
         _ => return Err(bad("the file is not a snapshot, or it is truncated")),
     }
     let mut reader = BufReader::with_capacity(1 << 20, opened);
-    let mut sha = Sha256::new();
+    let mut sha = Sha256::default();
     io::copy(&mut reader.by_ref().take(size - TRAILER), &mut sha)?;
     let mut trailer = Vec::new();
     reader.read_to_end(&mut trailer)?;
-    if sha.finalize().as_slice() != trailer {
+    if sha.digest().0[..] != trailer {
         return Err(bad("the file does not match its checksum"));
     }
     Ok(Trailer::Valid)

@@ -4,6 +4,7 @@ pub mod etcdutl;
 pub mod old_members;
 pub(crate) mod child;
 pub(crate) mod failures;
+mod fresh_digest;
 pub(crate) mod installed;
 pub(crate) mod scratch_member;
 pub(crate) mod opening;

@@ -21,9 +21,11 @@ use crate::{
         rewrite, thin_copy,
     },
 };
-use agent_ports::snapshots::{SalvagedData, SnapshotError};
+use agent_ports::{
+    sha256::Sha256,
+    snapshots::{SalvagedData, SnapshotError},
+};
 use protocol::cluster::{ClusterId, Digest, MemberId};
-use sha2::{Digest as _, Sha256};
 use std::{
     fs::{self, File},
     io::{self, Write as _},
@@ -45,13 +47,13 @@ const FLAGS: [&str; 4] = [
 ];
 
 /// Writes a snapshot of `member` to `file`. Works on a copy below `scratch`, which is on the same file
-/// system.
+/// system. Also returns the digest of `file`.
 pub(crate) async fn salvage(
     etcd_dir: &Path,
     member: &StoppedMember,
     scratch: &Path,
     file: &Path,
-) -> Result<SalvagedData, SnapshotError> {
+) -> Result<(SalvagedData, Digest), SnapshotError> {
     let leftovers = scratch.to_owned();
     blocking(move || clear(&leftovers, PREFIX)).await?;
     let mut salvaged = salvage_as(None, etcd_dir, member, scratch, file).await;
@@ -70,7 +72,7 @@ async fn salvage_as(
     member: &StoppedMember,
     scratch: &Path,
     file: &Path,
-) -> Result<SalvagedData, ScratchError> {
+) -> Result<(SalvagedData, Digest), ScratchError> {
     let copy = ScratchDir::make(scratch, PREFIX)?;
     member.copy_snap_to(copy.path()).await?;
     let (log, copied) = (member.log.clone(), copy.path().join("member"));
@@ -82,13 +84,12 @@ async fn salvage_as(
     etcd.answers().await?; // or requires a user: it has applied the log by then
     etcd.close().await?;
     let (database, file) = (copy.path().join("member/snap/db"), file.to_owned());
-    blocking(move || {
+    let finished = blocking(move || {
         Database::open(&database)?.lower_versions(&versions)?;
-        append_checksum(&database, salvaged.last.index)?;
-        fs::rename(&database, &file)
-    })
-    .await?;
-    Ok(salvaged)
+        let sha256 = append_checksum(&database, salvaged.last.index)?;
+        fs::rename(&database, &file).map(|()| sha256)
+    });
+    Ok((salvaged, finished.await?))
 }
 
 /// Copies a log to the copy `member` of its database, and makes all entries committed. Also returns the versions in
@@ -126,7 +127,7 @@ pub(crate) async fn salvage_database(
     blocking(move || fs::create_dir_all(place)).await?;
     copy(&[member.join("snap/db")], file).await?;
     let file = file.to_owned();
-    blocking(move || append_checksum(&file, last)).await
+    blocking(move || append_checksum(&file, last)).await.map(drop)
 }
 
 /// The directories of a stopped member. Its log may be outside its data dir.
@@ -214,7 +215,8 @@ fn sizes_and_times(files: &[PathBuf]) -> Result<Vec<(u64, SystemTime)>, Snapshot
 }
 
 /// Turns a database into a snapshot file as etcd's API sends it: the pages in use, followed by their SHA-256.
-fn append_checksum(path: &Path, last: u64) -> io::Result<()> {
+/// Returns the digest of both.
+fn append_checksum(path: &Path, last: u64) -> io::Result<Digest> {
     let database = Database::open(path)?;
     let ends = database.last_entry()?.map_or(0, |entry| entry.index);
     if ends < last {
@@ -226,9 +228,12 @@ fn append_checksum(path: &Path, last: u64) -> io::Result<()> {
     // Snapshots are known by their digest, so a second salvage must not have that of a first one that was damaged in
     // the bucket. bbolt does not read the rest of a meta page.
     file.write_all_at(uuid::Uuid::new_v4().as_bytes(), META as u64)?;
-    let mut sha = Sha256::new();
+    let mut sha = Sha256::default();
     io::copy(&mut &file, &mut sha)?;
-    (&file).write_all(&sha.finalize())
+    let trailer = sha.digest().0;
+    (&file).write_all(&trailer)?;
+    sha.update(&trailer);
+    Ok(sha.digest())
 }
 
 #[cfg(test)]

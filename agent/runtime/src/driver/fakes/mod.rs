@@ -52,7 +52,7 @@ struct State {
 pub(crate) struct FakePorts {
     state: Mutex<State>,
     pub(super) bucket: Arc<Bucket>,
-    scratch: tempfile::TempDir,
+    own_dir: tempfile::TempDir,
 }
 
 impl Deref for FakePorts {
@@ -67,8 +67,9 @@ impl FakePorts {
     /// An etcd with this number of pages, and an empty bucket.
     pub(crate) fn new(pages: usize) -> Arc<Self> {
         let state = State { pages: vec![1; pages * BLOCK], live_keys: 100, ..State::default() };
-        let scratch = tempfile::tempdir().expect("a scratch directory can be made");
-        Arc::new(Self { state: Mutex::new(state), bucket: Arc::default(), scratch })
+        let own_dir = tempfile::tempdir().expect("a directory can be made");
+        std::fs::create_dir(own_dir.path().join("scratch")).expect("another in it");
+        Arc::new(Self { state: Mutex::new(state), bucket: Arc::default(), own_dir })
     }
 
     /// An executor without any state from earlier calls.

@@ -205,7 +205,7 @@ impl Snapshots for FakePorts {
     }
 
     fn scratch(&self) -> PathBuf {
-        self.scratch.path().to_owned()
+        self.own_dir.path().join("scratch")
     }
 
     async fn clear_scratch(&self) -> Result<(), SnapshotError> {

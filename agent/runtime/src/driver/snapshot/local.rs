@@ -46,6 +46,15 @@ impl SnapshotStore {
         Ok(StoredData { key, file, needs: Vec::new() })
     }
 
+    /// Deletes all other files if that of `key`, the source of a committed plan, is here. It has replaced them in the record.
+    pub(super) async fn delete_outgrown(&self, key: &str) {
+        let source = self.local_path(key);
+        let files = fs::read_dir(self.own_dir().join(FOLDER)).into_iter().flatten().flatten();
+        for file in files.map(|it| it.path()).filter(|it| *it != source && source.exists()) {
+            drop(tokio::fs::remove_file(file).await); // `discard_local` reports a failure
+        }
+    }
+
     /// The kept file, unless it is missing or damaged.
     pub(super) async fn local_file(
         &self,
@@ -84,6 +93,26 @@ impl SnapshotStore {
             && why.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(%why, "{} is no longer needed, but can't be deleted", dir.display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::driver::fakes::FakePorts;
+
+    #[tokio::test]
+    async fn a_file_stays_until_a_plan_names_a_later_one() {
+        let fakes = FakePorts::new(1);
+        let (store, keys) = (fakes.snapshots(), ["data/first.pack", "data/second.pack"]);
+        for key in keys {
+            let file = store.scratch();
+            std::fs::write(&file.0, key).expect("written");
+            assert!(store.keep_local(key.into(), &file.0).await.is_ok());
+        }
+        for (named, left) in [("data/other.pack", [true, true]), (keys[1], [false, true])] {
+            store.delete_outgrown(named).await;
+            assert_eq!(keys.map(|it| store.local_path(it).exists()), left);
         }
     }
 }

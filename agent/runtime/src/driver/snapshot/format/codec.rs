@@ -6,8 +6,8 @@
 
 use super::keys::{SnapshotDecryptError, SnapshotKeys};
 use age::stream::{StreamReader, StreamWriter};
+use agent_ports::sha256::Sha256;
 use protocol::{cluster::Digest, pack::BlockEncoding};
-use sha2::{Digest as _, Sha256};
 use std::{
     cell::{Cell, RefCell},
     fs::File,
@@ -230,7 +230,7 @@ impl BlockDecoder {
             return Err(BlockError::Damaged("unexpected data after the last block".into()));
         }
         // a flipped bit in a frame may leave the decoded bytes unchanged, so the stored bytes are checked too
-        let found = Digest(self.read_state.sha256.take().finalize().into());
+        let found = self.read_state.sha256.take().digest();
         if found == self.sha256 { Ok(()) } else { Err(other_digest()) }
     }
 
@@ -268,9 +268,9 @@ fn decoder<R: BufRead>(raw: R) -> Result<Decoder<'static, R>, BlockError> {
 }
 
 fn digest_of(mut file: impl Read) -> io::Result<Digest> {
-    let mut sha256 = Sha256::new();
+    let mut sha256 = Sha256::default();
     io::copy(&mut file, &mut sha256)?;
-    Ok(Digest(sha256.finalize().into()))
+    Ok(sha256.digest())
 }
 
 #[cfg(test)]

@@ -5,15 +5,16 @@
 
 use super::{codec::BlockEncoder, keys::SnapshotKeys};
 use crate::driver::snapshot::save::diff::{BlockDiff, BlockSplitter};
-use agent_ports::chunk_source::{ChunkSource, SizeAndDigest};
+use agent_ports::{
+    chunk_source::{ChunkSource, SizeAndDigest},
+    sha256::Sha256,
+};
 use async_trait::async_trait;
 use protocol::{
-    cluster::Digest,
     pack::{BLOCK, BlockRange, Blocks, Pack, RUNS_MAX},
     registry::ObjectRef,
     wire::encode_pack_tail,
 };
-use sha2::{Digest as _, Sha256};
 
 /// Which blocks are stored.
 enum Selection<'a> {
@@ -72,7 +73,7 @@ impl<'a> PackUpload<'a> {
         selection: Selection<'a>,
         keys: &SnapshotKeys,
     ) -> Result<Self, String> {
-        let (encoder, sha256) = (BlockEncoder::new(keys)?, Sha256::new());
+        let (encoder, sha256) = (BlockEncoder::new(keys)?, Sha256::default());
         let (chunk, size, ended, outgrew) = (Vec::new(), 0, false, false);
         Ok(Self { inner, selection, encoder, chunk, sha256, size, ended, outgrew })
     }
@@ -164,6 +165,6 @@ impl ChunkSource for PackUpload<'_> {
     }
 
     fn size_and_digest(&self) -> SizeAndDigest {
-        SizeAndDigest { size: self.size, sha256: Digest(self.sha256.clone().finalize().into()) }
+        SizeAndDigest { size: self.size, sha256: self.sha256.digest() }
     }
 }

@@ -7,8 +7,8 @@ use crate::driver::snapshot::format::{
     codec::{BlockDecoder, BlockError, GROWTH_POLL},
     keys::SnapshotKeys,
 };
-use protocol::{cluster::Digest, pack::Pack};
-use sha2::{Digest as _, Sha256};
+use agent_ports::sha256::Sha256;
+use protocol::pack::Pack;
 use std::{fs::File, os::unix::fs::FileExt as _, path::Path, sync::Weak};
 
 /// Bytes that are written at once.
@@ -30,7 +30,7 @@ pub(crate) fn apply_pack(
     let onto = File::options().write(true).open(onto).map_err(BlockError::Disk)?;
     let mut from =
         BlockDecoder::open(pack.stored, (from, download), (stored, &pack.stored_sha256), keys)?;
-    let (mut buffer, mut sha256) = (vec![0; PIECE], Sha256::new());
+    let (mut buffer, mut sha256) = (vec![0; PIECE], Sha256::default());
     for segment in pack.segments() {
         let mut done = 0;
         while done < segment.bytes {
@@ -44,7 +44,7 @@ pub(crate) fn apply_pack(
     }
     from.end()?;
     onto.set_len(pack.size).map_err(BlockError::Disk)?;
-    if Digest(sha256.finalize().into()) == pack.blocks_sha256 {
+    if sha256.digest() == pack.blocks_sha256 {
         return Ok(());
     }
     Err(BlockError::Damaged("block sha256 does not match the index".into()))

@@ -87,6 +87,9 @@ impl SnapshotStore {
 
     /// Size and digest of a file.
     pub(crate) async fn hash_file(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
+        if let Some(known) = self.ports.snapshots.known_digest(file) {
+            return Ok(known);
+        }
         let mut chunks = self.ports.snapshots.read_chunks(file).await?;
         let mut chunk = Vec::new();
         while chunks.next(&mut chunk).await.map_err(unavailable)? {
@@ -338,6 +341,23 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[tokio::test]
+    async fn a_large_pack_is_checked_although_it_is_applied_during_its_download() {
+        let (fakes, file) = (FakePorts::new(1), vec![7; BATCH_BYTES as usize + BLOCK]);
+        let object_ref = put(&fakes, None, &file, file.len() / BLOCK);
+        let store = fakes.snapshots();
+        let fetched = store.fetch(UID, &object_ref, file.len() as u64).await;
+        assert!(
+            fetched.is_ok_and(|it| std::fs::read(it.verified.path()).is_ok_and(|it| it == file))
+        );
+        let key = store.keys(UID).under(&object_ref.key);
+        let stored = store.ports.store.get(&key, usize::MAX).await.expect("read");
+        let mut bytes = stored.expect("it exists").bytes;
+        bytes[file.len() - 1] ^= 1;
+        fakes.put(key, bytes);
+        assert_eq!(failed(&fakes, &object_ref, file.len()).await, FailureKind::Bad);
     }
 
     #[tokio::test]

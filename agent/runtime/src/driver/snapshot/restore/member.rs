@@ -76,6 +76,7 @@ impl SnapshotStore {
         };
         let _alone = self.state.restoring.lock().await;
         self.delete_abandoned(Some(digest)).await;
+        self.delete_outgrown(&object_ref.key).await;
         let size = plan.source.size;
         self.has_space(self.space_to_restore(object_ref, size).await, "to restore a snapshot")?;
         let file = self.cached_or_fetched(uid, object_ref, size).await?;

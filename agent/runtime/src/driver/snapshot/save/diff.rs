@@ -4,13 +4,15 @@
 //! blocks that changed. The new hashes replace the old ones only after the manifest is in the bucket
 //! (`Blocks::keep`).
 
-use agent_ports::chunk_source::{ChunkSource, SizeAndDigest};
+use agent_ports::{
+    chunk_source::{ChunkSource, SizeAndDigest},
+    sha256::Sha256,
+};
 use async_trait::async_trait;
 use protocol::{
     cluster::Digest,
     pack::{BLOCK, BlockRange, BlockRanges, Blocks},
 };
-use sha2::{Digest as _, Sha256};
 
 /// Splits chunks of any length into blocks.
 #[derive(Debug, Default)]
@@ -94,7 +96,7 @@ impl<'a> BlockDiff<'a> {
     /// `blocks` has the hashes of the file before.
     pub(crate) fn new(blocks: &'a mut Blocks) -> Self {
         blocks.begin();
-        Self { blocks, at: 0, runs: BlockRanges::new(), changed: Sha256::new() }
+        Self { blocks, at: 0, runs: BlockRanges::new(), changed: Sha256::default() }
     }
 
     /// Takes the next block of the file, and appends it to `into` if it changed.
@@ -115,7 +117,7 @@ impl<'a> BlockDiff<'a> {
     /// The changed ranges and the digest of their blocks. It must be called once, after the last block.
     pub(crate) fn finish(&mut self) -> (Vec<BlockRange>, Digest) {
         let runs = std::mem::take(&mut self.runs).finish();
-        (runs, Digest(std::mem::take(&mut self.changed).finalize().into()))
+        (runs, std::mem::take(&mut self.changed).digest())
     }
 }
 

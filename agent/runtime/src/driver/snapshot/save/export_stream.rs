@@ -22,9 +22,12 @@ use protocol::{
     snapshot_checks,
     wire::Keys,
 };
+use std::time::Duration;
 
 /// One export runs, and one waits. That one will have all later writes too.
 const EXPORTS_MAX: usize = 2;
+/// An export may take hours on a slow link, so only its pauses are limited. Each request to the bucket has its own limit.
+const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// A snapshot that fails at its end if it must not be exported.
 struct JudgedStream<'a> {
@@ -76,7 +79,8 @@ impl JudgedStream<'_> {
 impl ChunkSource for JudgedStream<'_> {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
         let from = into.len();
-        let more = self.stream.next(into).await?;
+        let next = tokio::time::timeout(SILENCE_MAX, self.stream.next(into)).await;
+        let more = next.map_err(|_| "etcd has stopped sending its snapshot")??;
         let last = |bytes: &[u8]| bytes.len().saturating_sub(DIGEST as usize);
         self.end.extend_from_slice(&into[from.max(last(into))..]);
         self.end.drain(..last(&self.end));

@@ -66,6 +66,7 @@ impl SnapshotStore {
             self.check_file(&file.0).await
         };
         let key = self.new_key(inc, SnapshotTrigger::Salvage);
+        let local = self.local_path(&key);
         let store = async {
             if is_local {
                 self.keep_local(key, &file.0).await
@@ -73,7 +74,8 @@ impl SnapshotStore {
                 self.upload_file(uid, key, &file.0).await
             }
         };
-        let stored = tokio::try_join!(check, store);
+        let stored =
+            tokio::try_join!(check, store).inspect_err(|_| drop(std::fs::remove_file(local)));
         let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
