@@ -99,7 +99,9 @@ test-system: test-build
 # Runs the part of test-system that .ci/run has time for. Needs root and Python.
 test-system-short: test-build
 	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api
-	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short test-explorer
+	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short $(MODELS)
+
+MODELS = test-explorer
 
 # The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
@@ -175,7 +177,7 @@ test-seeds:
 	$(IDLE) target/proof/simulate --seeds 60 --from 2000000005000
 	$(IDLE) target/proof/simulate --seeds 40 --from 1500000000000
 	$(IDLE) target/proof/simulate --seeds 40 --from 3000000000000
-	for seed in 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361 2000000000888 2000000005130 2000000005153 2000000006779 2000000010593 2000000014660 2000000015774 2000000015971 2000000016037 2000000016082 2000000024980 2000000028383 2000000043200 2000000046435 2000000050610 2000000050672 2000000057442 1500000000283 3000000000121 3000000000122 3000000000236; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
+	for seed in 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361 2000000000888 2000000005130 2000000005153 2000000006779 2000000010593 2000000014660 2000000015774 2000000015971 2000000016037 2000000016082 2000000024980 2000000028383 2000000043200 2000000046435 2000000050610 2000000050672 2000000057442 2000000064814 1500000000283 3000000000121 3000000000122 3000000000236 3000000001300; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
 
 test-explorer: test-seeds
 	$(IDLE) target/proof/explore --members 3
