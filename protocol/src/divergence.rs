@@ -225,14 +225,12 @@ impl<'a> SeatHistory<'a> {
             // request in its log, so a request shows that the file is stale.
             let is_unstarted =
                 ran_here && (ran.inc + 1..ctrl.inc).contains(&noted.inc) && data.is_on(&ran.fs);
-            // Another machine may have run its own member on this volume.
+            // Another machine may have run its own member on this volume, or the lock table was put back.
             let origins = || {
                 let all = self.added.origins.values();
                 all.filter(|it| (it.inc, it.cluster_id) == (noted.inc, found.cluster_id))
             };
-            let is_of_another = found.started_on.as_ref().is_some_and(|it| *it != ran.instance)
-                && origins().all(|it| it.digest.is_none());
-            let is_recorded = is_of_another
+            let is_recorded = (found.was_started && origins().all(|it| it.digest.is_none()))
                 || ctrl
                     .predecessor()
                     .is_some_and(|it| it.inc == noted.inc && it.cluster_id == found.cluster_id)

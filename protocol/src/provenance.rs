@@ -4,7 +4,7 @@
 //! `--force-new-cluster` may have its predecessor's ids.
 
 use crate::{
-    cluster::{ClusterId, Digest, Instance, MemberId, Seat},
+    cluster::{ClusterId, Digest, MemberId, Seat},
     observation::{EntryId, EtcdStatus},
 };
 use alloc::{format, string::String, vec::Vec};
@@ -88,8 +88,8 @@ pub struct Provenance {
     pub revision: u64,
     /// Another data directory that was written to later, and is not there.
     pub missing_dir: Option<String>,
-    /// The machine whose agent has started this member, if `incarnation.json` names both.
-    pub started_on: Option<Instance>,
+    /// `incarnation.json` says that an agent has started a member with this id.
+    pub was_started: bool,
     /// Samples of the log. They are complete only while etcd is stopped.
     pub samples: LogSamples,
     /// The applied index, if the member has just served a linearizable read.
@@ -111,7 +111,7 @@ impl Provenance {
             members: Vec::new(),
             revision: 0,
             missing_dir: None,
-            started_on: None,
+            was_started: false,
             samples: LogSamples { entries: Vec::new(), commit: 0 },
             serves_at: None,
             is_below_a_snapshot: false,

@@ -211,7 +211,7 @@ impl Disk {
 
     fn record_ran(&self, ran: &MemberHost) -> Result<(), MachineError> {
         let plan = Some(ran.plan.as_str()).filter(|plan| !plan.is_empty());
-        self.paths.note(ran.inc, plan, Some(ran))?;
+        self.paths.note(ran.inc, plan, Some(ran.member_id))?;
         self.memory.remember_ran(ran) // last: after it, the member may start without the stores
     }
 
@@ -268,7 +268,7 @@ impl Machine for Disk {
             let database = disk.paths.member().join("snap/db");
             let found = disk.log_dir().and_then(|dir| reader.read(&dir, &database, term));
             Ok(found.ok().map(|mut found| {
-                found.started_on = disk.paths.started_on(found.member_id);
+                found.was_started = disk.paths.was_started(found.member_id);
                 found
             }))
         });

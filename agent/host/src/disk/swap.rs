@@ -18,10 +18,7 @@ use agent_ports::{
     limits::{self, FILE_MAX},
     machine::MachineError,
 };
-use protocol::{
-    cluster::{Instance, MemberId},
-    observation::{DataIncarnation, MemberHost},
-};
+use protocol::{cluster::MemberId, observation::DataIncarnation};
 use serde::{Deserialize, Serialize};
 use std::{
     ffi::OsStr,
@@ -69,16 +66,9 @@ struct Note {
     version: u32,
     inc: u64,
     plan: Option<String>,
-    /// Missing until the first start, and with agents up to 0.3.0.
+    /// The member's id. It is missing until the first start, and with agents up to 0.3.0.
     #[serde(skip_serializing_if = "Option::is_none")]
-    started: Option<Started>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Started {
-    instance: String,
-    /// In hexadecimal, as etcd prints it.
-    member_id: String,
+    started: Option<String>,
 }
 
 /// One step of a swap. After each, the disk shows which is next. If the log is outside the member's
@@ -148,10 +138,9 @@ impl SwapPaths {
         memory_file::read(&self.incarnation_json(), |note: &Note| note.version)
     }
 
-    /// The machine that has started this member here.
-    pub(crate) fn started_on(&self, member_id: MemberId) -> Option<Instance> {
-        let started = self.noted().ok()??.started?;
-        (started.member_id == format!("{:x}", member_id.0)).then_some(Instance(started.instance))
+    /// Whether an agent has started this member here.
+    pub(crate) fn was_started(&self, member_id: MemberId) -> bool {
+        self.noted().ok().flatten().and_then(|it| it.started) == Some(member_id.to_string())
     }
 
     /// Records the incarnation of the member in place, or of the one that etcd will create.
@@ -159,12 +148,9 @@ impl SwapPaths {
         &self,
         inc: u64,
         plan: Option<&str>,
-        ran: Option<&MemberHost>,
+        started: Option<MemberId>,
     ) -> Result<(), MachineError> {
-        let started = ran.map(|it| Started {
-            instance: it.instance.0.clone(),
-            member_id: format!("{:x}", it.member_id.0),
-        });
+        let started = started.map(|it| it.to_string());
         let note = Note { version: 1, inc, plan: plan.map(ToOwned::to_owned), started };
         memory_file::write(&self.incarnation_json(), &note)
     }

@@ -419,16 +419,16 @@ async fn a_forced_removal_shows_the_entries_that_it_has_overwritten() {
 }
 
 #[tokio::test]
-async fn a_volume_names_the_machine_that_has_started_its_member() {
+async fn a_volume_shows_whether_an_agent_has_started_its_member() {
     let dirs = Dirs::new();
     logs::put(&dirs.data().join("member"), &logs::founded(3));
     let read = async || dirs.disk().provenance(None).await.expect("the log is read");
     let own = read().await.member_id;
-    assert_eq!(read().await.started_on, None);
+    assert!(!read().await.was_started);
     for id in [own, MemberId(own.0 + 1)] {
         let ran = common::dirs::member_host(2, id, "uuid:x");
         dirs.disk().remember_ran(&ran).await.expect("recorded");
-        assert_eq!(read().await.started_on, (id == own).then_some(ran.instance));
+        assert_eq!(read().await.was_started, id == own);
     }
 }
 

@@ -67,7 +67,7 @@ use protocol::{
     effect::{Effect, Lane},
     extension::Addition,
     limits::SLOTS_MAX,
-    observation::{Alarm, MemberHost, TableState},
+    observation::{Alarm, TableState},
     registry::{Change, Records},
     time::Moment,
 };
@@ -165,8 +165,8 @@ pub struct Sim {
     local: survivor_first::LocalSalvages,
     /// The local salvages that were never uploaded.
     unsent: BTreeSet<Digest>,
-    /// What `incarnation.json` says about the first start, by file system. The released `Volume` has no field for it.
-    started: BTreeMap<String, MemberHost>,
+    /// The member that `incarnation.json` names, by file system. The released `Volume` has no field for it.
+    started: BTreeMap<String, MemberId>,
     hash: DefaultHasher,
     events: u64,
     event_log: Option<Vec<String>>,

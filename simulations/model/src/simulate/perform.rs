@@ -36,7 +36,7 @@ impl Sim {
         let after = self.one_way_delay(machine, &effect);
         let seals = addition == Some(Addition::Seal);
         if let Effect::Machine(MachineEffect::StoreRan(ran)) = &effect {
-            self.started.insert(self.machines[machine].dir().fs.clone(), ran.clone());
+            self.started.insert(self.machines[machine].dir().fs.clone(), ran.member_id);
         }
         let result = self.carry_out(process, machine, &uid, effect, addition);
         let reading = match &result {
@@ -45,11 +45,8 @@ impl Sim {
                 let here = &self.machines[machine];
                 let mut reading = here.provenance(&seen.etcd);
                 if let Some(Reading::Provenance(found)) = &mut reading {
-                    let ran = self
-                        .started
-                        .get(&here.dir().fs)
-                        .filter(|it| it.member_id == found.member_id);
-                    Arc::make_mut(found).started_on = ran.map(|it| it.instance.clone());
+                    Arc::make_mut(found).was_started =
+                        self.started.get(&here.dir().fs) == Some(&found.member_id);
                 }
                 reading
             }
