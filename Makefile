@@ -99,9 +99,7 @@ test-system: test-build
 # Runs the part of test-system that .ci/run has time for. Needs root and Python.
 test-system-short: test-build
 	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api
-	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short $(MODELS)
-
-MODELS = test-explorer
+	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short test-explorer
 
 # The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
