@@ -3,7 +3,14 @@
 use crate::cluster::{self, bucket, etcd_dir, program, run};
 use agent::ports::object_store::ObjectStore as _;
 use etcd_client::DeleteOptions;
-use protocol::wire::parse_manifest;
+use protocol::{
+    cluster::Digest,
+    example,
+    limits::PLAN_BYTES,
+    plan::Plan,
+    registry::{ObjectRef, RestoreSource},
+    wire::{Keys, encode_plan, parse_manifest},
+};
 use sim_drill::{
     cluster::{Cluster, free_ips},
     host::Host,
@@ -206,4 +213,25 @@ async fn a_newer_doubtful_snapshot_is_passed_over_only_by_name() {
         assert!(done["warnings"][0].as_str().is_some_and(|it| it.contains(warning)), "{done}");
     }
     assert_eq!(serve(&cluster, &mut hosts).await.0, "shrunk");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revisions_begin_above_a_restore_without_snapshots_and_damaged_plans_only_warn() {
+    let mut cluster = cluster::cluster().await;
+    put_and_save(&cluster.hosts[0], "saved").await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it stops"));
+    let store = bucket(&cluster).await;
+    let listed = store.list(PREFIX).await.expect("listed");
+    let (folder, _) = listed.iter().find_map(|it| it.split_once("inc/")).expect("a snapshot");
+    let object = Some(ObjectRef { key: Keys::data(1, "lost"), sha256: Digest::of(b"lost") });
+    let source = RestoreSource { object, revision: 9, bump: 1 << 40, ..RestoreSource::empty() };
+    let plan = Plan::draft("u".into(), 2, "token".into(), example::seats(&["a"]), source);
+    for bytes in [encode_plan(&plan), b"{".into(), vec![b' '; PLAN_BYTES + 1]] {
+        let key = format!("{folder}{}", Keys::plan(2, 1, 1, &Digest::of(&bytes)));
+        store.put_if_absent(&key, bytes).await.expect("stored");
+    }
+    let mut hosts = new_hosts(&cluster, "new", 1);
+    let (code, said) = begin(&hosts[0], &format!("s3://{BUCKET}/{PREFIX}"), &[]).await;
+    assert!(code == 0 && said.contains("may be used again"), "{said}");
+    assert!(serve(&cluster, &mut hosts).await.1 > 1 << 40);
 }

@@ -165,16 +165,20 @@ pub(super) async fn each_plan(
     let is_named =
         |full: &String| keys.strip(full).is_some_and(|key| Keys::attempt_of(key, inc).is_some());
     for full in listed.map_err(unread)?.into_iter().filter(is_named) {
-        let Some(object) = executor.ports.store.get(&full, PLAN_BYTES).await.map_err(unread)?
-        else {
-            continue;
+        let key = keys.strip(&full).unwrap_or(&full);
+        let plan = match executor.ports.store.get(&full, PLAN_BYTES).await {
+            Ok(None) => continue,
+            Ok(Some(object)) => {
+                let pin = ObjectRef { key: key.into(), sha256: Digest::of(&object.bytes) };
+                parse_plan(&object.bytes).map(|it| (pin, it)).map_err(|it| it.to_string())
+            }
+            Err(StoreError::Bad(why)) => Err(why),
+            Err(error) => return Err(unread(error)),
         };
-        let key = keys.strip(&full).unwrap_or(&full).to_owned();
-        let plan = parse_plan(&object.bytes).map_err(|error| {
-            let text = format!("the plan {key}: {error}; if this object is not a plan, delete it");
+        plans.push(plan.map_err(|why| {
+            let text = format!("the plan {key}: {why}; if this object is not a plan, delete it");
             failed(Failure { kind: FailureKind::Bad, text }, "reading the plans")
-        });
-        plans.push(plan.map(|it| (ObjectRef { key, sha256: Digest::of(&object.bytes) }, it)));
+        }));
     }
     Ok(plans)
 }
