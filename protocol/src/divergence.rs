@@ -509,3 +509,54 @@ impl Diverged {
         later.max_by_key(|it| it.last_entry()).or(Some(own))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        cluster::Digest,
+        example,
+        observation::{DataIncarnation, LogState},
+        registry::SeatRecord,
+    };
+
+    #[test]
+    fn a_noted_start_does_not_explain_a_log_with_another_origin() {
+        let (me, cluster_id, member_id) = (Instance("a1".into()), ClusterId(2), MemberId(2));
+        let (plan, fs) = Default::default();
+        let ran = MemberHost { inc: 1, instance: me.clone(), member_id: MemberId(1), plan, fs };
+        let records = Records {
+            ctrl: Some(ClusterRecord {
+                inc: 4,
+                ..ClusterRecord::new("u".into(), example::seats(&["a", "b"]))
+            }),
+            seats: [(SeatId(0), SeatRecord { ran: Some(ran), ..SeatRecord::default() })].into(),
+            ..Records::default()
+        };
+        let data = MemberData {
+            log: LogState::Present { cluster_id, member_id },
+            incarnation: Some(DataIncarnation { inc: 2, plan: None }),
+            ..MemberData::empty(Some(Default::default()))
+        };
+        let [own, other] = [b"1", b"2"].map(|it| Digest::of(it));
+        let found = Provenance {
+            revision: 2,
+            was_started: true,
+            ..Provenance::new(cluster_id, member_id, Origin::Known(own))
+        };
+        for digest in [None, Some(own), Some(other)] {
+            let mut added = AddedFields::default();
+            let origin = RecordedOrigin {
+                inc: 2,
+                cluster_id,
+                member_id,
+                digest,
+                forced: 0,
+                forced_with: None,
+            };
+            added.origins.insert(SeatId(1), origin);
+            let history = SeatHistory::new(&records, &added, "a").expect("the seat");
+            assert_eq!(history.compare(&me, &data, &found).is_some(), digest == Some(other));
+        }
+    }
+}

@@ -218,6 +218,7 @@ async fn encrypted_claims_and_volumes_are_never_parted() {
         assert_eq!(confirm_after(host, &restore.replace(" --yes", ""), meanwhile).await, Some(0));
         assert_eq!(read(&mut etcd).await.1.len(), 2, "the volume is not written");
         delete(&mut etcd, pair[0]).await;
-        assert_eq!(json(host, restore).await["written"], 2);
+        let flag = if is_deleted { " --overwrite" } else { "" };
+        assert_eq!(json(host, &format!("{restore}{flag}")).await["written"], 2);
     }
 }
