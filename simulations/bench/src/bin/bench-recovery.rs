@@ -16,7 +16,7 @@ struct Arguments {
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000,1000:saving,1000:cold,10:all,1000:all")]
     cases: Vec<recovery::Case>,
     /// Cases with a link to the bucket, as MB@MBITS. Behind one, `:first` sets REQUORUM_RESTORE=survivor-first.
-    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "1000@100,1000@100:first,1000@10:first")]
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "1000@100,1000@100:first,1000@10:first,4000@100:first")]
     links: Vec<recovery::link::LinkCase>,
     /// Sizes in MB for which etcd's write latency is measured. Each of these flags without a value leaves its part out.
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000")]

@@ -10,7 +10,6 @@ use super::{
 };
 use crate::{Fallible, figures::Spread, page, storage::objects::Objects};
 use agent_ports::{local_file::LocalFile, object_store::ObjectStore as _};
-use futures::future::try_join_all;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
@@ -19,7 +18,6 @@ use sim_drill::{
 };
 use sim_pace::Pace;
 use std::{path::Path, str::FromStr, time::Instant};
-use tokio::sync::Mutex;
 
 const SURVIVOR_FIRST: &[(&str, &str)] =
     &[SETTINGS[0], SETTINGS[1], ("REQUORUM_RESTORE", "survivor-first")];
@@ -66,50 +64,72 @@ pub async fn run(
     rounds: usize,
     file: &Path,
 ) -> Fallible<String> {
-    let sizes = cases.iter().map(|it| it.megabytes);
-    let Some(largest) = sizes.clone().max() else { return Ok(String::new()) };
-    check_space(sizes.sum(), largest)?;
-    let machine = Mutex::new(());
-    let measure = async |case: &LinkCase| {
+    let (mut rows, mut written) = (String::new(), String::new());
+    // Clusters of one size wait for the slow pace together.
+    for cases in cases.chunk_by(|a, b| a.megabytes == b.megabytes) {
+        let size = cases[0].megabytes;
+        // A survivor that goes first is the only node that makes copies.
+        let working = if cases.iter().all(|it| it.is_first) { size / 3 } else { size };
+        check_space(size * cases.len() as u64, working)?;
         let mut all = Vec::new();
-        while all.len() < rounds {
-            all.push(round(options, *case, &machine).await?);
-            eprint!("{}", row(*case, &all)?);
+        for case in cases {
+            all.push((*case, filled(options, *case).await?, Vec::new()));
         }
-        row(*case, &all)
-    };
-    let part = part(&try_join_all(cases.iter().map(measure)).await?.concat())?;
-    page::write_part(file, &part)?;
-    Ok(part)
+        for _ in 0..rounds {
+            eprintln!("waiting for the slow pace");
+            for (_, (cluster, _), _) in &all {
+                outage::await_slow_pace(cluster).await?;
+            }
+            eprintln!("measuring");
+            for (case, (cluster, links), done) in &mut all {
+                done.push(round(options, *case, cluster, links).await?);
+                eprint!("{}", row(*case, done)?);
+            }
+            for host in all.iter_mut().flat_map(|(_, (cluster, _), _)| &mut cluster.hosts) {
+                host.start_agent()?;
+            }
+        }
+        for (case, _, done) in all {
+            rows += &row(case, &done)?;
+        }
+        written = part(&rows)?;
+        page::write_part(file, &written)?;
+    }
+    Ok(written)
 }
 
-async fn round(options: &DrillOptions, case: LinkCase, machine: &Mutex<()>) -> Fallible<Round> {
-    let LinkCase { megabytes, megabits, is_first } = case;
-    let settings = if is_first { SURVIVOR_FIRST } else { SETTINGS };
-    let turn = machine.lock().await;
+async fn filled(options: &DrillOptions, case: LinkCase) -> Fallible<(Cluster, Vec<Link>)> {
+    let settings = if case.is_first { SURVIVOR_FIRST } else { SETTINGS };
     let mut cluster =
         Cluster::start(&DrillOptions { pace: Pace::Production, settings, ..options.clone() })
             .await?;
     cluster.ready().await?;
     cluster.hosts.iter_mut().for_each(Host::kill_agent); // they would save while it is filled
-    Objects::fill(&cluster.hosts[0].client_url.url, megabytes * 1_000_000).await?;
+    Objects::fill(&cluster.hosts[0].client_url.url, case.megabytes * 1_000_000).await?;
     let links = cluster.link_to_bucket().await?;
-    drop(turn);
-    outage::await_slow_pace(&cluster).await?;
-    let _turn = machine.lock().await;
-    await_rest(&cluster).await?;
+    Ok((cluster, links))
+}
+
+/// Leaves the machines off, so that they do not slow down the next case.
+async fn round(
+    options: &DrillOptions,
+    case: LinkCase,
+    cluster: &mut Cluster,
+    links: &[Link],
+) -> Fallible<Round> {
+    let LinkCase { megabytes, megabits, is_first } = case;
+    await_rest(cluster).await?;
     let outage =
-        outage::measure(&cluster, Case { megabytes, variant: Variant::Plain }, (&links, megabits))
+        outage::measure(cluster, Case { megabytes, variant: Variant::Plain }, (links, megabits))
             .await?;
-    let peak_mb = peak_of_agents(&cluster)?;
+    let peak_mb = peak_of_agents(cluster)?;
     let mut by_bucket = 0.0;
     if !is_first {
-        by_bucket = transfer(&cluster, megabits).await?
-            + manual::recover(&cluster, &options.etcd_dir).await?[1];
+        by_bucket = transfer(cluster, megabits).await?
+            + manual::recover(cluster, &options.etcd_dir).await?[1];
     }
-    let [etcdutl, forced] = manual::recover_alone(&mut cluster, &options.etcd_dir).await?;
+    let [etcdutl, forced] = manual::recover_alone(cluster, &options.etcd_dir).await?;
     let target = early_window() + if is_first { 3.0 * etcdutl } else { 1.25 * by_bucket };
-    drop(cluster);
     Ok(Round { outage, etcdutl, forced, target, peak_mb })
 }
 
@@ -123,18 +143,22 @@ async fn transfer(cluster: &Cluster, megabits: u64) -> Fallible<f64> {
     let began = Instant::now();
     store.download(&full.key, &file).await?;
     store.upload("copy", &mut LocalFile::open(&file).await?).await?;
-    Ok(began.elapsed().as_secs_f64())
+    let took = began.elapsed();
+    store.delete("copy").await?;
+    std::fs::remove_file(file)?;
+    Ok(took.as_secs_f64())
 }
 
 fn row(case: LinkCase, rounds: &[Round]) -> Fallible<String> {
     let spread =
         |figure: fn(&Round) -> f64| Spread::of(rounds.iter().map(figure)).ok_or("no rounds");
     Ok(format!(
-        "| {} MB, {} Mbit/s{} | {} | **{}** | {} | {} | {} | {} | {} | {:.0} |\n",
+        "| {} MB, {} Mbit/s{} | {} ({}) | **{}** | {} | {} | {} | {} | {} | {:.0} |\n",
         case.megabytes,
         case.megabits,
         if case.is_first { ", survivor first" } else { "" },
         rounds.len(),
+        rounds.iter().filter(|it| it.outage.was_slow).count(),
         cell(&spread(|it| it.outage.first_write)?, 1),
         cell(&spread(|it| it.outage.all_voters - it.outage.first_write)?, 1),
         cell(&spread(|it| it.etcdutl)?, 1),
@@ -150,12 +174,12 @@ fn part(rows: &str) -> Fallible<String> {
         "{}\n\n`make bench-recovery` measures this and writes this part, on {}.\n\n\
          The failure is that of [Recovery](#recovery), with Kubernetes-like data. Each node reaches the bucket through a \
          relay of its own, with a round trip of 30 ms and, from the failure on, the given rate in each direction. It loses \
-         no packets. The members and DynamoDB are on loopback.\n\n\
+         no packets. The members and DynamoDB are on loopback. All rounds of a case use one cluster, which is restarted in between.\n\n\
          Two baselines need only the survivor, and begin at the moment of the failure: `etcdutl snapshot restore` of its \
          database and a start, and `etcd --force-new-cluster`. Neither fences anything, and both can lose acknowledged \
          writes. The target is {2} s + 1.25 × (one upload and one download of a compressed snapshot + the script). With \
          [survivor first](../protocol/survivor-first.md) it is {2} s + 3 × `etcdutl`.\n\n\
-         | case | rounds | failure to first write | from then to three voters | `etcdutl` | forced | target | ratio to the target | peak MB of an agent |\n\
+         | case | rounds (at the slow pace) | failure to first write | from then to three voters | `etcdutl` | forced | target | ratio to the target | peak MB of an agent |\n\
          |---|--:|--:|--:|--:|--:|--:|--:|--:|\n{rows}",
         page::LINK,
         page::machine()?,

@@ -39,22 +39,33 @@ pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64
     for host in &mut hosts {
         host.vanish()?;
     }
+    store.delete(KEY).await?;
     cluster.hosts.iter().try_for_each(Host::continue_agent)?;
     Ok([saved, written - began].map(|took| took.as_secs_f64()))
 }
 
-/// Ends the cluster, and recovers on its first machine alone. Returns the seconds to the first write with `etcdutl
+/// Stops the cluster, and recovers beside its first machine. Returns the seconds to the first write with `etcdutl
 /// snapshot restore` of the member's database, and with `--force-new-cluster`.
 pub(super) async fn recover_alone(cluster: &mut Cluster, etcd_dir: &Path) -> Fallible<[f64; 2]> {
     super::await_rest(cluster).await?;
     cluster.hosts.iter_mut().try_for_each(Host::power_off)?;
-    let (mut beside, mut survivor) = (cluster.second()?.remove(0), cluster.hosts.remove(0));
+    for old in
+        cluster.hosts.iter().map(|it| it.data_dir().join(".requorum/old")).filter(|it| it.exists())
+    {
+        std::fs::remove_dir_all(old)?; // each round would leave one more
+    }
+    let (mut beside, member) =
+        (cluster.second()?.remove(0), cluster.hosts[0].data_dir().join("member"));
     beside.set("ETCD_INITIAL_CLUSTER", &format!("{}={}", beside.name, beside.peer_url));
     let (mut command, began) = (etcdutl(&beside, etcd_dir), Instant::now());
-    command.arg("--skip-hash-check").arg(survivor.data_dir().join("member/snap/db"));
+    command.arg("--skip-hash-check").arg(member.join("snap/db"));
     done(command).await?;
     let restored = first_write(cluster, from_mut(&mut beside), etcd_dir).await? - began;
     beside.vanish()?;
+    let (mut survivor, mut copy) = (cluster.second()?.remove(0), Command::new("cp"));
+    copy.arg("-a").arg(member).arg(survivor.data_dir());
+    done(copy).await?;
+    tokio::task::spawn_blocking(rustix::fs::sync).await?;
     survivor.set("ETCD_FORCE_NEW_CLUSTER", "true");
     let began = Instant::now();
     let forced = first_write(cluster, from_mut(&mut survivor), etcd_dir).await? - began;
