@@ -3,14 +3,17 @@
 //! That upload is many times larger than a regular save, which therefore does not wait for it. Whether a snapshot is
 //! doubtful is known only after its last byte, so the stream is judged then, before the upload is completed.
 
-use super::export::{DIGEST, own_snapshot_line};
+use super::{
+    export::{DIGEST, own_snapshot_line},
+    spool::SpooledStream,
+};
 use crate::driver::{
     failures::{store_failed, unavailable},
     snapshot::SnapshotStore,
 };
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
-    etcd::{MemberEndpoint, SnapshotStream},
+    etcd::MemberEndpoint,
     object_store::PutOutcome,
 };
 use async_trait::async_trait;
@@ -22,18 +25,15 @@ use protocol::{
     snapshot_checks,
     wire::Keys,
 };
-use std::time::Duration;
 
 /// One export runs, and one waits. That one will have all later writes too.
 const EXPORTS_MAX: usize = 2;
-/// An export may take hours on a slow link, so only its pauses are limited. Each request to the bucket has its own limit.
-const SILENCE_MAX: Duration = Duration::from_mins(1);
 
 /// A snapshot that fails at its end if it must not be exported.
 struct JudgedStream<'a> {
     store: &'a SnapshotStore,
     endpoint: MemberEndpoint,
-    stream: Box<dyn SnapshotStream>,
+    stream: SpooledStream,
     /// The sound snapshot that it is compared with.
     saved: &'a Manifest,
     spares_foreign: bool,
@@ -46,6 +46,7 @@ impl JudgedStream<'_> {
         let (store, saved) = (self.store, self.saved);
         let streamed = self
             .stream
+            .etcd
             .stream_facts()
             .ok_or_else(|| unavailable("etcd's snapshot did not finish"))?;
         let status = store.status(&self.endpoint).await?;
@@ -79,8 +80,7 @@ impl JudgedStream<'_> {
 impl ChunkSource for JudgedStream<'_> {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
         let from = into.len();
-        let next = tokio::time::timeout(SILENCE_MAX, self.stream.next(into)).await;
-        let more = next.map_err(|_| "etcd has stopped sending its snapshot")??;
+        let more = self.stream.next(self.store, into).await?;
         let last = |bytes: &[u8]| bytes.len().saturating_sub(DIGEST as usize);
         self.end.extend_from_slice(&into[from.max(last(into))..]);
         self.end.drain(..last(&self.end));
@@ -91,7 +91,7 @@ impl ChunkSource for JudgedStream<'_> {
     }
 
     fn size_and_digest(&self) -> SizeAndDigest {
-        self.stream.size_and_digest()
+        self.stream.etcd.size_and_digest()
     }
 }
 
@@ -108,7 +108,8 @@ impl SnapshotStore {
         let over =
             target.keep_foreign_file(&key, u64::MAX, spares_foreign).await.map_err(store_failed)?;
         let endpoint = self.ports.endpoint.current().await;
-        let stream = self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?;
+        let stream =
+            SpooledStream::new(self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?);
         let mut chunks =
             JudgedStream { store: self, endpoint, stream, saved, spares_foreign, end: Vec::new() };
         match target

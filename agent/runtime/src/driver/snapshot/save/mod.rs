@@ -11,3 +11,4 @@ pub(crate) mod export_stream;
 pub(crate) mod chain;
 pub(crate) mod open_chain;
 pub(crate) mod diff;
+mod spool;
