@@ -8,7 +8,10 @@ use crate::{
     event::Event,
     manifest::Manifest,
     provenance::{PeerCheck, Provenance},
-    registry::added::{AddedFields, FieldChange, OtherDataDir},
+    registry::{
+        ObjectRef,
+        added::{AddedFields, FieldChange, OtherDataDir},
+    },
 };
 use alloc::{boxed::Box, sync::Arc};
 
@@ -61,6 +64,8 @@ pub enum Addition {
     Upload(Box<Manifest>),
     /// With `Discard`: also delete the kept files.
     DiscardLocal,
+    /// With `Restore`: first delete the kept files other than that of this object.
+    KeepOnly(ObjectRef),
 }
 
 impl Input {

@@ -138,8 +138,10 @@ impl<'a> ClusterView<'a> {
                 "waits until the nodes with new addresses are fenced",
             );
         }
-        let text =
-            format!("{} members have intact data, so a restart is enough", standing.intact.len());
+        let text = format!(
+            "{} members were fenced with intact data, so a restart is enough",
+            standing.intact.len()
+        );
         self.abort_attempt(ReasonCode::Recoverable, &text)
     }
 

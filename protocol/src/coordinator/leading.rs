@@ -416,7 +416,8 @@ impl ClusterView<'_> {
                     alloc::format!("redundancy is missing ({seats})"),
                 );
             }
-            return Step::wait(ReasonCode::AllWell, "all members are healthy");
+            return Step::wait(ReasonCode::AllWell, "all members are healthy")
+                .filter(|_| self.report_single_disk().is_none());
         }
         let unreadable = self
             .ctrl

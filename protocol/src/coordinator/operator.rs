@@ -410,7 +410,8 @@ impl ClusterView<'_> {
                         newest snapshot instead";
             return refuse(ReasonCode::StoppedByOperator, text);
         }
-        if self.ctrl.request.is_some() {
+        let answers = request.source.is_some() && self.question_after_going_first().is_some();
+        if self.ctrl.request.is_some() && !answers {
             return refuse(
                 ReasonCode::Requested,
                 "a restore has already been requested; `requorum status` shows it",

@@ -314,7 +314,10 @@ impl ClusterView<'_> {
         }
         let is_lost = self.verdict() == QuorumState::QuorumLost;
         let rolls_back = ctrl.phase == Phase::Fencing && !ctrl.is_guarded();
-        let opens = ctrl.phase == Phase::Open && !is_lost && !self.quorum_is_proven();
+        let opens = ctrl.phase == Phase::Open
+            && !is_lost
+            && !self.is_sole_voter_silent()
+            && !self.quorum_is_proven();
         if !ctrl.opened || rolls_back || opens {
             return ClusterState::Restoring;
         }
@@ -374,7 +377,9 @@ impl ClusterView<'_> {
     /// Whether the restored cluster is open to clients, but still lacks its first snapshot or a late member.
     fn is_finishing_restore(&self) -> bool {
         let is_late = |id| self.member_state(id) == MemberState::Restoring;
-        !self.ctrl.began_empty() && (self.ctrl.phase == Phase::Open || self.voters().any(is_late))
+        !self.ctrl.began_empty()
+            && !self.is_sole_voter_silent()
+            && (self.ctrl.phase == Phase::Open || self.voters().any(is_late))
     }
 
     /// The time until the leader gives up on a restore that makes no progress, and starts over.

@@ -37,7 +37,8 @@ impl Coordinator {
         let view = self.last_view(now).ok();
         let hurries = view.as_ref().is_some_and(ClusterView::hurries);
         let compares = hurries && view.as_ref().is_some_and(|view| view.check_at().is_some());
-        let hurries_votes = view.as_ref().is_some_and(ClusterView::hurries_votes);
+        let hurries_votes =
+            view.as_ref().is_some_and(|it| it.hurries_votes() || it.hurries_joins());
         match view.map_or(Some("it has just started, or could not use the records"), |view| {
             view.disturbance()
         }) {

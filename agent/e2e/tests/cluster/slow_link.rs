@@ -1,12 +1,15 @@
 //! Saves and restores with a slow link between each node and the bucket.
 
 use crate::cluster::{bucket, etcd_dir, exits, get, program, put, until_prints};
-use agent_ports::object_store::ObjectStore as _;
+use agent_ports::{
+    local_file::LocalFile,
+    object_store::{ObjectStore as _, PutOutcome},
+};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
     link::Link,
-    stores::PREFIX,
+    stores::{PREFIX, Stores},
     verdict::connect_patiently,
 };
 
@@ -43,6 +46,34 @@ async fn filled(
 
 fn wipe(hosts: &[Host]) {
     hosts.iter().try_for_each(|it| it.wipe(Wipe::Data)).expect("wiped");
+}
+
+/// Votes and the lease are such requests, with the same client and time limits.
+#[tokio::test(flavor = "multi_thread")]
+async fn small_requests_pass_two_uploads_and_a_download_on_the_slowest_link() {
+    let cluster = crate::cluster::cluster().await;
+    let link = Link::to(&cluster.stores.objects.direct_url()).await.expect("it starts");
+    let store = Stores::bucket_at(link.url()).await.expect("a client");
+    let [file, copy] = ["file", "copy"].map(|it| cluster.dir().join(it));
+    std::fs::write(&file, vec![0; 40 * MB]).expect("written");
+    let upload =
+        async |key| store.upload(key, &mut LocalFile::open(&file).await.expect("opened")).await;
+    upload("source").await.expect("stored");
+    link.set_megabits(8);
+    let small = async {
+        while link.uploaded() < 48 * MB as u64 {
+            let key = link.uploaded().to_string();
+            let put = store.put_if_absent(&key, vec![0; 4000]).await;
+            assert!(matches!(put, Ok(PutOutcome::Done { .. })), "{put:?}");
+            assert!(store.get(&key, MB).await.expect("read").is_some());
+        }
+    };
+    tokio::select! {
+        () = small => {}
+        ended = upload("save") => panic!("{ended:?}"),
+        ended = upload("export") => panic!("{ended:?}"),
+        ended = store.download("source", &copy) => panic!("{ended:?}"),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -103,17 +134,49 @@ async fn an_operator_is_asked_if_all_disks_are_lost_before_the_upload() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_other_site_makes_up_for_a_source_that_was_never_uploaded() {
+    tokio::join!(undo_on_the_other_site(false), undo_on_the_other_site(true));
+}
+
+/// Leaves both nodes off. The first has gone first, and the second has all writes from before that.
+async fn failed_over() -> (Cluster, Vec<Link>) {
     let (mut cluster, links) = filled(2, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;
     until_prints(&cluster, "witness on --prefer etcd1", "witness mode is on").await;
     cluster.until_any_site_may_fail().await.expect("in time");
     cluster.hosts[1].power_off().expect("it is off");
     until_prints(&cluster, "status", "new writes are on one disk").await;
-    cluster.hosts[0].kill_agent();
+    cluster.hosts[0].power_off().expect("it is off");
+    links.iter().for_each(|it| it.set_megabits(Link::FAST));
+    (cluster, links)
+}
+
+async fn undo_on_the_other_site(approves_first: bool) {
+    let (mut cluster, _links) = failed_over().await;
     wipe(&cluster.hosts[..1]);
     cluster.hosts.iter_mut().try_for_each(Host::start_agent).expect("started");
-    links.iter().for_each(|it| it.set_megabits(Link::FAST));
     until_prints(&cluster, "status", "etcd1, the only survivor").await;
-    exits(&cluster.hosts[1], "restore --undo --because TEXT", 0).await;
-    cluster.healed(3).await.expect("it is restored");
+    until_prints(&cluster, "status", "etcd2 may have newer data").await;
+    if approves_first {
+        exits(&cluster.hosts[0], "approve 2", 0).await;
+        cluster.healed(3).await.expect("it is restored");
+        assert_eq!(get(&cluster.hosts[0]).await, "saved");
+    }
+    exits(&cluster.hosts[1], "restore --undo --dry-run", 0).await;
+    exits(&cluster.hosts[1], "restore --undo --because TEXT --yes", 0).await;
+    cluster.healed(3 + u64::from(approves_first)).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_replaces_a_request_to_restore_without_the_survivor() {
+    let (mut cluster, _links) = failed_over().await;
+    cluster.hosts.remove(0);
+    cluster.hosts[0].start_agent().expect("started");
+    until_prints(&cluster, "restore --without etcd1 --because gone --yes", "will be restored")
+        .await;
+    until_prints(&cluster, "status", "etcd2 may have newer data").await;
+    let said = exits(&cluster.hosts[0], "restore --dry-run", 12).await;
+    assert!(said.contains("APPROVAL_NEEDED"), "{said}");
+    exits(&cluster.hosts[0], "restore --undo --dry-run", 0).await;
+    exits(&cluster.hosts[0], "restore --undo --because TEXT --wait --timeout 90s", 0).await;
     assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
 }

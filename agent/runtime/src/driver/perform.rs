@@ -165,6 +165,9 @@ async fn move_data(
     if let Some(Addition::Upload(manifest)) = addition {
         return Ok(snapshots.upload_local(manifest).await?);
     }
+    if let Some(Addition::KeepOnly(source)) = addition {
+        snapshots.keep_only(&source.key).await;
+    }
     Ok(match effect {
         DataEffect::FetchPlan(object_ref) => executor.fetch_plan(uid, object_ref).await?,
         DataEffect::PutPlan(plan) => executor.put_plan(uid, plan).await?,

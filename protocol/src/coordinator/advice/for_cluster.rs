@@ -79,6 +79,9 @@ impl ClusterView<'_> {
         if parked == WaitingFor::Approval(ApprovalReason::Doubt) {
             text.push_str("; `requorum explain` shows the alternative");
         }
+        text.extend(
+            self.old_data_hint().filter(|_| parked != WaitingFor::Approval(ApprovalReason::Ask)),
+        );
         let argv = ["requorum", "approve", &attempt.to_string()];
         let mut action = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv);
         action
@@ -176,10 +179,7 @@ impl ClusterView<'_> {
         } else if waits && ctrl.drift.is_some() {
             (ReasonCode::MembershipDrift, "etcd's voters may differ from the records")
         } else {
-            let text = format!(
-                "{} attempts in a row did not bring quorum back; find out why",
-                ctrl.aborts
-            );
+            let text = format!("{} attempts in a row were aborted; find out why", ctrl.aborts);
             let argv = ["requorum", "history", "--last"];
             return (ctrl.aborts > 1)
                 .then(|| OperatorAction::new(ReasonCode::CoolingDown, text, &argv));

@@ -8,7 +8,7 @@ use crate::{
     cluster::{Seat, SeatId},
     coordinator::{cluster_view::ClusterView, outlook::MemberState, policy::Mode},
     reason::ReasonCode,
-    registry::RestoreRequest,
+    registry::{Phase, RestoreRequest},
     vote::{Health, Vote},
 };
 use alloc::{
@@ -115,10 +115,15 @@ impl ClusterView<'_> {
         if (self.ctrl.is_member(seat.id) && !is_needless) || is_awaited {
             let then =
                 self.too_few_nodes(None).map_or("", |_| "; a restore then waits for new nodes");
+            let loss = if self.gone_first() == Some(seat.id) {
+                ", although no other voter has its writes"
+            } else {
+                ""
+            };
             actions.extend(self.attest_action(
                 seat,
                 code,
-                format!("or declare that {name} will not come back{then}"),
+                format!("or declare that {name} will not come back{loss}{then}"),
             ));
         }
         actions
@@ -153,7 +158,10 @@ impl ClusterView<'_> {
                 && (seat.id != self.seat_id || self.core.observes)
                 && matches!(state, MemberState::Unreachable | MemberState::Dead)
         };
-        self.too_few_nodes(None).filter(|_| self.ctrl.inc > 0 && !self.quorum_is_proven())?;
+        let is_opening = self.ctrl.phase == Phase::Open
+            && self.gone_first().is_some_and(|id| self.vote(id).is_some());
+        self.too_few_nodes(None)
+            .filter(|_| self.ctrl.inc > 0 && !is_opening && !self.quorum_is_proven())?;
         let names =
             Vec::from_iter(self.ctrl.seats.iter().filter(is_missing).map(|it| it.name.clone()));
         let (list, because) = (names.join(","), "the machines are gone");

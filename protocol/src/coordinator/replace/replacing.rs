@@ -128,8 +128,8 @@ impl ClusterView<'_> {
         };
         if next.is_none() {
             let text = alloc::format!(
-                "{} can't be {done} now: too few of the other members are healthy; bring \
-                 one of them back first",
+                "{} can't be {done} now: too few of the other members are healthy; unless \
+                 one is still starting, bring one of them back first",
                 self.name(seat_id)
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);

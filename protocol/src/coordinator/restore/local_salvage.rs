@@ -187,12 +187,27 @@ impl ClusterView<'_> {
         if let Some(Effect::Data(DataEffect::Save(save))) = self.core.lanes.running(Lane::Data) {
             return save.reason != SnapshotTrigger::Hand && self.skips_saves();
         }
-        matches!(self.core.known.local.running, Some(Addition::Upload(_))) && self.defers_upload()
+        if let Some(local) = &self.core.known.local.running {
+            return matches!(local, Addition::Upload(_)) && self.defers_upload();
+        }
+        // An ordinary salvage may have begun while other voters could still have had data.
+        let next = || {
+            if self.ctrl.phase == Phase::Fencing { self.salvage() } else { self.salvage_early() }
+        };
+        matches!(
+            self.core.lanes.running(Lane::Data),
+            Some(Effect::Data(DataEffect::SalvageRunning { .. } | DataEffect::SalvageCopy { .. }))
+        ) && self.goes_first()
+            && matches!(next(), Some(Step::DoWith(_, Addition::KeepLocal, _)))
     }
 
-    /// Rule 5: takes the incarnation's first snapshot, and then removes the record.
+    /// Rule 5: removes the record once a snapshot has made up for the salvage, and takes the incarnation's first one.
     fn supersede_local(&self) -> Option<Step> {
-        let local = self.local_source().filter(|it| !self.can_upload(it))?;
+        let is_overtaken = |it: &&LocalSalvage| {
+            it.manifest.inc == self.ctrl.inc && self.newest_snapshot() >= Some(it.manifest.revision)
+        };
+        let unused = || self.added().local.as_ref().filter(is_overtaken);
+        let local = self.local_source().or_else(unused).filter(|it| !self.can_upload(it))?;
         if !self.is_at_rest() || !self.reaches_quorum() || !self.is_first_healthy() {
             return None;
         }
@@ -203,11 +218,19 @@ impl ClusterView<'_> {
                 .filter(|_| !is_tried);
         }
         let (votes, seat_id) = (&self.core.known.votes, local.manifest.taken_by);
-        let is_silent = self.ctrl.seat(seat_id).is_some() && self.vote(seat_id).is_none();
+        let is_silent = self.vote(seat_id).is_none();
         let waited = if is_silent { votes.unchanged_for(seat_id) } else { self.in_phase() };
-        let may_return = local.upload == Upload::Pending && waited < self.timers().fence;
-        self.record_local(None, "records that the new incarnation has a snapshot")
+        let may_return = local.upload == Upload::Pending
+            && self.ctrl.seat(seat_id).is_some()
+            && waited < self.timers().fence;
+        self.record_local(None, "records that the bucket has the survivor's data")
             .filter(|_| !may_return)
+    }
+
+    /// Rule 4: frees space for the restore. While the record names the committed source, it can name no other file.
+    pub(super) fn discard_outgrown(&self) -> Option<Addition> {
+        self.own_local().zip(self.local_source())?;
+        self.ctrl.source.as_ref()?.object.clone().map(Addition::KeepOnly)
     }
 
     /// Deletes the file once no record asks for its upload.

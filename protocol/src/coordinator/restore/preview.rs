@@ -49,11 +49,19 @@ impl Coordinator {
         let seats = view.ctrl.seats.iter();
         let votes = seats.clone().filter_map(|seat| self.known.votes.last(seat.id));
         let revisions = votes.filter(|vote| vote.inc == view.ctrl.inc).map(|vote| vote.revision);
+        let first = view.sole_survivor().filter(|_| !request.rollback && request.source.is_none());
+        let joins_later = |seat_id| {
+            let name = view.name(first.filter(|it| *it != seat_id)?);
+            Some(format!(
+                "it joins afterwards; until a second voter has them, new writes are only on the disk of {name}"
+            ))
+        };
         Ok(RestorePreview {
             obstacles: obstacles.into_iter().flatten().collect(),
             nodes: seats
                 .map(|seat| {
-                    (seat.name.clone(), view.why_left_out(seat.id, Some(&source)).map(Into::into))
+                    let why = view.why_left_out(seat.id, Some(&source)).map(Into::into);
+                    (seat.name.clone(), why.or_else(|| joins_later(seat.id)))
                 })
                 .collect(),
             highest_revision: view.committed_source().map_or_else(
@@ -69,6 +77,12 @@ impl ClusterView<'_> {
         if let Some(because) = self.pause() {
             let text = format!("automation is paused: {because}; `requorum resume` ends the pause");
             return Some(Reason::new(ReasonCode::Paused, text));
+        }
+        if let Some(question) =
+            self.question_after_going_first().filter(|_| request.source.is_none())
+        {
+            let text = format!("a restore is already waiting for approval: {}", question.text);
+            return Some(Reason::new(ReasonCode::ApprovalNeeded, text));
         }
         let text = "a restore is in progress; `requorum status` shows it";
         let is_busy = !self.ctrl.opened

@@ -9,7 +9,7 @@ use crate::{
     change,
     cluster::{Digest, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, Effect, MachineEffect, TableEffect},
+    effect::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
     mutant::{self, Mutant},
     observation::MemberHost,
     plan::Plan,
@@ -139,15 +139,31 @@ impl ClusterView<'_> {
                 "restores the plan's snapshot beside the old data".into()
             };
             let restore = || {
-                Step::act(
+                Step::act_with(
                     DataEffect::Restore(plan.clone().into(), digest),
+                    self.discard_outgrown(),
                     ReasonCode::Restoring,
                     text,
                 )
             };
             return self.take_prepared(plan, digest).or_else(restore);
         }
-        if has_failed || reported.is_none_or(|restored| restored.attempt != self.ctrl.attempt) {
+        self.report_restored(plan, digest)
+    }
+
+    fn report_restored(&self, plan: &Plan, digest: Digest) -> Option<Step> {
+        // The member is on the disk before it is compared, and a report without its content would cost a quarantine.
+        let running = self.core.lanes.running(Lane::Data);
+        if self.gone_first().is_some()
+            && matches!(running, Some(Effect::Data(DataEffect::Restore(..))))
+        {
+            return Step::wait(
+                ReasonCode::Restoring,
+                "compares the restored data with the snapshot",
+            );
+        }
+        let reported = self.mine.restore.as_ref().filter(|it| it.plan == digest);
+        if reported.is_none_or(|it| it.failed || it.attempt != self.ctrl.attempt) {
             return self.report(RestoreReport {
                 plan: digest,
                 content: self.content_to_report(plan),

@@ -2,7 +2,7 @@
 //! happens if that member is lost (docs/protocol/survivor-first.md). `local_salvage` has the survivor's own steps.
 
 use crate::{
-    cluster::SeatId,
+    cluster::{Seat, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
     fence,
     manifest::{Doubt, Manifest},
@@ -10,13 +10,13 @@ use crate::{
     observation::LogSummary,
     reason::{Reason, ReasonCode},
     registry::{
-        ApprovalReason, Phase, Proposal, RestoreSource,
+        ApprovalReason, Evidence, Phase, Proposal, Question, RestoreSource,
         added::{LocalSalvage, Upload},
     },
     source,
     vote::Health,
 };
-use alloc::{borrow::Cow, format, vec::Vec};
+use alloc::{borrow::Cow, format, string::String, vec::Vec};
 
 fn is_source(local: &LocalSalvage, source: &RestoreSource) -> bool {
     source.object.as_ref().is_some_and(|it| it.key == local.manifest.data)
@@ -122,6 +122,17 @@ impl<'a> ClusterView<'a> {
         self.ctrl.members.iter().all(|it| it.seat_id == seat_id).then_some(seat_id)
     }
 
+    pub(crate) fn is_sole_voter_silent(&self) -> bool {
+        self.gone_first().is_some_and(|id| self.vote(id).is_none())
+    }
+
+    /// Whether votes are exchanged more often, because each step to a further voter waits for one.
+    pub(crate) fn hurries_joins(&self) -> bool {
+        self.local_source().is_some()
+            && matches!(self.ctrl.phase, Phase::Open | Phase::Healing)
+            && self.in_phase() < self.timers().confirm
+    }
+
     /// Any further plan needs its source in the bucket.
     pub(super) fn await_upload(&self, source: &RestoreSource) -> Option<Step> {
         let local =
@@ -164,14 +175,41 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let name = self.name(local.taken_by);
+        let since = if self.local_source().is_some() && self.ctrl.opened {
+            " with any writes since its restore,"
+        } else {
+            ""
+        };
         let why = format!(
-            "the last state of {name}, the only survivor, is in no log or snapshot that is left"
+            "the last state of {name}, the only survivor,{since} is in no log or snapshot that is left"
         );
-        let mut otherwise = format!("bring back the disk of {name}");
-        if self.local_source().is_some() {
-            otherwise += ", or run `requorum restore --undo --because TEXT` on a node whose old data is newer";
-        }
+        let hint = self.old_data_hint().unwrap_or_default();
+        let otherwise = format!("bring back the disk of {name}{hint}");
         self.propose(proposal, ApprovalReason::Loss, &why, &otherwise)
+    }
+
+    /// An open question under rule 6. An operator may answer it by naming a better source.
+    pub(crate) fn question_after_going_first(&self) -> Option<&'a Question> {
+        let is_chosen = self.ctrl.is_guarded() && self.ctrl.named_source().is_none();
+        self.ctrl.parked_question().filter(|_| is_chosen && self.local_source().is_some())
+    }
+
+    /// Names the nodes that were left out with their data, which may be newer than the predecessor's snapshots.
+    pub(crate) fn old_data_hint(&self) -> Option<String> {
+        let local = &self.local_source().filter(|it| it.upload != Upload::Done)?.manifest;
+        let may_have_data = |seat: &&Seat| {
+            let fence = self.records.seat(seat.id).fence.as_ref();
+            seat.id != local.taken_by
+                && fence.is_none_or(|it| it.inc < local.inc || it.kind != Evidence::DataLost)
+        };
+        let names =
+            Vec::from_iter(self.ctrl.seats.iter().filter(may_have_data).map(|it| &*it.name));
+        (!names.is_empty()).then(|| {
+            format!(
+                "; {} may have newer data, so first try `requorum restore --undo --dry-run` there",
+                names.join(" or ")
+            )
+        })
     }
 
     /// Why the cluster is not protected after a survivor has gone first.
@@ -188,8 +226,8 @@ impl<'a> ClusterView<'a> {
 
     pub(crate) fn report_single_disk(&self) -> Option<Reason> {
         let [only] = self.ctrl.members[..] else { return None };
-        let is_healing = self.ctrl.phase == Phase::Healing && self.ctrl.seats.len() > 1;
-        (is_healing && self.agrees(only.seat_id)).then(|| {
+        let serves = matches!(self.ctrl.phase, Phase::Open | Phase::Healing);
+        (serves && self.ctrl.seats.len() > 1 && self.agrees(only.seat_id)).then(|| {
             let name = self.name(only.seat_id);
             let text = format!(
                 "new writes are on one disk, that of {name}, until a second voter has them"

@@ -139,7 +139,7 @@ impl ClusterView<'_> {
             return format!("All writes after the snapshot {key} are lost");
         }
         let Some(Proposal { revision, loss }) = self.expected_restore() else {
-            return "No remaining node has data, so the newest snapshot is restored".into();
+            return "No remaining node has current data, so the newest snapshot is restored".into();
         };
         format!(
             "Writes up to revision {revision} are kept; later ones that reached only those machines are lost (by the last votes, {})",

@@ -21,9 +21,10 @@ const PAIR: SubModel = SubModel { members: 2, must_reach: &[Coverage::FewerNodes
 pub(crate) const ALL: &[SubModel; 3] = &[
     SubModel {
         name: "survivor-first",
-        covers: "survivor first: two of three disks are lost",
+        covers: "survivor first: two of three disks are lost, and an agent ends at any time",
         begins: StartingPoint::QuorumLost,
-        must_reach: &[Coverage::FewerNodes],
+        faults: &[(FaultKind::Crash, 1)],
+        must_reach: &[Coverage::FewerNodes, Coverage::Reseated],
         ..BASE
     },
     SubModel {

@@ -47,6 +47,9 @@ impl Sim {
         if let Some(Addition::Upload(manifest)) = addition {
             return self.upload_local(machine, &manifest);
         }
+        if let Some(Addition::KeepOnly(source)) = &addition {
+            self.keep_only(machine, &source.sha256);
+        }
         let outcome = match effect {
             DataEffect::FetchPlan(pin) => match self.bucket.plan(&pin) {
                 Some(plan) => Outcome::Plan(plan.clone()),

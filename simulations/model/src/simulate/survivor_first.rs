@@ -99,6 +99,18 @@ impl Sim {
         self.work_on_draft(machine, effect)
     }
 
+    pub(super) fn keep_only(&mut self, machine: usize, sha256: &Digest) {
+        let recorded = self
+            .table
+            .added(self.bucket.uid().unwrap_or_default())
+            .local_salvage()
+            .map(|it| it.sha256);
+        if recorded.is_some_and(|it| it != *sha256 && self.machines[machine].dir().has_local(&it)) {
+            self.fail("S33: a restore deletes the local salvage on record".into());
+        }
+        self.machines[machine].dir_mut().keep_only(sha256);
+    }
+
     pub(super) fn local_source(&self, ctrl: &ClusterRecord) -> Option<&Manifest> {
         self.local.get(&ctrl.source.as_ref()?.object.as_ref()?.sha256)
     }

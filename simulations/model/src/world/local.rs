@@ -14,6 +14,14 @@ impl Volume {
         self.restored.contains_key(&format!("{LOCAL}{sha256}"))
     }
 
+    /// Deletes all other local salvages, provided that this one is here.
+    pub(crate) fn keep_only(&mut self, sha256: &Digest) {
+        if self.has_local(sha256) {
+            let kept = sha256.to_string();
+            self.restored.retain(|name, _| name.strip_prefix(LOCAL).is_none_or(|it| it == kept));
+        }
+    }
+
     /// Deletes `.requorum/local`.
     pub fn discard_local(&mut self) {
         self.restored.retain(|name, _| !name.starts_with(LOCAL));

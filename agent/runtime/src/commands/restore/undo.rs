@@ -8,7 +8,7 @@ use super::state::{LocalState, StateFile, Unstored};
 use crate::{
     commands::{
         catalog::SnapshotCatalog,
-        stores::{failed, plans},
+        stores::{each_plan, failed, plans},
     },
     driver::snapshot::temporary_file::TemporaryFile,
     exit::{Code, Problem},
@@ -47,7 +47,14 @@ pub(super) async fn find(
         return Err(refused("this cluster was never restored, so there is nothing to undo"));
     }
     // The commits of released agents do not record which incarnation served last.
-    let incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
+    let mut incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
+    if oldest < incs.start {
+        // If even the source of that incarnation was lost, this node may have more of the one before it.
+        let began = each_plan(&catalog.executor, &catalog.uid, incs.start).await?;
+        if began.iter().flatten().all(|(_, plan)| plan.source.object.as_ref() != source) {
+            incs.start = oldest;
+        }
+    }
     for inc in incs.rev() {
         let (catalogue, _) = catalog.manifests(inc, usize::MAX).await?;
         let Some(state) = state_of(node, catalog, inc, &catalogue).await? else { continue };
@@ -68,11 +75,13 @@ pub(super) async fn find(
                 return Ok(Unstored::InBucket(manifest.clone().into()));
             }
             let text = format!(
-                "there is nothing to undo: the last restore kept the newest state known to this node, revision {revision}"
+                "there is nothing to undo: the last restore kept all writes of the newest state known to this node, revision {revision}"
             );
-            return Err(
-                refused(&text).next("if another node had newer data, run this command there")
-            );
+            let mut next = "if another node had newer data, run this command there".to_owned();
+            if catalogue.iter().all(|it| source.is_some_and(|pin| pin.key != it.data)) {
+                next += "; if the restored data is lost, run it again once `requorum status` asks for an approval";
+            }
+            return Err(refused(&text).next(next));
         }
         return Ok(state);
     }
@@ -158,7 +167,7 @@ async fn read_member(
     catalogue: &[Manifest],
 ) -> Result<Option<(PathBuf, TemporaryFile, SalvagedData)>, Problem> {
     let executor = &catalog.executor;
-    let recorded = catalog.ctrl.predecessor().map(|it| it.cluster_id);
+    let recorded = catalog.ctrl.predecessor().filter(|it| it.inc <= inc).map(|it| it.cluster_id);
     let ended = recorded.or_else(|| Some(last_state(catalogue)?.cluster_id));
     let in_place = executor.ports.machine.data().await.log.owner();
     let all = node.old_members.list().map_err(|why| {

@@ -5,9 +5,7 @@ use super::{
     save::{chain::is_pack, upload::StoredData},
 };
 use crate::driver::failures::{EffectResult, bad, disk_failed, unavailable};
-use agent_ports::snapshots::VerifiedFile;
 use protocol::{
-    cluster::Digest,
     event::{Failure, Outcome},
     manifest::Manifest,
 };
@@ -39,15 +37,15 @@ impl SnapshotStore {
         let kept = tokio::task::spawn_blocking(move || {
             link_durably(&from, &to).inspect_err(|_| drop(fs::remove_file(&to)))
         });
-        let file = self.hash_file(file).await?;
+        let file = self.digest_for_restore(file).await;
         kept.await
             .map_err(unavailable)?
             .map_err(|why| disk_failed(&why, "keeping the snapshot"))?;
-        Ok(StoredData { key, file, needs: Vec::new() })
+        Ok(StoredData { key, file: file?, needs: Vec::new() })
     }
 
-    /// Deletes all other files if that of `key`, the source of a committed plan, is here. It has replaced them in the record.
-    pub(super) async fn delete_outgrown(&self, key: &str) {
+    /// Deletes all other files, provided that the one for `key` is here.
+    pub(crate) async fn keep_only(&self, key: &str) {
         let source = self.local_path(key);
         let files = fs::read_dir(self.own_dir().join(FOLDER)).into_iter().flatten().flatten();
         for file in files.map(|it| it.path()).filter(|it| *it != source && source.exists()) {
@@ -55,23 +53,11 @@ impl SnapshotStore {
         }
     }
 
-    /// The kept file, unless it is missing or damaged.
-    pub(super) async fn local_file(
-        &self,
-        key: &str,
-        sha256: &Digest,
-    ) -> Result<Option<VerifiedFile>, Failure> {
-        let path = self.local_path(key);
-        if !path.try_exists().map_err(|why| unavailable(format!("{}: {why}", path.display())))? {
-            return Ok(None);
-        }
-        Ok(VerifiedFile::new(&path, &self.hash_file(&path).await?.sha256, sha256))
-    }
-
     /// Uploads the kept file, unless an earlier try has, and publishes its manifest.
     pub(crate) async fn upload_local(&self, manifest: &Manifest) -> EffectResult {
         let Manifest { uid, data, sha256, .. } = manifest;
-        let lost = || bad(format!("{} is missing or damaged", self.local_path(data).display()));
+        let file = self.local_path(data);
+        let lost = || bad(format!("{} is missing or damaged", file.display()));
         // `Bad` would give the file up.
         let for_now = |it: Failure| unavailable(it.text);
         if self.first_missing(uid, &[], data).await.map_err(for_now)?.is_some() {
@@ -80,8 +66,14 @@ impl SnapshotStore {
                     "{data} is not uploaded, because encryption was turned on since it was made"
                 )));
             }
-            let file = self.local_file(data, sha256).await.map_err(for_now)?.ok_or_else(lost)?;
-            let stored = self.upload_file(uid, data.clone(), file.path()).await.map_err(for_now)?;
+            let exists = file
+                .try_exists()
+                .map_err(|why| unavailable(format!("{}: {why}", file.display())))?;
+            // A later try would publish a damaged object.
+            if !exists || self.hash_file(&file).await.map_err(for_now)?.sha256 != *sha256 {
+                return Err(lost());
+            }
+            let stored = self.upload_file(uid, data.clone(), &file).await.map_err(for_now)?;
             (stored.file.sha256 == *sha256).then_some(()).ok_or_else(lost)?;
         }
         self.publish(manifest.clone()).await.map(|_| Outcome::Ok).map_err(for_now)
@@ -102,7 +94,7 @@ mod tests {
     use crate::driver::fakes::FakePorts;
 
     #[tokio::test]
-    async fn a_file_stays_until_a_plan_names_a_later_one() {
+    async fn other_files_stay_unless_the_named_one_is_here() {
         let fakes = FakePorts::new(1);
         let (store, keys) = (fakes.snapshots(), ["data/first.pack", "data/second.pack"]);
         for key in keys {
@@ -111,7 +103,7 @@ mod tests {
             assert!(store.keep_local(key.into(), &file.0).await.is_ok());
         }
         for (named, left) in [("data/other.pack", [true, true]), (keys[1], [false, true])] {
-            store.delete_outgrown(named).await;
+            store.keep_only(named).await;
             assert_eq!(keys.map(|it| store.local_path(it).exists()), left);
         }
     }

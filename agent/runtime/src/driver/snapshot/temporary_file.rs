@@ -1,7 +1,7 @@
 //! Files that are removed once nobody needs them.
 
 use agent_ports::snapshots::VerifiedFile;
-use std::path::PathBuf;
+use std::{path::PathBuf, sync::Arc};
 
 /// A file that is removed when this value is dropped.
 pub struct TemporaryFile(pub PathBuf);
@@ -16,10 +16,11 @@ impl Drop for TemporaryFile {
     }
 }
 
-/// The downloaded file of a snapshot. It is removed when this value is dropped.
+/// The downloaded file of a snapshot. It is removed when the last clone is dropped.
+#[derive(Clone)]
 pub struct DownloadedSnapshot {
     /// `None` for a local salvage, which stays.
-    pub(super) _file: Option<TemporaryFile>,
+    pub(super) _file: Option<Arc<TemporaryFile>>,
     /// The file and what its verification found.
     pub verified: VerifiedFile,
 }

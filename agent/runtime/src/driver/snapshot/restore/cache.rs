@@ -19,6 +19,8 @@ pub(crate) struct SnapshotCache(Arc<Mutex<Option<CachedSnapshot>>>);
 struct CachedSnapshot {
     object_ref: ObjectRef,
     file: DownloadedSnapshot,
+    /// Whether it stays after use. A salvage does, because the draft changes when a silent node is left out.
+    stays: bool,
     _end: End,
 }
 
@@ -34,6 +36,10 @@ impl Drop for End {
 impl SnapshotCache {
     /// Keeps `file` and removes the one that was kept before.
     pub(crate) async fn keep(&self, object_ref: &ObjectRef, file: DownloadedSnapshot) {
+        self.put(object_ref.clone(), file, false).await;
+    }
+
+    async fn put(&self, object_ref: ObjectRef, file: DownloadedSnapshot, stays: bool) {
         let mut cached = self.0.lock().await;
         let cache = Arc::downgrade(&self.0); // so that the task does not keep the cache alive
         let end = tokio::spawn(async move {
@@ -42,14 +48,10 @@ impl SnapshotCache {
                 cache.lock().await.take();
             }
         });
-        *cached = Some(CachedSnapshot {
-            object_ref: object_ref.clone(),
-            file,
-            _end: End(end.abort_handle()),
-        });
+        *cached = Some(CachedSnapshot { object_ref, file, stays, _end: End(end.abort_handle()) });
     }
 
-    /// The same for a file that had the digest `found` when it was uploaded.
+    /// Keeps a salvage that had the digest `found` when it was uploaded.
     pub(crate) async fn keep_uploaded(
         &self,
         manifest: &Manifest,
@@ -58,7 +60,8 @@ impl SnapshotCache {
     ) {
         if let Some(verified) = VerifiedFile::new(&file.0, found, &manifest.sha256) {
             let object_ref = ObjectRef { key: manifest.data.clone(), sha256: manifest.sha256 };
-            self.keep(&object_ref, DownloadedSnapshot { _file: Some(file), verified }).await;
+            self.put(object_ref, DownloadedSnapshot { _file: Some(file.into()), verified }, true)
+                .await;
         }
     }
 
@@ -69,8 +72,11 @@ impl SnapshotCache {
 
     /// The file of this snapshot, if it is kept. Any other file is removed.
     pub(crate) async fn take(&self, object_ref: &ObjectRef) -> Option<DownloadedSnapshot> {
-        let cached = self.0.lock().await.take();
-        cached.filter(|cached| cached.object_ref == *object_ref).map(|cached| cached.file)
+        let mut cached = self.0.lock().await;
+        let found = cached.take().filter(|it| it.object_ref == *object_ref)?;
+        let file = found.file.clone();
+        *cached = Some(found).filter(|it| it.stays);
+        Some(file)
     }
 
     /// Removes the file that is kept.
@@ -121,6 +127,25 @@ mod tests {
         assert_ne!(second.verified.path(), path, "another, for the first one is in use");
         drop(file);
         assert!(!path.exists());
+    }
+
+    #[tokio::test]
+    async fn a_salvage_is_used_for_each_draft_until_it_is_damaged() {
+        let fakes = FakePorts::new(4);
+        let store = fakes.snapshots();
+        let manifest = saved(&store, &SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
+        let file = store.scratch();
+        let path = file.0.clone();
+        std::fs::write(&path, fakes.file()).expect("written");
+        store.state.cache.keep_uploaded(&manifest, file, &manifest.sha256).await;
+        let object_ref = ObjectRef { key: manifest.data, sha256: manifest.sha256 };
+        let is_used = async || {
+            let file = store.cached_or_fetched(UID, &object_ref, manifest.size).await;
+            file.expect("the bucket has it").verified.path() == path
+        };
+        assert_eq!([is_used().await, is_used().await], [true; 2]);
+        std::fs::write(&path, "damaged").expect("written");
+        assert!(!is_used().await && !path.exists());
     }
 
     #[tokio::test]

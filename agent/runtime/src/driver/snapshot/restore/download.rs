@@ -85,11 +85,16 @@ impl SnapshotStore {
         }
     }
 
+    /// Like [`Self::hash_file`], but does not read a salvage again that has just been made.
+    pub(crate) async fn digest_for_restore(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
+        match self.ports.snapshots.known_digest(file) {
+            Some(known) => Ok(known),
+            None => self.hash_file(file).await,
+        }
+    }
+
     /// Size and digest of a file.
     pub(crate) async fn hash_file(&self, file: &Path) -> Result<SizeAndDigest, Failure> {
-        if let Some(known) = self.ports.snapshots.known_digest(file) {
-            return Ok(known);
-        }
         let mut chunks = self.ports.snapshots.read_chunks(file).await?;
         let mut chunk = Vec::new();
         while chunks.next(&mut chunk).await.map_err(unavailable)? {
@@ -215,7 +220,7 @@ impl SnapshotStore {
                 object_ref.key, object_ref.sha256
             ))
         })?;
-        Ok(DownloadedSnapshot { _file: Some(file), verified })
+        Ok(DownloadedSnapshot { _file: Some(file.into()), verified })
     }
 
     /// Downloads a pack. One that is alone in its batch is written to the file `onto` meanwhile. Returns the pack's file
@@ -268,14 +273,18 @@ impl SnapshotStore {
         object_ref: &ObjectRef,
         size: u64,
     ) -> Result<DownloadedSnapshot, DataFailure> {
-        if let Ok(Some(verified)) = self.local_file(&object_ref.key, &object_ref.sha256).await {
+        let local = self.local_path(&object_ref.key);
+        if let Ok(found) = self.digest_for_restore(&local).await
+            && let Some(verified) = VerifiedFile::new(&local, &found.sha256, &object_ref.sha256)
+        {
             return Ok(DownloadedSnapshot { _file: None, verified });
         }
         if let Some(cached) = self.state.cache.take(object_ref).await {
-            let found = self.hash_file(cached.verified.path()).await;
+            let found = self.digest_for_restore(cached.verified.path()).await;
             if found.is_ok_and(|found| found.sha256 == object_ref.sha256 && found.size == size) {
                 return Ok(cached);
             }
+            self.remove_cached_file().await;
             tracing::warn!(
                 key = object_ref.key,
                 "the verified snapshot file changed on disk; downloading it again"

@@ -18,6 +18,7 @@ use std::path::Path;
 impl SnapshotStore {
     /// Frees disk space. A failure is only logged, because there may be enough space anyway.
     async fn delete_abandoned(&self, plan: Option<Digest>) {
+        self.cancel_exports().await;
         if let Err(why) = self.ports.machine.delete_abandoned(plan).await {
             tracing::warn!("can't delete the files of earlier restores: {why}");
         }
@@ -76,7 +77,6 @@ impl SnapshotStore {
         };
         let _alone = self.state.restoring.lock().await;
         self.delete_abandoned(Some(digest)).await;
-        self.delete_outgrown(&object_ref.key).await;
         let size = plan.source.size;
         self.has_space(self.space_to_restore(object_ref, size).await, "to restore a snapshot")?;
         let file = self.cached_or_fetched(uid, object_ref, size).await?;
@@ -98,6 +98,7 @@ impl SnapshotStore {
             return Err(bad("the draft has no snapshot to restore").into());
         };
         let _alone = self.state.restoring.lock().await;
+        self.cancel_exports().await;
         self.ports.machine.delete_abandoned(None).await.map_err(Failure::from)?;
         let size = draft.source.size;
         let needed = self.space_to_restore(object_ref, size).await;

@@ -74,8 +74,10 @@ impl SnapshotStore {
                 self.upload_file(uid, key, &file.0).await
             }
         };
-        let stored =
-            tokio::try_join!(check, store).inspect_err(|_| drop(std::fs::remove_file(local)));
+        let (checked, stored) = tokio::join!(check, store); // both must end before the file is removed
+        let stored = checked
+            .and_then(|it| Ok((it, stored?)))
+            .inspect_err(|_| drop(std::fs::remove_file(local)));
         let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
