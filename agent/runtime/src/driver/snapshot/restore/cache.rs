@@ -79,6 +79,11 @@ impl SnapshotCache {
         Some(file)
     }
 
+    /// Removes the file if it is a salvage.
+    pub(crate) async fn forget_salvage(&self) {
+        self.0.lock().await.take_if(|it| it.stays);
+    }
+
     /// Removes the file that is kept.
     pub(crate) async fn forget(&self) {
         self.0.lock().await.take();

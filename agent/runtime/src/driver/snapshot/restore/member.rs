@@ -114,6 +114,7 @@ impl SnapshotStore {
 
     pub(crate) async fn discard(&self, keep: Option<Digest>) -> DataResult {
         let _alone = self.state.restoring.lock().await;
+        self.state.cache.forget_salvage().await;
         self.ports.machine.delete_abandoned(keep).await.map_err(Failure::from)?;
         Ok(Outcome::Ok)
     }
