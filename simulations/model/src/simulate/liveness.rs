@@ -473,8 +473,13 @@ impl Sim {
     /// Whether neither data nor a snapshot of the incarnation is left, and the attempt reports that. Then
     /// nothing can be restored.
     fn nothing_is_left(&self, ctrl: &ClusterRecord) -> bool {
-        let mut snapshots = self.history.manifests.iter().map(|(_, manifest)| manifest);
+        let exists = |sha256| {
+            !self.unsent.contains(sha256)
+                || self.machines.iter().any(|it| it.dir().has_local(sha256))
+        };
+        let snapshots = self.history.manifests.iter().map(|(_, manifest)| manifest);
         let saved = snapshots
+            .filter(|it| exists(&it.sha256))
             .any(|it| Some(it.cluster_id) == ctrl.cluster_id && it.etcd_version != DIVERGED);
         let born_empty = ctrl.source.as_ref().is_none_or(|source| source.object.is_none());
         let asks = ctrl.parked == Some(WaitingFor::Approval(ApprovalReason::NoSource));
