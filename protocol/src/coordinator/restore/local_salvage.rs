@@ -51,6 +51,9 @@ impl ClusterView<'_> {
         if !self.goes_first() || self.core.known.local.tried == Some(self.ctrl.attempt) {
             return None;
         }
+        if let Some(wait) = self.await_discard() {
+            return Some(wait);
+        }
         let text = "makes a snapshot from a copy of its data, to restore it here first";
         Step::act_with(
             DataEffect::SalvageCopy { inc, cluster_id },
@@ -58,6 +61,14 @@ impl ClusterView<'_> {
             ReasonCode::Salvaging,
             text,
         )
+    }
+
+    /// A deletion that is still running would take a new file too.
+    pub(super) fn await_discard(&self) -> Option<Step> {
+        let running = self.core.lanes.running(Lane::Draft);
+        let discards = matches!(running, Some(Effect::Draft(DraftEffect::Discard { .. })));
+        Step::wait(ReasonCode::Salvaging, "waits until the files of an earlier restore are deleted")
+            .filter(|_| discards && !self.core.known.local.has_file && self.goes_first())
     }
 
     /// The salvage on record that this machine has to upload.

@@ -84,6 +84,9 @@ impl<'a> ClusterView<'a> {
         if status.alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt) {
             return None; // only a snapshot from etcd itself names that doubt
         }
+        if let Some(wait) = self.await_discard() {
+            return Some(wait);
+        }
         Step::act_with(
             DataEffect::SalvageRunning { inc: self.ctrl.inc, cluster_id: self.ctrl.cluster_id? },
             self.goes_first().then_some(Addition::KeepLocal),
