@@ -67,6 +67,15 @@ pub fn may_differ_from_source(ctrl: &ClusterRecord, name: &str, catalogue: &[Man
     })
 }
 
+/// Whether a restore that took nothing of the predecessor has not even taken its source. A node may then have more of
+/// an earlier incarnation. `planned`: the sources in the predecessor's plans; `None` if one is unreadable.
+pub fn went_further_back(ctrl: &ClusterRecord, planned: &[Option<&RestoreSource>]) -> bool {
+    let differs = |it: &Option<&RestoreSource>| {
+        it.zip(ctrl.source.as_ref()).is_some_and(|(then, now)| then.object != now.object)
+    };
+    !planned.is_empty() && planned.iter().all(differs)
+}
+
 fn restored<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a Manifest> {
     catalogue.iter().find(|it| ctrl.source.as_ref().is_some_and(|source| is_source(source, it)))
 }

@@ -3,7 +3,9 @@
 use protocol::{
     cluster::SeatId,
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    old_members::{OLD_MEMBER, is_undo_useless, last_state, removal_time, was_restored},
+    old_members::{
+        OLD_MEMBER, is_undo_useless, last_state, removal_time, was_restored, went_further_back,
+    },
     registry::{Adoption, ClusterRecord},
     source,
 };
@@ -63,4 +65,15 @@ fn the_undo_of_a_stuck_restore_never_goes_further_back() {
     assert_eq!(oldest_undo(snapshot(2, 50), 1), Some(50));
     assert_eq!(oldest_undo(adopted(snapshot(0, 50)), 2), Some(50), "an undo on another node");
     assert_eq!(oldest_undo(adopted(snapshot(0, 50)), 1), Some(1), "a rollback to a foreign file");
+}
+
+#[test]
+fn an_undo_looks_before_the_predecessor_only_if_its_plans_show_another_source() {
+    let [taken, lost] = [40, 50].map(|it| source::from_manifest(&snapshot(2, it), 0));
+    let ctrl =
+        ClusterRecord { source: Some(taken.clone()), ..ClusterRecord::new("u".into(), Vec::new()) };
+    assert!(went_further_back(&ctrl, &[Some(&lost)]));
+    for planned in [&[][..], &[None], &[Some(&lost), None], &[Some(&lost), Some(&taken)]] {
+        assert!(!went_further_back(&ctrl, planned), "{planned:?}");
+    }
 }

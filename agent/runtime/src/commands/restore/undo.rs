@@ -20,7 +20,7 @@ use protocol::{
     manifest::Manifest,
     old_members::{
         is_undo_useless, last_recorded_state, last_state, may_differ_from_source,
-        state_before_rewind,
+        state_before_rewind, went_further_back,
     },
 };
 use std::path::{Path, PathBuf};
@@ -49,9 +49,9 @@ pub(super) async fn find(
     // The commits of released agents do not record which incarnation served last.
     let mut incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
     if oldest < incs.start {
-        // If even the source of that incarnation was lost, this node may have more of the one before it.
         let began = each_plan(&catalog.executor, &catalog.uid, incs.start).await?;
-        if began.iter().flatten().all(|(_, plan)| plan.source.object.as_ref() != source) {
+        let sources = began.iter().map(|it| it.as_ref().ok().map(|(_, plan)| &plan.source));
+        if went_further_back(ctrl, &Vec::from_iter(sources)) {
             incs.start = oldest;
         }
     }
