@@ -429,7 +429,12 @@ impl ClusterView<'_> {
             Vec::new()
         };
         let request = RestoreRequest { scope, attempt: None, ..request };
-        let after = ClusterRecord { request: Some(request), ..self.ctrl.clone() };
+        let after = if self.ctrl.request.as_ref().is_some_and(RestoreRequest::accepts_fewer) {
+            // Only the source changes: the machines are still gone.
+            self.with_request(RestoreRequest { rollback: false, ..request })
+        } else {
+            ClusterRecord { request: Some(request), ..self.ctrl.clone() }
+        };
         Ok((
             change::operator_command(self.ctrl, after),
             Reason::new(

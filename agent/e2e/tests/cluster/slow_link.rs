@@ -161,7 +161,7 @@ async fn undo_on_the_other_site(approves_first: bool) {
         assert_eq!(get(&cluster.hosts[0]).await, "saved");
     }
     exits(&cluster.hosts[1], "restore --undo --dry-run", 0).await;
-    exits(&cluster.hosts[1], "restore --undo --because TEXT --yes", 0).await;
+    exits(&cluster.hosts[1], "restore --undo --because TEXT", 0).await;
     cluster.healed(3 + u64::from(approves_first)).await.expect("it is restored");
     assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
 }

@@ -79,9 +79,7 @@ impl ClusterView<'_> {
         if parked == WaitingFor::Approval(ApprovalReason::Doubt) {
             text.push_str("; `requorum explain` shows the alternative");
         }
-        text.extend(
-            self.old_data_hint().filter(|_| parked != WaitingFor::Approval(ApprovalReason::Ask)),
-        );
+        text.extend(self.ctrl.parked_question().and_then(|it| self.old_data_hint(it.proposal)));
         let argv = ["requorum", "approve", &attempt.to_string()];
         let mut action = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv);
         action

@@ -159,6 +159,7 @@ impl ClusterView<'_> {
                 && matches!(state, MemberState::Unreachable | MemberState::Dead)
         };
         let is_opening = self.ctrl.phase == Phase::Open
+            && self.in_phase() < self.timers().confirm
             && self.gone_first().is_some_and(|id| self.vote(id).is_some());
         self.too_few_nodes(None)
             .filter(|_| self.ctrl.inc > 0 && !is_opening && !self.quorum_is_proven())?;

@@ -183,7 +183,7 @@ impl<'a> ClusterView<'a> {
         let why = format!(
             "the last state of {name}, the only survivor,{since} is in no log or snapshot that is left"
         );
-        let hint = self.old_data_hint().unwrap_or_default();
+        let hint = self.old_data_hint(Some(proposal)).unwrap_or_default();
         let otherwise = format!("bring back the disk of {name}{hint}");
         self.propose(proposal, ApprovalReason::Loss, &why, &otherwise)
     }
@@ -195,8 +195,9 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Names the nodes that were left out with their data, which may be newer than the predecessor's snapshots.
-    pub(crate) fn old_data_hint(&self) -> Option<String> {
+    pub(crate) fn old_data_hint(&self, proposal: Option<Proposal>) -> Option<String> {
         let local = &self.local_source().filter(|it| it.upload != Upload::Done)?.manifest;
+        let goes_back = proposal.is_none_or(|it| it.revision <= local.revision);
         let may_have_data = |seat: &&Seat| {
             let fence = self.records.seat(seat.id).fence.as_ref();
             seat.id != local.taken_by
@@ -204,7 +205,7 @@ impl<'a> ClusterView<'a> {
         };
         let names =
             Vec::from_iter(self.ctrl.seats.iter().filter(may_have_data).map(|it| &*it.name));
-        (!names.is_empty()).then(|| {
+        (goes_back && !names.is_empty()).then(|| {
             format!(
                 "; {} may have newer data, so first try `requorum restore --undo --dry-run` there",
                 names.join(" or ")
