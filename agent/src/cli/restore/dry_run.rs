@@ -33,7 +33,6 @@ pub(super) async fn show(
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
     let named = plan.preview_key(lazy).await?;
-    let is_named = named.is_some();
     let request = AgentRequest::Preview { rollback, source: named, min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
@@ -44,7 +43,6 @@ pub(super) async fn show(
     let mut obstacles = preview.obstacles;
     obstacles.extend(forecast.obstacles.iter().map(ReasonDocument::from));
     obstacles.extend(too_full(&status, source.size));
-    let has_file = !rollback && !is_named && survivors.len() == 1;
     let nodes = preview.nodes.into_iter();
     let document = DryRunDocument {
         schema: "requorum.dry-run/1",
@@ -56,9 +54,7 @@ pub(super) async fn show(
         revisions_lost: forecast.revisions_lost,
         loses: forecast.loses,
         nodes: nodes
-            .map(|(name, left_out)| {
-                steps(forecast.with_data.contains(&name), has_file, name, left_out)
-            })
+            .map(|(name, left_out)| steps(forecast.with_data.contains(&name), name, left_out))
             .collect(),
         measured_ms: source.tried.ok().map(|span| span.0),
         obstacles,
@@ -90,12 +86,11 @@ fn has_data(member: &MemberDocument) -> bool {
     matches!(vote, Some("healthy" | "no-quorum" | "stopped" | "stopped-by-operator"))
 }
 
-/// `has_file`: the node with data makes the source itself.
-fn steps(keeps: bool, has_file: bool, name: String, left_out: Option<String>) -> NodeSteps {
+fn steps(keeps: bool, name: String, left_out: Option<String>) -> NodeSteps {
     let all = [
         (keeps, "save its state"),
         (keeps, "stop etcd"),
-        (true, if keeps && has_file { "restore" } else { "download and restore" }),
+        (true, "download and restore"),
         (keeps, "move its data to .requorum/old"),
         (true, "start"),
         (true, "compare"),
