@@ -66,18 +66,16 @@ impl SnapshotStore {
             self.check_file(&file.0).await
         };
         let key = self.new_key(inc, SnapshotTrigger::Salvage);
-        let local = self.local_path(&key);
-        let store = async {
-            if is_local {
-                self.keep_local(key, &file.0).await
-            } else {
-                self.upload_file(uid, key, &file.0).await
-            }
+        let stored = if is_local {
+            let local = self.local_path(&key);
+            // The link is made by a thread, which must end before the file is removed.
+            let (checked, kept) = tokio::join!(check, self.keep_local(key, &file.0));
+            checked
+                .and_then(|it| Ok((it, kept?)))
+                .inspect_err(|_| drop(std::fs::remove_file(local)))
+        } else {
+            tokio::try_join!(check, self.upload_file(uid, key, &file.0))
         };
-        let (checked, stored) = tokio::join!(check, store); // both must end before the file is removed
-        let stored = checked
-            .and_then(|it| Ok((it, stored?)))
-            .inspect_err(|_| drop(std::fs::remove_file(local)));
         let (inspected, data) = stored.map_err(not_bad)?;
         let origin = SnapshotOrigin {
             inc,
@@ -152,6 +150,7 @@ impl SnapshotStore {
         is_local: bool,
     ) -> DataResult {
         let _alone = self.state.restoring.lock().await; // or both could count on the same free space
+        self.cancel_exports().await; // a slow one has a file
         let size = self.ports.machine.data().await.size;
         self.has_spare_space(space::needed_to_restore(size), "to copy the member")?;
         Ok(self.salvage(uid, seat_id, inc, cluster_id, is_local).await?)

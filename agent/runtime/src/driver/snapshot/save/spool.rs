@@ -101,4 +101,19 @@ mod tests {
             assert!(read == fakes.file());
         }
     }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cancelled_export_leaves_no_file() {
+        let fakes = FakePorts::new(1500);
+        fakes.set_free_space(u64::MAX);
+        let store = fakes.snapshots();
+        let files = || std::fs::read_dir(store.ports.snapshots.scratch()).expect("listed").count();
+        let etcd = store.ports.etcd.snapshot(&store.ports.endpoint.current().await).await;
+        let mut stream = SpooledStream::new(etcd.expect("a stream"));
+        tokio::time::advance(SPOOL_AFTER).await;
+        stream.next(&store, &mut Vec::new()).await.expect("read");
+        assert_eq!(files(), 1);
+        drop(stream);
+        assert_eq!(files(), 0);
+    }
 }
