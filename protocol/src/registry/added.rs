@@ -196,6 +196,11 @@ impl AddedFields {
         self.local.as_ref().filter(|it| it.upload == Upload::Pending).map(|it| &it.manifest)
     }
 
+    /// Whether the record names this salvage, uploaded or not.
+    pub fn has_salvage(&self, manifest: &Manifest) -> bool {
+        self.local.as_ref().is_some_and(|it| it.manifest == *manifest)
+    }
+
     /// Whether an operator's command has named this diverged data.
     pub(crate) fn is_confirmed(&self, diverged: &Diverged) -> bool {
         self.confirmed.as_ref().is_some_and(|it| it.diverged.contains(&diverged.id))

@@ -156,10 +156,11 @@ impl Sim {
         let Some(source) = new.source.as_ref().filter(|_| new.inc > old.inc) else { return };
         let is_source =
             |it: &&Manifest| source.object.as_ref().is_some_and(|pin| pin.sha256 == it.sha256);
-        // After another source in between, one that was uploaded is a snapshot like any other.
+        // After another source in between, one that is uploaded and no longer on record is a snapshot like any other.
         let is_other = old.source.as_ref().is_some_and(|it| it.object != source.object);
-        self.local
-            .retain(|sha256, it| !(is_other && is_source(&&*it)) || self.unsent.contains(sha256));
+        self.local.retain(|sha256, it| {
+            !(is_other && is_source(&&*it)) || self.unsent.contains(sha256) || added.has_salvage(it)
+        });
         if let Some(local) = added.local_salvage().filter(is_source) {
             self.local.insert(local.sha256, local.clone());
             self.history.count("survivor first");
