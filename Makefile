@@ -230,7 +230,7 @@ bench-recovery: tools
 bench-cost: build
 	target/debug/bench-cost
 
-# Prices the storage and requests of clusters with Kubernetes' kind of data. Takes 45 minutes.
+# Prices the storage and requests of clusters with Kubernetes' kind of data. Takes 90 minutes.
 bench-storage: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-storage
 	target/release/bench-storage

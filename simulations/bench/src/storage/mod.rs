@@ -30,8 +30,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The size of the database in MB, and whether `snapshot.db` is kept.
-const CASES: [(u64, bool); 3] = [(100, true), (1000, true), (1000, false)];
+/// The size of the database in MB, and whether `snapshot.db` is kept. Two large clusters at once can overload two
+/// cores, and then they never reach the slow pace.
+const CASES: [&[(u64, bool)]; 2] = [&[(100, true), (1000, false)], &[(1000, true)]];
 const WITHOUT_EXPORT: &[(&str, &str)] = &[("REQUORUM_SNAPSHOT_EXPORT", "off")];
 const EXPORTS_A_DAY: f64 = 96.0;
 /// Bytes of a part of an upload.
@@ -42,8 +43,34 @@ const PART: u64 = 8 << 20;
 /// # Errors
 /// If any step failed, because then a figure could be wrong.
 pub async fn run(options: &DrillOptions, minutes: u32, file: &Path) -> Fallible<String> {
+    let mut rows = String::new();
+    for cases in CASES {
+        rows += &side_by_side(options, cases, minutes).await.inspect(|it| eprint!("{it}"))?;
+    }
+    let part = format!(
+        "{}\n\n`make bench-storage` measures this and writes this part, on {}.\n\n\
+         Three agents with the default settings and DynamoDB. Nine in ten values are generated pods of about 3 kB, the \
+         others 2 kB of noise. {WRITES} random keys a second are overwritten, and etcd is compacted every {COMPACTION} s. \
+         Bytes and requests were counted for {minutes} minutes. The agents' code for chains and retention extrapolates \
+         them to the sixth week with `REQUORUM_PRUNE=automatic`, and adds the requests for new chains and for pruning. Old \
+         versions are those of the [templates' lifecycle rules](../reference/aws.md#versioning-and-lifecycle). The last \
+         four columns are USD a month, at [list prices](../reference/aws.md#cost).\n\n\
+         | database, MB | `snapshot.db` | full snapshot, MB | incremental, MB | saved in a day, times the database | kept, GB | requests | kept | old versions | total |\n\
+         |--:|---|--:|--:|--:|--:|--:|--:|--:|--:|\n{rows}",
+        page::STORAGE,
+        page::machine()?,
+    );
+    page::write_part(file, &part)?;
+    Ok(part)
+}
+
+async fn side_by_side(
+    options: &DrillOptions,
+    cases: &[(u64, bool)],
+    minutes: u32,
+) -> Fallible<String> {
     let mut clusters = Vec::new();
-    for (megabytes, exports) in CASES {
+    for &(megabytes, exports) in cases {
         let settings = if exports { &[] } else { WITHOUT_EXPORT };
         let options = DrillOptions { pace: Pace::Production, settings, ..options.clone() };
         let mut cluster = Cluster::start(&options).await?;
@@ -57,23 +84,7 @@ pub async fn run(options: &DrillOptions, minutes: u32, file: &Path) -> Fallible<
     let rows = clusters
         .iter_mut()
         .map(|(cluster, objects, exports)| row(cluster, objects, *exports, minutes));
-    let rows = try_join_all(rows).await?;
-    let part = format!(
-        "{}\n\n`make bench-storage` measures this and writes this part, on {}.\n\n\
-         Three agents with the default settings and DynamoDB. Nine in ten values are generated pods of about 3 kB, the \
-         others 2 kB of noise. {WRITES} random keys a second are overwritten, and etcd is compacted every {COMPACTION} s. \
-         Bytes and requests were counted for {minutes} minutes. The agents' code for chains and retention extrapolates \
-         them to the sixth week with `REQUORUM_PRUNE=automatic`, and adds the requests for new chains and for pruning. Old \
-         versions are those of the [templates' lifecycle rules](../reference/aws.md#versioning-and-lifecycle). The last \
-         four columns are USD a month, at [list prices](../reference/aws.md#cost).\n\n\
-         | database, MB | `snapshot.db` | full snapshot, MB | incremental, MB | saved in a day, times the database | kept, GB | requests | kept | old versions | total |\n\
-         |--:|---|--:|--:|--:|--:|--:|--:|--:|--:|\n{}",
-        page::STORAGE,
-        page::machine()?,
-        rows.concat(),
-    );
-    page::write_part(file, &part)?;
-    Ok(part)
+    Ok(try_join_all(rows).await?.concat())
 }
 
 async fn row(
