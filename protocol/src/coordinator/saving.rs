@@ -288,7 +288,11 @@ impl ClusterView<'_> {
         }
         let unwell = saver.member != self.seat_id && !self.votes_healthy(saver.member);
         let stuck = still >= self.save_period().max(saver.period).times(TURNS_MISSED);
-        let due = stuck || (rested && (unwell || twice));
+        // The first save of a process is a full one, and may well take longer than a period.
+        let process = self.records.seat(saver.member).owner.as_ref().map(|it| &it.nonce);
+        let has_ended =
+            saver.member == self.seat_id || process != self.core.known.since.saver_process.as_ref();
+        let due = stuck || (rested && (unwell || (twice && has_ended)));
         let (next, passed) = self.next_after(saver, passed).filter(|_| due)?;
         (next == self.seat_id).then_some(passed)
     }

@@ -89,6 +89,8 @@ pub(crate) struct RecordAges {
     pub(crate) paused_at: Option<Moment>,
     /// The claim to save on record, and since when.
     pub(crate) saver: Option<(String, Moment)>,
+    /// The process that had the saver's seat then.
+    pub(crate) saver_process: Option<Nonce>,
 }
 
 impl RecordAges {

@@ -361,6 +361,8 @@ impl VolatileState {
             let stands = self.since.saver.as_ref().is_some_and(|(rvn, _)| *rvn == saver.rvn);
             if !stands {
                 self.since.saver = Some((saver.rvn.clone(), now));
+                self.since.saver_process =
+                    records.seat(saver.member).owner.as_ref().map(|it| it.nonce.clone());
                 self.pace.written_since = None;
             }
         }
