@@ -189,7 +189,7 @@ impl ClusterView<'_> {
         Some(since.max(self.served()))
     }
 
-    fn voters_that_are(&self, healths: &[Health]) -> Vec<String> {
+    pub(crate) fn voters_that_are(&self, healths: &[Health]) -> Vec<String> {
         let is_so = |id: &SeatId| self.health_of(*id).is_some_and(|it| healths.contains(&it));
         self.voters().filter(is_so).map(|seat_id| self.name(seat_id)).collect()
     }

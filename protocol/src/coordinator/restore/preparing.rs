@@ -163,10 +163,16 @@ impl<'a> ClusterView<'a> {
     /// snapshot identical to a regular one gets no manifest of its own, so after half of `timers.confirm` a regular
     /// snapshot counts too.
     fn is_unsaved(&self, seat_id: SeatId, catalogue: &[Manifest], since: Moment) -> bool {
+        let with_data = [Health::NoQuorum, Health::Stopped, Health::Unknown];
+        // At the slow pace the first survivor may vote a moment after the members without data.
+        if self.core.known.votes.calm(seat_id).is_some()
+            && self.voters_that_are(&with_data).is_empty()
+            && self.now.since(since) < self.timers().vote.times(2)
+        {
+            return true;
+        }
         let is_late = self.now.since(since) >= self.timers().confirm.half();
-        let has_data =
-            |health| matches!(health, Health::NoQuorum | Health::Stopped | Health::Unknown);
-        self.vote(seat_id).filter(|vote| has_data(vote.health)).is_some_and(|vote| {
+        self.vote(seat_id).filter(|vote| with_data.contains(&vote.health)).is_some_and(|vote| {
             !catalogue.iter().any(|saved| {
                 (is_late
                     || matches!(
