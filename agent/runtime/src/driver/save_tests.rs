@@ -328,6 +328,20 @@ async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
     assert!(has_hash(SaveRequest::whole(SnapshotTrigger::Opened, 1)).await);
 }
 
+/// etcd goes on with a hash after its client has given up.
+#[tokio::test(start_paused = true)]
+async fn no_two_members_compute_a_hash_at_once() {
+    for (seconds, asked) in [(20, 3), (100, 2)] {
+        let (fakes, time) = (FakePorts::new(4), std::time::Duration::from_secs(seconds));
+        fakes.set_hash_time(time);
+        let peers = Some(vec!["http://b:2379".into(), "http://c:2379".into()]);
+        saved(&fakes.snapshots(), &SaveRequest { peers, ..chained() }).await;
+        let began = fakes.hashes();
+        assert!(began.is_sorted_by(|earlier, later| *earlier + time <= *later), "{began:?}");
+        assert_eq!(began.len(), asked);
+    }
+}
+
 /// Writes the manifest of a snapshot without data.
 pub(super) fn put(
     fakes: &FakePorts,

@@ -30,7 +30,9 @@ use std::{
     ops::Deref,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
+use tokio::time::Instant;
 
 #[derive(Default)]
 struct State {
@@ -46,6 +48,9 @@ struct State {
     elapsed: u64,
     /// Whether the member can be salvaged.
     has_log: bool,
+    /// How long HashKV takes, and when each one began.
+    hash_time: Duration,
+    hashes: Vec<Instant>,
 }
 
 /// A bucket, an etcd and a disk. It implements the other ports, and dereferences to its bucket.
@@ -146,6 +151,15 @@ impl FakePorts {
         self.state().memory = Some(bytes);
     }
 
+    pub(super) fn set_hash_time(&self, time: Duration) {
+        self.state().hash_time = time;
+    }
+
+    /// When members were asked for HashKV.
+    pub(super) fn hashes(&self) -> Vec<Instant> {
+        self.state().hashes.clone()
+    }
+
     /// Advances the clock.
     pub(super) fn pass(&self, milliseconds: u64) {
         self.state().elapsed += milliseconds;
@@ -243,6 +257,9 @@ impl Etcd for FakePorts {
         endpoint: &MemberEndpoint,
         revision: u64,
     ) -> Result<(u64, u64, u32), EtcdError> {
+        self.state().hashes.push(Instant::now());
+        let time = self.state().hash_time;
+        tokio::time::sleep(time).await;
         Ok((revision, 0, 1 + u32::from(has_word(endpoint, "differs"))))
     }
 

@@ -6,6 +6,7 @@
 
 use crate::driver::{peers::of_same_cluster, snapshot::SnapshotStore};
 use agent_ports::etcd::{MemberEndpoint, StreamFacts};
+use futures_util::future::join_all;
 use protocol::{
     effect::SaveRequest,
     manifest::Manifest,
@@ -13,7 +14,7 @@ use protocol::{
     snapshot_checks::{MemberContent, PeerFinding, SnapshotContext, stays_below},
 };
 use std::time::Duration;
-use tokio::{task::JoinSet, time::timeout};
+use tokio::time::timeout;
 
 /// How long a peer may take. A frozen machine accepts a request and never answers, and no other snapshot
 /// is moved while a save runs.
@@ -66,19 +67,24 @@ impl SnapshotStore {
         database: u64,
         corrupt: bool,
     ) -> SnapshotFacts {
-        let mine = async {
-            let live_keys = match keys {
-                Some(keys) => Some(keys.live),
-                None => self.ports.etcd.live_keys(endpoint, revision).await.ok(),
-            };
-            if !save.hashes(database) {
-                return (live_keys, None);
-            }
-            (live_keys, self.content_of(endpoint, revision).await)
+        let live_keys = match keys {
+            Some(keys) => Some(keys.live),
+            None => self.ports.etcd.live_keys(endpoint, revision).await.ok(),
         };
-        let peers = save.peers.as_deref().unwrap_or_default();
-        let others = self.contents_of(endpoint, peers, applied, revision);
-        let ((live_keys, mine), (peers, finding)) = tokio::join!(mine, others);
+        let mine =
+            if save.hashes(database) { self.content_of(endpoint, revision).await } else { None };
+        let named = save.peers.as_deref().unwrap_or_default();
+        let answering = of_same_cluster(&*self.ports.etcd, endpoint, named).await;
+        let answering = Vec::from_iter(answering.into_iter().map(MemberEndpoint::Client));
+        let below =
+            join_all(answering.iter().map(|it| self.stays_below(it, applied, revision))).await;
+        let finding = match named {
+            [] => PeerFinding::NotAsked,
+            _ if below.contains(&true) => PeerFinding::Below,
+            _ => PeerFinding::Asked,
+        };
+        let peers =
+            if mine.is_some() { self.contents_of(&answering, revision).await } else { Vec::new() };
         let unleased_keys = keys.and_then(|keys| keys.live.checked_sub(keys.leased));
         SnapshotFacts {
             live_keys,
@@ -106,33 +112,16 @@ impl SnapshotStore {
         self.manifest_at(&key).await.ok()??.unleased_keys
     }
 
-    /// The content of those peers that answer for this cluster, and whether one of them stays below `revision`.
-    async fn contents_of(
-        &self,
-        own: &MemberEndpoint,
-        peers: &[String],
-        applied: u64,
-        revision: u64,
-    ) -> (Vec<MemberContent>, PeerFinding) {
-        if peers.is_empty() {
-            return (Vec::new(), PeerFinding::NotAsked);
+    /// Asks one peer at a time. A member that computes a hash applies nothing, so all at once would be an outage.
+    async fn contents_of(&self, peers: &[MemberEndpoint], revision: u64) -> Vec<MemberContent> {
+        let mut contents = Vec::new();
+        for peer in peers {
+            let Ok(content) = timeout(PEERS_TIMEOUT, self.content_of(peer, revision)).await else {
+                break; // it may still be computing
+            };
+            contents.extend(content);
         }
-        let mut asked = JoinSet::new();
-        for url in of_same_cluster(&*self.ports.etcd, own, peers).await {
-            let snapshots = self.clone();
-            asked.spawn(timeout(PEERS_TIMEOUT, async move {
-                let peer = MemberEndpoint::Client(url);
-                let content = snapshots.content_of(&peer, revision).await;
-                (
-                    content,
-                    content.is_none() && snapshots.stays_below(&peer, applied, revision).await,
-                )
-            }));
-        }
-        let answers = Vec::from_iter(asked.join_all().await.into_iter().flatten());
-        let is_below = answers.iter().any(|(_, is_below)| *is_below);
-        let finding = if is_below { PeerFinding::Below } else { PeerFinding::Asked };
-        (answers.iter().filter_map(|(content, _)| *content).collect(), finding)
+        contents
     }
 
     async fn stays_below(&self, peer: &MemberEndpoint, applied: u64, revision: u64) -> bool {
