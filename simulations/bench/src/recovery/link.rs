@@ -65,33 +65,20 @@ pub async fn run(
     file: &Path,
 ) -> Fallible<String> {
     let (mut rows, mut written) = (String::new(), String::new());
-    // Clusters of one size wait for the slow pace together.
-    for cases in cases.chunk_by(|a, b| a.megabytes == b.megabytes) {
-        let size = cases[0].megabytes;
+    // One at a time: even a waiting cluster makes full snapshots and tests restores.
+    for &case in cases {
         // A survivor that goes first is the only node that makes copies.
-        let working = if cases.iter().all(|it| it.is_first) { size / 3 } else { size };
-        check_space(size * cases.len() as u64, working)?;
-        let mut all = Vec::new();
-        for case in cases {
-            all.push((*case, filled(options, *case).await?, Vec::new()));
-        }
+        check_space(case.megabytes, case.megabytes / if case.is_first { 3 } else { 1 })?;
+        let ((mut cluster, links), mut done) = (filled(options, case).await?, Vec::new());
         for _ in 0..rounds {
             eprintln!("waiting for the slow pace");
-            for (_, (cluster, _), _) in &all {
-                outage::await_slow_pace(cluster).await?;
-            }
+            outage::await_slow_pace(&cluster).await?;
             eprintln!("measuring");
-            for (case, (cluster, links), done) in &mut all {
-                done.push(round(options, *case, cluster, links).await?);
-                eprint!("{}", row(*case, done)?);
-            }
-            for host in all.iter_mut().flat_map(|(_, (cluster, _), _)| &mut cluster.hosts) {
-                host.start_agent()?;
-            }
+            done.push(round(options, case, &mut cluster, &links).await?);
+            eprint!("{}", row(case, &done)?);
+            cluster.hosts.iter_mut().try_for_each(Host::start_agent)?;
         }
-        for (case, _, done) in all {
-            rows += &row(case, &done)?;
-        }
+        rows += &row(case, &done)?;
         written = part(&rows)?;
         page::write_part(file, &written)?;
     }
@@ -110,7 +97,7 @@ async fn filled(options: &DrillOptions, case: LinkCase) -> Fallible<(Cluster, Ve
     Ok((cluster, links))
 }
 
-/// Leaves the machines off, so that they do not slow down the next case.
+/// Leaves the machines off.
 async fn round(
     options: &DrillOptions,
     case: LinkCase,
