@@ -227,7 +227,7 @@ impl Etcd for FakePorts {
         let revision = self.state().revision;
         self.state().revision += u64::from(has_word(endpoint, "lagging"));
         if has_word(endpoint, "slow") {
-            tokio::time::sleep(std::time::Duration::from_secs(4)).await;
+            tokio::time::sleep(Duration::from_secs(4)).await;
         }
         ProbeResult::Status(EtcdStatus {
             cluster_id: ClusterId(7 + u64::from(has_word(endpoint, "foreign"))),
