@@ -67,8 +67,9 @@ pub fn may_differ_from_source(ctrl: &ClusterRecord, name: &str, catalogue: &[Man
     })
 }
 
-/// Whether a restore that took nothing of the predecessor has not even taken its source. A node may then have more of
-/// an earlier incarnation. `planned`: the sources in the predecessor's plans; `None` if one is unreadable.
+/// Whether the present incarnation has another source than its predecessor had. If that source is older than the
+/// predecessor, an undo must also look at earlier incarnations. `planned`: the source in each plan of the predecessor;
+/// `None` for an unreadable plan.
 pub fn went_further_back(ctrl: &ClusterRecord, planned: &[Option<&RestoreSource>]) -> bool {
     let differs = |it: &Option<&RestoreSource>| {
         it.zip(ctrl.source.as_ref()).is_some_and(|(then, now)| then.object != now.object)
