@@ -331,14 +331,26 @@ async fn a_regular_save_of_a_large_database_asks_for_no_hash() {
 /// etcd goes on with a hash after its client has given up.
 #[tokio::test(start_paused = true)]
 async fn no_two_members_compute_a_hash_at_once() {
-    for (seconds, asked) in [(20, 3), (100, 2)] {
+    for (seconds, host, asked) in [(20, "b", 3), (100, "b", 3), (20, "slow", 2)] {
         let (fakes, time) = (FakePorts::new(4), std::time::Duration::from_secs(seconds));
         fakes.set_hash_time(time);
-        let peers = Some(vec!["http://b:2379".into(), "http://c:2379".into()]);
+        let peers = Some(vec![format!("http://{host}:2379"), "http://c:2379".into()]);
         saved(&fakes.snapshots(), &SaveRequest { peers, ..chained() }).await;
         let began = fakes.hashes();
         assert!(began.is_sorted_by(|earlier, later| *earlier + time <= *later), "{began:?}");
         assert_eq!(began.len(), asked);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_members_do_not_hide_one_that_differs() {
+    let fakes = FakePorts::new(4);
+    fakes.set_hash_time(std::time::Duration::from_secs(20));
+    let peers = ["slow-1", "slow-2", "differs"].map(|host| format!("http://{host}:2379"));
+    let (store, save) = (fakes.snapshots(), SaveRequest { peers: Some(peers.into()), ..chained() });
+    for doubt in [None, None, Some(Doubt::Differs), Some(Doubt::Differs)] {
+        fakes.write(1);
+        assert_eq!(saved(&store, &save).await.doubt, doubt);
     }
 }
 

@@ -259,7 +259,7 @@ impl Etcd for FakePorts {
     ) -> Result<(u64, u64, u32), EtcdError> {
         self.state().hashes.push(Instant::now());
         let time = self.state().hash_time;
-        tokio::time::sleep(time).await;
+        tokio::time::sleep(if has_word(endpoint, "slow") { time * 10 } else { time }).await;
         Ok((revision, 0, 1 + u32::from(has_word(endpoint, "differs"))))
     }
 

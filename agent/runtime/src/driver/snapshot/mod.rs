@@ -75,6 +75,8 @@ struct State {
     restoring: Mutex<()>,
     /// The parts of the last full snapshot that was uploaded, for the next upload to copy from.
     last_full: Mutex<Option<UploadedParts>>,
+    /// The client URLs of the members whose last hash timed out, the most recent one last.
+    slow_peers: Mutex<Vec<String>>,
     /// The exports that no save waits for.
     exports: Mutex<JoinSet<()>>,
     /// Held during an export from a stream.

@@ -14,10 +14,10 @@ use protocol::{
     snapshot_checks::{MemberContent, PeerFinding, SnapshotContext, stays_below},
 };
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
-/// How long a peer may take. A frozen machine accepts a request and never answers, and no other snapshot
-/// is moved while a save runs.
+/// How much longer than this member a peer may take to hash. A frozen machine accepts a request and never answers, and no
+/// other snapshot is moved while a save runs.
 const PEERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What is known of members' content at a snapshot's revision.
@@ -71,11 +71,12 @@ impl SnapshotStore {
             Some(keys) => Some(keys.live),
             None => self.ports.etcd.live_keys(endpoint, revision).await.ok(),
         };
+        let began = Instant::now();
         let mine =
             if save.hashes(database) { self.content_of(endpoint, revision).await } else { None };
+        let limit = began.elapsed() + PEERS_TIMEOUT;
         let named = save.peers.as_deref().unwrap_or_default();
         let answering = of_same_cluster(&*self.ports.etcd, endpoint, named).await;
-        let answering = Vec::from_iter(answering.into_iter().map(MemberEndpoint::Client));
         let below =
             join_all(answering.iter().map(|it| self.stays_below(it, applied, revision))).await;
         let finding = match named {
@@ -83,8 +84,11 @@ impl SnapshotStore {
             _ if below.contains(&true) => PeerFinding::Below,
             _ => PeerFinding::Asked,
         };
-        let peers =
-            if mine.is_some() { self.contents_of(&answering, revision).await } else { Vec::new() };
+        let peers = if mine.is_some() {
+            self.contents_of(answering, revision, limit).await
+        } else {
+            Vec::new()
+        };
         let unleased_keys = keys.and_then(|keys| keys.live.checked_sub(keys.leased));
         SnapshotFacts {
             live_keys,
@@ -113,10 +117,24 @@ impl SnapshotStore {
     }
 
     /// Asks one peer at a time. A member that computes a hash applies nothing, so all at once would be an outage.
-    async fn contents_of(&self, peers: &[MemberEndpoint], revision: u64) -> Vec<MemberContent> {
+    async fn contents_of(
+        &self,
+        mut peers: Vec<String>,
+        revision: u64,
+        limit: Duration,
+    ) -> Vec<MemberContent> {
+        let mut slow = self.state.slow_peers.lock().await;
+        peers.sort_by_key(|url| slow.iter().position(|it| it == url));
         let mut contents = Vec::new();
-        for peer in peers {
-            let Ok(content) = timeout(PEERS_TIMEOUT, self.content_of(peer, revision)).await else {
+        for url in peers {
+            slow.retain(|it| *it != url);
+            let peer = MemberEndpoint::Client(url.clone());
+            let Ok(content) = timeout(limit, self.content_of(&peer, revision)).await else {
+                tracing::warn!(
+                    "the members were not all compared: {url} returned no hash within {} s; it is asked last next time",
+                    limit.as_secs()
+                );
+                slow.push(url);
                 break; // it may still be computing
             };
             contents.extend(content);
@@ -124,7 +142,8 @@ impl SnapshotStore {
         contents
     }
 
-    async fn stays_below(&self, peer: &MemberEndpoint, applied: u64, revision: u64) -> bool {
+    async fn stays_below(&self, url: &str, applied: u64, revision: u64) -> bool {
+        let peer = &MemberEndpoint::Client(url.to_owned());
         let first = self.ports.etcd.probe(peer).await;
         let second = self.ports.etcd.probe(peer).await;
         first
