@@ -48,12 +48,15 @@ pub(super) async fn find(
     }
     // The commits of released agents do not record which incarnation served last.
     let mut incs = ctrl.predecessor().map_or(oldest..ctrl.inc, |it| it.inc..it.inc + 1);
+    let mut unreadable = None;
     if oldest < incs.start {
         let began = each_plan(&catalog.executor, &catalog.uid, incs.start).await?;
         let sources = began.iter().map(|it| it.as_ref().ok().map(|(_, plan)| &plan.source));
         if went_further_back(ctrl, &Vec::from_iter(sources)) {
             incs.start = oldest;
         }
+        unreadable =
+            began.into_iter().find_map(Result::err).map(|it| it.cause.unwrap_or(it.sentence));
     }
     for inc in incs.rev() {
         let (catalogue, _) = catalog.manifests(inc, usize::MAX).await?;
@@ -85,11 +88,10 @@ pub(super) async fn find(
         }
         return Ok(state);
     }
-    Err(Problem::new(
-        Code::NoSnapshot,
-        "the state before the last restore was not found in the bucket or on this node",
-    )
-    .next("run this command on a node that has old members; `requorum status` shows them"))
+    let text = "the state before the last restore was not found in the bucket or on this node";
+    let cause = unreadable.map(|why| format!("earlier incarnations were not searched: {why}"));
+    Err(Problem { cause, ..Problem::new(Code::NoSnapshot, text) }
+        .next("run this command on a node that has old members; `requorum status` shows them"))
 }
 
 /// The history that was set aside last, if data had diverged. Its revisions can't be compared with those of
