@@ -41,6 +41,8 @@ pub const EARLY_SALVAGES: u32 = 3;
 /// The minimum ratio of the save period to a save's duration. If streaming the file takes longer than a third of the
 /// period, saves become rarer, because a stream keeps one core of etcd's machine busy.
 pub const SAVE_SHARE: u64 = 3;
+/// A saver misses no period while it saves a database at this speed.
+pub(crate) const SAVE_TIME_PER_GB: Span = Span::seconds(60);
 /// Up to this size of the database, every snapshot records HashKV. etcd blocks writes while it hashes: 0.6 s for each
 /// GB.
 pub const HASHED_ALWAYS: u64 = 64 << 20;

@@ -13,7 +13,7 @@ use crate::{
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
     effect::{DataEffect, Effect, Lane, SaveRequest, TableEffect},
-    limits::{SAVE_PERIOD_MAX, SAVE_SHARE, TURNS_MISSED},
+    limits::{SAVE_PERIOD_MAX, SAVE_SHARE, SAVE_TIME_PER_GB, TURNS_MISSED},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     pace::AgentPace,
     reason::ReasonCode,
@@ -151,7 +151,7 @@ impl ClusterView<'_> {
         let (saver, claimed) =
             self.own_claim().filter(|_| self.core.lanes.running(Lane::Data).is_none())?;
         if known.pace.written_since.is_some()
-            && self.now.since(claimed) >= period.times(self.saves_per_claim())
+            && self.now.since(claimed) >= self.claim_period(saver).times(self.saves_per_claim())
         {
             return self.claim_next_save();
         }
@@ -169,8 +169,8 @@ impl ClusterView<'_> {
             return false;
         }
         let Some(saver) = &self.records.save else { return true };
-        let patience = self.save_period().max(saver.period).times(self.saves_per_claim() + 1)
-            + self.timers().slow_poll;
+        let patience =
+            self.time_for_save(saver).times(self.saves_per_claim() + 1) + self.timers().slow_poll;
         let written = self.core.known.pace.written_since;
         (saver.member == self.seat_id && self.own_claim().is_none())
             || written.is_some_and(|since| self.now.since(since) > patience)
@@ -240,7 +240,9 @@ impl ClusterView<'_> {
         let before = self.records.save.as_ref();
         let mine = |saver: &Saver| claimed.filter(|(rvn, _)| *rvn == saver.rvn);
         let (chain, passed) = match before.and_then(|saver| Some((saver, mine(saver)?))) {
-            Some((_, (_, at))) if self.now.since(*at) < self.save_period() => return None,
+            Some((saver, (_, at))) if self.now.since(*at) < self.claim_period(saver) => {
+                return None;
+            }
             Some((saver, _)) => (saver.chain.clone(), Vec::new()), // it saved, or there is nothing new
             None => {
                 let passed = self.passed_if_taken_over(before)?;
@@ -266,6 +268,17 @@ impl ClusterView<'_> {
         self.timers().snapshot.max(share)
     }
 
+    /// The time until this process renews its claim. The others learn of a longer period only from the renewal.
+    fn claim_period(&self, own: &Saver) -> Span {
+        self.save_period().min(own.period)
+    }
+
+    /// The period by which `saver` is judged. Its claim only reflects its last save, and the next may be a full one.
+    fn time_for_save(&self, saver: &Saver) -> Span {
+        let gigabytes = self.answer().map_or(0, |status| status.size) / 1_000_000_000;
+        self.save_period().max(saver.period).max(SAVE_TIME_PER_GB.times(gigabytes))
+    }
+
     /// The members to skip if this agent becomes the saver now; `None` if it must not. It takes over from an earlier
     /// process of its own seat after one period without a save, so that a crash loop does not begin a chain on each
     /// restart. It does so only once, because the save may be what crashes the agent. It takes over from another member
@@ -287,7 +300,7 @@ impl ClusterView<'_> {
             return rested.then_some(passed);
         }
         let unwell = saver.member != self.seat_id && !self.votes_healthy(saver.member);
-        let stuck = still >= self.save_period().max(saver.period).times(TURNS_MISSED);
+        let stuck = still >= self.time_for_save(saver).times(TURNS_MISSED);
         // The first save of a process is a full one, and may well take longer than a period.
         let process = self.records.seat(saver.member).owner.as_ref().map(|it| &it.nonce);
         let has_ended =

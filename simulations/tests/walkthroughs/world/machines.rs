@@ -15,9 +15,6 @@ use simulations::world::{
 };
 use std::sync::Arc;
 
-/// The quota of every member in bytes.
-const QUOTA: u64 = 1000;
-
 /// A machine's faults that no other simulation has.
 #[derive(Default)]
 pub(super) struct Faults {
@@ -154,8 +151,8 @@ impl World {
             },
             Some(mut status) if !self.faults[machine].opening => {
                 status.alarms = self.alarms.iter().copied().collect();
-                status.size = if here.at_quota { QUOTA } else { QUOTA / 2 };
-                status.quota = Some(QUOTA);
+                status.size = if here.at_quota { self.quota } else { self.quota / 2 };
+                status.quota = Some(self.quota);
                 ProbeResult::Status(status)
             }
             Some(_) | None => ProbeResult::NoAnswer,

@@ -112,6 +112,8 @@ pub(crate) struct World {
     logs_refused: bool,
     /// Half of the time that snapshots and restores take, in milliseconds.
     data_delay: u64,
+    /// etcd's quota. A database has half of it, unless it is full.
+    quota: u64,
     /// Observations include the provenance of the data.
     reads_provenance: bool,
     survivor_first: bool,
@@ -154,6 +156,7 @@ impl World {
             alarms: BTreeSet::new(),
             logs_refused: false,
             data_delay: 400,
+            quota: 1000,
             reads_provenance: false,
             survivor_first: false,
             started_manually: BTreeSet::new(),

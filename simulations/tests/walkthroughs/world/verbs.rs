@@ -103,6 +103,7 @@ impl World {
             ("explain", [name]) => self.explain(&self.leader_or(name)),
             ("expect", what) => self.expect(what),
             ("slow-data", [span]) => self.data_delay = seconds(span).0 / 2,
+            ("database-gb", [size]) => self.quota = 2 * number(size) * 1_000_000_000,
             ("booted-at-zero", [name]) => {
                 let machine = self.machine(name);
                 self.machines[machine].clock.offset = 0;
