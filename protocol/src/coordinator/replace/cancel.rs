@@ -81,6 +81,23 @@ impl ClusterView<'_> {
         })
     }
 
+    /// Ends the removal of a voter after all others were removed by hand. An agent calls only its own member, so no other
+    /// agent's call can still succeed.
+    pub(crate) fn keep_last_voter(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
+        let known = &self.core.known;
+        let text = alloc::format!(
+            "{} is not removed, because it is etcd's only voter",
+            self.name(op.seat_id)
+        );
+        // An older list may lack a promotion, and only a later observation shows that etcd was not forced.
+        if !(known.since.version?.1..=self.observed_at).contains(&known.etcd.listed.as_ref()?.0) {
+            return Step::wait(ReasonCode::Replacing, text);
+        }
+        let drift = self.drift_of(&self.ctrl.members, listed);
+        let after = ClusterRecord { op: None, intent: None, drift, ..self.ctrl.clone() };
+        self.remove_learner(None).or_else(|| self.write_operation(after, text))
+    }
+
     /// Removes a seat's learner, or waits for a call that may still add one.
     pub(crate) fn remove_learner(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
         if let Some(learner) = at_seat.filter(|member| member.learner) {

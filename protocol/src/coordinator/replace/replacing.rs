@@ -228,6 +228,9 @@ impl ClusterView<'_> {
     fn take_out(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let still_listed = |id: &MemberId| listed.iter().any(|member| member.id == *id);
         if let Some(id) = op.removed.filter(still_listed) {
+            if listed.iter().all(|member| member.learner || member.id == id) {
+                return self.keep_last_voter(op, listed);
+            }
             if let Some(wait) = self.await_room(op, id, listed) {
                 return Some(wait);
             }
