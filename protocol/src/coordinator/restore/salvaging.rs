@@ -85,14 +85,16 @@ impl ClusterView<'_> {
             salvaged.is_some()
         };
         let is_replaced = is_replaced || self.has_saved_what_is_left();
+        // A salvage that began now could read a volume that is mounted meanwhile, before its data is observed.
+        let is_away = self.is_volume_away();
         let in_vain = is_replaced
             || self.copies_are_refused()
-            || (tried && self.copies().failed >= FAILURES_OF_A_LEADER);
+            || (tried && (is_away || self.copies().failed >= FAILURES_OF_A_LEADER));
         if in_vain && recorded.is_none() {
             return self.record_salvage(None, "records that its data can't be saved");
         }
-        if is_replaced {
-            let text = "this member's data was replaced or truncated since it was fenced: put back the \
+        if is_replaced || is_away {
+            let text = "this member's data was replaced, truncated or unmounted since it was fenced: put back the \
                         log or the volume that it had then; `requorum status` shows how to restore without that data";
             return Step::wait(ReasonCode::DataLost, text);
         }
