@@ -46,6 +46,10 @@ pub(super) struct Faults {
 }
 
 impl World {
+    pub(super) fn reset_clock(&mut self, machine: usize) {
+        self.machines[machine].clock.offset = 0;
+    }
+
     /// Adds a machine and returns its index. All machines show different times.
     pub(super) fn add_machine(&mut self, name: &str, instance: &str) -> usize {
         let offset = 1_000_000 * (self.machines.len() as u64 + 1);

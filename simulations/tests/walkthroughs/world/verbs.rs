@@ -104,10 +104,7 @@ impl World {
             ("expect", what) => self.expect(what),
             ("slow-data", [span]) => self.data_delay = seconds(span).0 / 2,
             ("database-gb", [size]) => self.quota = 2 * number(size) * 1_000_000_000,
-            ("booted-at-zero", [name]) => {
-                let machine = self.machine(name);
-                self.machines[machine].clock.offset = 0;
-            }
+            ("booted-at-zero", [name]) => self.reset_clock(self.machine(name)),
             ("cut-s3", [how]) => self.s3_cut = *how == "on",
             ("differs", [name]) => drop(self.differs.insert(self.machine(name))),
             ("unheard", [name, entries]) => self.unheard(name, number(entries) as usize),
