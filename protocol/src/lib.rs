@@ -12,6 +12,7 @@
 extern crate alloc;
 
 pub mod mutant;
+pub mod large_list;
 pub mod limits;
 pub mod time;
 pub mod url;

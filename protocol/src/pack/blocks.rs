@@ -1,7 +1,7 @@
 //! Finds the blocks of a database file that differ from the last saved file of the chain. For that it keeps a
 //! short hash of each block.
 //!
-//! It needs 16 bytes for each block, so 32 MB for a database of 8 GB, and an eighth more as spare room.
+//! It needs 16 bytes for each block, so 32 MB for a database of 8 GB.
 //! During a save it needs 24 bytes more for each changed block.
 //!
 //! # Why 16 bytes of a SHA-256 are enough
@@ -12,7 +12,7 @@
 //! wrong is restored: the SHA-256 of the whole file does not match, and the snapshot is refused.
 
 use super::{BLOCK, BLOCK_BYTES};
-use crate::cluster::Digest;
+use crate::{cluster::Digest, large_list::push};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -107,14 +107,6 @@ fn short(block: &[u8]) -> Short {
     core::array::from_fn(|at| digest.0[at])
 }
 
-/// Adds an entry, and reserves an eighth of spare room if the list is full. A `Vec` would double its size.
-fn push<T>(list: &mut Vec<T>, entry: T) {
-    if list.len() == list.capacity() {
-        list.reserve_exact(list.len() / 8 + 1024);
-    }
-    list.push(entry);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,14 +154,5 @@ mod tests {
         blocks.keep();
         assert_eq!(blocks.known(), BLOCK as u64);
         assert_eq!(offer(&mut blocks, &[7; BLOCK + 100]), [false, true], "what was cut off is new");
-    }
-
-    #[test]
-    fn spare_room_is_an_eighth() {
-        let mut list = Vec::new();
-        for entry in 0..100_000_u32 {
-            push(&mut list, entry);
-        }
-        assert!(list.capacity() <= list.len() + list.len() / 8 + 1024);
     }
 }

@@ -1,12 +1,8 @@
 //! Holds the parts of one upload or download in a few buffers, which are used again and again.
 
 use bytes::Bytes;
+use protocol::large_list::RETURNED_BYTES;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-/// More than a part needs. glibc keeps freed blocks of up to 32 MiB for the thread that allocated them, so memory
-/// would grow with the number of cores (mallopt(3), `M_MMAP_THRESHOLD`). Larger ones go back to the system, and pages
-/// that are never written cost nothing.
-const CAPACITY: usize = 33 << 20;
 
 /// The buffers that are not in use.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +17,7 @@ struct Lent {
 impl PartBuffers {
     /// An empty buffer with room for a part.
     pub(crate) fn take(&self) -> Vec<u8> {
-        self.unused().pop().unwrap_or_else(|| Vec::with_capacity(CAPACITY))
+        self.unused().pop().unwrap_or_else(|| Vec::with_capacity(RETURNED_BYTES))
     }
 
     /// The bytes of a buffer, which comes back once nobody needs them.

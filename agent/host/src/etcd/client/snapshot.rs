@@ -55,6 +55,7 @@ impl Stream {
             term: self.term,
             min_etcd: self.min_etcd,
         });
+        self.pages = Pages::default(); // 8 MB for each GB, and a slow export keeps this stream beside the next save
         Ok(())
     }
 }
@@ -62,6 +63,9 @@ impl Stream {
 #[async_trait]
 impl chunk_source::ChunkSource for Stream {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
+        if self.streamed.is_some() {
+            return Ok(false);
+        }
         let chunk = in_time(&self.address, "snapshot", SLOW, self.stream.message());
         let Some(chunk) = chunk.await.map_err(|error| error.0)? else {
             return self.end().map(|()| false);

@@ -9,6 +9,7 @@ use super::bolt::{
 };
 use crate::wal::protobuf::{Fields, Value};
 use agent_ports::etcd::KeyCounts;
+use protocol::large_list;
 use std::{
     hash::{BuildHasher as _, RandomState},
     mem,
@@ -17,8 +18,8 @@ use std::{
 
 /// Most revisions and child pages that are kept: 64 MiB. A larger database is not counted.
 const ITEMS_MAX: usize = 8 << 20;
-/// About so many revisions are sorted at a time: 16 MiB.
-const SORTED_AT_ONCE: usize = 1 << 20;
+/// About so many revisions are sorted at a time: 4 MiB.
+const SORTED_AT_ONCE: usize = 1 << 18;
 /// The longest page with its overflow pages that is put together.
 const NODE_BYTES_MAX: usize = 16 << 20;
 /// Fields of a revision ([SRC] api/mvccpb/kv.proto). A tombstone has only the key.
@@ -81,9 +82,10 @@ impl KeyCounter {
     fn add(&mut self, node: &[u8]) {
         let start = self.items.len();
         match (u32::try_from(long(node, 0)), self.add_items(node)) {
-            (Ok(id), Some(is_leaf)) => {
-                self.nodes.push(Node { id, is_leaf, items: start as u32..self.items.len() as u32 })
-            }
+            (Ok(id), Some(is_leaf)) => large_list::push(
+                &mut self.nodes,
+                Node { id, is_leaf, items: start as u32..self.items.len() as u32 },
+            ),
             _ => self.items.truncate(start),
         }
     }
@@ -108,7 +110,7 @@ impl KeyCounter {
     }
 
     fn push(&mut self, item: u64) -> Option<()> {
-        (self.items.len() < ITEMS_MAX).then(|| self.items.push(item))
+        (self.items.len() < ITEMS_MAX).then(|| large_list::push(&mut self.items, item))
     }
 
     /// The item for a revision; `None` if it is not a protobuf message.
@@ -130,11 +132,11 @@ impl KeyCounter {
     /// The keys below the page `root`; `None` if a page was not kept, or the tree is damaged.
     pub(crate) fn count(&self, root: u64) -> Option<KeyCounts> {
         let (leaves, mut counts) = (self.leaves(root)?, KeyCounts::default());
-        let shares = self.items.len().div_ceil(SORTED_AT_ONCE) as u64;
+        let shares = self.items.len().div_ceil(SORTED_AT_ONCE).next_power_of_two() as u64;
         for share in 0..shares {
             let revisions = leaves.iter().copied().flatten().copied();
             let mut revisions: Vec<u64> =
-                revisions.filter(|item| (item >> FLAG_BITS) % shares == share).collect();
+                revisions.filter(|item| (item >> FLAG_BITS) & (shares - 1) == share).collect();
             revisions.sort_by_key(|item| item >> FLAG_BITS); // stable, so each key's last revision stays last
             let keys = revisions.chunk_by(|one, other| one >> FLAG_BITS == other >> FLAG_BITS);
             for last in keys.filter_map(<[u64]>::last) {
@@ -155,7 +157,7 @@ impl KeyCounter {
             let items = &self.items[node.items.start as usize..node.items.end as usize];
             items_left = items_left.checked_sub(items.len())?;
             if node.is_leaf {
-                leaves.push(items);
+                large_list::push(&mut leaves, items);
             } else {
                 open.extend(items.iter().rev());
             }

@@ -17,6 +17,7 @@ use super::{
     key_counter::KeyCounter,
 };
 use agent_ports::etcd::KeyCounts;
+use protocol::large_list;
 use std::{collections::BTreeMap, mem};
 
 /// Offset of the page size in the first meta page.
@@ -124,11 +125,11 @@ impl Pages {
         let (at, id) = (self.at, (self.at / self.page) as u64);
         self.at += self.page;
         self.deliver(at, page);
+        large_list::push(&mut self.summaries, PageSummary::Nothing);
         if id < 2 {
             return self.read_meta(page);
         }
         self.counter.take(id, page);
-        self.summaries.resize(id as usize + 1, PageSummary::Nothing);
         if long(page, 0) != id {
             return; // an overflow page, or never used
         }
