@@ -19,6 +19,7 @@ use protocol::{
 use std::{
     fs,
     path::Path,
+    process::Command,
     time::{Duration, Instant},
 };
 
@@ -122,7 +123,7 @@ fn numbers_above_the_range_of_records_are_damage() {
 
 #[test]
 fn more_changes_or_voters_than_a_cluster_has_are_damage() {
-    let before = peak_memory();
+    let Some(before) = peak_in_own_process() else { return };
     let begun = Instant::now();
     let changes = |term, count| -> Vec<Record> {
         (1..=count).map(|index| change(term, index, 0, index)).collect()
@@ -139,7 +140,7 @@ fn more_changes_or_voters_than_a_cluster_has_are_damage() {
 /// has commits.
 #[test]
 fn damaged_logs_are_read_or_refused() {
-    let before = peak_memory();
+    let Some(before) = peak_in_own_process() else { return };
     let begun = Instant::now();
     let in_memory = Path::new("/dev/shm"); // a disk would take a minute
     let member =
@@ -273,6 +274,22 @@ fn peak_memory() -> u64 {
     let status = fs::read_to_string(Path::new("/proc/self/status")).expect("the process's status");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("its peak");
     line.trim().trim_end_matches(" kB").parse().expect("a number")
+}
+
+/// The peak so far, if this process runs no other test. Otherwise runs the calling test in such a process.
+fn peak_in_own_process() -> Option<u64> {
+    const MEASURED: &str = "REQUORUM_TEST_MEASURED";
+    if std::env::var_os(MEASURED).is_some() {
+        return Some(peak_memory());
+    }
+    let child = Command::new(std::env::current_exe().expect("this test"))
+        .args(["--exact", std::thread::current().name().expect("the test's name")])
+        .env(MEASURED, "1")
+        .output()
+        .expect("a child");
+    let said = String::from_utf8_lossy(&child.stdout);
+    assert!(child.status.success() && said.contains(" 1 passed"), "{said}");
+    None
 }
 
 /// The tests themselves need a few MiB. Without limits the reader took 107 MB and several seconds for these
