@@ -76,6 +76,7 @@ impl Sim {
         let inc = source::lineage(ctrl);
         let of_it = |manifest: &&Manifest| manifest.inc == inc && manifest.doubt.is_some();
         let all = self.history.manifests.iter().map(|(_, manifest)| manifest);
+        let all = all.filter(|it| !self.unsent.contains(&it.sha256)); // the command takes a key in the bucket
         let newest = all.filter(of_it).max_by_key(|manifest| manifest.revision);
         let newest = newest.map(|newest| (newest.sha256, newest.inc));
         if let Some((sha256, inc)) = newest.filter(|_| alone || (doubts && self.rng.bool())) {
