@@ -34,7 +34,7 @@ impl ClusterView<'_> {
     }
 
     /// The moment from which failures count: when this agent first saw the present incarnation open to clients, plus
-    /// `timers.confirm` if the members had not started by then.
+    /// the time that its members need to start or restart.
     pub(crate) fn served(&self) -> Moment {
         // The members have only just started, and their last votes may be from the restore.
         if let Some(((Phase::Verifying, ..), since)) = self.core.known.since.phase {
@@ -42,7 +42,7 @@ impl ClusterView<'_> {
         }
         let since = self.core.known.since.opened.filter(|(inc, _)| *inc == self.ctrl.inc);
         let to_start = self.timers().confirm.times(self.was_opened_unstarted().into());
-        since.map(|(_, at)| at + to_start).unwrap_or_default()
+        since.map(|(_, at)| at + to_start + self.time_to_leave_quarantine()).unwrap_or_default()
     }
 
     /// The leader's steps, or those of an agent that may become the leader.

@@ -15,6 +15,7 @@ use crate::{
     plan::Plan,
     reason::ReasonCode,
     registry::{ObjectRef, Phase, RestoreReport, StartReport},
+    time::Span,
 };
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 
@@ -316,6 +317,19 @@ impl ClusterView<'_> {
     pub(crate) fn was_opened_unstarted(&self) -> bool {
         let is_unstarted = || self.reports().iter().all(|(_, report)| report.started.is_none());
         self.ctrl.phase == Phase::Open && is_unstarted() && is_same_content(&self.reports())
+    }
+
+    /// For how long the end of the quarantine may interrupt the quorum. Two members restart in turn, and neither has
+    /// a quorum meanwhile. A silent machine is not waited for.
+    pub(crate) fn time_to_leave_quarantine(&self) -> Span {
+        if self.ctrl.members.len() != 2 || !matches!(self.ctrl.phase, Phase::Open | Phase::Healing)
+        {
+            return Span(0);
+        }
+        let was_quarantined =
+            self.reports().iter().filter(|(_, it)| it.started.is_some()).count() == 2;
+        let both_vote = self.ctrl.members.iter().all(|it| self.vote(it.seat_id).is_some());
+        if was_quarantined && both_vote { self.timers().recover.times(2) } else { Span(0) }
     }
 
     /// Lets the members start once all have restored the snapshot. A quorum is enough after `timers.restore`, or if the
