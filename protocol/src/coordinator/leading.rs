@@ -181,7 +181,13 @@ impl ClusterView<'_> {
         let lately = reached.is_some_and(|(_, at)| self.now.since(at) <= self.timers().lin);
         let fences = self.wants_fencing() && !self.request_cannot_begin();
         let leaves = self.ctrl.leaving() == Some(self.seat_id) || self.is_departing(self.seat_id);
-        asks_etcd && !fences && (leaves || !lately) && self.quorum_is_proven()
+        let has_others = || {
+            self.ctrl
+                .members
+                .iter()
+                .any(|it| it.seat_id != self.seat_id && !self.is_unlisted(it.seat_id))
+        };
+        asks_etcd && !fences && ((leaves && has_others()) || !lately) && self.quorum_is_proven()
     }
 
     fn cause(&self) -> &'static str {

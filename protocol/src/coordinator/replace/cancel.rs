@@ -84,13 +84,12 @@ impl ClusterView<'_> {
     /// Ends the removal of a voter after all others were removed by hand. An agent calls only its own member, so no other
     /// agent's call can still succeed.
     pub(crate) fn keep_last_voter(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
-        let known = &self.core.known;
         let text = alloc::format!(
             "{} is not removed, because it is etcd's only voter",
             self.name(op.seat_id)
         );
         // An older list may lack a promotion, and only a later observation shows that etcd was not forced.
-        if !(known.since.version?.1..=self.observed_at).contains(&known.etcd.listed.as_ref()?.0) {
+        if self.current_list().is_none_or(|(asked, _)| asked > self.observed_at) {
             return Step::wait(ReasonCode::Replacing, text);
         }
         let drift = self.drift_of(&self.ctrl.members, listed);

@@ -15,6 +15,7 @@ use crate::{
     mutant::{self, Mutant},
     reason::ReasonCode,
     registry::{ClusterRecord, Phase, UnattendedMember, seat_numbers},
+    time::Moment,
 };
 use alloc::{string::String, vec::Vec};
 
@@ -60,24 +61,26 @@ impl ClusterView<'_> {
         )
     }
 
-    /// The cluster record according to a recent list. The list must have been asked for after the
-    /// present record was first read. Then no replacement changed anything in between, and the write
-    /// fails if one has since.
+    /// etcd's members and when they were asked for, if that was after the present record was first read. Then no
+    /// replacement changed anything in between, and a write fails if one has since.
+    pub(super) fn current_list(&self) -> Option<(Moment, &[ListedMember])> {
+        let (asked, listed) = self.core.known.etcd.listed.as_ref()?;
+        (*asked >= self.core.known.since.version?.1).then_some((*asked, listed))
+    }
+
+    /// The cluster record according to a recent list.
     fn compared(&self) -> Option<ClusterRecord> {
-        let known = &self.core.known;
-        let (asked, listed) = known.etcd.listed.as_ref()?;
-        let (_, since) = known.since.version?;
+        let (asked, listed) = self.current_list()?;
         // `status` must stop asking for an `etcdctl` command soon after the operator has run it.
         let awaits_operator = self.has_moved_beside_a_quorum()
             || self.ctrl.drift.is_some()
             || !self.ctrl.unattended.is_empty();
         let period = if awaits_operator { self.timers().vote } else { self.timers().reconcile };
-        let young = self.now.since(*asked) < period;
+        let young = self.now.since(asked) < period;
         // etcd may have been forced since the last observation, and only the next one shows that.
         let is_split = listed.len() == 1 && self.ctrl.members.len() > 1;
-        let is_observed = !is_split || self.observed_at >= *asked;
-        (young && *asked >= since)
-            .then(|| if is_observed { self.reconciled(listed) } else { self.ctrl.clone() })
+        let is_observed = !is_split || self.observed_at >= asked;
+        young.then(|| if is_observed { self.reconciled(listed) } else { self.ctrl.clone() })
     }
 
     fn reconciled(&self, listed: &[ListedMember]) -> ClusterRecord {
