@@ -31,8 +31,10 @@ impl Goal {
         if status.uid.is_none() && !has_no_seat(status) {
             return None;
         }
+        // The agents give up the removal of a member only if it has become the last voter.
+        let has_others = status.members.iter().filter(|seat| seat.member).count() > 1;
         if let Self::Replaced(name) = self
-            && (is_settled || !is_voter(status, name))
+            && ((is_settled && has_others) || !is_voter(status, name))
         {
             *self = Self::Voter(std::mem::take(name));
         }
@@ -97,4 +99,25 @@ fn has_state(status: &StatusDocument, name: &str, state: MemberState) -> bool {
 fn has_healthy_quorum(status: &StatusDocument) -> bool {
     let voters = || status.members.iter().filter(|seat| seat.member);
     voters().filter(|voter| is_healthy(status, &voter.name)).count() >= quorum(voters().count())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_last_voter_that_was_never_seen_to_leave_is_not_replaced() {
+        for (names, is_replaced) in [(&["a"][..], false), (&["a", "b"], true)] {
+            let voter = |name| json!({"name": name, "slot": 0, "member": true, "fresh": true, "revision": 1});
+            let status = json!({
+                "schema": "requorum.status/1", "uid": "u", "inc": 1, "phase": "idle", "attempt": 0,
+                "verdict": "quorum-alive", "opened": true, "missing": [], "waiting": "", "reasons": [],
+                "members": Vec::from_iter(names.iter().map(voter)),
+            });
+            let mut goal = Goal::Replaced("a".into());
+            goal.reached(&serde_json::from_value(status).expect("a status"), true);
+            assert_eq!(matches!(goal, Goal::Voter(_)), is_replaced, "{names:?}");
+        }
+    }
 }
