@@ -286,6 +286,17 @@ async fn a_salvage_that_fails_its_check_after_the_upload_gets_no_manifest() {
 }
 
 #[tokio::test]
+async fn the_log_of_another_cluster_is_not_salvaged() {
+    for is_local in [false, true] {
+        let fakes = FakePorts::new(4);
+        fakes.add_log();
+        let salvaged = fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(8), is_local).await;
+        assert!(salvaged.is_err_and(|it| it.text.contains("holds a member of cluster")));
+        assert!(fakes.listed("/data/").is_empty());
+    }
+}
+
+#[tokio::test]
 async fn a_recovery_stores_compressed_files_and_keeps_its_salvage() {
     let fakes = FakePorts::new(40);
     let snapshots = fakes.snapshots();

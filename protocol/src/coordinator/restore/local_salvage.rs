@@ -48,7 +48,8 @@ impl ClusterView<'_> {
         if recorded.into_iter().chain(self.unrecorded()).any(is_whole) {
             return Step::wait(ReasonCode::Salvaging, "has a snapshot of its data on this machine");
         }
-        if !self.goes_first() || self.core.known.local.tried == Some(self.ctrl.attempt) {
+        let was_tried = self.core.known.local.tried == Some(self.ctrl.attempt);
+        if !self.goes_first() || was_tried || self.is_volume_away() {
             return None;
         }
         if let Some(wait) = self.await_discard() {

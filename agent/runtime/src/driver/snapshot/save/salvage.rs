@@ -16,8 +16,8 @@ use protocol::{
 use std::path::Path;
 
 impl SnapshotStore {
-    /// Makes a snapshot from a copy of the member's data, to the end of its log. `cluster_id` is used
-    /// if there is no log to read it from. `is_local`: it is kept on this machine, and not uploaded.
+    /// Makes a snapshot from a copy of the member's data, to the end of its log. A log must be that of
+    /// `cluster_id`. `is_local`: it is kept on this machine, and not uploaded.
     pub(crate) async fn salvage(
         &self,
         uid: &str,
@@ -36,20 +36,23 @@ impl SnapshotStore {
             data.swap.is_some() && data.log.owner().is_none_or(|(id, _)| id != cluster_id);
         let is_replaced = is_swapping || data.incarnation.is_some_and(|it| it.inc > inc);
         let is_opened_by_etcd = is_replaced || data.log != LogState::Missing;
-        let (salvaged, cluster_id, member) = match data.log {
-            _ if is_replaced => (
-                self.ports.snapshots.salvage_replaced(cluster_id, &file.0).await?,
-                cluster_id,
-                None,
-            ),
-            LogState::Present { cluster_id, member_id } => {
-                let salvaged = self.ports.snapshots.salvage(&file.0).await?;
-                (salvaged, cluster_id, Some(member_id))
+        let (salvaged, member) = match data.log {
+            _ if is_replaced => {
+                (self.ports.snapshots.salvage_replaced(cluster_id, &file.0).await?, None)
+            }
+            // Another volume may have been mounted since the salvage was decided.
+            LogState::Present { cluster_id: found, .. } if found != cluster_id => {
+                return Err(unavailable(format!(
+                    "the data dir holds a member of cluster {found}, not of {cluster_id}: put back the member's own data"
+                )));
+            }
+            LogState::Present { member_id, .. } => {
+                (self.ports.snapshots.salvage(&file.0).await?, Some(member_id))
             }
             LogState::Missing => {
                 let ran = self.ports.machine.memory().await.map_err(unavailable)?.ran;
                 let salvaged = self.salvage_database(&file.0).await?;
-                (salvaged, cluster_id, ran.map(|ran| ran.member_id))
+                (salvaged, ran.map(|ran| ran.member_id))
             }
             LogState::Unreadable(why) => {
                 return Err(unavailable(format!("the stopped member's log can't be read: {why}")));
