@@ -140,8 +140,22 @@ impl ClusterView<'_> {
         }
         match self.unused_claim() {
             Some(saver) if self.has_work_for_save() => self.save_regularly(saver, REGULAR),
+            Some(_) | None if self.own_save_hangs() => None,
             Some(_) | None => self.claim_next_save(),
         }
+    }
+
+    /// Whether a save has outlasted its claim. A renewal would delay the other agents' takeover.
+    fn own_save_hangs(&self) -> bool {
+        matches!(self.core.lanes.running(Lane::Data), Some(Effect::Data(DataEffect::Save(_))))
+            && self
+                .own_claim()
+                .is_some_and(|(saver, at)| self.now.since(at) >= self.time_for_claim(saver))
+    }
+
+    /// The time for all saves of one claim at the slow pace, with a period to spare.
+    fn time_for_claim(&self, saver: &Saver) -> Span {
+        self.time_for_save(saver).times(self.saves_per_claim() + 1)
     }
 
     /// The regular saves at the slow pace. Nobody takes them over, and the claim is renewed only after writes.
@@ -169,8 +183,7 @@ impl ClusterView<'_> {
             return false;
         }
         let Some(saver) = &self.records.save else { return true };
-        let patience =
-            self.time_for_save(saver).times(self.saves_per_claim() + 1) + self.timers().slow_poll;
+        let patience = self.time_for_claim(saver) + self.timers().slow_poll;
         let written = self.core.known.pace.written_since;
         (saver.member == self.seat_id && self.own_claim().is_none())
             || written.is_some_and(|since| self.now.since(since) > patience)
