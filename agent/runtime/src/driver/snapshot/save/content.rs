@@ -131,7 +131,8 @@ impl SnapshotStore {
             let peer = MemberEndpoint::Client(url.clone());
             let Ok(content) = timeout(limit, self.content_of(&peer, revision)).await else {
                 tracing::warn!(
-                    "the members were not all compared: {url} returned no hash within {} s; it is asked last next time",
+                    "the members were not all compared: {url} returned no hash within {} s; if this repeats, check \
+                     the disk and the free memory of that node",
                     limit.as_secs()
                 );
                 slow.push(url);
