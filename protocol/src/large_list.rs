@@ -27,6 +27,7 @@ mod tests {
         for _ in 0..100_000 {
             push(&mut list, [0_u8; 24]);
             assert!(!(2 * SMALL_BYTES..RETURNED_BYTES).contains(&(24 * list.capacity())));
+            assert!(24 * list.capacity() <= RETURNED_BYTES + 2 * SMALL_BYTES);
         }
     }
 }
