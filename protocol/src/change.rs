@@ -266,9 +266,15 @@ pub fn adopt(
 
 /// Aborts the attempt.
 pub fn abort(ctrl: &ClusterRecord) -> Change {
+    let guards = vec![phase_is(Phase::Fencing), number("attempt", ctrl.attempt)];
+    by_leader("abort", ctrl, guards, aborted(ctrl))
+}
+
+/// The cluster record after an abort.
+pub(crate) fn aborted(ctrl: &ClusterRecord) -> ClusterRecord {
     let carried =
         ctrl.request.as_ref().is_some_and(|request| request.attempt == Some(ctrl.attempt));
-    let after = ClusterRecord {
+    ClusterRecord {
         phase: Phase::Aborted,
         aborted: Some(AttemptId { inc: ctrl.inc, attempt: ctrl.attempt }),
         request: if carried { None } else { ctrl.request.clone() },
@@ -278,8 +284,7 @@ pub fn abort(ctrl: &ClusterRecord) -> Change {
         approved: Vec::new(),
         aborts: ctrl.aborts.saturating_add(1),
         ..ctrl.clone()
-    };
-    by_leader("abort", ctrl, vec![phase_is(Phase::Fencing), number("attempt", ctrl.attempt)], after)
+    }
 }
 
 /// Records that the attempt waits for an operator or for more agents, or that it continues.

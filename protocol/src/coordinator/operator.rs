@@ -178,7 +178,7 @@ impl ClusterView<'_> {
                 self.decide_approval(attempt, Some(question))
             }
             Command::Abort if self.ctrl.phase == Phase::Fencing => {
-                let after = change_target(change::abort(self.ctrl));
+                let after = change::aborted(self.ctrl);
                 recorded(ClusterRecord { request: None, ..after }, self.abort_reply())
             }
             Command::Abort if self.ctrl.request.is_some() => {

@@ -231,8 +231,7 @@ impl ClusterView<'_> {
         if named || back.is_empty() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
         }
-        let text = alloc::format!("there is no snapshot, but the data of {back} can be read again");
-        self.abort_attempt(ReasonCode::Recoverable, &text)
+        self.abort_attempt(ReasonCode::Recoverable, &self.describe_return(&back))
     }
 
     /// The fenced members whose data could not be read before and can be now.

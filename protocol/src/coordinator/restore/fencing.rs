@@ -80,7 +80,10 @@ impl ClusterView<'_> {
                 .or_else(|| self.save_what_only_runs())
                 .or_else(|| self.write_fence_marker(attempt));
         }
-        self.confirm_stopped().or_else(|| self.publish_fence()).or_else(|| self.salvage())
+        self.confirm_stopped()
+            .or_else(|| self.publish_fence())
+            .or_else(|| self.lost_data_is_back())
+            .or_else(|| self.salvage())
     }
 
     /// Only the machine that ran the member may fence it. If nobody ran it, the owner of the seat may
@@ -292,6 +295,38 @@ impl ClusterView<'_> {
         Step::act(TableEffect::Write(change), ReasonCode::Fencing, text)
     }
 
+    /// Aborts the attempt if this voter was fenced as lost, and its data was put back. The leader can't tell that,
+    /// because a vote may be older than the fence.
+    fn lost_data_is_back(&self) -> Option<Step> {
+        self.mine.fence.as_ref().filter(|it| it.kind == Evidence::DataLost)?;
+        if !self.wants_data_of(self.seat_id) || self.my_health() != Health::Stopped {
+            return None;
+        }
+        if self.data_state() != DataState::Intact {
+            return self.examine_data(); // a restarted agent has forgotten that it is damaged
+        }
+        let text = alloc::format!(
+            "aborts attempt {}: {}",
+            self.ctrl.attempt,
+            self.describe_return(&self.name(self.seat_id))
+        );
+        let change = change::operator_command(self.ctrl, change::aborted(self.ctrl));
+        Step::act(TableEffect::Write(change), ReasonCode::Recoverable, text)
+    }
+
+    /// Whether the attempt would use this seat's data.
+    fn wants_data_of(&self, seat_id: SeatId) -> bool {
+        self.ctrl.named_source().is_none() && self.ctrl.is_guarded() && self.ctrl.is_member(seat_id)
+    }
+
+    pub(super) fn describe_return(&self, names: &str) -> String {
+        let mut why = alloc::format!("the data of {names} can be read again");
+        if self.ctrl.request.is_some() {
+            why += "; if etcd does not come back with it, run `requorum restore` again";
+        }
+        why
+    }
+
     /// Whether etcd refused so many copies of the data that it counts as lost
     /// (docs/protocol/fences.md#when-data-counts-as-lost).
     pub(crate) fn copies_are_refused(&self) -> bool {
@@ -360,19 +395,14 @@ impl ClusterView<'_> {
     /// first fence of a seat, so only the next one would count that data. The aborts are limited, because a
     /// disk may stall in each attempt.
     fn log_is_back(&self, standing: &FenceStatus) -> Option<Step> {
-        let named = self.ctrl.named_source().is_some();
-        if named || !self.ctrl.is_guarded() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
+        if self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
         }
         let has_data = |seat_id: &&SeatId| {
             let stopped = self.vote(**seat_id).is_some_and(|vote| vote.health == Health::Stopped);
-            stopped && self.ctrl.is_member(**seat_id)
+            stopped && self.wants_data_of(**seat_id)
         };
-        let name = self.name(*standing.unread.iter().find(has_data)?);
-        let mut why = alloc::format!("the data of {name} can be read again");
-        if self.ctrl.request.is_some() {
-            why += "; if etcd does not come back with it, run `requorum restore` again";
-        }
+        let why = self.describe_return(&self.name(*standing.unread.iter().find(has_data)?));
         self.abort_attempt(ReasonCode::Recoverable, &why)
     }
 
