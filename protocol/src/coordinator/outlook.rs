@@ -475,7 +475,7 @@ impl ClusterView<'_> {
             if self.replaces_a_restore() && self.in_phase() >= timers.fence {
                 return (NextStep::AwaitOperator, None);
             }
-            let due = left(timers.fence, self.in_phase());
+            let due = left(self.time_for_fences(&standing), self.in_phase());
             let missing = standing.missing.iter().copied().filter(|id| !self.stands_by(*id));
             return (NextStep::AwaitFences(names(&Vec::from_iter(missing))), due);
         }

@@ -446,7 +446,7 @@ impl ClusterView<'_> {
         self.ctrl.request.as_ref().is_some_and(|request| !request.scope.iter().all(is_fenced))
     }
 
-    /// Waits for more fences, and aborts after `timers.fence` unless the attempt replaces a committed restore. An
+    /// Waits for more fences, and aborts in time unless the attempt replaces a committed restore. An
     /// attempt that has enough fences may last longer, while it waits for a machine.
     fn wait_for_evidence(&self, standing: &FenceStatus) -> Option<Step> {
         let lasted = self.in_phase();
@@ -454,7 +454,7 @@ impl ClusterView<'_> {
             "a restore needs more fences: {}",
             self.missing_evidence(standing).join("; ")
         );
-        if lasted >= self.timers().fence && !self.replaces_a_restore() {
+        if lasted >= self.time_for_fences(standing) && !self.replaces_a_restore() {
             return self.abort_attempt(ReasonCode::EvidenceMissing, &text);
         }
         Step::wait(ReasonCode::EvidenceMissing, text)

@@ -3,7 +3,10 @@
 use crate::{
     change,
     cluster::{Seat, SeatId, blocking},
-    coordinator::cluster_view::{ClusterView, Step},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        policy::Mode,
+    },
     effect::TableEffect,
     extension::Addition,
     fence::{self, FenceStatus},
@@ -14,6 +17,7 @@ use crate::{
         ApprovalReason, Phase, WaitingFor,
         added::{NamedHalf, Witness},
     },
+    time::Span,
     vote::Health,
     witness::allows_failover,
 };
@@ -223,6 +227,26 @@ impl<'a> ClusterView<'a> {
             .iter()
             .filter(|it| self.core.known.votes.unchanged_for(it.seat_id) >= self.timers().lin);
         self.witness().is_some() && silent.count() >= blocking(self.ctrl.members.len())
+    }
+
+    /// Whether half of the restored members are silent. The others are then enough to fence their incarnation.
+    pub(crate) fn is_restored_half_gone(&self) -> bool {
+        let voting = self.ctrl.members.iter().filter(|it| self.vote(it.seat_id).is_some());
+        self.is_winner_gone() && voting.count() >= blocking(self.ctrl.members.len())
+    }
+
+    /// For how long an attempt waits for fences. A rollback needs all, so it soon gives way to a failover.
+    pub(crate) fn time_for_fences(&self, standing: &FenceStatus) -> Span {
+        let lin = self.timers().lin;
+        let is_silent = |id: &SeatId| self.core.known.votes.unchanged_for(*id) >= lin;
+        let silent =
+            standing.missing.iter().filter(|id| self.ctrl.is_member(**id) && is_silent(id));
+        let gives_way = self.witness().is_some()
+            && self.ctrl.opened
+            && self.is_rollback()
+            && self.policy().mode == Mode::Automatic
+            && silent.count() * 2 == self.ctrl.members.len();
+        if gives_way { lin.times(2) } else { self.timers().fence }
     }
 
     /// What the commit of a failover adds to the record.
