@@ -39,6 +39,8 @@ pub(super) struct Wait {
     client: ClusterClient,
     goal: Goal,
     seconds: u64,
+    /// For a restore of a named source: the incarnation before the command, until the commit was checked.
+    named_in: Option<u64>,
 }
 
 impl Wait {
@@ -57,10 +59,15 @@ impl Wait {
         }
         let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
         let own_name = || context.settings().map(|settings| settings.name.clone());
+        let mut named_in = None;
         let goal = if let Verb::Restore(restore) = verb {
             match restore.new_cluster {
                 true => Goal::Restored { inc: 0 },
-                false => Goal::restore(&known_status(&client).await?, &restore.without),
+                false => {
+                    let before = known_status(&client).await?;
+                    named_in = restore.names_source().then_some(before.inc);
+                    Goal::restore(&before, &restore.without)
+                }
             }
         } else if let Verb::Remove { name, .. } = verb {
             known_status(&client).await?;
@@ -71,7 +78,8 @@ impl Wait {
         } else {
             Goal::Voter(own_name()?)
         };
-        Ok(Some(Self { client, goal, seconds: flags.timeout.unwrap_or(DEFAULT_TIMEOUT_SECS) }))
+        let seconds = flags.timeout.unwrap_or(DEFAULT_TIMEOUT_SECS);
+        Ok(Some(Self { client, goal, seconds, named_in }))
     }
 
     /// Waits for the effect of the command, which was accepted.
@@ -88,6 +96,26 @@ impl Wait {
         };
         // Repeating the command, as after other interruptions, could begin a second rollback.
         unless_interrupted(work, CONTINUES).await.map_err(|problem| problem.next(WATCH))
+    }
+
+    /// An aborted attempt drops its request, and the agents may then restore the newest data instead.
+    async fn check_commit(&mut self, context: &Context<'_>) -> Result<(), Problem> {
+        let Some(before) = self.named_in else { return Ok(()) };
+        let catalog = context.lazy_catalog();
+        let Ok(catalog) = catalog.get().await else { return Ok(()) }; // the next round asks again
+        self.named_in = None;
+        match catalog.ctrl.predecessor() {
+            Some(it) if it.inc > before => {
+                let sentence = "the cluster was restored more than once; `requorum history` shows from which data";
+                Err(Problem::new(Code::Failed, sentence))
+            }
+            Some(it) if !it.is_named => {
+                let sentence = "the request was dropped, and the agents restore the newest data instead: run the \
+                                command again once the cluster serves clients";
+                Err(Problem::new(Code::Refused, sentence))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Prints each new line of the progress. `shown` keeps the latest lines.
@@ -109,9 +137,14 @@ impl Wait {
             let is_idle = answer.as_ref().is_ok_and(|status| self.goal.is_idle(status));
             idle_since = is_idle.then(|| idle_since.unwrap_or_else(Instant::now));
             let is_settled = idle_since.is_some_and(|since| since.elapsed() >= settles);
-            if let Some(result) =
-                answer.as_ref().ok().and_then(|it| self.goal.reached(it, is_settled))
-            {
+            let result = answer.as_ref().ok().and_then(|it| self.goal.reached(it, is_settled));
+            if result.is_some() || answer.as_ref().is_ok_and(|it| Some(it.inc) > self.named_in) {
+                self.check_commit(context).await?;
+            }
+            if let Some(mut result) = result {
+                if self.named_in.is_some() {
+                    result += "; this command can't read the lock table, so check its source with `requorum history`";
+                }
                 render::notice(&result, context.output);
                 return Ok(());
             }

@@ -304,3 +304,25 @@ async fn slow_away_changes_nothing_while_an_agent_is_down() {
     assert!(says(&exits(&sites.cluster.hosts[0], "away --cancel", 0).await, "is not away"));
     sites.check_writes().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rollback_that_gives_way_to_a_failover_is_not_reported_as_done() {
+    let Sites { mut cluster, .. } = Sites::of(started(&options(2)).await).await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    let stored = bucket(&cluster).await.list(PREFIX).await.expect("listed");
+    let key = stored.iter().rev().find_map(|it| it.find("inc/1/snap/").map(|at| &it[at..]));
+    let rollback = format!(
+        "restore --rollback --from {} --because test --wait --timeout 2m",
+        key.expect("a snapshot")
+    );
+    let mut lost = cluster.hosts.remove(1);
+    lost.kill_agent();
+    let power_cut = async {
+        until_prints(&cluster, "history", "requests a rollback").await;
+        lost.power_off().expect("it is off");
+    };
+    let (said, ()) = tokio::join!(exits(&cluster.hosts[0], &rollback, 12), power_cut);
+    assert!(says(&said, "the request was dropped"), "{said}");
+    until_prints(&cluster, "status", "it runs without etcd2").await;
+    exits(&cluster.hosts[0], &rollback, 0).await;
+}

@@ -121,6 +121,10 @@ impl RestoreFlags {
         self.rollback || self.undo
     }
 
+    pub(super) const fn names_source(&self) -> bool {
+        self.from.is_some() || self.revision.is_some() || self.at.is_some() || self.undo
+    }
+
     fn reason(&self) -> &str {
         self.because.as_deref().unwrap_or_default()
     }
