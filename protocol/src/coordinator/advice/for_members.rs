@@ -160,7 +160,7 @@ impl ClusterView<'_> {
         };
         let is_opening = self.ctrl.phase == Phase::Open
             && self.in_phase() < self.timers().confirm
-            && self.gone_first().is_some_and(|id| self.vote(id).is_some());
+            && self.ctrl.members.iter().all(|it| self.vote(it.seat_id).is_some());
         self.too_few_nodes(None)
             .filter(|_| self.ctrl.inc > 0 && !is_opening && !self.quorum_is_proven())?;
         let names =
@@ -321,8 +321,8 @@ impl ClusterView<'_> {
 
 fn new_machine(name: &str, verb: &str) -> OperatorAction {
     let text = format!("the machine of {name} was attested to be gone and must be replaced");
-    let condition = "it is a new machine, or has a new REQUORUM_INSTANCE and empty state and data \
-                     directories";
+    let condition = "it is a new machine, or has a new REQUORUM_INSTANCE and its old state and data \
+                     were moved aside";
     OperatorAction::new(ReasonCode::Fenced, text, &["systemctl", verb, "requorum"])
         .on(name)
         .only_if(PreconditionKind::MachineReplaced, Some(name), condition)

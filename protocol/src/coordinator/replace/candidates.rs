@@ -277,8 +277,8 @@ impl ClusterView<'_> {
         if self.is_attested_away(seat_id) {
             let text = alloc::format!(
                 "the machine of {} was attested to be gone and may never run this \
-                 incarnation again: give it a new REQUORUM_INSTANCE, an empty state \
-                 directory and an empty data dir",
+                 incarnation again: give it a new REQUORUM_INSTANCE, and move the contents of its \
+                 state and data directories aside",
                 self.name(seat_id)
             );
             return refuse(text.into());

@@ -411,8 +411,11 @@ impl ClusterView<'_> {
             return None;
         }
         let left_out = self.left_out(source);
-        let kind =
-            if self.witness().is_some() && needed > 1 { " other than a failover" } else { "" };
+        let kind = if self.witness().is_some() && needed > 1 {
+            " other than a failover or a rollback"
+        } else {
+            ""
+        };
         let mut text = match live < needed {
             true => alloc::format!(
                 "a restore{kind} needs {needed} nodes, and only {live} can take part. {left_out}"

@@ -80,7 +80,7 @@ pub(super) async fn find(
             let text = format!(
                 "there is nothing to undo: the last restore kept all writes of the newest state known to this node, revision {revision}"
             );
-            let mut next = "if another node had newer data, run this command there".to_owned();
+            let mut next = "if another node had newer data, run this command there; `requorum snapshot ls --all` lists earlier states".to_owned();
             if catalogue.iter().all(|it| source.is_some_and(|pin| pin.key != it.data)) {
                 next += "; if the restored data is lost, run it again once `requorum status` asks for an approval";
             }
