@@ -15,6 +15,7 @@ use rustix::{
     fs::stat,
     io::Errno,
     process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal},
+    time::{ClockId, clock_gettime},
 };
 use std::{
     ffi::OsStr,
@@ -27,8 +28,10 @@ use std::{
 pub(crate) const VERSION: &str = "--version";
 /// First arguments with which etcd runs no member, whatever its variables say ([SRC] server/etcdmain/main.go).
 const NO_MEMBER: [&str; 3] = [VERSION, "gateway", "grpc-proxy"];
-/// After this time a process whose data dir is not known is read once more.
+/// The pause before a process whose data dir is not known is read again.
 const SETTLE: Duration = Duration::from_millis(50);
+/// Up to this age such a process may still be in execve(2), or about to open its database.
+const STARTING: Duration = Duration::from_secs(3);
 
 /// One etcd process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,19 +89,29 @@ pub(crate) fn etcds() -> io::Result<Vec<EtcdProcess>> {
     let mut found = Vec::new();
     for entry in fs::read_dir("/proc")? {
         let name = entry?.file_name();
-        if let Some(pid) = name.to_str().and_then(|name| name.parse().ok())
-            && let Some(etcd) = read_process(pid)
-        {
-            // one that is just beginning or ending shows nothing for a moment
-            if etcd.data_dir.is_none() && etcd.open_database.is_none() {
-                std::thread::sleep(SETTLE);
-                found.extend(read_process(pid));
-            } else {
-                found.push(etcd);
-            }
-        }
+        found.extend(name.to_str().and_then(|name| name.parse().ok()).and_then(read_settled));
     }
     Ok(found)
+}
+
+/// A process that is just beginning or ending shows no data dir, so this waits for one.
+fn read_settled(pid: i32) -> Option<EtcdProcess> {
+    let mut etcd = read_process(pid)?;
+    while etcd.data_dir.is_none() && etcd.open_database.is_none() {
+        std::thread::sleep(SETTLE);
+        etcd = read_process(pid)?;
+        if !is_starting(etcd.id) {
+            break;
+        }
+    }
+    Some(etcd)
+}
+
+/// `false` also if this user may not inspect it, because waiting does not change that.
+fn is_starting(id: ProcessId) -> bool {
+    let now = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
+    let age = now.checked_sub(Duration::from_millis(10 * id.started)); // a tick is 10 ms
+    age.is_some_and(|age| age < STARTING) && fs::read_link(format!("/proc/{}/exe", id.pid)).is_ok()
 }
 
 /// `None`: it has ended, or it is not etcd.

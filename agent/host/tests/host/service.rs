@@ -18,7 +18,7 @@ use protocol::{
 };
 use std::{
     fs,
-    os::unix::process::ExitStatusExt,
+    os::unix::process::{CommandExt, ExitStatusExt},
     path::{Path, PathBuf},
     process::{Command, Stdio},
     time::Duration,
@@ -290,6 +290,18 @@ async fn other_programs_called_etcd_are_not_the_member() {
             assert_eq!(other.0.try_wait().expect("a child"), None, "{way}");
         }
     }
+}
+
+/// On a busy disk, a new process shows no settings for longer than a moment.
+#[tokio::test]
+async fn an_etcd_that_is_just_beginning_is_waited_for() {
+    let member = Supervised::new();
+    let program = member.dirs.root.path().join("etcd");
+    assert!(Command::new("cp").arg("/bin/sleep").arg(&program).status().expect("cp").success());
+    let mut command = Command::new(program);
+    let _other =
+        common::Guard(command.arg0("sleep").arg("0.3").env_clear().spawn().expect("it starts"));
+    assert_eq!(member.exec().state().await, Process::Stopped);
 }
 
 #[tokio::test]
