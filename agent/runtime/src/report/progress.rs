@@ -28,7 +28,9 @@ impl fmt::Display for ProgressDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, done, total, elapsed_ms } = self;
         let rate = done.saturating_mul(1000).checked_div(*elapsed_ms).unwrap_or(0);
-        let Some(left) = total.saturating_sub(*done).checked_div(rate) else {
+        // Bytes count once they are in a buffer, so the work may last long after the last one.
+        let Some(left) = total.saturating_sub(*done).checked_div(rate).filter(|_| done < total)
+        else {
             return write!(f, "{what}, for {}", duration(elapsed_ms / 1000));
         };
         let (done, total) = (size(*done.min(total)), size(*total));
@@ -87,6 +89,8 @@ mod tests {
         work.set_done(200_000_000);
         let text = "downloads: 200.0 MB of 1.0 GB, 50.0 MB/s, 16s left";
         assert_eq!(shown(5000).as_deref(), Some(text));
+        work.set_done(1_000_000_000);
+        assert_eq!(shown(6000).as_deref(), Some("downloads, for 5s"));
         drop(work);
         assert_eq!(shown(6000), None);
     }
