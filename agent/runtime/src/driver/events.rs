@@ -103,7 +103,6 @@ fn of_write(change: &Change, reason: &Reason) -> Option<(EventKind, String)> {
     let text = reason.text.to_string();
     Some(match (&*change.record, change.name) {
         (_, "start fencing" | "commit" | "abort" | "replan") => (EventKind::Attempt, text),
-        (_, "operator") if reason.code == ReasonCode::Recoverable => (EventKind::Attempt, text),
         // These name the snapshot of diverged data.
         (_, "diverged") if reason.code == ReasonCode::Salvaging => (EventKind::Attempt, text),
         (_, "diverged") if reason.code == ReasonCode::Replacing => (EventKind::Replacement, text),

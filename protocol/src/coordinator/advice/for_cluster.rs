@@ -12,6 +12,7 @@ use crate::{
         outlook::{ClusterState, NextStep},
         policy::Mode,
     },
+    fence::fence_status,
     manifest::Doubt,
     observation::AlarmKind,
     reason::ReasonCode,
@@ -149,14 +150,10 @@ impl ClusterView<'_> {
                     self.ctrl.opened || request.attempt.is_none() || self.ctrl.parked.is_some()
                 })?
         } else {
-            let is_back = self.ctrl.seats.iter().any(|seat| {
-                let fence = self.records.seat(seat.id).fence.as_ref();
-                let has_data = self.vote(seat.id).is_some_and(|it| it.health == Health::Stopped);
-                has_data && fence.is_some_and(|fence| fence.log.is_none())
-            });
-            reports
-                .any(ReasonCode::NoSnapshot)
-                .filter(|_| is_back && self.ctrl.phase == Phase::Fencing)?
+            reports.any(ReasonCode::NoSnapshot).filter(|_| {
+                self.ctrl.phase == Phase::Fencing
+                    && !self.returned_data(&fence_status(self.ctrl, self.records)).is_empty()
+            })?
         };
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
     }

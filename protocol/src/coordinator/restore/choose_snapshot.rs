@@ -4,12 +4,12 @@
 
 use crate::{
     change,
-    cluster::{Digest, Seat, SeatId},
+    cluster::{Digest, Seat},
     coordinator::cluster_view::{ClusterView, Step},
     coordinator::restore::diverged::kept_data_is_gone,
     effect::{DataEffect, Effect, TableEffect},
     fence::{self, FenceStatus},
-    limits::{ABORTS_PER_WINDOW, REVISION_END},
+    limits::REVISION_END,
     manifest::{Doubt, Manifest},
     mutant::SurvivorMutant,
     plan::Plan,
@@ -18,7 +18,6 @@ use crate::{
     snapshot_checks,
     source::{self, SourceChoice},
     time::Moment,
-    vote::Health,
 };
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
 
@@ -133,6 +132,7 @@ impl ClusterView<'_> {
         let loss = self.loss(&chosen.0);
         let proposal = Proposal { revision: chosen.0.revision, loss };
         self.ask_about_doubtful(&self.with_offered(catalogue), &chosen.0, proposal)
+            .or_else(|| self.ask_about_returned_data(standing, proposal))
             .or_else(|| self.ask_about_copies(standing, proposal))
             .or_else(|| self.ask_about_loss(proposal))
             .or_else(|| self.ask_about_going_back(&chosen.0, proposal))
@@ -176,7 +176,7 @@ impl ClusterView<'_> {
         // A snapshot that was intact in an earlier attempt may be gone now.
         let since = self.core.known.since.phase.map(|(_, since)| since).unwrap_or_default();
         let Some((source, fallbacks)) = self.best_source(catalogue) else {
-            let older = self.before_local_source()?.filter(|_| self.data_is_back().is_none());
+            let older = self.before_local_source()?.filter(|_| self.abort_for_any_data().is_none());
             let source = source::from_manifest(
                 older.ok_or_else(|| self.await_source())?,
                 self.highest_seen(catalogue),
@@ -214,7 +214,7 @@ impl ClusterView<'_> {
     }
 
     fn await_source(&self) -> Step {
-        self.data_is_back().or_else(|| self.read_catalogue_again()).unwrap_or_else(|| {
+        self.abort_for_any_data().or_else(|| self.read_catalogue_again()).unwrap_or_else(|| {
             self.park(
                 WaitingFor::Approval(ApprovalReason::NoSource),
                 ReasonCode::NoSnapshot,
@@ -223,30 +223,9 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Aborts the attempt if a fenced member's data has become readable. An attempt keeps the first fence of a seat, so
-    /// only the next attempt can use that data. After several aborts an operator is asked instead.
-    fn data_is_back(&self) -> Option<Step> {
-        let named = self.ctrl.named_source().is_some();
-        let back = self.readable_again();
-        if named || back.is_empty() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
-            return None;
-        }
-        self.abort_attempt(ReasonCode::Recoverable, &self.describe_return(&back))
-    }
-
-    /// The fenced members whose data could not be read before and can be now.
-    fn readable_again(&self) -> String {
-        let standing = fence::fence_status(self.ctrl, self.records);
-        let fenced = standing.fenced.iter().map(|(seat_id, _)| *seat_id);
-        let unseen = fenced.filter(|seat_id| {
-            let counted = standing.survivors.contains(seat_id);
-            !counted && !self.records.is_attested(*seat_id, self.ctrl.inc)
-        });
-        let has_data = |seat_id: &SeatId| {
-            self.vote(*seat_id).is_some_and(|vote| vote.health == Health::Stopped)
-        };
-        let back: Vec<String> = unseen.filter(has_data).map(|seat_id| self.name(seat_id)).collect();
-        back.join(", ")
+    /// With nothing to restore, the data of any seat is worth another attempt.
+    fn abort_for_any_data(&self) -> Option<Step> {
+        self.abort_for(&self.returned_data(&fence::fence_status(self.ctrl, self.records)))
     }
 
     /// Lists the bucket again from time to time while there is nothing to restore, because
@@ -341,7 +320,7 @@ impl ClusterView<'_> {
             );
             return text.into();
         }
-        let back = self.readable_again();
+        let back = self.returned_data(&fence::fence_status(self.ctrl, self.records));
         if back.is_empty() {
             return "there is no snapshot of this incarnation to restore, and no stopped member has \
                     data: bring back a machine that has data, add a snapshot with `requorum \
@@ -349,8 +328,9 @@ impl ClusterView<'_> {
                 .into();
         }
         let text = alloc::format!(
-            "there is no snapshot of this incarnation to restore, but the data of {back} can be \
-             read again: run `requorum abort`, so that it can be used"
+            "there is no snapshot of this incarnation to restore, but {}: run `requorum abort`, so that it can \
+             be used",
+            self.describe_return(&back)
         );
         text.into()
     }

@@ -18,7 +18,7 @@ use crate::{
     },
     effect::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
     fence::{self, FenceStatus},
-    limits::{ABORTS_PER_WINDOW, REFUSALS},
+    limits::REFUSALS,
     manifest::SnapshotTrigger,
     member_data::DataState,
     mutant::{self, Mutant},
@@ -82,7 +82,7 @@ impl ClusterView<'_> {
         }
         self.confirm_stopped()
             .or_else(|| self.publish_fence())
-            .or_else(|| self.lost_data_is_back())
+            .or_else(|| self.examine_returned_data())
             .or_else(|| self.salvage())
     }
 
@@ -295,38 +295,6 @@ impl ClusterView<'_> {
         Step::act(TableEffect::Write(change), ReasonCode::Fencing, text)
     }
 
-    /// Aborts the attempt if this voter was fenced as lost, and its data was put back. The leader can't tell that,
-    /// because a vote may be older than the fence.
-    fn lost_data_is_back(&self) -> Option<Step> {
-        self.mine.fence.as_ref().filter(|it| it.kind == Evidence::DataLost)?;
-        if !self.wants_data_of(self.seat_id) || self.my_health() != Health::Stopped {
-            return None;
-        }
-        if self.data_state() != DataState::Intact {
-            return self.examine_data(); // a restarted agent has forgotten that it is damaged
-        }
-        let text = alloc::format!(
-            "aborts attempt {}: {}",
-            self.ctrl.attempt,
-            self.describe_return(&self.name(self.seat_id))
-        );
-        let change = change::operator_command(self.ctrl, change::aborted(self.ctrl));
-        Step::act(TableEffect::Write(change), ReasonCode::Recoverable, text)
-    }
-
-    /// Whether the attempt would use this seat's data.
-    fn wants_data_of(&self, seat_id: SeatId) -> bool {
-        self.ctrl.named_source().is_none() && self.ctrl.is_guarded() && self.ctrl.is_member(seat_id)
-    }
-
-    pub(super) fn describe_return(&self, names: &str) -> String {
-        let mut why = alloc::format!("the data of {names} can be read again");
-        if self.ctrl.request.is_some() {
-            why += "; if etcd does not come back with it, run `requorum restore` again";
-        }
-        why
-    }
-
     /// Whether etcd refused so many copies of the data that it counts as lost
     /// (docs/protocol/fences.md#when-data-counts-as-lost).
     pub(crate) fn copies_are_refused(&self) -> bool {
@@ -375,7 +343,7 @@ impl ClusterView<'_> {
             return Some(wait);
         }
         let step = self.withdraw_half(&standing).or_else(|| self.fence_attested(&standing));
-        if let Some(step) = step.or_else(|| self.log_is_back(&standing)) {
+        if let Some(step) = step.or_else(|| self.abort_for(&self.returned_voters(&standing))) {
             return Some(step);
         }
         if self.needs_more_fences(&standing) {
@@ -387,23 +355,11 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn abort_attempt(&self, code: ReasonCode, why: &str) -> Option<Step> {
-        let text = alloc::format!("aborts attempt {}: {why}", self.ctrl.attempt);
-        Step::act(TableEffect::Write(change::abort(self.ctrl)), code, text)
-    }
-
-    /// Aborts the attempt if a voter was fenced without its log, and has its data again. An attempt keeps the
-    /// first fence of a seat, so only the next one would count that data. The aborts are limited, because a
-    /// disk may stall in each attempt.
-    fn log_is_back(&self, standing: &FenceStatus) -> Option<Step> {
-        if self.ctrl.aborts >= ABORTS_PER_WINDOW {
-            return None;
+        let mut text = alloc::format!("aborts attempt {}: {why}", self.ctrl.attempt);
+        if self.is_rollback() && change::aborted(self.ctrl).request.is_none() {
+            text += "; the rollback is dropped, so request it again if it is still needed";
         }
-        let has_data = |seat_id: &&SeatId| {
-            let stopped = self.vote(**seat_id).is_some_and(|vote| vote.health == Health::Stopped);
-            stopped && self.wants_data_of(**seat_id)
-        };
-        let why = self.describe_return(&self.name(*standing.unread.iter().find(has_data)?));
-        self.abort_attempt(ReasonCode::Recoverable, &why)
+        Step::act(TableEffect::Write(change::abort(self.ctrl)), code, text)
     }
 
     /// Writes a fence for a seat whose machine was attested to be gone.

@@ -5,6 +5,7 @@ pub(crate) mod approvals;
 pub(crate) mod unopened;
 pub(crate) mod conflicts;
 mod readers;
+mod returned_data;
 pub(crate) mod choose_snapshot;
 pub(crate) mod fencing;
 pub(crate) mod healing;
