@@ -178,7 +178,10 @@ impl ClusterView<'_> {
         let asks_etcd = matches!(self.ctrl.phase, Phase::Idle | Phase::Open | Phase::Healing);
         let reached =
             self.core.known.etcd.reached.filter(|(id, _)| Some(*id) == self.ctrl.cluster_id);
-        let lately = reached.is_some_and(|(_, at)| self.now.since(at) <= self.timers().lin);
+        // A member that loses the quorum during its replacement will not reach it again.
+        let is_replaced = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
+        let lately = reached.is_some_and(|(_, at)| self.now.since(at) <= self.timers().lin)
+            && (!is_replaced || self.reaches_quorum());
         let fences = self.wants_fencing() && !self.request_cannot_begin();
         let leaves = self.ctrl.leaving() == Some(self.seat_id) || self.is_departing(self.seat_id);
         let has_others = || {
