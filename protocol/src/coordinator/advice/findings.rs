@@ -39,13 +39,7 @@ impl ClusterView<'_> {
         let had_turn = self.records.save.as_ref().is_some_and(|saver| {
             saver.member == self.seat_id || saver.passed.contains(&self.seat_id)
         });
-        // The restart that ends the quarantine may interrupt the first save.
-        let is_due = if self.ctrl.phase == Phase::Open {
-            self.in_phase() >= self.timers().lin
-        } else {
-            had_turn
-        };
-        let counts = is_due && self.reaches_quorum();
+        let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
         let text = format!("the last snapshot could not be saved: {}", failure.text);
         (counts && !self.holds_nothing_new()).then(|| Reason::new(ReasonCode::SaveFailed, text))
     }

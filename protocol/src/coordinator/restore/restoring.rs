@@ -322,8 +322,7 @@ impl ClusterView<'_> {
     /// For how long the end of the quarantine may interrupt the quorum. Two members restart in turn, and neither has
     /// a quorum meanwhile. A silent machine is not waited for.
     pub(crate) fn time_to_leave_quarantine(&self) -> Span {
-        if self.ctrl.members.len() != 2 || !matches!(self.ctrl.phase, Phase::Open | Phase::Healing)
-        {
+        if self.ctrl.members.len() != 2 || self.ctrl.phase != Phase::Open {
             return Span(0);
         }
         let was_quarantined =
