@@ -13,10 +13,10 @@ use tokio::signal::unix::{SignalKind, signal};
 ///
 /// # Errors
 /// Those of the work, and [`Code::Failed`] if it was interrupted.
-pub(super) async fn unless_interrupted(
-    work: impl Future<Output = Result<(), Problem>>,
+pub(super) async fn unless_interrupted<T>(
+    work: impl Future<Output = Result<T, Problem>>,
     done: &str,
-) -> Result<(), Problem> {
+) -> Result<T, Problem> {
     let handle = |kind| {
         signal(kind).map_err(|error| {
             Problem::new(Code::Failed, "cannot install signal handlers").because(error)

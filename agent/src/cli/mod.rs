@@ -464,6 +464,7 @@ pub async fn run_with(
         None => {}
     }
     let wait = wait::Wait::prepare(context, &verb, added).await?;
+    let mut source = None;
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
         Verb::Setup(_) => Err(Problem::new(Code::Usage, "`main` runs the setup")),
@@ -502,7 +503,8 @@ pub async fn run_with(
         }
         Verb::Keys(what) => context.with_progress(keys::run(context, what)).await,
         Verb::Restore(flags) => {
-            context.with_progress(restore::run(context, flags, added.get()?)).await
+            source = context.with_progress(restore::run(context, flags, added.get()?)).await?;
+            Ok(())
         }
         Verb::Replace { .. }
         | Verb::Join { .. }
@@ -520,5 +522,5 @@ pub async fn run_with(
         }
     }?;
     let Some(wait) = wait else { return Ok(()) };
-    wait.finish(context).await
+    wait.finish(context, source.as_deref()).await
 }

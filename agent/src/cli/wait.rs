@@ -13,7 +13,7 @@ use crate::{
 };
 use protocol::{
     limits::{COMMAND_TIMEOUT, Timers},
-    registry::Phase,
+    registry::{ClusterRecord, Phase},
 };
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -39,8 +39,8 @@ pub(super) struct Wait {
     client: ClusterClient,
     goal: Goal,
     seconds: u64,
-    /// For a restore of a named source: the incarnation before the command, until the commit was checked.
-    named_in: Option<u64>,
+    /// For a restore: the incarnation before the command.
+    inc: u64,
 }
 
 impl Wait {
@@ -59,13 +59,20 @@ impl Wait {
         }
         let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
         let own_name = || context.settings().map(|settings| settings.name.clone());
-        let mut named_in = None;
+        let mut inc = 0;
         let goal = if let Verb::Restore(restore) = verb {
             match restore.new_cluster {
                 true => Goal::Restored { inc: 0 },
                 false => {
                     let before = known_status(&client).await?;
-                    named_in = restore.names_source().then_some(before.inc);
+                    inc = before.inc;
+                    if restore.names_source() {
+                        context
+                            .lazy_catalog()
+                            .get()
+                            .await
+                            .map_err(|why| cannot_follow(why.clause()))?;
+                    }
                     Goal::restore(&before, &restore.without)
                 }
             }
@@ -79,16 +86,21 @@ impl Wait {
             Goal::Voter(own_name()?)
         };
         let seconds = flags.timeout.unwrap_or(DEFAULT_TIMEOUT_SECS);
-        Ok(Some(Self { client, goal, seconds, named_in }))
+        Ok(Some(Self { client, goal, seconds, inc }))
     }
 
-    /// Waits for the effect of the command, which was accepted.
-    pub(super) async fn finish(mut self, context: &Context<'_>) -> Result<(), Problem> {
+    /// Waits for the effect of the command, which was accepted. `source`: the key of the snapshot that it named.
+    pub(super) async fn finish(
+        mut self,
+        context: &Context<'_>,
+        source: Option<&str>,
+    ) -> Result<(), Problem> {
         let seconds = self.seconds;
         let work = async {
             let mut shown = Vec::new();
             let ended =
-                timeout(Duration::from_secs(seconds), self.follow(context, &mut shown)).await;
+                timeout(Duration::from_secs(seconds), self.follow(context, source, &mut shown))
+                    .await;
             ended.unwrap_or_else(|_| {
                 let sentence = format!("not finished after {}; {CONTINUES}", duration(seconds));
                 Err(Problem::new(Code::Failed, sentence).because(shown.join("; ")))
@@ -98,30 +110,28 @@ impl Wait {
         unless_interrupted(work, CONTINUES).await.map_err(|problem| problem.next(WATCH))
     }
 
-    /// An aborted attempt drops its request, and the agents may then restore the newest data instead.
-    async fn check_commit(&mut self, context: &Context<'_>) -> Result<(), Problem> {
-        let Some(before) = self.named_in else { return Ok(()) };
-        let catalog = context.lazy_catalog();
-        let Ok(catalog) = catalog.get().await else { return Ok(()) }; // the next round asks again
-        self.named_in = None;
-        match catalog.ctrl.predecessor() {
-            Some(it) if it.inc > before => {
-                let sentence = "the cluster was restored more than once; `requorum history` shows from which data";
-                Err(Problem::new(Code::Failed, sentence))
-            }
-            Some(it) if !it.is_named => {
-                let sentence = "the request was dropped, and the agents restore the newest data instead: run the \
-                                command again once the cluster serves clients";
-                Err(Problem::new(Code::Refused, sentence))
-            }
-            Some(_) | None => Ok(()),
+    /// An aborted attempt drops its request, and the agents may then restore the newest data, or that of another request.
+    fn check_source(&self, ctrl: &ClusterRecord, key: &str) -> Result<(), Problem> {
+        let restored = ctrl.source.as_ref().and_then(|it| it.object.as_ref());
+        let requested = ctrl.request.as_ref().and_then(|it| it.source.as_deref());
+        if requested == Some(key) || restored.is_some_and(|it| key.contains(&it.sha256.short())) {
+            return Ok(());
         }
+        if ctrl.predecessor().is_some_and(|it| it.inc > self.inc) {
+            let sentence =
+                "the cluster was restored more than once; `requorum history` shows from which data";
+            return Err(Problem::new(Code::Failed, sentence));
+        }
+        let sentence = "the request was dropped, and the agents restore other data instead: see `requorum history`, \
+                        and run the command again once the cluster serves clients";
+        Err(Problem::new(Code::Refused, sentence))
     }
 
     /// Prints each new line of the progress. `shown` keeps the latest lines.
     async fn follow(
         &mut self,
         context: &Context<'_>,
+        source: Option<&str>,
         shown: &mut Vec<String>,
     ) -> Result<(), Problem> {
         let timers = context.settings().map_or(Timers::PRODUCTION, |settings| settings.timers);
@@ -131,6 +141,7 @@ impl Wait {
         let mut round = 0;
         let began = Instant::now();
         let mut printed = Vec::new();
+        let mut checked = self.inc;
         loop {
             // An error does not end the wait, because the agent may be restarting.
             let answer = self.client.ask::<StatusDocument>(&AgentRequest::Status).await;
@@ -138,13 +149,19 @@ impl Wait {
             idle_since = is_idle.then(|| idle_since.unwrap_or_else(Instant::now));
             let is_settled = idle_since.is_some_and(|since| since.elapsed() >= settles);
             let result = answer.as_ref().ok().and_then(|it| self.goal.reached(it, is_settled));
-            if result.is_some() || answer.as_ref().is_ok_and(|it| Some(it.inc) > self.named_in) {
-                self.check_commit(context).await?;
-            }
-            if let Some(mut result) = result {
-                if self.named_in.is_some() {
-                    result += "; this command can't read the lock table, so check its source with `requorum history`";
+            let inc = answer.as_ref().map_or(checked, |status| status.inc);
+            if let Some(key) = source.filter(|_| result.is_some() || inc > checked) {
+                match context.lazy_catalog().get().await {
+                    Ok(catalog) => self.check_source(&catalog.ctrl, key)?,
+                    Err(problem) => {
+                        *shown = vec![problem.clause()];
+                        sleep(POLL).await;
+                        continue;
+                    }
                 }
+                checked = inc;
+            }
+            if let Some(result) = result {
                 render::notice(&result, context.output);
                 return Ok(());
             }
@@ -181,13 +198,17 @@ async fn known_status(client: &ClusterClient) -> Result<StatusDocument, Problem>
             return Ok(status);
         }
         if Instant::now() >= deadline {
-            let sentence = "this node cannot follow the cluster for --wait, so nothing was changed";
-            return Err(Problem::new(Code::Failed, sentence)
-                .because(status.waiting)
-                .next("run the command on another node, or without --wait"));
+            return Err(cannot_follow(status.waiting));
         }
         sleep(POLL).await;
     }
+}
+
+fn cannot_follow(why: String) -> Problem {
+    let sentence = "this node cannot follow the cluster for --wait, so nothing was changed";
+    Problem::new(Code::Failed, sentence)
+        .because(why)
+        .next("run the command on another node, or without --wait")
 }
 
 /// The state of the members with the agents' next step, and then what is asked of an operator.

@@ -15,6 +15,7 @@ mod members;
 mod new_cluster;
 mod released_stores;
 mod repair_table;
+mod restore_waits;
 mod sites;
 mod slow_link;
 mod storage;

@@ -3,7 +3,7 @@
 
 mod link;
 
-use crate::cluster::{bucket, etcd_dir, exits, program, until_prints};
+use crate::cluster::{bucket, etcd_dir, exits, program, put, until_prints};
 use agent_ports::object_store::ObjectStore as _;
 use link::Link;
 use protocol::lock::LockKind;
@@ -315,6 +315,7 @@ async fn a_rollback_that_gives_way_to_a_failover_is_not_reported_as_done() {
         "restore --rollback --from {} --because test --wait --timeout 2m",
         key.expect("a snapshot")
     );
+    put(&cluster.hosts[0], "after the snapshot").await;
     let mut lost = cluster.hosts.remove(1);
     lost.kill_agent();
     let power_cut = async {
@@ -323,6 +324,7 @@ async fn a_rollback_that_gives_way_to_a_failover_is_not_reported_as_done() {
     };
     let (said, ()) = tokio::join!(exits(&cluster.hosts[0], &rollback, 12), power_cut);
     assert!(says(&said, "the request was dropped"), "{said}");
+    until_prints(&cluster, "history", "the rollback is dropped").await;
     until_prints(&cluster, "status", "it runs without etcd2").await;
     exits(&cluster.hosts[0], &rollback, 0).await;
 }

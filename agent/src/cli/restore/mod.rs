@@ -71,24 +71,27 @@ pub struct RestoreFlags {
     pub because: Option<String>,
 }
 
+/// Returns the key of the snapshot that the request names, if any.
 pub(super) async fn run(
     context: &Context<'_>,
     flags: RestoreFlags,
     added: KeepFlag,
-) -> Result<(), Problem> {
+) -> Result<Option<String>, Problem> {
     if added.keep.is_some() || flags.goes_back() {
         render::warnings(&keep::displaced_members(context), context.output);
     }
     match added.keep {
-        Some(name) if flags.dry_run => return keep::preview(context, &name).await,
+        Some(name) if flags.dry_run => return keep::preview(context, &name).await.map(|()| None),
         Some(name) => {
-            return keep::request(context, &name, flags.because.unwrap_or_default()).await;
+            return keep::request(context, &name, flags.because.unwrap_or_default())
+                .await
+                .map(|()| None);
         }
         None => {}
     }
     if flags.new_cluster {
         let done = "run it again: it continues, or reports that the cluster exists";
-        return unless_interrupted(new_cluster::run(context, &flags), done).await;
+        return unless_interrupted(new_cluster::run(context, &flags), done).await.map(|()| None);
     }
     let work = async {
         check_texts(&request(&flags, flags.from.clone()))?;
@@ -100,7 +103,7 @@ pub(super) async fn run(
             if let Some(summary) = &plan.summary {
                 render::notice(summary, context.output);
             }
-            dry_run::show(context, &catalog, &plan, flags.goes_back()).await
+            dry_run::show(context, &catalog, &plan, flags.goes_back()).await.map(|()| None)
         } else if plan.needs_save() {
             precheck::ask_agent(context, catalog.get().await?, true, None).await?;
             save_silently(context, catalog.get().await?).await?;
@@ -183,16 +186,16 @@ async fn restore(
     catalog: &LazyCatalog<'_>,
     flags: &RestoreFlags,
     plan: &RestorePlan,
-) -> Result<(), Problem> {
+) -> Result<Option<String>, Problem> {
     if plan.unstored_name().is_some() {
         precheck::ask_agent(context, catalog.get().await?, flags.goes_back(), plan.min_etcd())
             .await?;
     }
     let source = execute(context, catalog, flags, plan).await?;
-    let mut reply = command(context, &request(flags, source)).await?;
+    let mut reply = command(context, &request(flags, source.clone())).await?;
     reply.sentence.extend(plan.summary.iter().map(|summary| format!("; {summary}")));
     reply.sentence.extend(plan.warnings.iter().map(|text| format!("; warning: {text}")));
-    show_reply(context, reply)
+    show_reply(context, reply).map(|()| source)
 }
 
 /// The agent's answer to a dry run names the risk and the loss, so it is the question too.
@@ -201,7 +204,7 @@ async fn restore_without(
     catalog: &LazyCatalog<'_>,
     flags: &RestoreFlags,
     plan: &RestorePlan,
-) -> Result<(), Problem> {
+) -> Result<Option<String>, Problem> {
     let file = plan.unstored_name();
     let mut source = plan.preview_key(catalog).await?;
     if let Some((folder, file)) = source.as_mut().zip(file.as_ref()) {
@@ -217,7 +220,7 @@ async fn restore_without(
         dry_run,
     };
     if flags.dry_run {
-        return send(context, &request(source, true)).await;
+        return send(context, &request(source, true)).await.map(|()| None);
     }
     // The loss may grow while the operator reads the question, so it is asked again until it stays the same.
     let mut confirmed = None;
@@ -231,5 +234,6 @@ async fn restore_without(
             .await?;
         confirmed = Some(shown);
     }
-    send(context, &request(execute(context, catalog, flags, plan).await?, false)).await
+    let source = execute(context, catalog, flags, plan).await?;
+    send(context, &request(source.clone(), false)).await.map(|()| source)
 }
