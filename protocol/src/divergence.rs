@@ -241,7 +241,8 @@ impl<'a> SeatHistory<'a> {
         });
         // An empty cluster may come from etcd's package on a new machine, or from a founding that was given up.
         let had_quorum = found.origin != Origin::Pending || self.origin().is_some();
-        let is_used = found.revision > 1 || (ran_here && had_quorum);
+        let was_given_up = expected.is_none() && ran.inc < ctrl.inc && ctrl.began_empty();
+        let is_used = found.revision > 1 || (ran_here && had_quorum && !was_given_up);
         (is_used && !is_noted && Some(found.cluster_id) != ctrl.cluster_id)
             .then_some(Cause::OtherCluster)
     }
