@@ -48,8 +48,17 @@ impl ClusterView<'_> {
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
         let with_data = distinct.map(|(_, it)| it).filter(|(_, it)| !it.is_missing());
         // An empty cluster, and the copy beside a missing directory, lack writes that a snapshot or a peer may have.
-        let (older, newest): (Vec<_>, Vec<_>) =
-            with_data.partition(|(_, it)| it.data.missing.is_some() || it.data.revision <= 1);
+        // So does unused data from before the last restore.
+        let began = self
+            .ctrl
+            .source
+            .as_ref()
+            .filter(|_| self.ctrl.opened)
+            .map_or(0, |it| it.revision + it.bump);
+        let (older, newest): (Vec<_>, Vec<_>) = with_data.partition(|(seat, it)| {
+            let is_outdated = it.data.revision < began && !self.serves_diverged(seat, it);
+            it.data.missing.is_some() || it.data.revision <= 1 || is_outdated
+        });
         let keep_older = older.into_iter().map(|(seat, it)| keep("or ", seat, it));
         let keep = newest.into_iter().map(|(seat, it)| keep("", seat, it));
         let keep = self.stop_forced().into_iter().chain(keep);
