@@ -138,8 +138,8 @@ impl<'a> ClusterView<'a> {
             return refuse(ReasonCode::SeatTaken, text);
         }
         if state.retired >= ctrl.inc {
-            let text = "this machine was attested to be gone, or has the state of an earlier cluster: give it a \
-                        new REQUORUM_INSTANCE, and move the contents of its state and data directories aside";
+            let text = "this machine was attested to be gone, or has the state of an earlier cluster: stop its agent, \
+                        give it a new REQUORUM_INSTANCE, and move the contents of its state and data directories aside";
             return refuse(ReasonCode::Fenced, text.into());
         }
         if let Some(why) = self.why_data_stays(old) {

@@ -316,7 +316,7 @@ impl ClusterView<'_> {
         let rolls_back = ctrl.phase == Phase::Fencing && !ctrl.is_guarded();
         let opens = ctrl.phase == Phase::Open
             && !is_lost
-            && !self.is_sole_voter_silent()
+            && !self.is_sole_voter_missing()
             && !self.quorum_is_proven();
         if !ctrl.opened || rolls_back || opens {
             return ClusterState::Restoring;
@@ -378,7 +378,7 @@ impl ClusterView<'_> {
     fn is_finishing_restore(&self) -> bool {
         let is_late = |id| self.member_state(id) == MemberState::Restoring;
         !self.ctrl.began_empty()
-            && !self.is_sole_voter_silent()
+            && !self.is_sole_voter_missing()
             && (self.ctrl.phase == Phase::Open || self.voters().any(is_late))
     }
 
@@ -390,7 +390,10 @@ impl ClusterView<'_> {
 
     fn next_at_rest(&self) -> Next {
         let has_failed_before = |id| self.vote(id).is_some_and(|vote| vote.etcd_error.is_some());
-        let stopped = self.voters_that_are(&[Health::Stopped]);
+        let can_start = |id: &SeatId| {
+            self.health_of(*id) == Some(Health::Stopped) && !self.is_attested_away(*id)
+        };
+        let stopped = Vec::from_iter(self.voters().filter(can_start).map(|id| self.name(id)));
         let keeps_failing = self.voters().any(has_failed_before);
         if self.ctrl.request.is_some() && self.ctrl.phase == Phase::Idle {
             return (NextStep::BeginRequested, None);
@@ -468,7 +471,7 @@ impl ClusterView<'_> {
         if self.ctrl.is_guarded() && standing.recoverable {
             return (NextStep::Restart, None);
         }
-        if self.ctrl.parked.is_some() {
+        if self.ctrl.parked.is_some_and(|it| !self.ctrl.approved.contains(&self.approval_of(it))) {
             return (NextStep::AwaitOperator, None);
         }
         if self.needs_more_fences(&standing) {
@@ -495,8 +498,8 @@ impl ClusterView<'_> {
         (NextStep::AwaitLate(names(late)), left(window, waited))
     }
 
-    /// What is left of a window that began at `since`.
+    /// What is left of a window that begins at `since`, which may be in the future.
     pub(crate) fn left_of(&self, window: Span, since: Moment) -> Span {
-        Span(window.0.saturating_sub(self.now.since(since).0))
+        (since + window).since(self.now)
     }
 }

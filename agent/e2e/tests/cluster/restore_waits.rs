@@ -43,6 +43,8 @@ async fn data_that_is_put_back_after_its_fence_is_restored() {
     until_prints(&cluster, "status", "requorum approve 1").await;
 
     fs::rename(&aside, &member).expect("put back");
+    // This is refused if the agents have already noticed the data.
+    cluster.hosts[1].run(&["approve", "1"]).await.expect("the program runs");
     until_prints(&cluster, "status", "requorum approve 2").await;
     exits(&cluster.hosts[0], "approve 2", 0).await;
     cluster.healed(2).await.expect("it is restored");

@@ -68,8 +68,10 @@ pub(super) fn of_effect(effect: &Effect, reason: &Reason) -> Option<(EventKind, 
     if let Effect::Table(TableEffect::Write(change)) = effect {
         return of_write(change, reason);
     }
-    if matches!(effect, Effect::Machine(MachineEffect::MoveAside { .. }))
-        && reason.code == ReasonCode::Degraded
+    if matches!(
+        effect,
+        Effect::Machine(MachineEffect::MoveAside { .. } | MachineEffect::Swap { .. })
+    ) && reason.code == ReasonCode::Degraded
     {
         return Some((EventKind::Replacement, reason.text.to_string())); // it has writes that the cluster lacks
     }

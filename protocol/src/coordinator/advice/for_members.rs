@@ -46,6 +46,9 @@ impl ClusterView<'_> {
             )];
         }
         let Some(vote) = self.vote(seat.id) else { return self.for_silent_agent(seat) };
+        if self.is_attested_with_data(seat.id) && !self.quorum_is_proven() {
+            return vec![look_for_writes(name)];
+        }
         if self.is_attested_away(seat.id) {
             return vec![new_machine(name, "restart")];
         }
@@ -319,10 +322,20 @@ impl ClusterView<'_> {
     }
 }
 
+fn look_for_writes(name: &str) -> OperatorAction {
+    let text = format!(
+        "{name} was attested to be gone, but may have writes that a restore lacks: leave its data in place until \
+         you have checked that"
+    );
+    OperatorAction::new(ReasonCode::Fenced, text, &["requorum", "restore", "--undo", "--dry-run"])
+        .on(name)
+        .only_if(PreconditionKind::CauseFixed, Some(name), "the cluster has been restored")
+}
+
 fn new_machine(name: &str, verb: &str) -> OperatorAction {
     let text = format!("the machine of {name} was attested to be gone and must be replaced");
     let condition = "it is a new machine, or has a new REQUORUM_INSTANCE and its old state and data \
-                     were moved aside";
+                     were moved aside while its agent was stopped";
     OperatorAction::new(ReasonCode::Fenced, text, &["systemctl", verb, "requorum"])
         .on(name)
         .only_if(PreconditionKind::MachineReplaced, Some(name), condition)

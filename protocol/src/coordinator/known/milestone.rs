@@ -12,6 +12,7 @@ pub(crate) struct Milestone {
     attempt: u64,
     is_requested: bool,
     awaits_operator: bool,
+    approvals: usize,
     /// The number of fences, salvages, restored members and started members.
     seat_steps: usize,
     changed_seat: Option<SeatId>,
@@ -34,6 +35,7 @@ impl Milestone {
             attempt: ctrl.attempt,
             is_requested: ctrl.request.is_some(),
             awaits_operator: ctrl.paused.is_some() || ctrl.parked.is_some(),
+            approvals: ctrl.approved.len(),
             seat_steps: steps.filter(|attempt| *attempt == Some(ctrl.attempt)).count(),
             changed_seat: ctrl.op.as_ref().map(|op| op.seat_id),
             stage: ctrl.op.as_ref().map(|op| op.stage),

@@ -85,7 +85,7 @@ impl ClusterView<'_> {
         }
         let lane = Effect::Data(DataEffect::OpenCopy).lane();
         if self.core.lanes.running(lane) == Some(&Effect::Data(DataEffect::OpenCopy)) {
-            let text = "etcd keeps exiting with this data; the agent tests a copy of it";
+            let text = "waits until etcd has opened a copy of this data";
             return Step::wait(ReasonCode::Restarting, text);
         }
         if !self.is_stopped() || !self.core.lanes.is_free(lane, self.now) {
@@ -95,7 +95,7 @@ impl ClusterView<'_> {
             Effect::Data(DataEffect::OpenCopy),
             Reason::new(
                 ReasonCode::Restarting,
-                "tests a copy of the data, because etcd failed to start with it",
+                "tests a copy of the data, to see whether etcd can open it",
             ),
         ))
     }

@@ -24,8 +24,8 @@ impl ClusterView<'_> {
         if self.this_machine_is_attested() {
             let text = alloc::format!(
                 "this machine was attested to be gone, so it may never run incarnation {} \
-                 again: to use it, give it a new REQUORUM_INSTANCE, and move the contents of its \
-                 state and data directories aside; keep them, because they may have writes that no other node has",
+                 again: once the cluster serves clients, stop this agent, give it a new \
+                 REQUORUM_INSTANCE, and move the contents of its state and data directories aside",
                 self.ctrl.inc
             );
             return Step::wait(ReasonCode::Fenced, text);

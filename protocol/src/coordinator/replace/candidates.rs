@@ -277,7 +277,7 @@ impl ClusterView<'_> {
         if self.is_attested_away(seat_id) {
             let text = alloc::format!(
                 "the machine of {} was attested to be gone and may never run this \
-                 incarnation again: give it a new REQUORUM_INSTANCE, and move the contents of its \
+                 incarnation again: stop its agent, give it a new REQUORUM_INSTANCE, and move the contents of its \
                  state and data directories aside",
                 self.name(seat_id)
             );

@@ -416,7 +416,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::ReplaceWaits, text);
         }
         let (holds_it, empty) = (self.held() == Some(added), self.data().log == LogState::Missing);
-        if !holds_it && let Some(conflict) = self.conflict_here().or_else(|| self.await_own_url()) {
+        if !holds_it && let Some(conflict) = self.why_no_learner_starts() {
             return Some(conflict);
         }
         let record = |record: fn(Change) -> Change| {
@@ -468,6 +468,17 @@ impl ClusterView<'_> {
         }
     }
 
+    fn why_no_learner_starts(&self) -> Option<Step> {
+        if self.observation.persistent_state.retired >= self.ctrl.inc
+            && !self.this_machine_is_attested()
+        {
+            let text = "this node still has the state of a machine that was attested to be gone: stop its agent, \
+                        move the contents of its state and data directories aside, and start the agent again";
+            return Step::wait(ReasonCode::SettingsConflict, text);
+        }
+        self.conflict_here().or_else(|| self.await_own_url())
+    }
+
     fn start_learner(&self, added: MemberId) -> Option<Step> {
         let member = ExpectedMember { member_id: added, cluster_id: self.ctrl.cluster_id };
         let start = StartEtcd { quarantined: false, member, join: Some(self.join(self.seat_id)) };
@@ -507,7 +518,7 @@ impl ClusterView<'_> {
     }
 
     /// Describes the writes of a member that came back too late for the last restore.
-    fn unrestored_writes(&self) -> Option<Reason> {
+    pub(crate) fn unrestored_writes(&self) -> Option<Reason> {
         let ended = self.ctrl.predecessor().filter(|it| !it.is_named)?;
         let own = self.provenance().filter(|it| it.cluster_id == ended.cluster_id)?.revision;
         let restored = Some(self.ctrl.source.as_ref()?.revision).filter(|it| *it < own)?;

@@ -131,13 +131,14 @@ impl ClusterView<'_> {
         };
         let loss = self.loss(&chosen.0);
         let proposal = Proposal { revision: chosen.0.revision, loss };
-        self.ask_about_doubtful(&self.with_offered(catalogue), &chosen.0, proposal)
-            .or_else(|| self.ask_about_returned_data(standing, proposal))
+        self.ask_about_returned_data(standing)
+            .or_else(|| self.ask_about_doubtful(&self.with_offered(catalogue), &chosen.0, proposal))
             .or_else(|| self.ask_about_copies(standing, proposal))
             .or_else(|| self.ask_about_loss(proposal))
             .or_else(|| self.ask_about_going_back(&chosen.0, proposal))
             .map(|question| self.keep_looking(question))
             .or_else(|| self.count_members(&chosen.0))
+            .or_else(|| self.await_votes_after_approval(standing))
             .or_else(|| self.commit(standing, chosen, loss))
     }
 

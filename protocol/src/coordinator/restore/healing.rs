@@ -2,7 +2,7 @@
 //! the remaining members.
 
 use crate::{
-    cluster::{Seat, SeatId},
+    cluster::Seat,
     coordinator::cluster_view::{ClusterView, Step},
     manifest::SnapshotTrigger,
     observation::Process,
@@ -15,10 +15,6 @@ impl ClusterView<'_> {
     /// Clients are served again. The first snapshot comes before anything else: without it, another loss of
     /// the quorum could only be restored from the old snapshot.
     pub(crate) fn lead_open(&self) -> Option<Step> {
-        if self.awaits_restarts() {
-            let text = "waits until the members have restarted with their client URLs";
-            return self.request_waits().or_else(|| Step::wait(ReasonCode::Opening, text));
-        }
         let has_snapshot = self.catalogue_since_open().is_some_and(|count| count > 0);
         let mine = self
             .core
@@ -41,7 +37,7 @@ impl ClusterView<'_> {
                 "the others can join without the bucket",
             );
         }
-        if self.reaches_quorum() {
+        if self.reaches_quorum() && !self.restart_would_cut_save() {
             let why = "takes the first snapshot of the new incarnation";
             return Step::act(self.save(SnapshotTrigger::Opened, None), ReasonCode::Saving, why);
         }
@@ -53,20 +49,11 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Whether the end of a quarantine would still interrupt this agent's save, or the quorum of two members. An empty
-    /// cluster is saved in an instant.
-    fn awaits_restarts(&self) -> bool {
-        let own = self.observation.process == (Process::Running { quarantined: true })
+    /// Whether this member is about to restart to end its quarantine. An empty cluster is saved before that.
+    fn restart_would_cut_save(&self) -> bool {
+        self.observation.process == (Process::Running { quarantined: true })
             && !self.ctrl.began_empty()
-            && self.in_phase() < self.timers().confirm;
-        own || (self.in_phase() < self.time_to_leave_quarantine()
-            && self.ctrl.members.iter().any(|it| !self.serves_clients(it.seat_id)))
-    }
-
-    fn serves_clients(&self, seat_id: SeatId) -> bool {
-        self.vote(seat_id).is_some_and(|vote| {
-            vote.inc == self.ctrl.inc && vote.health == Health::Healthy && !vote.quarantined
-        })
+            && self.in_phase() < self.timers().confirm
     }
 
     fn catalogue_since_open(&self) -> Option<usize> {
@@ -105,8 +92,13 @@ impl ClusterView<'_> {
 
     /// A seat that lacks a serving voter. A vacant seat without a voter is ignored.
     pub(crate) fn seat_without_service(&self) -> Option<&Seat> {
+        let serves = |seat_id| {
+            self.vote(seat_id).is_some_and(|vote| {
+                vote.inc == self.ctrl.inc && vote.health == Health::Healthy && !vote.quarantined
+            })
+        };
         self.ctrl.seats.iter().find(|seat| match self.ctrl.is_member(seat.id) {
-            true => !self.serves_clients(seat.id),
+            true => !serves(seat.id),
             false => !self.is_vacant(seat.id),
         })
     }

@@ -3,9 +3,9 @@
 
 use crate::{
     cluster::{SeatId, blocking},
-    coordinator::{cluster_view::ClusterView, state::Coordinator},
+    coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
     reason::{Reason, ReasonCode},
-    registry::{Phase, RestoreRequest, RestoreSource},
+    registry::{ApprovalReason, Phase, RestoreRequest, RestoreSource, WaitingFor},
     time::Moment,
     version::EtcdVersion,
     vote::Health,
@@ -52,8 +52,13 @@ impl Coordinator {
         let first = view.sole_survivor().filter(|_| !request.rollback && request.source.is_none());
         let joins_later = |seat_id| {
             let name = view.name(first.filter(|it| *it != seat_id)?);
+            let when = if view.policy().mode == Mode::Off {
+                "after `requorum replace`"
+            } else {
+                "afterwards"
+            };
             Some(format!(
-                "it joins afterwards; until a second voter has them, new writes are only on the disk of {name}"
+                "it joins {when}; until a second voter has them, new writes are only on the disk of {name}"
             ))
         };
         Ok(RestorePreview {
@@ -78,8 +83,12 @@ impl ClusterView<'_> {
             let text = format!("automation is paused: {because}; `requorum resume` ends the pause");
             return Some(Reason::new(ReasonCode::Paused, text));
         }
+        // A request is itself the approval that REQUORUM_MODE asks for, and a rollback accepts a loss.
+        let remains = self.ctrl.parked_question().filter(|it| {
+            it.approval.parked != WaitingFor::Approval(ApprovalReason::Ask) && !request.rollback
+        });
         if let Some(question) =
-            self.question_after_going_first().filter(|_| request.source.is_none())
+            self.question_after_going_first().or(remains).filter(|_| request.source.is_none())
         {
             let text = format!("a restore is already waiting for approval: {}", question.text);
             return Some(Reason::new(ReasonCode::ApprovalNeeded, text));

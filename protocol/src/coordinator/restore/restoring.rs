@@ -13,7 +13,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::MemberHost,
     plan::Plan,
-    reason::ReasonCode,
+    reason::{Reason, ReasonCode},
     registry::{ObjectRef, Phase, RestoreReport, StartReport},
     time::Span,
 };
@@ -218,11 +218,9 @@ impl ClusterView<'_> {
             let old_inc = self.data_inc().unwrap_or_else(|| self.ctrl.inc.saturating_sub(1));
             let effect =
                 Effect::Machine(MachineEffect::Swap { plan: plan.clone().into(), digest, old_inc });
-            return Step::act(
-                effect,
-                ReasonCode::Starting,
-                "puts the restored data in place and keeps the old data",
-            );
+            let text = "puts the restored data in place and keeps the old data";
+            let plain = || Reason::new(ReasonCode::Starting, text);
+            return Some(Step::Do(effect, self.unrestored_writes().unwrap_or_else(plain)));
         }
         // The data in place may be of a member that this plan has already started, if the lock table was
         // restored from an older backup.
@@ -322,7 +320,8 @@ impl ClusterView<'_> {
     /// For how long the end of the quarantine may interrupt the quorum. Two members restart in turn, and neither has
     /// a quorum meanwhile. A silent machine is not waited for.
     pub(crate) fn time_to_leave_quarantine(&self) -> Span {
-        if self.ctrl.members.len() != 2 || self.ctrl.phase != Phase::Open {
+        if self.ctrl.members.len() != 2 || !matches!(self.ctrl.phase, Phase::Open | Phase::Healing)
+        {
             return Span(0);
         }
         let was_quarantined =

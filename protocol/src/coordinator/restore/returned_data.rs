@@ -8,7 +8,7 @@ use crate::{
     fence::FenceStatus,
     limits::ABORTS_PER_WINDOW,
     reason::ReasonCode,
-    registry::{ApprovalReason, Evidence, Proposal},
+    registry::Evidence,
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -20,7 +20,20 @@ impl ClusterView<'_> {
         self.examine_data().filter(|_| self.my_health() == Health::Stopped)
     }
 
-    /// The seats whose votes show data that their fences lack. None counts if an operator has named the snapshot.
+    /// The seats whose data may still come back. None counts if an operator has named the snapshot.
+    fn fenced_without_data(&self, standing: &FenceStatus) -> impl Iterator<Item = SeatId> {
+        standing.fenced.iter().map(|(id, _)| *id).filter(|id| {
+            self.ctrl.named_source().is_none()
+                && !standing.survivors.contains(id)
+                && !self.records.is_attested(*id, self.ctrl.inc)
+        })
+    }
+
+    fn may_have_later_writes(&self, seat_id: SeatId) -> bool {
+        self.ctrl.is_guarded() && self.ctrl.is_member(seat_id)
+    }
+
+    /// The seats whose votes show data that their fences lack.
     pub(crate) fn returned_data(&self, standing: &FenceStatus) -> Vec<SeatId> {
         let votes = &self.core.known.votes;
         let is_back = |id: &SeatId| {
@@ -28,17 +41,14 @@ impl ClusterView<'_> {
             let is_new = votes.unchanged_for(*id) < self.timers().lin && !self.is_vote_unread(*id);
             let vote = self.vote(*id).or_else(|| votes.last(*id).filter(|_| is_new));
             vote.is_some_and(|it| it.health == Health::Stopped)
-                && self.ctrl.named_source().is_none()
-                && !standing.survivors.contains(id)
-                && !self.records.is_attested(*id, self.ctrl.inc)
         };
-        standing.fenced.iter().map(|(id, _)| *id).filter(is_back).collect()
+        self.fenced_without_data(standing).filter(is_back).collect()
     }
 
-    /// Those that matter even if there is a snapshot, because they may have later writes.
+    /// Those that matter even if there is a snapshot.
     pub(super) fn returned_voters(&self, standing: &FenceStatus) -> Vec<SeatId> {
         let mut seats = self.returned_data(standing);
-        seats.retain(|id| self.ctrl.is_guarded() && self.ctrl.is_member(*id));
+        seats.retain(|id| self.may_have_later_writes(*id));
         seats
     }
 
@@ -48,9 +58,7 @@ impl ClusterView<'_> {
         if seats.is_empty() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
         }
-        // A vote may be older than the fence, but stays fresh only for `timers.lin`.
-        let unchanged = self.waited_since(self.core.known.since.milestone.map(|(_, at)| at));
-        if unchanged <= self.timers().lin || seats.iter().all(|id| self.vote(*id).is_none()) {
+        if self.votes_may_predate_records() || seats.iter().all(|id| self.vote(*id).is_none()) {
             let text = format!("waits for votes that confirm that {}", self.describe_return(seats));
             return Step::wait(ReasonCode::Gathering, text);
         }
@@ -61,15 +69,33 @@ impl ClusterView<'_> {
         self.abort_attempt(ReasonCode::Recoverable, &why)
     }
 
-    /// Asks before data is passed over because the aborts are used up.
-    pub(super) fn ask_about_returned_data(
-        &self,
-        standing: &FenceStatus,
-        proposal: Proposal,
-    ) -> Option<Step> {
-        let seats = Some(self.returned_voters(standing)).filter(|it| !it.is_empty())?;
-        let why = self.describe_return(&seats) + ", but is used only after `requorum abort`";
-        self.propose(proposal, ApprovalReason::Loss, &why, "abort the attempt")
+    /// A vote may be older than the last fence or approval, but stays fresh only for `timers.lin`.
+    fn votes_may_predate_records(&self) -> bool {
+        self.waited_since(self.core.known.since.milestone.map(|(_, at)| at)) <= self.timers().lin
+    }
+
+    /// An operator may put data back and approve at once, before any vote shows that data.
+    pub(super) fn await_votes_after_approval(&self, standing: &FenceStatus) -> Option<Step> {
+        let is_due = !self.ctrl.approved.is_empty()
+            && self.fenced_without_data(standing).any(|id| self.may_have_later_writes(id))
+            && self.votes_may_predate_records();
+        let text = "the restore is approved; waits for new votes, in case data was just put back";
+        is_due.then(|| Step::wait(ReasonCode::Gathering, text))?
+    }
+
+    /// Asks before data is passed over because the aborts are used up. An approved loss does not cover that.
+    pub(super) fn ask_about_returned_data(&self, standing: &FenceStatus) -> Option<Step> {
+        let seat_id =
+            self.returned_voters(standing).into_iter().find(|id| !self.is_approved_without(*id))?;
+        let why = self.describe_return(&[seat_id]) + ", but is used only after `requorum abort`";
+        Some(self.ask_about_survivor(seat_id, &why))
+    }
+
+    /// Whether a voter's machine is back with its data after it was attested to be gone. No attempt uses that data.
+    pub(crate) fn is_attested_with_data(&self, seat_id: SeatId) -> bool {
+        self.is_attested_away(seat_id)
+            && self.may_have_later_writes(seat_id)
+            && self.health_of(seat_id) == Some(Health::Stopped)
     }
 
     pub(super) fn describe_return(&self, seats: &[SeatId]) -> String {

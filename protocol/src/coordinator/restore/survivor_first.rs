@@ -122,8 +122,10 @@ impl<'a> ClusterView<'a> {
         self.ctrl.members.iter().all(|it| it.seat_id == seat_id).then_some(seat_id)
     }
 
-    pub(crate) fn is_sole_voter_silent(&self) -> bool {
-        self.gone_first().is_some_and(|id| self.vote(id).is_none())
+    pub(crate) fn is_sole_voter_missing(&self) -> bool {
+        self.gone_first().is_some_and(|id| {
+            self.vote(id).is_none() || self.health_of(id) == Some(Health::DataLost)
+        })
     }
 
     /// Whether votes are exchanged more often, because each step to a further voter waits for one.
@@ -175,6 +177,13 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let name = self.name(local.taken_by);
+        if self.is_attested_with_data(local.taken_by) {
+            let why = format!(
+                "{name}, the only survivor, is back, but was attested to be gone, so only `requorum restore --undo` \
+                 there after this restore gets its writes back"
+            );
+            return self.propose(proposal, ApprovalReason::Loss, &why, "the cluster stays down");
+        }
         let since = if self.local_source().is_some() && self.ctrl.opened {
             " with any writes since its restore,"
         } else {

@@ -138,8 +138,8 @@ impl<'a> ClusterView<'a> {
         (is_open && !self.quorum_is_proven()).then(|| {
             let text = format!(
                 "the restore of revision {} is open to clients and can't be aborted, but etcd has no \
-                 quorum; `requorum doctor` shows why. `requorum restore --rollback --because TEXT` restores \
-                 the members again; {ADOPT_AND_ROLL_BACK}",
+                 quorum yet. If that lasts, `requorum doctor` shows why, and `requorum restore --rollback --because TEXT` \
+                 restores the members again; {ADOPT_AND_ROLL_BACK}",
                 source.revision
             );
             Reason::new(ReasonCode::Restoring, text)
