@@ -172,8 +172,9 @@ impl Wait {
             }
             // An idle status may predate the command, and so may the first advice.
             let is_early = began.elapsed() < settles / 2;
-            let due =
-                Vec::from_iter(lines.iter().take(if is_early { 1 } else { lines.len() }).cloned());
+            let has_cluster = answer.as_ref().is_ok_and(|status| status.uid.is_some());
+            let count = if is_early { has_cluster.into() } else { lines.len() };
+            let due = Vec::from_iter(lines.iter().take(count).cloned());
             for line in due.iter().filter(|line| !is_idle && !printed.contains(*line)) {
                 render::notice(line, context.output);
             }
