@@ -249,6 +249,7 @@ async fn a_rollback_to_a_revision_that_no_snapshot_has_needs_no_quorum() {
 
     cluster.hosts[1..].iter().try_for_each(Host::pause_etcd).expect("they pause");
     ok(&cluster.hosts[0], &format!("{rollback} --because test --wait")).await;
+    cluster.healed(2).await.expect("the last member has left its quarantine");
     assert!(read(&mut client(&cluster).await).await.1 == wanted);
 }
 
