@@ -509,7 +509,10 @@ impl Sim {
         };
         let mut data = self.members_of(ctrl.inc).into_iter();
         let data = data.any(|(at, state)| sound(at) && !attested(state));
-        asks && !saved && born_empty && !data
+        // A local source may be lost with its disk before the cluster has ever had a snapshot.
+        let lost_its_past = !self.history.manifests.iter().any(|(_, it)| exists(&it.sha256))
+            && (1..ctrl.inc).all(|inc| self.members_of(inc).is_empty());
+        asks && !saved && (born_empty || lost_its_past) && !data
     }
 
     /// The state of each machine and its agent's reasons, for the message.
