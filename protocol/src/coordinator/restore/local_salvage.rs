@@ -249,9 +249,14 @@ impl ClusterView<'_> {
     fn discard_local(&self) -> Option<Step> {
         let known = &self.core.known.local;
         let is_over = || {
+            // A repaired lock table has lost the record of the file.
+            let may_be_source = self.added().local.is_none()
+                && self.ctrl.source.as_ref().is_some_and(|it| it.object.is_some())
+                && self.newest_snapshot().is_none();
             // The volume may have come from the recorded machine.
-            let is_needed = (self.own_local().is_some() || self.local_gap().is_some())
-                && !SurvivorMutant::SalvageDiscarded.is_on();
+            let is_needed =
+                (self.own_local().is_some() || self.local_gap().is_some() || may_be_source)
+                    && !SurvivorMutant::SalvageDiscarded.is_on();
             !is_needed && self.is_at_rest() && self.reaches_quorum()
         };
         if !known.has_file || known.running.is_some() || !is_over() {
