@@ -511,7 +511,8 @@ impl Sim {
         let data = data.any(|(at, state)| sound(at) && !attested(state));
         // A local source may be lost with its disk before the cluster has ever had a snapshot.
         let lost_its_past = !self.history.manifests.iter().any(|(_, it)| exists(&it.sha256))
-            && (1..ctrl.inc).all(|inc| self.members_of(inc).is_empty());
+            && (1..ctrl.inc).all(|inc| self.members_of(inc).is_empty())
+            && self.machines.iter().all(|it| it.terminated || it.dir().aside.is_empty());
         asks && !saved && (born_empty || lost_its_past) && !data
     }
 
