@@ -6,7 +6,10 @@ use super::{
 };
 use crate::{
     cluster::{Seat, SeatId},
-    coordinator::{cluster_view::ClusterView, outlook::MemberState, policy::Mode},
+    coordinator::{
+        cluster_view::ClusterView, outlook::MemberState, policy::Mode,
+        replace::replacing::ATTESTED_STATE,
+    },
     reason::ReasonCode,
     registry::{Phase, RestoreRequest},
     vote::{Health, Vote},
@@ -49,7 +52,9 @@ impl ClusterView<'_> {
         if self.is_attested_with_data(seat.id) && !self.quorum_is_proven() {
             return vec![look_for_writes(name)];
         }
-        if self.is_attested_away(seat.id) {
+        let has_attested_state =
+            reports.reasons.iter().any(|(node, it)| node == name && it.text == ATTESTED_STATE);
+        if self.is_attested_away(seat.id) || has_attested_state {
             return vec![new_machine(name, "restart")];
         }
         let mut actions = self.for_node(name, vote, reports);

@@ -22,10 +22,14 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::Foreign, text);
         }
         if self.this_machine_is_attested() {
+            let next = if self.quorum_is_proven() {
+                "stop this agent, give it a new REQUORUM_INSTANCE, and move the contents of its state and data \
+                 directories aside"
+            } else {
+                "leave its data in place, because it may have writes that no other member has"
+            };
             let text = alloc::format!(
-                "this machine was attested to be gone, so it may never run incarnation {} \
-                 again: once the cluster serves clients, stop this agent, give it a new \
-                 REQUORUM_INSTANCE, and move the contents of its state and data directories aside",
+                "this machine was attested to be gone, so it may never run incarnation {} again: {next}",
                 self.ctrl.inc
             );
             return Step::wait(ReasonCode::Fenced, text);

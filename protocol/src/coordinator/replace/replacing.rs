@@ -21,6 +21,9 @@ use crate::{
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
+pub(crate) const ATTESTED_STATE: &str = "this node still has the state of a machine that was attested to be gone: \
+    stop its agent, move the contents of its state and data directories aside, and start the agent again";
+
 impl ClusterView<'_> {
     /// Replaces a learner that can't be promoted: it lost its data, its machine is gone, or its
     /// etcd does not stay up.
@@ -472,9 +475,7 @@ impl ClusterView<'_> {
         if self.observation.persistent_state.retired >= self.ctrl.inc
             && !self.this_machine_is_attested()
         {
-            let text = "this node still has the state of a machine that was attested to be gone: stop its agent, \
-                        move the contents of its state and data directories aside, and start the agent again";
-            return Step::wait(ReasonCode::SettingsConflict, text);
+            return Step::wait(ReasonCode::SettingsConflict, ATTESTED_STATE);
         }
         self.conflict_here().or_else(|| self.await_own_url())
     }

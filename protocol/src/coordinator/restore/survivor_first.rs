@@ -179,8 +179,8 @@ impl<'a> ClusterView<'a> {
         let name = self.name(local.taken_by);
         if self.is_attested_with_data(local.taken_by) {
             let why = format!(
-                "{name}, the only survivor, is back, but was attested to be gone, so only `requorum restore --undo` \
-                 there after this restore gets its writes back"
+                "{name}, the only survivor, is back, but was attested to be gone; after this restore, \
+                 `requorum restore --undo --because TEXT` there gets its writes back and sets later ones aside"
             );
             return self.propose(proposal, ApprovalReason::Loss, &why, "the cluster stays down");
         }
