@@ -12,6 +12,8 @@ use crate::{
 };
 use alloc::{format, string::String, vec::Vec};
 
+const IN_PROGRESS: &str = "a restore is in progress; `requorum status` shows it";
+
 /// What would become of a request for a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestorePreview {
@@ -87,18 +89,19 @@ impl ClusterView<'_> {
         let remains = self.ctrl.parked_question().filter(|it| {
             it.approval.parked != WaitingFor::Approval(ApprovalReason::Ask) && !request.rollback
         });
-        if let Some(question) =
-            self.question_after_going_first().or(remains).filter(|_| request.source.is_none())
-        {
+        let question = self.question_after_going_first().or(remains);
+        if let Some(question) = question.filter(|_| request.source.is_none()) {
+            if self.ctrl.approved.contains(&question.approval) {
+                return Some(Reason::new(ReasonCode::Restoring, IN_PROGRESS));
+            }
             let text = format!("a restore is already waiting for approval: {}", question.text);
             return Some(Reason::new(ReasonCode::ApprovalNeeded, text));
         }
-        let text = "a restore is in progress; `requorum status` shows it";
         let is_busy = !self.ctrl.opened
             && self.ctrl.phase != Phase::Fencing
             && request.source.is_none()
             && !self.is_choice(request);
-        is_busy.then(|| Reason::new(ReasonCode::Restoring, text))
+        is_busy.then(|| Reason::new(ReasonCode::Restoring, IN_PROGRESS))
     }
 
     /// Why too few members could be fenced. A rollback needs a fence for every member; any other restore needs enough

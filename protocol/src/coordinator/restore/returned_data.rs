@@ -9,6 +9,7 @@ use crate::{
     limits::ABORTS_PER_WINDOW,
     reason::ReasonCode,
     registry::Evidence,
+    time::{Moment, Span},
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -58,7 +59,11 @@ impl ClusterView<'_> {
         if seats.is_empty() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
         }
-        if self.votes_may_predate_records() || seats.iter().all(|id| self.vote(*id).is_none()) {
+        let is_confirmed = |id: &SeatId| {
+            let age = self.core.known.votes.age(*id, self.now);
+            self.vote(*id).is_some() && age.is_some_and(|age| self.follows_records(age))
+        };
+        if !seats.iter().any(is_confirmed) {
             let text = format!("waits for votes that confirm that {}", self.describe_return(seats));
             return Step::wait(ReasonCode::Gathering, text);
         }
@@ -69,16 +74,27 @@ impl ClusterView<'_> {
         self.abort_attempt(ReasonCode::Recoverable, &why)
     }
 
-    /// A vote may be older than the last fence or approval, but stays fresh only for `timers.lin`.
-    fn votes_may_predate_records(&self) -> bool {
-        self.waited_since(self.core.known.since.milestone.map(|(_, at)| at)) <= self.timers().lin
+    /// Whether a read of votes, this long ago, was late enough to show the state after the last fence or approval.
+    fn follows_records(&self, age: Span) -> bool {
+        let milestone = self.core.known.since.milestone.map(|(_, at)| at);
+        self.waited_since(milestone) > age + self.timers().lin
+    }
+
+    /// Failed reads are repeated for the confirmation time only, so that one broken object does not prevent a restore.
+    fn needs_later_read(&self, seat_id: SeatId) -> bool {
+        let (votes, confirm) = (&self.core.known.votes, self.timers().confirm);
+        let is_late = |read: Option<Moment>, by: Span| {
+            read.is_some_and(|at| self.follows_records(self.now.since(at) + by))
+        };
+        let gives_up = is_late(votes.read_at(), confirm) && votes.watched_for() > confirm;
+        !is_late(votes.seat_read_at(seat_id), Span(0)) && !gives_up
     }
 
     /// An operator may put data back and approve at once, before any vote shows that data.
     pub(super) fn await_votes_after_approval(&self, standing: &FenceStatus) -> Option<Step> {
-        let is_due = !self.ctrl.approved.is_empty()
-            && self.fenced_without_data(standing).any(|id| self.may_have_later_writes(id))
-            && self.votes_may_predate_records();
+        let is_awaited = |id| self.may_have_later_writes(id) && self.needs_later_read(id);
+        let is_due =
+            !self.ctrl.approved.is_empty() && self.fenced_without_data(standing).any(is_awaited);
         let text = "the restore is approved; waits for new votes, in case data was just put back";
         is_due.then(|| Step::wait(ReasonCode::Gathering, text))?
     }

@@ -113,6 +113,7 @@ impl World {
             ("cut-table", [how]) => self.table_cut = *how == "on",
             ("copy-table", []) => self.back_up_table(),
             ("truncate-vote", [name]) => self.truncate_vote(name),
+            ("mend-votes", []) => self.truncated_votes.clear(),
             ("unlist", [name]) => drop(self.unlisted.insert((*name).to_owned())),
             ("list", [name]) => drop(self.unlisted.remove(*name)),
             ("old-password", []) => self.old_password = true,
