@@ -47,7 +47,7 @@ pub struct DryRunDocument {
     pub loses: String,
     /// What each node would do.
     pub nodes: Vec<NodeSteps>,
-    /// Milliseconds that this node took to download and check the snapshot; null if that failed.
+    /// Milliseconds that this node took to download and check the snapshot; null if it could not.
     pub measured_ms: Option<u64>,
     /// About how many seconds clients could not connect; null if nothing was measured.
     pub estimate: Option<u64>,

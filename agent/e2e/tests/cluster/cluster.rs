@@ -101,3 +101,14 @@ pub(crate) async fn until_prints(cluster: &Cluster, line: &str, text: &str) -> S
     };
     cluster.until(&format!("`{line}` prints {text}"), prints).await.expect("in time")
 }
+
+/// The attempt that waits for approval. On a busy machine the short timers may have begun and aborted others before it.
+pub(crate) async fn asking_attempt(cluster: &Cluster) -> u64 {
+    let said = until_prints(cluster, "status", "requorum approve").await;
+    let number = said.split_whitespace().skip_while(|it| *it != "approve").nth(1);
+    number.and_then(|it| it.parse().ok()).expect("an attempt")
+}
+
+pub(crate) async fn approve(cluster: &Cluster) {
+    exits(&cluster.hosts[0], &format!("approve {}", asking_attempt(cluster).await), 0).await;
+}

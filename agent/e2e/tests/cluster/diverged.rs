@@ -807,7 +807,7 @@ async fn rollback_of_differing_members() -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_undo_brings_back_the_data_of_a_member_that_differs_from_the_restored_one() {
     let cluster = rollback_of_differing_members().await;
-    succeeds(&cluster, &["approve", "1"]).await;
+    cluster::approve(&cluster).await;
     cluster.healed(2).await.expect("it is restored");
     // The approved restore may take any member's data. That member has nothing to undo, unless the bucket has a
     // higher revision of the one that differs.

@@ -1,13 +1,14 @@
 //! What operators do while a restore waits.
 
-use crate::cluster::{bucket, etcd_dir, exits, program, put, until_prints};
+use crate::cluster::{
+    approve, asking_attempt, bucket, etcd_dir, exits, get, program, put, until_prints,
+};
 use agent_ports::object_store::ObjectStore as _;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Wipe,
     status::says,
     stores::PREFIX,
-    verdict::connect_patiently,
 };
 use std::fs;
 
@@ -40,16 +41,15 @@ async fn data_that_is_put_back_after_its_fence_is_restored() {
     fs::rename(&member, &aside).expect("moved");
     cluster.hosts[1..].iter().try_for_each(|host| host.wipe(Wipe::Data)).expect("wiped");
     cluster.hosts.iter_mut().try_for_each(|host| host.start_agent()).expect("started");
-    until_prints(&cluster, "status", "requorum approve 1").await;
+    let first = asking_attempt(&cluster).await;
 
     fs::rename(&aside, &member).expect("put back");
     // This is refused if the agents have already noticed the data.
-    cluster.hosts[1].run(&["approve", "1"]).await.expect("the program runs");
-    until_prints(&cluster, "status", "requorum approve 2").await;
-    exits(&cluster.hosts[0], "approve 2", 0).await;
+    cluster.hosts[1].run(&["approve", &first.to_string()]).await.expect("the program runs");
+    until_prints(&cluster, "status", &format!("requorum approve {}", first + 1)).await;
+    approve(&cluster).await;
     cluster.healed(2).await.expect("it is restored");
-    let mut etcd = connect_patiently(&cluster.hosts[1].client_url).await.expect("etcd answers");
-    assert_eq!(etcd.get("key", None).await.expect("read").kvs()[0].value(), b"unsaved");
+    assert_eq!(get(&cluster.hosts[1]).await, "unsaved");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,12 +60,15 @@ async fn a_rollback_that_another_one_replaces_is_not_reported_as_done() {
     exits(host, "pause --because test", 0).await;
     let replace = async {
         until_prints(&cluster, "history", "requests a rollback").await;
-        for line in ["abort", &second, "resume"] {
-            exits(host, line, 0).await;
+        // The waiting command must not see the time between the two requests.
+        host.pause_agent().expect("paused");
+        for line in ["abort", &second] {
+            exits(&cluster.hosts[1], line, 0).await;
         }
+        host.continue_agent().expect("continued");
+        exits(&cluster.hosts[1], "resume", 0).await;
     };
     let waiting = first + " --wait --timeout 2m";
     let (said, ()) = tokio::join!(exits(host, &waiting, 12), replace);
-    // On a slow machine the command may see the abort before the second request.
-    assert!(says(&said, "restore other data") || says(&said, "it was aborted"), "{said}");
+    assert!(says(&said, "restore other data"), "{said}");
 }

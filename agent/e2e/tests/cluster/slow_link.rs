@@ -1,6 +1,6 @@
 //! Saves and restores with a slow link between each node and the bucket.
 
-use crate::cluster::{bucket, etcd_dir, exits, get, program, put, until_prints};
+use crate::cluster::{approve, bucket, etcd_dir, exits, get, program, put, until_prints};
 use agent_ports::{
     local_file::LocalFile,
     object_store::{ObjectStore as _, PutOutcome},
@@ -127,7 +127,7 @@ async fn an_operator_is_asked_if_all_disks_are_lost_before_the_upload() {
     cluster.hosts[2].start_agent().expect("started");
     links.iter().for_each(|it| it.set_megabits(Link::FAST));
     until_prints(&cluster, "status", "etcd3, the only survivor").await;
-    exits(&cluster.hosts[0], "approve 2", 0).await;
+    approve(&cluster).await;
     cluster.healed(3).await.expect("it is restored");
     assert_eq!(get(&cluster.hosts[0]).await, "saved");
 }
@@ -156,7 +156,7 @@ async fn undo_on_the_other_site(approves_first: bool) {
     until_prints(&cluster, "status", "etcd1, the only survivor").await;
     until_prints(&cluster, "status", "etcd2 may have newer data").await;
     if approves_first {
-        exits(&cluster.hosts[0], "approve 2", 0).await;
+        approve(&cluster).await;
         cluster.healed(3).await.expect("it is restored");
         assert_eq!(get(&cluster.hosts[0]).await, "saved");
     }
@@ -175,8 +175,19 @@ async fn an_undo_replaces_a_request_to_restore_without_the_survivor() {
         .await;
     until_prints(&cluster, "status", "etcd2 may have newer data").await;
     let said = exits(&cluster.hosts[0], "restore --dry-run", 12).await;
-    assert!(said.contains("APPROVAL_NEEDED"), "{said}");
+    assert!(said.contains("APPROVAL_NEEDED") && !said.contains("NO_SNAPSHOT"), "{said}");
+    assert!(said.contains("inc/1/snap/") && said.contains("at least"), "{said}");
     exits(&cluster.hosts[0], "restore --undo --dry-run", 0).await;
     exits(&cluster.hosts[0], "restore --undo --because TEXT --wait --timeout 90s", 0).await;
     assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_shows_the_local_salvage_of_a_waiting_attempt() {
+    let settings = &[FIRST, NO_SAVES, NO_TESTS, ("REQUORUM_MODE", "ask")];
+    let (cluster, _links) = filled(3, settings, 8, 1).await;
+    wipe(&cluster.hosts[..2]);
+    until_prints(&cluster, "status", "revision 23 is restored").await;
+    let said = exits(&cluster.hosts[0], "restore --dry-run", 0).await;
+    assert!(said.contains(&format!("{:020}", 23)) && !said.contains("verified"), "{said}");
 }

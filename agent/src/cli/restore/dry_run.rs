@@ -33,7 +33,6 @@ pub(super) async fn show(
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let min_etcd = source.min_etcd.map(|version| version.to_string());
     let named = plan.preview_key(lazy).await?;
-    let asked = catalog.ctrl.parked_question().filter(|_| named.is_none() && !rollback);
     let request = AgentRequest::Preview { rollback, source: named, min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
@@ -45,9 +44,10 @@ pub(super) async fn show(
     obstacles.extend(forecast.obstacles.iter().map(ReasonDocument::from));
     obstacles.extend(too_full(&status, source.size));
     let nodes = preview.nodes.into_iter();
-    let mut document = DryRunDocument {
+    let document = DryRunDocument {
         schema: "requorum.dry-run/1",
         estimate: source.outage_seconds(&context.settings()?.timers),
+        measured_ms: source.measured().map(|span| span.0),
         source: source.name,
         revision: source.revision,
         size: source.size,
@@ -57,19 +57,8 @@ pub(super) async fn show(
         nodes: nodes
             .map(|(name, left_out)| steps(forecast.with_data.contains(&name), name, left_out))
             .collect(),
-        measured_ms: source.tried.ok().map(|span| span.0),
         obstacles,
     };
-    // The leader also knows sources that are not in the bucket, and those of the incarnation before.
-    if let Some(chosen) =
-        asked.and_then(|it| it.proposal).filter(|it| it.revision != document.revision)
-    {
-        document.source = format!("the source that attempt {} has chosen", catalog.ctrl.attempt);
-        (document.revision, document.age) = (chosen.revision, None);
-        document.revisions_lost = Some(chosen.loss);
-        document.loses = format!("any later writes; {}", protocol::plan::loss_text(chosen.loss));
-        document.obstacles.retain(|it| it.code != ReasonCode::NoSnapshot.name());
-    }
     render::dry_run_with_warnings(&document, &forecast.warnings, context.output);
     match document.obstacles.first() {
         None => Ok(()),

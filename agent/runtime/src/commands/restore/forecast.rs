@@ -46,8 +46,11 @@ impl RestorePlan {
     ) -> Result<RestoreForecast, Problem> {
         let catalog = lazy.get().await?;
         let is_named = self.preview_key(lazy).await?.is_some();
-        // unless a snapshot is named, a newer one is made from the members' data
-        let salvages = !is_named && source.is_comparable && !survivors.is_empty();
+        // unless a source is named or chosen, a newer one is made from the members' data
+        let salvages = !is_named
+            && source.proposed_loss.is_none()
+            && source.is_comparable
+            && !survivors.is_empty();
         let needs_snapshot = !salvages || source.size > 0;
         let mut obstacles = Vec::from_iter(source.tried.clone().err().filter(|_| needs_snapshot));
         let refusal =
@@ -62,6 +65,7 @@ impl RestorePlan {
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
         let behind =
             source.is_comparable.then(|| reached.max(self.reached).saturating_sub(source.revision));
+        let behind = source.proposed_loss.or(behind);
         let known = behind.filter(|it| *it > 0 || diverged.is_empty());
         let names = survivors.iter().map(|(name, _)| (*name).to_owned());
         Ok(RestoreForecast {
@@ -76,9 +80,9 @@ impl RestorePlan {
 }
 
 impl TriedSource {
-    /// The estimated seconds from the first fence until clients are let in; `None` if the check failed.
+    /// The estimated seconds from the first fence until clients are let in; `None` if nothing was measured.
     pub fn outage_seconds(&self, timers: &Timers) -> Option<u64> {
-        let checks = self.tried.as_ref().ok()?.times(PASSES);
+        let checks = self.measured()?.times(PASSES);
         Some((timers.poll.times(ROUNDS) + checks + time_to_start(self.size)).0.div_ceil(1000))
     }
 }

@@ -10,7 +10,7 @@ use protocol::{
     limits::MANIFESTS_READ,
     manifest::{Manifest, SnapshotTrigger},
     reason::{Reason, ReasonCode},
-    registry::RestoreSource,
+    registry::{Proposal, RestoreSource},
     snapshot_checks, source,
     time::Span,
     version::EtcdVersion,
@@ -36,9 +36,18 @@ pub struct TriedSource {
     pub is_comparable: bool,
     /// How long its check took, or why it can't be restored.
     pub tried: Result<Span, Reason>,
+    /// Whether it is only on a survivor's disk, so that this node has not read it.
+    pub(super) is_unread: bool,
+    /// The lost revisions according to the waiting attempt that has chosen it.
+    pub(super) proposed_loss: Option<u64>,
 }
 
 impl TriedSource {
+    /// How long this node took to download and check it.
+    pub fn measured(&self) -> Option<Span> {
+        self.tried.as_ref().ok().copied().filter(|_| !self.is_unread)
+    }
+
     /// Downloads and checks a snapshot.
     pub(super) async fn of(catalog: &SnapshotCatalog, manifest: &Manifest) -> Self {
         let clock = &catalog.executor.ports.clock;
@@ -47,16 +56,50 @@ impl TriedSource {
         let needs = verified.clone().unwrap_or_default();
         let unusable = |why: Problem| Reason::new(ReasonCode::NoSnapshot, why.clause());
         Self {
+            min_etcd: needs.min_etcd.or(manifest.min_etcd),
+            login_refusal: needs.login_refusal,
+            tried: verified.map(|_| clock.now().since(began)).map_err(unusable),
+            is_unread: false,
+            ..Self::unread(catalog, manifest)
+        }
+    }
+
+    fn unread(catalog: &SnapshotCatalog, manifest: &Manifest) -> Self {
+        Self {
             name: manifest.key(),
             revision: manifest.revision,
             size: manifest.size,
             taken: manifest.taken,
-            min_etcd: needs.min_etcd.or(manifest.min_etcd),
-            login_refusal: needs.login_refusal,
+            min_etcd: manifest.min_etcd,
+            login_refusal: None,
             is_comparable: manifest.inc == source::lineage(&catalog.ctrl)
                 && manifest.reason != SnapshotTrigger::Adopted,
-            tried: verified.map(|_| clock.now().since(began)).map_err(unusable),
+            tried: Ok(Span(0)),
+            is_unread: true,
+            proposed_loss: None,
         }
+    }
+
+    /// The source of a waiting attempt. It may be a local salvage, or a snapshot from before the last restore.
+    async fn proposed(catalog: &SnapshotCatalog, revision: u64) -> Result<Option<Self>, Problem> {
+        let SnapshotCatalog { ctrl, executor, uid, .. } = catalog;
+        let table = executor.read_table(uid).await;
+        let (_, added) = table.map_err(|failure| failed(failure, "reading the lock table"))?;
+        let local =
+            added.local_salvage().filter(|it| (it.inc, it.revision) == (ctrl.inc, revision));
+        if let Some(manifest) = local {
+            return Ok(Some(Self::unread(catalog, manifest)));
+        }
+        let before = ctrl.source.as_ref().and_then(|it| Manifest::inc_of(&it.object.as_ref()?.key));
+        for inc in [Some(ctrl.inc), before].into_iter().flatten() {
+            let (all, _) = catalog.manifests(inc, MANIFESTS_READ).await?;
+            let mut trusted =
+                all.iter().filter(|it| snapshot_checks::is_trusted(it, &ctrl.adopted));
+            if let Some(manifest) = trusted.find(|it| it.revision == revision) {
+                return Ok(Some(Self::of(catalog, manifest).await));
+            }
+        }
+        Ok(None)
     }
 
     pub(super) async fn of_local(catalog: &SnapshotCatalog, state: &LocalState) -> Self {
@@ -69,6 +112,8 @@ impl TriedSource {
             login_refusal: catalog.executor.snapshots.login_refusal(state.path()).await,
             is_comparable: state.is_comparable,
             tried: Ok(state.took),
+            is_unread: false,
+            proposed_loss: None,
         }
     }
 
@@ -100,6 +145,8 @@ impl TriedSource {
             tried: verified
                 .map(|_| clock.now().since(began))
                 .map_err(|why| Reason::new(ReasonCode::NoSnapshot, why)),
+            is_unread: false,
+            proposed_loss: None,
         }
     }
 }
@@ -111,6 +158,13 @@ pub(super) async fn try_out(
 ) -> Result<TriedSource, Problem> {
     let found =
         if name.is_some() { Some(catalog.find(name).await?) } else { catalog.chosen().await? };
+    let proposal = catalog.ctrl.parked_question().and_then(|it| it.proposal);
+    if let Some(Proposal { revision, loss }) = proposal.filter(|_| name.is_none())
+        && found.as_ref().is_none_or(|it| it.revision != revision)
+        && let Some(source) = TriedSource::proposed(catalog, revision).await?
+    {
+        return Ok(TriedSource { proposed_loss: Some(loss), ..source });
+    }
     let Some(manifest) = found else { return Ok(TriedSource::without_snapshot(catalog).await) };
     let mut source = TriedSource::of(catalog, &manifest).await;
     if name.is_some() && !snapshot_checks::is_trusted(&manifest, &catalog.ctrl.adopted) {
