@@ -591,7 +591,8 @@ async fn a_longer_log_of_another_copy_does_not_take_the_place_of_the_kept_data()
     let (_, text) = run(&cluster.hosts[0], &["restore", "--rollback", "--dry-run"]).await;
     let file = text.split_whitespace().find(|it| it.ends_with("member.~1~/snap/db")).expect(&text);
     let from = ["restore", "--rollback", "--from", file, "--wait", "--because", "a test"];
-    must(&cluster.hosts[0], &from).await;
+    let (code, text) = run(&cluster.hosts[0], &from).await;
+    assert!(code == 0 && says(&text, "may lack the last writes"), "{text}");
     assert_eq!(keys(&cluster).await, ["/other"]);
 }
 

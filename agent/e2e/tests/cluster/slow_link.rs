@@ -9,6 +9,7 @@ use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
     link::Link,
+    status::says,
     stores::{PREFIX, Stores},
     verdict::connect_patiently,
 };
@@ -190,4 +191,6 @@ async fn a_dry_run_shows_the_local_salvage_of_a_waiting_attempt() {
     until_prints(&cluster, "status", "revision 23 is restored").await;
     let said = exits(&cluster.hosts[0], "restore --dry-run", 0).await;
     assert!(said.contains(&format!("{:020}", 23)) && !said.contains("verified"), "{said}");
+    let said = exits(&cluster.hosts[0], "restore --from latest --because test", 0).await;
+    assert!(says(&said, "the waiting restore has revision 23"), "{said}");
 }

@@ -67,7 +67,7 @@ impl RestorePlan {
             return Self::of_past(lazy, point).await;
         }
         let Some(name) = name else { return Ok(Self::default()) };
-        let named = |key| Ok(Self { source: Source::Named(key), ..Self::default() });
+        let named = |key| Self { source: Source::Named(key), ..Self::default() };
         let is_key = matches!(SnapshotName::parse(name), SnapshotName::Key(_));
         let found = async {
             let catalog = lazy.get().await?;
@@ -78,15 +78,23 @@ impl RestorePlan {
             Err(problem) if problem.code == Code::NoSnapshot && name.contains(':') => {
                 return Err(problem);
             }
-            Err(_) if is_key => return named(name.into()), // the agent needs no settings for that
+            Err(_) if is_key => return Ok(named(name.into())), // the agent needs no settings for that
             Err(problem) => return Err(problem),
         };
         let is_ended = manifest.inc < lineage(&catalog.ctrl);
         if is_ended && may_go_back {
             return Self::of_past(lazy, point).await;
         }
+        let proposal = catalog.ctrl.parked_question().and_then(|it| it.proposal);
+        let newer = proposal.map(|it| it.revision).filter(|it| *it > manifest.revision);
+        let warnings = Vec::from_iter(newer.map(|newer| {
+            format!(
+                "this snapshot has revision {}, while the waiting restore has revision {newer}",
+                manifest.revision
+            )
+        }));
         if is_key {
-            return named(name.into());
+            return Ok(Self { warnings, ..named(name.into()) });
         }
         if manifest.inc != lineage(&catalog.ctrl) {
             return Err(Problem::new(
@@ -96,7 +104,7 @@ impl RestorePlan {
             .next("restore without --from first, and then roll back to it"));
         }
         catalog.notice(&format!("{name} is {}", manifest.key()));
-        named(manifest.key())
+        Ok(Self { warnings, ..named(manifest.key()) })
     }
 
     /// The plan for a revision that no snapshot has reached. `live`: the running etcd.
@@ -142,6 +150,9 @@ impl RestorePlan {
                 "the file seems to hold no Kubernetes objects, but this etcd serves Kubernetes"
                     .into(),
             );
+        }
+        if Path::new(path).ends_with("snap/db") {
+            warnings.push("a member's database may lack the last writes in its log, if etcd was killed or still runs".into());
         }
         let summary = format!("all data is replaced by revision {} of {path}", imported.revision);
         let state = LocalState {
