@@ -251,10 +251,14 @@ impl ReceivedVotes {
     /// Whether failed reads may hide a veto of `seat_id`. After the confirmation time its agent is treated like one that
     /// can't reach the bucket, so that one broken object does not prevent every restore. Fences keep that safe (S21).
     fn may_hide_veto(&self, seat_id: SeatId, timers: &Timers) -> bool {
-        let since = self.seat_read_at(seat_id).max(self.reading_since);
-        let unread =
-            self.read_at.zip(since).map_or(Span(0), |(read_at, since)| read_at.since(since));
+        let unread = self.unread_for(seat_id);
         unread > timers.gap && unread <= timers.gap + timers.confirm
+    }
+
+    /// How long reads of this vote alone have failed.
+    pub(crate) fn unread_for(&self, seat_id: SeatId) -> Span {
+        let since = self.seat_read_at(seat_id).max(self.reading_since);
+        self.read_at.zip(since).map_or(Span(0), |(read_at, since)| read_at.since(since))
     }
 
     /// How long ago the sequence number of the seat's vote last increased.

@@ -9,7 +9,7 @@ use crate::{
     limits::ABORTS_PER_WINDOW,
     reason::ReasonCode,
     registry::Evidence,
-    time::{Moment, Span},
+    time::Span,
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -38,8 +38,8 @@ impl ClusterView<'_> {
     pub(crate) fn returned_data(&self, standing: &FenceStatus) -> Vec<SeatId> {
         let votes = &self.core.known.votes;
         let is_back = |id: &SeatId| {
-            // The first vote of a restarted agent is not fresh, but must already hold up the commit.
-            let is_new = votes.unchanged_for(*id) < self.timers().lin && !self.is_vote_unread(*id);
+            // The first vote of a restarted agent is not fresh, nor is one before failed reads. Both hold up the commit.
+            let is_new = votes.unchanged_for(*id) < self.timers().lin && !self.stays_unread(*id);
             let vote = self.vote(*id).or_else(|| votes.last(*id).filter(|_| is_new));
             vote.is_some_and(|it| it.health == Health::Stopped)
         };
@@ -80,14 +80,15 @@ impl ClusterView<'_> {
         self.waited_since(milestone) > age + self.timers().lin
     }
 
-    /// Failed reads are repeated for the confirmation time only, so that one broken object does not prevent a restore.
+    /// Failed reads delay a restore for the confirmation time only, so that one broken object does not prevent it.
+    fn stays_unread(&self, seat_id: SeatId) -> bool {
+        self.core.known.votes.unread_for(seat_id) > self.timers().confirm
+    }
+
     fn needs_later_read(&self, seat_id: SeatId) -> bool {
-        let (votes, confirm) = (&self.core.known.votes, self.timers().confirm);
-        let is_late = |read: Option<Moment>, by: Span| {
-            read.is_some_and(|at| self.follows_records(self.now.since(at) + by))
-        };
-        let gives_up = is_late(votes.read_at(), confirm) && votes.watched_for() > confirm;
-        !is_late(votes.seat_read_at(seat_id), Span(0)) && !gives_up
+        let read = self.core.known.votes.seat_read_at(seat_id);
+        !read.is_some_and(|at| self.follows_records(self.now.since(at)))
+            && !self.stays_unread(seat_id)
     }
 
     /// An operator may put data back and approve at once, before any vote shows that data.
