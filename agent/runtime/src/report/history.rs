@@ -157,7 +157,9 @@ impl HistoryDocument {
     /// Adds an event, unless it is there, or only repeats the last state of the cluster.
     pub(crate) fn add(&mut self, mut event: HistoryEvent) {
         for text in [&mut event.text, &mut event.by] {
-            text.truncate(text.floor_char_boundary(TEXT_BYTES));
+            if text.len() > TEXT_BYTES {
+                text.replace_range(text.floor_char_boundary(TEXT_BYTES - 3).., "...");
+            }
         }
         let last = self.events.iter().rev().find(|it| it.kind.is_state());
         let state = last.map(|last| last.kind);
@@ -302,6 +304,7 @@ pub(crate) mod tests {
         for version in 4000..4400 {
             history.add(HistoryEvent { text: "\u{1}".repeat(5000), ..event(Command, version) });
         }
+        assert!(history.events.last().is_some_and(|it| it.text.ends_with("...")));
         let bytes = history.encode();
         assert!(bytes.len() <= HISTORY_BYTES, "{}", bytes.len());
         assert_eq!(serde_json::from_slice::<HistoryDocument>(&bytes).ok(), Some(history));
