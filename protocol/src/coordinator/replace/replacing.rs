@@ -16,7 +16,7 @@ use crate::{
     mutant::{self, Mutant, WitnessMutant},
     observation::{LogState, MemberHost},
     reason::{Reason, ReasonCode},
-    registry::{Change, ClusterRecord, Operation, Stage},
+    registry::{Change, ClusterRecord, Evidence, Operation, Stage},
     vote::Health,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
@@ -520,7 +520,10 @@ impl ClusterView<'_> {
 
     /// Describes the writes of a member that came back too late for the last restore.
     pub(crate) fn unrestored_writes(&self) -> Option<Reason> {
-        let ended = self.ctrl.predecessor().filter(|it| !it.is_named)?;
+        // An operator who names a source gives up the later writes of the members that take part.
+        let fenced =
+            self.mine.fence.as_ref().filter(|it| it.kind == Evidence::Consent).map(|it| it.inc);
+        let ended = self.ctrl.predecessor().filter(|it| !it.is_named || fenced != Some(it.inc))?;
         let own = self.provenance().filter(|it| it.cluster_id == ended.cluster_id)?.revision;
         let restored = Some(self.ctrl.source.as_ref()?.revision).filter(|it| *it < own)?;
         let text = alloc::format!(
