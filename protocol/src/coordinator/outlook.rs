@@ -7,7 +7,10 @@
 
 use crate::{
     cluster::{SeatId, blocking, quorum},
-    coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
+    coordinator::{
+        cluster_view::ClusterView, known::lanes::BACKOFF_DOUBLINGS, policy::Mode,
+        state::Coordinator,
+    },
     effect::Lane,
     fence,
     observation::ProbeResult,
@@ -189,9 +192,13 @@ impl ClusterView<'_> {
         Some(since.max(self.served()))
     }
 
+    /// The names of the voters with such a vote, apart from machines that were attested to be gone.
     pub(crate) fn voters_that_are(&self, healths: &[Health]) -> Vec<String> {
         let is_so = |id: &SeatId| self.health_of(*id).is_some_and(|it| healths.contains(&it));
-        self.voters().filter(is_so).map(|seat_id| self.name(seat_id)).collect()
+        self.voters()
+            .filter(|id| is_so(id) && !self.is_attested_away(*id))
+            .map(|seat_id| self.name(seat_id))
+            .collect()
     }
 
     /// Whether the members that report intact data form a quorum, and no half of them goes on alone.
@@ -247,9 +254,13 @@ impl ClusterView<'_> {
             // Agents may restart together, and each watches its seat for two vote periods before it votes.
             let limit =
                 if self.core.observes { timers.vote + timers.vote.half() } else { timers.lin };
+            // An agent does not vote without the lock table, and tries it again only after its backoff.
+            let retry = timers.poll.times(1 << BACKOFF_DOUBLINGS) + limit;
+            let may_lack_table =
+                self.core.known.table.back_at.is_some_and(|at| self.now.since(at) < retry);
             return if self.records.is_attested(seat_id, ctrl.inc) || self.is_vacant(seat_id) {
                 MemberState::Dead
-            } else if unchanged >= limit {
+            } else if unchanged >= limit && !may_lack_table {
                 MemberState::Unreachable
             } else {
                 MemberState::Unknown

@@ -10,6 +10,9 @@ use crate::{
 };
 use alloc::collections::BTreeMap;
 
+/// A lane waits one poll after a failure, and twice as long after each of this many more.
+pub(crate) const BACKOFF_DOUBLINGS: u32 = 4;
+
 /// All lanes of one agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Lanes {
@@ -50,7 +53,7 @@ impl Lanes {
     /// Starts the lane's backoff after a failure.
     pub(crate) fn failed(&mut self, lane: Lane, now: Moment, kind: FailureKind, timers: &Timers) {
         let failures = self.failures.entry(lane).or_insert(0);
-        let rest = timers.poll.times(1 << (*failures).min(4));
+        let rest = timers.poll.times(1 << (*failures).min(BACKOFF_DOUBLINGS));
         *failures = failures.saturating_add(1);
         self.not_before.insert(lane, now + rest);
         if kind != FailureKind::Bad {

@@ -49,8 +49,10 @@ pub(crate) struct VoteExchange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LastRead {
     pub(crate) records: Option<(Moment, Arc<Records>)>,
-    /// A read by this process has failed.
+    /// The last read has failed.
     pub(crate) has_failed: bool,
+    /// When reads last succeeded again after an outage.
+    pub(crate) back_at: Option<Moment>,
     /// A write has ended since the last read, so the table must be read before anything else is decided.
     pub(crate) must_read: bool,
     /// Signs that the lock table was restored from an older backup.

@@ -375,6 +375,11 @@ impl VolatileState {
             (self.snapshots.catalogue, self.snapshots.ended) = (None, None);
         }
         self.table.must_read |= self.table.contradictions.compare_records(now, &records);
+        let is_outdated =
+            self.table.records.as_ref().is_none_or(|(at, _)| asked.since(*at) > timers.lin);
+        if core::mem::take(&mut self.table.has_failed) && is_outdated {
+            self.table.back_at = Some(now);
+        }
         self.table.records = Some((asked, records));
     }
 
