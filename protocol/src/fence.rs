@@ -236,6 +236,12 @@ pub fn seats_concerned(ctrl: &ClusterRecord) -> Vec<SeatId> {
     seats.into_iter().collect()
 }
 
+/// Whether a restore may take data from this seat. It takes none from a member that was taken out, or whose machine was
+/// attested to be gone.
+pub fn may_supply_data(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId) -> bool {
+    seats_concerned(ctrl).contains(&seat_id) && !records.is_attested(seat_id, ctrl.inc)
+}
+
 /// F1: the fence record of `seat_id`, if it is of the present incarnation and attempt. One with a misread log
 /// does not count, because configurations are missing in it.
 fn fence_of_attempt<'a>(

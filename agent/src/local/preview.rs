@@ -41,7 +41,7 @@ pub struct DryRunDocument {
     pub size: u64,
     /// Its age in seconds, or null.
     pub age: Option<u64>,
-    /// The minimum number of revisions lost; null if revisions can't be compared.
+    /// The minimum number of revisions lost; null if it is unknown.
     pub revisions_lost: Option<u64>,
     /// What would be lost, in one sentence.
     pub loses: String,

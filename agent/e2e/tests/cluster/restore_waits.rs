@@ -72,3 +72,19 @@ async fn a_rollback_that_another_one_replaces_is_not_reported_as_done() {
     let (said, ()) = tokio::join!(exits(host, &waiting, 12), replace);
     assert!(says(&said, "restore other data"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_does_not_count_on_an_attested_machine_that_is_back() {
+    let mut cluster = started().await;
+    saved(&cluster, "saved").await;
+    put(&cluster.hosts[2], "unsaved").await;
+    cluster.hosts.iter_mut().try_for_each(|host| host.power_off()).expect("off");
+    for host in &mut cluster.hosts[..2] {
+        host.wipe(Wipe::Data).and_then(|()| host.start_agent()).expect("restarted");
+    }
+    until_prints(&cluster, "attest etcd3 --because gone", "").await;
+    asking_attempt(&cluster).await;
+    cluster.hosts[2].start_agent().expect("started");
+    let said = until_prints(&cluster, "restore --dry-run", "does not use the data of etcd3").await;
+    assert!(!says(&said, "no write that is on"), "{said}");
+}

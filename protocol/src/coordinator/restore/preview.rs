@@ -45,6 +45,7 @@ impl Coordinator {
             view.decide_restore(request.clone()).err(),
             view.is_busy_or_paused(request),
             view.too_few_fences(request),
+            view.silent_survivor().filter(|_| request.source.is_none()),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),
             view.too_few_nodes(Some(&source)).filter(|_| !is_one_enough),
         ];

@@ -21,7 +21,7 @@ use crate::{
     member_data::DataState,
     mutant::{self, Mutant, WitnessMutant},
     observation::LogSummary,
-    reason::ReasonCode,
+    reason::{Reason, ReasonCode},
     registry::{Phase, RestoreSource, Salvage, Survivor},
     source,
     time::Moment,
@@ -232,6 +232,18 @@ impl ClusterView<'_> {
         self.committed_source().filter(|_| self.ctrl.phase == Phase::Fencing)?;
         let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
         self.salvage_of(seat_id).is_none().then_some(seat_id)
+    }
+
+    /// For a dry run: the attempt has a survivor that stopped voting before its data was in the bucket.
+    pub(super) fn silent_survivor(&self) -> Option<Reason> {
+        (self.ctrl.phase == Phase::Fencing && self.ctrl.parked.is_none()).then_some(())?;
+        let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
+        let text = alloc::format!(
+            "a restore is in progress, and {} has stopped reporting before its data was saved",
+            self.name(seat_id)
+        );
+        (self.vote(seat_id).is_none() && self.salvage_of(seat_id).is_none())
+            .then(|| Reason::new(ReasonCode::Salvaging, text))
     }
 
     /// The member whose data an attempt asks an operator about: its machine has recorded in this attempt that

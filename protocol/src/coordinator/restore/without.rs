@@ -14,8 +14,7 @@ use crate::{
     limits::REVISION_END,
     plan::loss_text,
     reason::{Reason, ReasonCode},
-    registry::Proposal,
-    registry::{ClusterRecord, Phase, RestoreRequest},
+    registry::{ClusterRecord, Phase, Proposal, RestoreRequest, added::Upload},
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -123,10 +122,9 @@ impl ClusterView<'_> {
     /// What the nodes that are left would keep and lose, as far as the last votes show.
     pub(crate) fn expected_restore(&self) -> Option<Proposal> {
         let rest = self.new_seats(None);
-        // No restore uses the data of a member that was taken out.
-        let fenced = fence::seats_concerned(self.ctrl);
-        let votes =
-            rest.iter().filter(|it| fenced.contains(&it.id)).filter_map(|seat| self.vote(seat.id));
+        let usable =
+            rest.iter().filter(|it| fence::may_supply_data(self.ctrl, self.records, it.id));
+        let votes = usable.filter_map(|seat| self.vote(seat.id));
         let has_data = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         let survivors = votes.filter(|it| it.inc == self.ctrl.inc && has_data.contains(&it.health));
         let revision = survivors.map(|vote| vote.revision).max().max(self.saved_revision())?;
@@ -139,7 +137,13 @@ impl ClusterView<'_> {
             return format!("All writes after the snapshot {key} are lost");
         }
         let Some(Proposal { revision, loss }) = self.expected_restore() else {
-            return "No remaining node has current data, so the newest snapshot is restored".into();
+            let text = if self.local_source().is_some_and(|it| it.upload != Upload::Done) {
+                "The survivor has not uploaded its data, so all writes since the last snapshot before its restore \
+                 may be lost; `requorum status` then names that snapshot and asks for approval"
+            } else {
+                "No remaining node has current data, so the newest snapshot is restored, and later writes are lost"
+            };
+            return text.into();
         };
         format!(
             "Writes up to revision {revision} are kept; later ones that reached only those machines are lost (by the last votes, {})",

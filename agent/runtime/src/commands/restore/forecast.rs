@@ -4,8 +4,13 @@ use super::{
     plan::RestorePlan,
     trial::{TriedSource, diverged_data, newer_doubtful},
 };
-use crate::{commands::catalog::LazyCatalog, exit::Problem, report::units::duration};
+use crate::{
+    commands::{catalog::LazyCatalog, stores::failed},
+    exit::Problem,
+    report::units::duration,
+};
 use protocol::{
+    fence::may_supply_data,
     limits::{Timers, time_to_start},
     reason::{Reason, ReasonCode},
 };
@@ -21,7 +26,7 @@ const ROUNDS: u64 = 6;
 pub struct RestoreForecast {
     /// The age of the source in seconds.
     pub age: Option<u64>,
-    /// The minimum number of revisions lost; `None` if revisions can't be compared.
+    /// The minimum number of revisions lost; `None` if it is unknown.
     pub revisions_lost: Option<u64>,
     /// What would be lost, in one sentence.
     pub loses: String,
@@ -46,6 +51,13 @@ impl RestorePlan {
     ) -> Result<RestoreForecast, Problem> {
         let catalog = lazy.get().await?;
         let is_named = self.preview_key(lazy).await?.is_some();
+        let table = catalog.executor.read_table(&catalog.uid).await;
+        let (records, _) = table.map_err(|failure| failed(failure, "reading the lock table"))?;
+        let (survivors, unused): (Vec<_>, Vec<_>) =
+            survivors.iter().copied().partition(|(name, _)| {
+                let seat = catalog.ctrl.seat_named(name);
+                seat.is_some_and(|it| may_supply_data(&catalog.ctrl, &records, it.id))
+            });
         // unless a source is named or chosen, a newer one is made from the members' data
         let salvages = !is_named
             && source.proposed_loss.is_none()
@@ -53,6 +65,7 @@ impl RestorePlan {
             && !survivors.is_empty();
         let needs_snapshot = !salvages || source.size > 0;
         let mut obstacles = Vec::from_iter(source.tried.clone().err().filter(|_| needs_snapshot));
+        let is_missing = !salvages && obstacles.iter().any(|it| it.code == ReasonCode::NoSnapshot);
         let refusal =
             source.login_refusal.clone().filter(|_| rollback && !salvages && catalog.ctrl.opened);
         obstacles.extend(refusal.map(|why| Reason::new(ReasonCode::EtcdRefuses, why)));
@@ -60,7 +73,9 @@ impl RestorePlan {
             obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
         }
         let diverged = diverged_data(catalog).await?;
-        let set_aside = diverged.iter().map(|(name, data)| data.fate(name));
+        let set_aside = diverged.iter().map(|(name, data)| data.fate(name)).chain(unused.iter().map(|(name, _)| {
+            format!("the restore does not use the data of {name}, which was attested to be gone or is not a member")
+        }));
         let age =
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
         let behind =
@@ -70,8 +85,13 @@ impl RestorePlan {
         let names = survivors.iter().map(|(name, _)| (*name).to_owned());
         Ok(RestoreForecast {
             age,
-            revisions_lost: if salvages { Some(0) } else { behind }.filter(|_| diverged.is_empty()),
-            loses: loses(source.revision, known, age, salvages.then_some(survivors)),
+            revisions_lost: if salvages { Some(0) } else { behind }
+                .filter(|_| diverged.is_empty() && !is_missing),
+            loses: if is_missing {
+                "unknown, because this snapshot can't be restored".into()
+            } else {
+                loses(source.revision, known, age, salvages.then_some(&survivors))
+            },
             with_data: names.chain(diverged.keys().cloned()).collect(),
             obstacles,
             warnings: set_aside.chain(self.warnings.iter().cloned()).collect(),

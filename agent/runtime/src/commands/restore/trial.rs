@@ -127,7 +127,7 @@ impl TriedSource {
         let local = table.as_ref().ok().and_then(|(_, added)| added.local_salvage());
         let verified = match key {
             Some(key) if local.is_some_and(|it| it.data == *key) => Err(
-                "a survivor has gone first, and the cluster has no snapshot yet; `requorum status` shows the upload".into(),
+                "a survivor has gone first, and has not uploaded this data; if its disk is lost, the agents ask before they restore an older snapshot".into(),
             ),
             Some(key) => {
                 catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
