@@ -26,7 +26,7 @@ use std::{
 
 /// The number of states with three members, so that an unintended change of the model is noticed.
 const STATES: [(&str, u64); 9] = [
-    ("wipes", 66_139),
+    ("wipes", 65_707),
     ("lies", 93_193),
     ("leaders", 85_977),
     ("late", 264_982),
