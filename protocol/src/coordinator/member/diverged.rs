@@ -205,6 +205,7 @@ impl<'a> ClusterView<'a> {
         if self.ctrl.phase == Phase::Fencing && self.is_chosen(diverged) {
             return self
                 .fencing_part()
+                .or_else(|| self.mark_without_fence())
                 .or_else(|| self.save_diverged(diverged).filter(|_| !is_stored));
         }
         self.ctrl.op.as_ref().filter(|op| op.seat_id == self.seat_id)?;

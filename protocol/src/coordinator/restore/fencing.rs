@@ -86,6 +86,18 @@ impl ClusterView<'_> {
             .or_else(|| self.salvage())
     }
 
+    /// A seat outside the voters needs no fence, but its diverged data must not start again once it is saved.
+    pub(crate) fn mark_without_fence(&self) -> Option<Step> {
+        if fence::seats_concerned(self.ctrl).contains(&self.seat_id) {
+            return None;
+        }
+        let attempt = AttemptId { inc: self.ctrl.inc, attempt: self.ctrl.attempt };
+        match self.core.known.fence.marker_written {
+            Some((marker, _)) if marker >= attempt => self.confirm_stopped(),
+            Some(_) | None => self.write_fence_marker(attempt),
+        }
+    }
+
     /// Only the machine that ran the member may fence it. If nobody ran it, the owner of the seat may
     /// (docs/protocol/fences.md#who-may-write-a-fence).
     fn may_fence_seat(&self) -> bool {
