@@ -252,6 +252,22 @@ impl Sim {
         }
     }
 
+    /// The first entry that a last survivor committed alone, if its disk was destroyed before the record followed it.
+    pub(super) fn lost_with_last_survivor(&self, ctrl: &ClusterRecord) -> Option<usize> {
+        let followed = |it: &&Branch| it.is_followed && Some(it.cluster) == ctrl.cluster_id;
+        let (index, Entry::Members(peers)) =
+            self.branches.all.iter().rfind(followed)?.forced.as_ref()?
+        else {
+            return None;
+        };
+        let committed = &self.history.by_cluster.get(&ctrl.cluster_id?)?.committed;
+        let stayed_alone =
+            committed.iter().skip(*index).all(|(_, it)| !matches!(it, Entry::Members(_)));
+        let is_destroyed = peers.iter().all(|it| self.log_of(ctrl.inc, it.id).is_none());
+        // Forcing appends two entries, and `index` is that of the second.
+        (stayed_alone && is_destroyed && ctrl.members.len() > peers.len()).then(|| index - 1)
+    }
+
     /// A commit that keeps a branch has every acknowledged write that one of its recorded members holds.
     fn check_choice(&mut self, recorded: &[(usize, usize)], new: &ClusterRecord) {
         let object = new.source.as_ref().and_then(|it| it.object.as_ref());

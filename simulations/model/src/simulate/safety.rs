@@ -243,7 +243,7 @@ impl Sim {
         };
         let committed =
             self.history.by_cluster.get(&cluster).map_or(0, |history| history.committed.len());
-        for index in 1..=committed {
+        for index in 1..self.lost_with_last_survivor(old).unwrap_or(committed + 1) {
             self.check_covered(cluster, index);
         }
     }
