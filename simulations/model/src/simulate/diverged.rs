@@ -1,7 +1,7 @@
 //! Checks what happens to diverged data (S29). A branch is a history that an operator has begun by hand. The simulator
 //! knows each one from its beginning, and does not use the agents' rule for recognizing it.
 
-use super::Sim;
+use super::{Sim, history::ClusterHistory};
 use crate::world::{
     etcd::{Entry, MemberState},
     machine::Machine,
@@ -29,14 +29,23 @@ struct Branch {
     confirmed: BTreeSet<usize>,
     /// The writes that a machine held when an operator approved a restore without its confirmed data, by attempt.
     given_up: BTreeSet<(u64, usize, u64)>,
-    /// The record has followed its last survivor, so it is the cluster's history now.
+    /// An agent has taken its member for the last survivor, so it is the cluster's history now.
     is_followed: bool,
+}
+
+impl Branch {
+    fn has(&self, state: &MemberState) -> bool {
+        (self.cluster, self.base_sum) == (state.cluster, state.base_sum)
+            && self.forced.as_ref().is_none_or(|(at, entry)| state.log.entry(*at) == Some(entry))
+    }
 }
 
 /// All branches of a run.
 #[derive(Default)]
 pub(super) struct Branches {
     all: Vec<Branch>,
+    /// A followed branch whose voters are not on record yet, and the history that it has replaced.
+    unrecorded: Option<(usize, ClusterHistory)>,
     /// The members whose origin is on record.
     origins: BTreeSet<MemberId>,
     /// The seats whose diverged data was on record at the last choice.
@@ -71,10 +80,7 @@ impl Branches {
 
     /// The branch that a member belongs to.
     pub(super) fn of(&self, state: &MemberState) -> Option<usize> {
-        let found = self.all.iter().rposition(|it| {
-            (it.cluster, it.base_sum) == (state.cluster, state.base_sum)
-                && it.forced.as_ref().is_none_or(|(at, entry)| state.log.entry(*at) == Some(entry))
-        });
+        let found = self.all.iter().rposition(|it| it.has(state));
         found.filter(|at| !self.all[*at].is_followed)
     }
 
@@ -203,6 +209,9 @@ impl Sim {
             RecordChange::Ctrl { before: Some(old), after: new }
                 if !self.branches.all.is_empty() =>
             {
+                if new.inc == old.inc && new.members != old.members {
+                    self.branches.unrecorded = None;
+                }
                 let recorded = (0..self.machines.len())
                     .filter(|at| added.diverged(before, self.seat_of(*at)).is_some());
                 let recorded =
@@ -252,20 +261,15 @@ impl Sim {
         }
     }
 
-    /// The first entry that a last survivor committed alone, if its disk was destroyed before the record followed it.
-    pub(super) fn lost_with_last_survivor(&self, ctrl: &ClusterRecord) -> Option<usize> {
-        let followed = |it: &&Branch| it.is_followed && Some(it.cluster) == ctrl.cluster_id;
-        let (index, Entry::Members(peers)) =
-            self.branches.all.iter().rfind(followed)?.forced.as_ref()?
-        else {
-            return None;
-        };
-        let committed = &self.history.by_cluster.get(&ctrl.cluster_id?)?.committed;
-        let stayed_alone =
-            committed.iter().skip(*index).all(|(_, it)| !matches!(it, Entry::Members(_)));
-        let is_destroyed = peers.iter().all(|it| self.log_of(ctrl.inc, it.id).is_none());
-        // Forcing appends two entries, and `index` is that of the second.
-        (stayed_alone && is_destroyed && ctrl.members.len() > peers.len()).then(|| index - 1)
+    /// A branch whose last disk is destroyed before the record has followed it never was the cluster's history.
+    pub(super) fn drop_unrecorded_branch(&mut self) {
+        let Some((at, earlier)) = self.branches.unrecorded.take() else { return };
+        let (branch, members) = (&self.branches.all[at], self.machines.iter());
+        let mut members = members.filter(|it| !it.terminated).flat_map(|it| &it.dir().member);
+        if !members.any(|state| branch.has(state)) {
+            let history = self.history.by_cluster.entry(branch.cluster).or_default();
+            (history.committed, history.durable) = (earlier.committed, earlier.durable);
+        }
     }
 
     /// A commit that keeps a branch has every acknowledged write that one of its recorded members holds.
@@ -379,7 +383,11 @@ impl Sim {
         }
         self.history.count("last survivor followed");
         self.branches.all[branch].is_followed = true;
+        let records = self.records();
+        let names_others =
+            records.ctrl.iter().flat_map(|it| &it.members).any(|it| it.id != state.id);
         let history = self.history.by_cluster.entry(state.cluster).or_default();
+        self.branches.unrecorded = names_others.then(|| (branch, history.clone()));
         history.committed = state.log.after(0);
         history.committed.truncate(state.commit);
         history.acked = (state.base_revision + 1..).zip(state.log.writes(state.commit)).collect();

@@ -13,7 +13,7 @@ use protocol::{
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The history of one etcd cluster.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct ClusterHistory {
     /// The committed entries with their terms, in order.
     pub(super) committed: Vec<(u64, Entry)>,

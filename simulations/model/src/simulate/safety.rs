@@ -238,12 +238,13 @@ impl Sim {
             self.check_fallback(old, new);
         }
         self.check_old_quorum();
+        self.drop_unrecorded_branch();
         let Some(cluster) = old.cluster_id.filter(|id| !self.names_former_members(old, *id)) else {
             return;
         };
         let committed =
             self.history.by_cluster.get(&cluster).map_or(0, |history| history.committed.len());
-        for index in 1..self.lost_with_last_survivor(old).unwrap_or(committed + 1) {
+        for index in 1..=committed {
             self.check_covered(cluster, index);
         }
     }
