@@ -205,10 +205,9 @@ impl<'a> ClusterView<'a> {
         if self.ctrl.phase == Phase::Fencing && self.is_chosen(diverged) {
             return self
                 .fencing_part()
-                .or_else(|| self.mark_without_fence())
                 .or_else(|| self.save_diverged(diverged).filter(|_| !is_stored));
         }
-        self.ctrl.op.as_ref().filter(|op| op.seat_id == self.seat_id)?;
+        self.is_being_replaced(self.seat_id).then_some(())?;
         // An undo needs the snapshot. Only data that etcd can't open will never have one.
         let is_unreadable = saved.is_some() && self.copies_are_refused();
         if is_stored || is_unreadable {

@@ -38,7 +38,9 @@ impl ClusterView<'_> {
         if self.ctrl.paused.is_some() || self.stands_by(self.seat_id) {
             return None;
         }
-        if !concerned || !self.may_fence_seat() {
+        let gets_fence = concerned && self.may_fence_seat();
+        // Diverged data gets a marker even without a fence, because it must not start again once it is saved.
+        if !gets_fence && self.diverged.is_none() {
             // A survivor of the predecessor need not be a member of the unopened incarnation.
             return self.owner().filter(|_| !self.ctrl.opened).and_then(|_| self.salvage());
         }
@@ -81,21 +83,9 @@ impl ClusterView<'_> {
                 .or_else(|| self.write_fence_marker(attempt));
         }
         self.confirm_stopped()
-            .or_else(|| self.publish_fence())
+            .or_else(|| self.publish_fence().filter(|_| gets_fence))
             .or_else(|| self.examine_returned_data())
             .or_else(|| self.salvage())
-    }
-
-    /// A seat outside the voters needs no fence, but its diverged data must not start again once it is saved.
-    pub(crate) fn mark_without_fence(&self) -> Option<Step> {
-        if fence::seats_concerned(self.ctrl).contains(&self.seat_id) {
-            return None;
-        }
-        let attempt = AttemptId { inc: self.ctrl.inc, attempt: self.ctrl.attempt };
-        match self.core.known.fence.marker_written {
-            Some((marker, _)) if marker >= attempt => self.confirm_stopped(),
-            Some(_) | None => self.write_fence_marker(attempt),
-        }
     }
 
     /// Only the machine that ran the member may fence it. If nobody ran it, the owner of the seat may
