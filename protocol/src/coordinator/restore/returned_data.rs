@@ -39,7 +39,7 @@ impl ClusterView<'_> {
         let votes = &self.core.known.votes;
         let is_back = |id: &SeatId| {
             // The first vote of a restarted agent is not fresh, nor is one before failed reads. Both hold up the commit.
-            let is_new = votes.unchanged_for(*id) < self.timers().lin && !self.stays_unread(*id);
+            let is_new = votes.unchanged_for(*id) < self.timers().lin;
             let vote = self.vote(*id).or_else(|| votes.last(*id).filter(|_| is_new));
             vote.is_some_and(|it| it.health == Health::Stopped)
         };
@@ -56,7 +56,7 @@ impl ClusterView<'_> {
     /// Holds up the attempt for the data of these seats, and then aborts it. The aborts are limited, because a disk may
     /// stall in each attempt.
     pub(super) fn abort_for(&self, seats: &[SeatId]) -> Option<Step> {
-        if seats.is_empty() || self.ctrl.aborts >= ABORTS_PER_WINDOW {
+        if seats.iter().all(|id| self.stays_unread(*id)) || self.ctrl.aborts >= ABORTS_PER_WINDOW {
             return None;
         }
         let is_confirmed = |id: &SeatId| {
@@ -86,9 +86,10 @@ impl ClusterView<'_> {
     }
 
     fn needs_later_read(&self, seat_id: SeatId) -> bool {
-        let read = self.core.known.votes.seat_read_at(seat_id);
+        let votes = &self.core.known.votes;
+        let tried = votes.read_at().filter(|_| self.stays_unread(seat_id));
+        let read = tried.or_else(|| votes.seat_read_at(seat_id));
         !read.is_some_and(|at| self.follows_records(self.now.since(at)))
-            && !self.stays_unread(seat_id)
     }
 
     /// An operator may put data back and approve at once, before any vote shows that data.
@@ -100,7 +101,8 @@ impl ClusterView<'_> {
         is_due.then(|| Step::wait(ReasonCode::Gathering, text))?
     }
 
-    /// Asks before data is passed over because the aborts are used up. An approved loss does not cover that.
+    /// Asks before data is passed over because the aborts are used up, or no vote confirms it. An approved loss does
+    /// not cover that.
     pub(super) fn ask_about_returned_data(&self, standing: &FenceStatus) -> Option<Step> {
         let seat_id =
             self.returned_voters(standing).into_iter().find(|id| !self.is_approved_without(*id))?;
@@ -117,6 +119,12 @@ impl ClusterView<'_> {
 
     pub(super) fn describe_return(&self, seats: &[SeatId]) -> String {
         let names: Vec<String> = seats.iter().map(|id| self.name(*id)).collect();
-        format!("the data of {} can be read again", names.join(", "))
+        let is_unconfirmed = seats.iter().all(|id| self.stays_unread(*id));
+        let how = if is_unconfirmed {
+            "was there at its last readable vote"
+        } else {
+            "can be read again"
+        };
+        format!("the data of {} {how}", names.join(", "))
     }
 }
