@@ -237,9 +237,12 @@ pub fn seats_concerned(ctrl: &ClusterRecord) -> Vec<SeatId> {
 }
 
 /// Whether a restore may take data from this seat. It takes none from a member that was taken out, or whose machine was
-/// attested to be gone.
+/// attested to be gone. Until an incarnation opens, its predecessor's survivors count too.
 pub fn may_supply_data(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId) -> bool {
-    seats_concerned(ctrl).contains(&seat_id) && !records.is_attested(seat_id, ctrl.inc)
+    let mut earlier = ctrl.predecessor().into_iter().flat_map(|it| &it.survivors);
+    let has_survived = !ctrl.opened && earlier.any(|it| it.seat_id == seat_id);
+    (has_survived || seats_concerned(ctrl).contains(&seat_id))
+        && !records.is_attested(seat_id, ctrl.inc)
 }
 
 /// F1: the fence record of `seat_id`, if it is of the present incarnation and attempt. One with a misread log
@@ -361,9 +364,11 @@ pub fn best_database(
 mod tests {
     use super::*;
     use crate::{
-        cluster::{Instance, Seat},
+        cluster::{ClusterId, Instance, Seat},
         observation::{LogTerms, MemberHost},
-        registry::{Attestation, Operation, SeatRecord, Stage, UnattendedMember},
+        registry::{
+            Attestation, Operation, Predecessor, SeatRecord, Stage, Survivor, UnattendedMember,
+        },
     };
     use alloc::{string::String, vec};
 
@@ -690,5 +695,28 @@ mod tests {
         };
         let status = seen(SeatRecord { attest: Some(attest), fence: Some(fence), ..silent });
         assert!(status.blocks && !status.may_recover, "{status:?}");
+    }
+
+    #[test]
+    fn a_survivor_that_was_left_out_supplies_data_until_the_restore_opens() {
+        let ended = Predecessor {
+            of: 2,
+            inc: 1,
+            cluster_id: ClusterId(1),
+            survivors: vec![Survivor {
+                seat_id: A.seat_id,
+                last: EntryId::default(),
+                has_log: true,
+            }],
+            unsaved: Vec::new(),
+            was_intact: false,
+            loss: 0,
+            is_named: false,
+        };
+        let predecessor = Some(ended.into());
+        let mut ctrl = ClusterRecord { inc: 2, intent: None, op: None, predecessor, ..promoting() };
+        assert!(!may_supply_data(&ctrl, &Records::default(), A.seat_id));
+        ctrl.opened = false;
+        assert!(may_supply_data(&ctrl, &Records::default(), A.seat_id));
     }
 }

@@ -86,6 +86,16 @@ pub fn newest<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a
     of_lineage(ctrl, catalogue, &[]).into_iter().next()
 }
 
+/// The snapshot of incarnation `inc` that a leader has chosen if it proposes this revision.
+pub fn proposed<'a>(
+    ctrl: &ClusterRecord,
+    inc: u64,
+    catalogue: &'a [Manifest],
+    revision: u64,
+) -> Option<&'a Manifest> {
+    newest_first(ctrl, inc, catalogue, &[]).into_iter().find(|it| it.revision == revision)
+}
+
 /// Chooses among the snapshots of the [`lineage`], except those in `bad`, which can't be read.
 pub fn choose(ctrl: &ClusterRecord, catalogue: &[Manifest], bad: &[Digest]) -> SourceChoice {
     let usable = of_lineage(ctrl, catalogue, bad);
@@ -310,6 +320,14 @@ mod tests {
 
     fn opened() -> ClusterRecord {
         ClusterRecord { inc: 1, opened: true, ..ClusterRecord::new("u".into(), Vec::new()) }
+    }
+
+    #[test]
+    fn a_proposal_may_name_a_whole_log_unless_others_have_continued() {
+        let all = [log_ending(2, 40), ending(2, 30), ending(3, 35)];
+        assert_eq!(proposed(&opened(), 1, &all[..2], 40), Some(&all[0]));
+        assert_eq!(proposed(&opened(), 1, &all[..2], 30), Some(&all[1]));
+        assert_eq!(proposed(&opened(), 1, &all, 40), None);
     }
 
     #[test]

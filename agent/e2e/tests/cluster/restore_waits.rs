@@ -87,4 +87,5 @@ async fn a_dry_run_does_not_count_on_an_attested_machine_that_is_back() {
     cluster.hosts[2].start_agent().expect("started");
     let said = until_prints(&cluster, "restore --dry-run", "does not use the data of etcd3").await;
     assert!(!says(&said, "no write that is on"), "{said}");
+    assert!(says(&said, "move its data") && !says(&said, "save its state"), "{said}");
 }

@@ -2,7 +2,7 @@
 
 use super::{
     names::{self, SnapshotName},
-    stores::{failed, read_records, store_problem, unless_failed},
+    stores::{failed, read_records, read_table, store_problem, unless_failed},
 };
 use crate::{
     driver::{Executor, perform, snapshot::temporary_file::DownloadedSnapshot},
@@ -13,7 +13,7 @@ use protocol::{
     effect::{DataEffect, Effect},
     event::Outcome,
     manifest::Manifest,
-    registry::{ClusterRecord, Records, RestoreSource},
+    registry::{ClusterRecord, Records, RestoreSource, added::AddedFields},
     snapshot_checks, source,
     version::EtcdVersion,
 };
@@ -58,15 +58,16 @@ pub struct SnapshotCatalog {
     /// The cluster record, as it was when the catalog was opened.
     pub ctrl: ClusterRecord,
     pub(super) records: Arc<Records>,
+    pub(super) added: Arc<AddedFields>,
     notices: Arc<dyn Fn(&str) + Send + Sync>,
 }
 
 impl SnapshotCatalog {
     /// The snapshots of the cluster `uid`; `None` if the lock table has no record of it.
     pub async fn open(executor: Executor, uid: String) -> Result<Option<Self>, Problem> {
-        let records = read_records(&executor, uid.clone()).await?;
+        let (records, added) = read_table(&executor, &uid).await?;
         let notices = Arc::new(|text: &str| tracing::info!("{text}"));
-        Ok(records.ctrl.clone().map(|ctrl| Self { executor, uid, records, ctrl, notices }))
+        Ok(records.ctrl.clone().map(|ctrl| Self { executor, uid, records, added, ctrl, notices }))
     }
 
     /// Sends remarks for the operator to this function instead of the log.
@@ -87,7 +88,8 @@ impl SnapshotCatalog {
         let Some((uid, incs)) = found else { return Ok(None) };
         let ctrl = ClusterRecord { opened: true, ..ClusterRecord::new(uid.clone(), Vec::new()) };
         let notices = Arc::new(|text: &str| tracing::info!("{text}"));
-        let mut catalog = Self { executor, uid, records: Arc::default(), ctrl, notices };
+        let mut catalog =
+            Self { executor, uid, records: Arc::default(), added: Arc::default(), ctrl, notices };
         for inc in incs {
             catalog.ctrl.inc = inc;
             if !catalog.manifests(inc, 1).await?.0.is_empty() {
@@ -143,7 +145,7 @@ impl SnapshotCatalog {
 
     /// Reads the records again.
     pub(super) async fn reload(&mut self) -> Result<(), Problem> {
-        self.records = read_records(&self.executor, self.uid.clone()).await?;
+        (self.records, self.added) = read_table(&self.executor, &self.uid).await?;
         let ctrl = self.records.ctrl.clone();
         self.ctrl = ctrl.ok_or_else(|| {
             Problem::new(

@@ -43,7 +43,11 @@ pub(super) async fn show(
     let mut obstacles = preview.obstacles;
     obstacles.extend(forecast.obstacles.iter().map(ReasonDocument::from));
     obstacles.extend(too_full(&status, source.size));
-    let nodes = preview.nodes.into_iter();
+    let nodes = preview.nodes.into_iter().map(|(name, left_out)| {
+        let saves = forecast.with_data.contains(&name);
+        let has_data = saves || survivors.iter().any(|(it, _)| *it == name);
+        steps(saves, has_data, name, left_out)
+    });
     let document = DryRunDocument {
         schema: "requorum.dry-run/1",
         estimate: source.outage_seconds(&context.settings()?.timers),
@@ -54,9 +58,7 @@ pub(super) async fn show(
         age: forecast.age,
         revisions_lost: forecast.revisions_lost,
         loses: forecast.loses,
-        nodes: nodes
-            .map(|(name, left_out)| steps(forecast.with_data.contains(&name), name, left_out))
-            .collect(),
+        nodes: nodes.collect(),
         obstacles,
     };
     render::dry_run_with_warnings(&document, &forecast.warnings, context.output);
@@ -86,12 +88,12 @@ fn has_data(member: &MemberDocument) -> bool {
     matches!(vote, Some("healthy" | "no-quorum" | "stopped" | "stopped-by-operator"))
 }
 
-fn steps(keeps: bool, name: String, left_out: Option<String>) -> NodeSteps {
+fn steps(saves: bool, has_data: bool, name: String, left_out: Option<String>) -> NodeSteps {
     let all = [
-        (keeps, "save its state"),
-        (keeps, "stop etcd"),
+        (saves, "save its state"),
+        (saves, "stop etcd"),
         (true, "download and restore"),
-        (keeps, "move its data to .requorum/old"),
+        (has_data, "move its data to .requorum/old"),
         (true, "start"),
         (true, "compare"),
         (true, "let clients in"),

@@ -46,7 +46,7 @@ pub(super) async fn preview(context: &Context<'_>, name: &str) -> Result<(), Pro
         "dry run, nothing was changed. Otherwise all members would be stopped, saved, and restored from the data of {name}, \
          or of a member that continues its log. All other data would be set aside"
     );
-    let diverged = diverged_data(context.lazy_catalog().get().await?).await?;
+    let diverged = diverged_data(context.lazy_catalog().get().await?);
     text.extend(diverged.iter().map(|(name, data)| format!(". {name}: {data}")));
     for given_up in diverged.iter().filter_map(|(name, data)| data.given_up(name)) {
         text += &format!(". Warning: {given_up}");

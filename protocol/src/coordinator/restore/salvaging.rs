@@ -234,13 +234,14 @@ impl ClusterView<'_> {
         self.salvage_of(seat_id).is_none().then_some(seat_id)
     }
 
-    /// For a dry run: the attempt has a survivor that stopped voting before its data was in the bucket.
+    /// For a dry run: the attempt has a survivor without a fresh vote, whose data is not in the bucket.
     pub(super) fn silent_survivor(&self) -> Option<Reason> {
         (self.ctrl.phase == Phase::Fencing && self.ctrl.parked.is_none()).then_some(())?;
         let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
+        let name = self.name(seat_id);
         let text = alloc::format!(
-            "a restore is in progress, and {} has stopped reporting before its data was saved",
-            self.name(seat_id)
+            "a restore is in progress, the data of {name} is not saved yet, and there is no recent vote of it: \
+             check its agent; `requorum status` shows what the restore waits for"
         );
         (self.vote(seat_id).is_none() && self.salvage_of(seat_id).is_none())
             .then(|| Reason::new(ReasonCode::Salvaging, text))

@@ -4,11 +4,7 @@ use super::{
     plan::RestorePlan,
     trial::{TriedSource, diverged_data, newer_doubtful},
 };
-use crate::{
-    commands::{catalog::LazyCatalog, stores::failed},
-    exit::Problem,
-    report::units::duration,
-};
+use crate::{commands::catalog::LazyCatalog, exit::Problem, report::units::duration};
 use protocol::{
     fence::may_supply_data,
     limits::{Timers, time_to_start},
@@ -30,7 +26,7 @@ pub struct RestoreForecast {
     pub revisions_lost: Option<u64>,
     /// What would be lost, in one sentence.
     pub loses: String,
-    /// The nodes whose data would be set aside.
+    /// The nodes whose data would be saved before it is set aside.
     pub with_data: Vec<String>,
     /// Why the source would not be restored.
     pub obstacles: Vec<Reason>,
@@ -51,12 +47,10 @@ impl RestorePlan {
     ) -> Result<RestoreForecast, Problem> {
         let catalog = lazy.get().await?;
         let is_named = self.preview_key(lazy).await?.is_some();
-        let table = catalog.executor.read_table(&catalog.uid).await;
-        let (records, _) = table.map_err(|failure| failed(failure, "reading the lock table"))?;
         let (survivors, unused): (Vec<_>, Vec<_>) =
             survivors.iter().copied().partition(|(name, _)| {
                 let seat = catalog.ctrl.seat_named(name);
-                seat.is_some_and(|it| may_supply_data(&catalog.ctrl, &records, it.id))
+                seat.is_some_and(|it| may_supply_data(&catalog.ctrl, &catalog.records, it.id))
             });
         // unless a source is named or chosen, a newer one is made from the members' data
         let salvages = !is_named
@@ -72,7 +66,7 @@ impl RestorePlan {
         if !is_named {
             obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
         }
-        let diverged = diverged_data(catalog).await?;
+        let diverged = diverged_data(catalog);
         let set_aside = diverged.iter().map(|(name, data)| data.fate(name)).chain(unused.iter().map(|(name, _)| {
             format!("the restore does not use the data of {name}, which was attested to be gone or is not a member")
         }));

@@ -1,10 +1,7 @@
 //! Downloads and checks the source of a restore as the leader would, for a dry run.
 
 use super::state::LocalState;
-use crate::{
-    commands::{catalog::SnapshotCatalog, stores::failed},
-    exit::Problem,
-};
+use crate::{commands::catalog::SnapshotCatalog, exit::Problem};
 use protocol::{
     divergence::Diverged,
     limits::MANIFESTS_READ,
@@ -82,9 +79,7 @@ impl TriedSource {
 
     /// The source of a waiting attempt. It may be a local salvage, or a snapshot from before the last restore.
     async fn proposed(catalog: &SnapshotCatalog, revision: u64) -> Result<Option<Self>, Problem> {
-        let SnapshotCatalog { ctrl, executor, uid, .. } = catalog;
-        let table = executor.read_table(uid).await;
-        let (_, added) = table.map_err(|failure| failed(failure, "reading the lock table"))?;
+        let SnapshotCatalog { ctrl, added, .. } = catalog;
         let local =
             added.local_salvage().filter(|it| (it.inc, it.revision) == (ctrl.inc, revision));
         if let Some(manifest) = local {
@@ -93,9 +88,7 @@ impl TriedSource {
         let before = ctrl.source.as_ref().and_then(|it| Manifest::inc_of(&it.object.as_ref()?.key));
         for inc in [Some(ctrl.inc), before].into_iter().flatten() {
             let (all, _) = catalog.manifests(inc, MANIFESTS_READ).await?;
-            let mut trusted =
-                all.iter().filter(|it| snapshot_checks::is_trusted(it, &ctrl.adopted));
-            if let Some(manifest) = trusted.find(|it| it.revision == revision) {
+            if let Some(manifest) = source::proposed(ctrl, inc, &all, revision) {
                 return Ok(Some(Self::of(catalog, manifest).await));
             }
         }
@@ -123,11 +116,10 @@ impl TriedSource {
         let (clock, key) =
             (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
         let began = clock.now();
-        let table = catalog.executor.read_table(&catalog.uid).await;
-        let local = table.as_ref().ok().and_then(|(_, added)| added.local_salvage());
+        let local = catalog.added.local_salvage();
         let verified = match key {
             Some(key) if local.is_some_and(|it| it.data == *key) => Err(
-                "a survivor has gone first, and has not uploaded this data; if its disk is lost, the agents ask before they restore an older snapshot".into(),
+                "a survivor has gone first, and has not uploaded this data: wait for the upload, or if its disk is lost, see `requorum status`".into(),
             ),
             Some(key) => {
                 catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
@@ -203,13 +195,10 @@ pub async fn newer_doubtful(
 }
 
 /// The diverged data that is on record, by node.
-pub async fn diverged_data(
-    catalog: &SnapshotCatalog,
-) -> Result<BTreeMap<String, Diverged>, Problem> {
-    let read = catalog.executor.read_table(&catalog.uid).await;
-    let (records, added) = read.map_err(|failure| failed(failure, "reading the lock table"))?;
-    let seats = catalog.ctrl.seats.iter();
-    Ok(seats
-        .filter_map(|seat| Some((seat.name.clone(), added.diverged(&records, seat.id)?.clone())))
-        .collect())
+pub fn diverged_data(catalog: &SnapshotCatalog) -> BTreeMap<String, Diverged> {
+    let SnapshotCatalog { ctrl, records, added, .. } = catalog;
+    let seats = ctrl.seats.iter();
+    seats
+        .filter_map(|seat| Some((seat.name.clone(), added.diverged(records, seat.id)?.clone())))
+        .collect()
 }
