@@ -275,6 +275,14 @@ pub fn permitted(
     }
 }
 
+/// Why the data dir must not be recorded as that of `ran`. Its volume may have been mounted after the agent found it
+/// empty, and the old member would then count as data that an operator has put there.
+pub fn why_not_recorded(data: &MemberData, ran: &MemberHost) -> Option<&'static str> {
+    let ((_, member_id), noted) = data.log.owner().zip(data.incarnation.as_ref())?;
+    (member_id != ran.member_id && noted.inc != ran.inc)
+        .then_some("the data dir now holds a member of another incarnation; no action required")
+}
+
 /// Whether a data dir without a log has other files of a member. A new member would open that database.
 pub(crate) fn holds_leftovers(data: &MemberData) -> bool {
     data.occupied && !mutant::is(Mutant::LeftDatabaseStays)

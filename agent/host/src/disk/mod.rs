@@ -27,6 +27,7 @@ use async_trait::async_trait;
 use log_dir::LogDir;
 use memory_file::MemoryFiles;
 use protocol::{
+    boot,
     cluster::{Digest, SeatId},
     member_data,
     observation::{
@@ -210,6 +211,9 @@ impl Disk {
     }
 
     fn record_ran(&self, ran: &MemberHost) -> Result<(), MachineError> {
+        if let Some(why) = boot::why_not_recorded(&self.observe(), ran) {
+            return Err(MachineError::Failed(why.into()));
+        }
         let plan = Some(ran.plan.as_str()).filter(|plan| !plan.is_empty());
         self.paths.note(ran.inc, plan, Some(ran.member_id))?;
         self.memory.remember_ran(ran) // last: after it, the member may start without the stores

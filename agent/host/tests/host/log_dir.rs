@@ -190,6 +190,16 @@ async fn a_separate_log_is_used_and_no_salvage_changes_it() {
 
 /// etcd would apply the log to an empty database.
 #[tokio::test]
+async fn an_old_member_is_not_recorded_as_its_successor() {
+    let member = SeparateLog::new(Form::Flag);
+    let (old, disk) = (member.with_data().await.member_id, member.disk());
+    disk.remember_ran(&member_host(1, old, "uuid:x")).await.expect("recorded");
+    let successor = member_host(2, MemberId(!old.0), "uuid:another");
+    disk.remember_ran(&successor).await.expect_err("the volume was mounted meanwhile");
+    assert_eq!(disk.data().await.incarnation.map(|it| it.inc), Some(1));
+}
+
+#[tokio::test]
 async fn a_log_without_its_data_volume_is_not_started() {
     let member = SeparateLog::new(Form::Flag);
     let expected = member.with_data().await;

@@ -35,9 +35,6 @@ impl Sim {
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
         let seals = addition == Some(Addition::Seal);
-        if let Effect::Machine(MachineEffect::StoreRan(ran)) = &effect {
-            self.started.insert(self.machines[machine].dir().fs.clone(), ran.member_id);
-        }
         let result = self.carry_out(process, machine, &uid, effect, addition);
         let reading = match &result {
             _ if !self.options.is_extended() => None,
@@ -286,6 +283,12 @@ impl Sim {
             && !self.machines[machine].restored().any(|plan| *plan == digest.short())
         {
             return unavailable("the restored member is gone");
+        }
+        if let MachineEffect::StoreRan(ran) = effect {
+            if let Some(why) = boot::why_not_recorded(&self.machines[machine].data(), ran) {
+                return unavailable(why);
+            }
+            self.started.insert(self.machines[machine].dir().fs.clone(), ran.member_id);
         }
         self.check_change(machine, effect);
         self.check_taken(machine, effect);
