@@ -78,6 +78,8 @@ impl Sim {
         let all = self.history.manifests.iter().map(|(_, manifest)| manifest);
         let all = all.filter(|it| !self.unsent.contains(&it.sha256)); // the command takes a key in the bucket
         let newest = all.filter(of_it).max_by_key(|manifest| manifest.revision);
+        let newest =
+            newest.cloned().or_else(|| alone.then(|| self.copy_doubtful_predecessor(ctrl))?);
         let newest = newest.map(|newest| (newest.sha256, newest.inc));
         if let Some((sha256, inc)) = newest.filter(|_| alone || (doubts && self.rng.bool())) {
             self.history.count("adopted");

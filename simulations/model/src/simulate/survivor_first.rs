@@ -115,6 +115,18 @@ impl Sim {
         self.local.get(&ctrl.source.as_ref()?.object.as_ref()?.sha256)
     }
 
+    /// An operator's last resort if a local source is lost: the leader proposes no doubtful snapshot of the predecessor.
+    pub(super) fn copy_doubtful_predecessor(&mut self, ctrl: &ClusterRecord) -> Option<Manifest> {
+        let inc = self.local_source(ctrl).filter(|_| ctrl.opened)?.inc;
+        let stored = self.bucket.manifests(inc, self.now, &[]).into_iter();
+        let doubtful =
+            stored.filter(|it| it.doubt.is_some() && self.bucket.sound(&it.sha256).is_some());
+        let newest = doubtful.max_by_key(|it| it.revision)?;
+        let copy = self.bucket.copy_snapshot(self.now, newest, ctrl);
+        self.saved(&copy);
+        Some(copy)
+    }
+
     /// Whether any incarnation since that of this salvage has stored a snapshot that is not doubtful.
     fn is_superseded(&self, local: &Manifest) -> bool {
         let adopted = Vec::from_iter(self.records().ctrl.iter().flat_map(|it| it.adopted.clone()));

@@ -2,14 +2,14 @@
 //! does. Objects are written once, or over the version that was read, as in S3.
 
 use protocol::{
-    cluster::{Digest, SeatId},
+    cluster::{ClusterId, Digest, SeatId},
     effect::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
     extension::Addition,
     manifest::{Manifest, SnapshotTrigger},
     observation::{Alarm, TableState},
     plan::Plan,
     registry::added::AddedFields,
-    registry::{Change, ObjectRef, Records, WriteOutcome},
+    registry::{Change, ClusterRecord, ObjectRef, Records, WriteOutcome},
     vote::Vote,
     wire,
 };
@@ -182,6 +182,20 @@ impl Bucket {
     pub fn put_snapshot(&mut self, at: u64, manifest: &Manifest, content: Content) {
         self.contents.entry(manifest.sha256).or_insert(content);
         self.manifests.entry(manifest.key()).or_insert_with(|| (at, manifest.clone()));
+    }
+
+    /// Copies a snapshot of an ended incarnation into the present one, as `snapshot adopt` does.
+    pub fn copy_snapshot(&mut self, at: u64, old: Manifest, ctrl: &ClusterRecord) -> Manifest {
+        let copy = Manifest {
+            inc: ctrl.inc,
+            data: wire::Keys::data(ctrl.inc, &old.sha256.short()),
+            cluster_id: ctrl.cluster_id.unwrap_or(ClusterId(0)),
+            reason: SnapshotTrigger::Adopted,
+            member: None,
+            ..old
+        };
+        self.put_snapshot(at, &copy, self.contents[&copy.sha256].clone());
+        copy
     }
 
     /// Gives a salvage another digest if a damaged snapshot has the same. Real salvages never have the same.

@@ -7,10 +7,9 @@ use protocol::{
     change,
     cluster::{Digest, member_id},
     event::Command,
-    manifest::{Manifest, SnapshotTrigger},
+    manifest::Manifest,
     registry::{Owner, WriteOutcome},
     restart::{self, RestartMeans, StartOutcome},
-    wire,
 };
 use simulations::world::{
     etcd::{Entry, MemberState, Peer},
@@ -230,16 +229,7 @@ impl World {
     pub(super) fn copy_oldest_file(&mut self, of: u64) -> (Digest, u64) {
         let ctrl = self.records().ctrl.clone().expect("founded");
         let old = self.snapshots(of).swap_remove(0);
-        let content = self.bucket.contents[&old.sha256].clone();
-        let copy = Manifest {
-            inc: ctrl.inc,
-            data: wire::Keys::data(ctrl.inc, &old.sha256.short()),
-            cluster_id: ctrl.cluster_id.expect("etcd runs"),
-            reason: SnapshotTrigger::Adopted,
-            member: None,
-            ..old
-        };
-        self.bucket.put_snapshot(self.now, &copy, content);
+        let copy = self.bucket.copy_snapshot(self.now, old, &ctrl);
         (copy.sha256, copy.inc)
     }
 
