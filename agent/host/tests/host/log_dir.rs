@@ -188,7 +188,6 @@ async fn a_separate_log_is_used_and_no_salvage_changes_it() {
     }
 }
 
-/// etcd would apply the log to an empty database.
 #[tokio::test]
 async fn an_old_member_is_not_recorded_as_its_successor() {
     let member = SeparateLog::new(Form::Flag);
@@ -199,6 +198,7 @@ async fn an_old_member_is_not_recorded_as_its_successor() {
     assert_eq!(disk.data().await.incarnation.map(|it| it.inc), Some(1));
 }
 
+/// etcd would apply the log to an empty database.
 #[tokio::test]
 async fn a_log_without_its_data_volume_is_not_started() {
     let member = SeparateLog::new(Form::Flag);
