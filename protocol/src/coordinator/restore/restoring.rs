@@ -9,7 +9,7 @@ use crate::{
     change,
     cluster::{Digest, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
+    effect::{DataEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
     mutant::{self, Mutant},
     observation::MemberHost,
     plan::Plan,
@@ -198,6 +198,14 @@ impl ClusterView<'_> {
         )
     }
 
+    /// A slow call could reach the restored member, which has the old one's address (S17). Only an addition would
+    /// take effect there, because the other changes name a member id.
+    fn await_earlier_call(&self) -> Option<Step> {
+        let call = self.core.lanes.running(Lane::Etcd)?;
+        matches!(call, Effect::Etcd(EtcdEffect::AddLearner { .. })).then_some(())?;
+        Step::wait(ReasonCode::Starting, "waits until its last membership change has ended")
+    }
+
     /// Puts the restored data in place and records `ran`. After that, `keep_running` starts etcd.
     fn first_start(&self, plan: &Plan, member_id: crate::cluster::MemberId) -> Option<Step> {
         let may_start = matches!(
@@ -210,8 +218,8 @@ impl ClusterView<'_> {
                 "is ready; etcd starts once enough members are",
             );
         }
-        if let Some(foreign) = self.leave_anothers_voter() {
-            return Some(foreign);
+        if let Some(step) = self.leave_anothers_voter().or_else(|| self.await_earlier_call()) {
+            return Some(step);
         }
         let digest = self.ctrl.plan.as_ref()?.sha256;
         if plan.source.object.is_some() && (!self.holds_plan(plan) || self.data().swap.is_some()) {
