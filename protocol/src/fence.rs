@@ -13,7 +13,8 @@ use crate::{
     cluster::{Member, MemberId, SeatId, quorum},
     mutant::{self, Mutant, WitnessMutant},
     observation::{EntryId, LogSummary},
-    registry::{ClusterRecord, Evidence, Fence, Records},
+    registry::{ClusterRecord, Evidence, Fence, Records, Survivor},
+    source,
 };
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::cmp::Reverse;
@@ -236,11 +237,19 @@ pub fn seats_concerned(ctrl: &ClusterRecord) -> Vec<SeatId> {
     seats.into_iter().collect()
 }
 
+/// The survivors of the previous incarnation, until this one opens. Their data was saved before it ended, so a restore
+/// of a named snapshot does not wait for them.
+pub(crate) fn earlier_survivors(ctrl: &ClusterRecord) -> impl Iterator<Item = &Survivor> {
+    let predecessor = ctrl
+        .predecessor()
+        .filter(|it| it.inc == source::lineage(ctrl) && ctrl.named_source().is_none());
+    predecessor.into_iter().flat_map(|it| &it.survivors)
+}
+
 /// Whether a restore may take data from this seat. It takes none from a member that was taken out, or whose machine was
 /// attested to be gone. Until an incarnation opens, its predecessor's survivors count too.
 pub fn may_supply_data(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId) -> bool {
-    let mut earlier = ctrl.predecessor().into_iter().flat_map(|it| &it.survivors);
-    let has_survived = !ctrl.opened && earlier.any(|it| it.seat_id == seat_id);
+    let has_survived = earlier_survivors(ctrl).any(|it| it.seat_id == seat_id);
     (has_survived || seats_concerned(ctrl).contains(&seat_id))
         && !records.is_attested(seat_id, ctrl.inc)
 }
@@ -366,9 +375,7 @@ mod tests {
     use crate::{
         cluster::{ClusterId, Instance, Seat},
         observation::{LogTerms, MemberHost},
-        registry::{
-            Attestation, Operation, Predecessor, SeatRecord, Stage, Survivor, UnattendedMember,
-        },
+        registry::{Attestation, Operation, Predecessor, SeatRecord, Stage, UnattendedMember},
     };
     use alloc::{string::String, vec};
 
@@ -717,6 +724,11 @@ mod tests {
         let mut ctrl = ClusterRecord { inc: 2, intent: None, op: None, predecessor, ..promoting() };
         assert!(!may_supply_data(&ctrl, &Records::default(), A.seat_id));
         ctrl.opened = false;
-        assert!(may_supply_data(&ctrl, &Records::default(), A.seat_id));
+        for (inc, is_used) in [(1, true), (0, false)] {
+            let mut manifest = crate::example::manifest(7);
+            manifest.data = alloc::format!("inc/{inc}/data/7.db");
+            ctrl.source = Some(source::from_manifest(&manifest, 7));
+            assert_eq!(may_supply_data(&ctrl, &Records::default(), A.seat_id), is_used);
+        }
     }
 }

@@ -263,7 +263,9 @@ impl ClusterView<'_> {
     ) -> Option<(SeatId, Cow<'_, LogSummary>)> {
         if !self.ctrl.opened {
             let is_there = |it: &&Survivor| !self.records.is_attested(it.seat_id, self.ctrl.inc);
-            let best = self.earlier_survivors().filter(is_there).find(|it| wanted(&it.seat_id))?;
+            let best = fence::earlier_survivors(self.ctrl)
+                .filter(is_there)
+                .find(|it| wanted(&it.seat_id))?;
             return Some((best.seat_id, Cow::Owned(LogSummary::of_database(best.last))));
         }
         let survivors: Vec<SeatId> = standing.survivors.iter().copied().filter(&wanted).collect();
@@ -287,15 +289,6 @@ impl ClusterView<'_> {
             return Some((self.ctrl.inc, self.ctrl.cluster_id?));
         }
         self.ctrl.predecessor().map(|it| (it.inc, it.cluster_id))
-    }
-
-    /// The survivors of the previous incarnation. Their data was saved before it ended, so a restore of a named
-    /// snapshot does not wait for them.
-    fn earlier_survivors(&self) -> impl Iterator<Item = &Survivor> {
-        let predecessor = self.ctrl.predecessor().filter(|it| {
-            it.inc == source::lineage(self.ctrl) && self.ctrl.named_source().is_none()
-        });
-        predecessor.into_iter().flat_map(|it| &it.survivors)
     }
 
     /// The survivors whose data this attempt has not given up, the best first.
@@ -324,7 +317,7 @@ impl ClusterView<'_> {
         if self.ctrl.opened {
             return fence::remaining_database(self.ctrl, self.records, seat_id).is_some();
         }
-        self.earlier_survivors().any(|it| it.seat_id == seat_id && !it.has_log)
+        fence::earlier_survivors(self.ctrl).any(|it| it.seat_id == seat_id && !it.has_log)
     }
 
     /// The seat's salvage in this attempt.
