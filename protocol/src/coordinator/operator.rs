@@ -223,11 +223,11 @@ impl ClusterView<'_> {
                 .filter(|it| it.data.directory.is_none());
             Vec::from_iter(in_place.map(|it| it.id.clone()))
         };
-        let mut shown =
-            Confirmation { inc: self.ctrl.inc, proposal: None, diverged: Vec::new(), kept: None };
+        let mut shown = Confirmation { inc: self.ctrl.inc, ..Confirmation::default() };
         if let Command::Replace { seat_id, .. } = command {
             self.diverged_at(*seat_id)?;
             shown.diverged = ids(Some(*seat_id));
+            shown.replaces = true;
         } else if matches!(command, Command::RestoreWithout { .. }) && self.ctrl.opened {
             after.request.filter(RestoreRequest::accepts_fewer)?;
             shown.proposal = self.expected_restore();

@@ -79,7 +79,7 @@ pub(crate) struct NamedHalf {
 }
 
 /// What the operator was shown with the last command that may give up data.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Confirmation {
     pub(crate) inc: u64,
     /// The revision and the loss that `restore --without` named.
@@ -88,6 +88,8 @@ pub(crate) struct Confirmation {
     pub(crate) diverged: Vec<String>,
     /// The node that `restore --keep` named.
     pub(crate) kept: Option<String>,
+    /// The command was `replace`. Any other gives up no data unless its restore is committed.
+    pub(crate) replaces: bool,
 }
 
 /// The history that a seat's member had while it was part of the quorum.

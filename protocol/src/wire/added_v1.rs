@@ -98,7 +98,13 @@ impl WireChange {
 
 fn confirmation(it: &Confirmation) -> Value {
     let proposal = it.proposal.map(|it| json!({ "revision": it.revision, "loss": it.loss }));
-    json!({ "inc": it.inc, "proposal": proposal, "diverged": it.diverged, "kept": it.kept })
+    json!({
+        "inc": it.inc,
+        "proposal": proposal,
+        "diverged": it.diverged,
+        "kept": it.kept,
+        "replace": it.replaces.then_some(true),
+    })
 }
 
 fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
@@ -111,6 +117,7 @@ fn read_confirmation(node: &Node<'_>) -> Result<Confirmation, WireError> {
         })?,
         diverged: at.get("diverged").list(Node::text)?,
         kept: at.get("kept").optional(Node::text)?,
+        replaces: at.get("replace").optional(Node::flag)?.unwrap_or_default(),
     })
 }
 
@@ -313,7 +320,11 @@ mod tests {
 
     #[test]
     fn confirmations_keep_their_stored_format() {
-        let mut it = Confirmation { inc: 3, proposal: None, diverged: Vec::new(), kept: None };
+        let mut it = Confirmation { inc: 3, ..Confirmation::default() };
+        check(
+            "confirmed_replace",
+            Field::Confirmed(Some(Confirmation { replaces: true, ..it.clone() })),
+        );
         check("confirmed_minimal", Field::Confirmed(Some(it.clone())));
         it.proposal = Some(Proposal { revision: 54, loss: 5 });
         it.diverged.push("d-1".into());

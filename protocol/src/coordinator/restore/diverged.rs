@@ -80,10 +80,9 @@ impl<'a> ClusterView<'a> {
 
     /// Whether a replacement is under way that may set this seat's diverged data aside.
     pub(crate) fn is_being_replaced(&self, seat_id: SeatId) -> bool {
-        // `restore --keep` gives up no data unless it is committed.
         let confirmed = self.added().confirmed.as_ref();
         self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == seat_id)
-            && !confirmed.is_some_and(|it| it.kept.is_some() && it.inc == self.ctrl.inc)
+            && confirmed.is_some_and(|it| it.replaces || it.inc < self.ctrl.inc)
             && self.diverged_at(seat_id).is_some_and(|it| self.added().is_confirmed(it))
     }
 
