@@ -79,6 +79,11 @@ impl Link {
         self.ways[0].carried.load(Relaxed)
     }
 
+    /// The bytes that have reached the clients.
+    pub fn downloaded(&self) -> u64 {
+        self.ways[1].carried.load(Relaxed)
+    }
+
     /// Sets the rate of each direction.
     pub fn set_megabits(&self, rate: u64) {
         self.ways.iter().for_each(|it| it.bytes_a_second.store(rate.max(1) * 125_000, Relaxed));

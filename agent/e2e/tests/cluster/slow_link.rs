@@ -194,3 +194,26 @@ async fn a_dry_run_shows_the_local_salvage_of_a_waiting_attempt() {
     let said = exits(&cluster.hosts[0], "restore --from latest --because test", 0).await;
     assert!(says(&said, "the waiting restore has revision 23"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_sees_an_attestation_during_its_download() {
+    let settings = &[("REQUORUM_MODE", "ask"), NO_SAVES, NO_TESTS];
+    let (cluster, links) = filled(3, settings, 20, Link::FAST).await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    links[1].set_megabits(1);
+    let before = links[1].downloaded();
+    let attest = async {
+        let has_begun =
+            async |_: &Cluster| (links[1].downloaded() > before + MB as u64 / 2).then_some(());
+        cluster.until("the download has begun", has_begun).await.expect("in time");
+        let gone = &cluster.hosts[2];
+        gone.pause_agent().and_then(|()| gone.kill_etcd()).expect("stopped");
+        wipe(&cluster.hosts[..1]);
+        until_prints(&cluster, "attest etcd3 --because gone", "").await;
+        gone.continue_agent().expect("continued");
+        until_prints(&cluster, "restore --dry-run", "does not use the data of etcd3").await;
+        links[1].set_megabits(Link::FAST);
+    };
+    let (said, ()) = tokio::join!(exits(&cluster.hosts[1], "restore --dry-run", 0), attest);
+    assert!(says(&said, "does not use the data of etcd3"), "{said}");
+}

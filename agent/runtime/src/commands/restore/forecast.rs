@@ -4,7 +4,11 @@ use super::{
     plan::RestorePlan,
     trial::{TriedSource, diverged_data, newer_doubtful},
 };
-use crate::{commands::catalog::LazyCatalog, exit::Problem, report::units::duration};
+use crate::{
+    commands::catalog::{LazyCatalog, SnapshotCatalog},
+    exit::Problem,
+    report::units::duration,
+};
 use protocol::{
     fence::may_supply_data,
     limits::{Timers, time_to_start},
@@ -46,11 +50,14 @@ impl RestorePlan {
         survivors: &[(&str, u64)],
     ) -> Result<RestoreForecast, Problem> {
         let catalog = lazy.get().await?;
+        // The download of the source may have taken minutes.
+        let current = SnapshotCatalog::open(catalog.executor.clone(), catalog.uid.clone()).await?;
+        let current = current.as_ref().unwrap_or(catalog);
         let is_named = self.preview_key(lazy).await?.is_some();
         let (survivors, unused): (Vec<_>, Vec<_>) =
             survivors.iter().copied().partition(|(name, _)| {
-                let seat = catalog.ctrl.seat_named(name);
-                seat.is_some_and(|it| may_supply_data(&catalog.ctrl, &catalog.records, it.id))
+                let seat = current.ctrl.seat_named(name);
+                seat.is_some_and(|it| may_supply_data(&current.ctrl, &current.records, it.id))
             });
         // unless a source is named or chosen, a newer one is made from the members' data
         let salvages = !is_named
@@ -66,7 +73,7 @@ impl RestorePlan {
         if !is_named {
             obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
         }
-        let diverged = diverged_data(catalog);
+        let diverged = diverged_data(current);
         let set_aside = diverged.iter().map(|(name, data)| data.fate(name)).chain(unused.iter().map(|(name, _)| {
             format!("the restore does not use the data of {name}, which was attested to be gone or is not a member")
         }));
