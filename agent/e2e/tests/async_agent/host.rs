@@ -288,6 +288,9 @@ impl Machine for Host {
             },
         )
         .await;
+        if let Some(why) = protocol::boot::why_not_recorded(&self.data().await, ran) {
+            return Err(MachineError::Failed(why.into()));
+        }
         self.change(&format!("stores that it runs inc {}", ran.inc), |machine| {
             machine.change(&MachineEffect::StoreRan(ran.clone()));
         })

@@ -23,6 +23,16 @@ pub(crate) fn read(path: &Path) -> io::Result<Option<Vec<u8>>> {
 
 /// Replaces a file, readable by its owner only. Makes its directory if necessary.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_unless(path, bytes, || None)
+}
+
+/// The same, unless `objection` returns a reason. A volume that is mounted after that check lacks the temporary file,
+/// so the write can't go to a volume that was not checked.
+pub(crate) fn write_unless(
+    path: &Path,
+    bytes: &[u8],
+    objection: impl FnOnce() -> Option<&'static str>,
+) -> io::Result<()> {
     let dir = parent(path)?;
     make_dirs(dir)?;
     let temporary = path.with_extension("tmp");
@@ -30,6 +40,10 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
         File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
+    if let Some(why) = objection() {
+        remove(&temporary)?;
+        return Err(io::Error::other(why));
+    }
     fs::rename(&temporary, path)?;
     sync_dir(dir)
 }
@@ -174,5 +188,24 @@ pub(crate) fn rotate_log(log: &Path) -> io::Result<()> {
         Ok(found) if found.len() > LOG_MAX => fs::rename(log, log.with_extension("log.1")),
         Err(why) if why.kind() != io::ErrorKind::NotFound => Err(why),
         Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_that_appears_after_the_check_is_not_written() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let [data, volume, hidden] = ["data", "volume", "hidden"].map(|it| root.path().join(it));
+        write(&volume.join("note"), b"old")?;
+        let mounts = || {
+            fs::rename(&data, &hidden).and_then(|()| fs::rename(&volume, &data)).expect("renamed");
+            None
+        };
+        assert!(write_unless(&data.join("note"), b"new", mounts).is_err());
+        assert_eq!(fs::read(data.join("note"))?, b"old");
+        Ok(())
     }
 }

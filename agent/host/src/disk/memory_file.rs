@@ -273,7 +273,7 @@ pub(crate) fn write<T: Serialize>(path: &Path, document: &T) -> Result<(), Machi
     durable::write(path, &encode(path, document)?).map_err(|why| failed(path, &why))
 }
 
-fn encode<T: Serialize>(path: &Path, document: &T) -> Result<Vec<u8>, MachineError> {
+pub(super) fn encode<T: Serialize>(path: &Path, document: &T) -> Result<Vec<u8>, MachineError> {
     let mut text =
         serde_json::to_vec_pretty(document).map_err(|why| corrupt(path, &why.to_string()))?;
     text.push(b'\n');

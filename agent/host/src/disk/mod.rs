@@ -211,11 +211,9 @@ impl Disk {
     }
 
     fn record_ran(&self, ran: &MemberHost) -> Result<(), MachineError> {
-        if let Some(why) = boot::why_not_recorded(&self.observe(), ran) {
-            return Err(MachineError::Failed(why.into()));
-        }
+        let objection = || boot::why_not_recorded(&self.observe(), ran);
         let plan = Some(ran.plan.as_str()).filter(|plan| !plan.is_empty());
-        self.paths.note(ran.inc, plan, Some(ran.member_id))?;
+        self.paths.note(ran.inc, plan, Some(ran.member_id), objection)?;
         self.memory.remember_ran(ran) // last: after it, the member may start without the stores
     }
 

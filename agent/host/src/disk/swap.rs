@@ -149,10 +149,13 @@ impl SwapPaths {
         inc: u64,
         plan: Option<&str>,
         started: Option<MemberId>,
+        objection: impl FnOnce() -> Option<&'static str>,
     ) -> Result<(), MachineError> {
         let started = started.map(|it| it.to_string());
         let note = Note { version: 1, inc, plan: plan.map(ToOwned::to_owned), started };
-        memory_file::write(&self.incarnation_json(), &note)
+        let path = self.incarnation_json();
+        durable::write_unless(&path, &memory_file::encode(&path, &note)?, objection)
+            .map_err(|why| failed(&path, &why))
     }
 
     /// Plans for which a complete member is ready, restored for the seat called `name`.
@@ -398,7 +401,7 @@ impl Swap {
                 let new = self.new_dir();
                 paths.move_in(&new).map_err(|why| failed(&new, &why))
             }
-            SwapStep::Note => paths.note(self.record.new_inc, Some(plan), None),
+            SwapStep::Note => paths.note(self.record.new_inc, Some(plan), None, || None),
             SwapStep::Clear => {
                 let dir = self.new_dir();
                 let complete = dir.join("complete");

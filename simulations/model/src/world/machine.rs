@@ -504,7 +504,9 @@ impl Machine {
             MachineEffect::RemoveFenceMarker(marker) if first => {
                 self.root.fence_marker = self.root.fence_marker.filter(|kept| kept != marker);
             }
-            MachineEffect::StoreRan(ran) => self.dir_mut().incarnation = Some(incarnation_of(ran)),
+            MachineEffect::StoreRan(ran) if boot::why_not_recorded(&self.data(), ran).is_none() => {
+                self.dir_mut().incarnation = Some(incarnation_of(ran));
+            }
             MachineEffect::Swap { digest, old_inc, .. } => {
                 self.dir_mut().swap = Some(digest.short());
                 if first {
