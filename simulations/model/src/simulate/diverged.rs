@@ -264,10 +264,17 @@ impl Sim {
     /// A branch whose last disk is destroyed before the record has followed it never was the cluster's history.
     pub(super) fn drop_unrecorded_branch(&mut self) {
         let Some((at, earlier)) = self.branches.unrecorded.take() else { return };
-        let (branch, members) = (&self.branches.all[at], self.machines.iter());
-        let mut members = members.filter(|it| !it.terminated).flat_map(|it| &it.dir().member);
-        if !members.any(|state| branch.has(state)) {
-            let history = self.history.by_cluster.entry(branch.cluster).or_default();
+        let branch = &self.branches.all[at];
+        let mounted = self.machines.iter().filter(|it| !it.terminated).map(Machine::dir);
+        let exists = mounted
+            .chain(self.detached())
+            .flat_map(|dir| dir.member.iter().chain(dir.aside.iter().map(|(_, state)| state)))
+            .any(|state| branch.has(state));
+        let history = self.history.by_cluster.entry(branch.cluster).or_default();
+        let stayed_alone = branch.forced.as_ref().is_some_and(|(index, _)| {
+            history.committed.iter().skip(*index).all(|(_, it)| !matches!(it, Entry::Members(_)))
+        });
+        if stayed_alone && !exists {
             (history.committed, history.durable) = (earlier.committed, earlier.durable);
         }
     }
