@@ -49,7 +49,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The record of this machine's diverged data.
-    pub(super) fn own_record(&self) -> Option<&'a Diverged> {
+    pub(crate) fn own_record(&self) -> Option<&'a Diverged> {
         self.diverged_at(self.seat_id).filter(|it| it.instance == self.core.me.instance)
     }
 

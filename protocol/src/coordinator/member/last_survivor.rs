@@ -48,9 +48,14 @@ impl ClusterView<'_> {
                 && self.voted_revision(voter.seat_id) <= self.shared_revision(found)
         };
         let history = self.history();
+        // A promotion may have succeeded without being recorded.
+        let promoted = self.ctrl.intent.iter().flatten().filter(|it| {
+            let is_out = found.forced_out.iter().any(|(_, id)| *id == it.id);
+            !self.ctrl.members.contains(it) && (is_out || !found.members.contains(&it.id))
+        });
         self.ran_here()
             && self.my_member().is_some_and(|member| member.id == found.member_id)
-            && history.left_behind(found).all(is_lost)
+            && history.left_behind(found).chain(promoted).all(is_lost)
             && history.went_on(found).is_none()
     }
 

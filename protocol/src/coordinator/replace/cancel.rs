@@ -81,13 +81,27 @@ impl ClusterView<'_> {
         })
     }
 
-    /// Ends the removal of a voter after all others were removed by hand. An agent calls only its own member, so no other
-    /// agent's call can still succeed.
-    pub(crate) fn keep_last_voter(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
+    /// The record follows a last survivor only between operations. A learner that was added before that would receive
+    /// the forced log, and count as diverged.
+    pub(crate) fn await_following(&self, listed: &[ListedMember]) -> Option<Step> {
+        self.own_record().filter(|_| listed.len() == 1 && self.ctrl.members.len() > 1)?;
+        self.ctrl.older_agents(self.records).next().is_none().then_some(())?;
+        let Some(op) = &self.ctrl.op else {
+            return Step::wait(
+                ReasonCode::Replacing,
+                "waits until the forced membership is on record",
+            );
+        };
+        let name = self.name(op.seat_id);
         let text = alloc::format!(
-            "{} is not removed, because it is etcd's only voter",
-            self.name(op.seat_id)
+            "the membership change of {name} ends, because etcd was forced to one member"
         );
+        self.end_as_last_voter(listed, text)
+    }
+
+    /// Ends the operation after all other voters were removed by hand. An agent calls only its own member, so no other
+    /// agent's call can still succeed.
+    pub(crate) fn end_as_last_voter(&self, listed: &[ListedMember], text: String) -> Option<Step> {
         // An older list may lack a promotion, and only a later observation shows that etcd was not forced.
         if self.current_list().is_none_or(|(asked, _)| asked > self.observed_at) {
             return Step::wait(ReasonCode::Replacing, text);

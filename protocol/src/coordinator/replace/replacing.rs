@@ -106,10 +106,10 @@ impl ClusterView<'_> {
             || Step::act(EtcdEffect::ListMembers, ReasonCode::Replacing, "lists etcd's members");
         let known = &self.core.known;
         let Some((asked, listed)) = &known.etcd.listed else { return list() };
-        let step = match &self.ctrl.op {
+        let step = self.await_following(listed).or_else(|| match &self.ctrl.op {
             Some(op) => self.continue_operation(op, listed),
             None => self.await_seal().or_else(|| self.begin_operation(listed)),
-        };
+        });
         let age = self.now.since(*asked);
         let is_new =
             age <= self.timers().poll.times(2) || *asked >= known.table.records.as_ref()?.0;
@@ -232,7 +232,9 @@ impl ClusterView<'_> {
         let still_listed = |id: &MemberId| listed.iter().any(|member| member.id == *id);
         if let Some(id) = op.removed.filter(still_listed) {
             if listed.iter().all(|member| member.learner || member.id == id) {
-                return self.keep_last_voter(op, listed);
+                let name = self.name(op.seat_id);
+                let text = alloc::format!("{name} is not removed, because it is etcd's only voter");
+                return self.end_as_last_voter(listed, text);
             }
             if let Some(wait) = self.await_room(op, id, listed) {
                 return Some(wait);
