@@ -148,6 +148,13 @@ async fn plan(
         let old_members = context.factory.old_members(settings);
         return RestorePlan::undo(catalog.get().await?, &settings.data_dir, &*old_members).await;
     }
+    let dir = flags.from.as_deref().map(std::path::Path::new);
+    if let Some(dir) = dir.filter(|it| flags.revision.is_none() && it.join("member").is_dir()) {
+        let all = context.factory.old_members(context.settings()?);
+        if let Some(plan) = RestorePlan::of_old_member(catalog.get().await?, &*all, dir).await? {
+            return Ok(plan);
+        }
+    }
     let pod = match context.settings().map(|settings| &settings.owner) {
         Ok(EtcdOwner::StaticPod(pod)) => Some(pod),
         Ok(EtcdOwner::Systemd(_) | EtcdOwner::Exec) | Err(_) => None,

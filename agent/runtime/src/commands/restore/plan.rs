@@ -136,6 +136,21 @@ impl RestorePlan {
         Ok(Self::of(state, summary, "to undo a restore".into()))
     }
 
+    /// The plan for `--from` with a directory; `None` if it is not an old member of this node.
+    pub async fn of_old_member(
+        catalog: &SnapshotCatalog,
+        old_members: &dyn OldMembers,
+        dir: &Path,
+    ) -> Result<Option<Self>, Problem> {
+        Ok(undo::named(old_members, catalog, dir).await?.map(Self::replacing_all))
+    }
+
+    fn replacing_all(state: Unstored) -> Self {
+        let name = state.name();
+        let summary = format!("all data is replaced by revision {} of {name}", state.revision());
+        Self::of(state, summary, format!("to restore {name}"))
+    }
+
     async fn of_file(
         catalog: &SnapshotCatalog,
         path: &str,
@@ -154,7 +169,6 @@ impl RestorePlan {
         if Path::new(path).ends_with("snap/db") {
             warnings.push("a member's database may lack the last writes in its log, if etcd was killed or still runs".into());
         }
-        let summary = format!("all data is replaced by revision {} of {path}", imported.revision);
         let state = LocalState {
             name: path.into(),
             file: StateFile::Made(imported.file),
@@ -164,8 +178,7 @@ impl RestorePlan {
             is_comparable: false,
             took: executor.ports.clock.now().since(began),
         };
-        let plan = Self::of(Unstored::Local(state.into()), summary, format!("to restore {path}"));
-        Ok(Self { warnings, ..plan })
+        Ok(Self { warnings, ..Self::replacing_all(Unstored::Local(state.into())) })
     }
 
     async fn of_past(lazy: &LazyCatalog<'_>, point: &PastPoint) -> Result<Self, Problem> {

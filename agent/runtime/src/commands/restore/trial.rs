@@ -66,7 +66,8 @@ impl TriedSource {
             name: manifest.key(),
             revision: manifest.revision,
             size: manifest.size,
-            taken: manifest.taken,
+            // An adopted file has only the time of its adoption.
+            taken: manifest.taken.filter(|_| manifest.reason != SnapshotTrigger::Adopted),
             min_etcd: manifest.min_etcd,
             login_refusal: None,
             is_comparable: manifest.inc == source::lineage(&catalog.ctrl)

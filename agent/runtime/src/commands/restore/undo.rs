@@ -12,8 +12,12 @@ use crate::{
     },
     driver::snapshot::temporary_file::TemporaryFile,
     exit::{Code, Problem},
+    report::advice::quoted,
 };
-use agent_ports::{old_members::OldMembers, snapshots::SalvagedData};
+use agent_ports::{
+    old_members::{OldMember, OldMembers},
+    snapshots::SalvagedData,
+};
 use protocol::{
     divergence::{SeatHistory, SetAside},
     event::FailureKind,
@@ -22,8 +26,12 @@ use protocol::{
         is_undo_useless, last_recorded_state, last_state, may_differ_from_source,
         state_before_rewind, went_further_back,
     },
+    time::Moment,
 };
-use std::path::{Path, PathBuf};
+use std::{
+    io::ErrorKind,
+    path::{Path, PathBuf},
+};
 
 /// Where this node keeps members.
 pub(super) struct OwnNode<'a> {
@@ -78,11 +86,17 @@ pub(super) async fn find(
                 return Ok(Unstored::InBucket(manifest.clone().into()));
             }
             let text = format!(
-                "there is nothing to undo: the last restore kept all writes of the newest state known to this node, revision {revision}"
+                "there is nothing to undo: the last restore has reached the newest revision known to this node, {revision}"
             );
             let mut next = "if another node had newer data, run this command there; `requorum snapshot ls --all` lists earlier states".to_owned();
             if catalogue.iter().all(|it| source.is_some_and(|pin| pin.key != it.data)) {
                 next += "; if the restored data is lost, run it again once `requorum status` asks for an approval";
+            }
+            for old in list(node.old_members)?.iter().filter(|it| it.inc == inc && !lacks_log(it)) {
+                next += &format!(
+                    "; if it was replaced or changed by hand, `requorum restore --rollback --from {} --dry-run` tries that old member",
+                    quoted(&old.dir.to_string_lossy())
+                );
             }
             return Err(refused(&text).next(next));
         }
@@ -143,22 +157,61 @@ async fn state_of(
     let Some((dir, file, salvaged)) = read_member(node, catalog, inc, catalogue).await? else {
         return Ok(of_bucket);
     };
-    let inspected = executor.ports.snapshots.inspect(&file.0).await;
-    let inspected = inspected.map_err(|error| failed(error.into(), "reading the old member"))?;
+    let own = inspect(catalog, &dir, file, began).await?;
     // If both have the same state, the member is used: the snapshot may be the one that can't be read.
-    if saved.is_some_and(|it| it.revision != inspected.revision && it.last_entry() >= salvaged.last)
-    {
+    if saved.is_some_and(|it| it.revision != own.revision() && it.last_entry() >= salvaged.last) {
         return Ok(of_bucket);
     }
-    Ok(Some(Unstored::Local(Box::new(LocalState {
+    Ok(Some(own))
+}
+
+/// The last state of the old member in `dir`, with its whole log; `None` if `dir` is not one of this node's.
+pub(super) async fn named(
+    old_members: &dyn OldMembers,
+    catalog: &SnapshotCatalog,
+    dir: &Path,
+) -> Result<Option<Unstored>, Problem> {
+    let (executor, wanted) = (&catalog.executor, dir.canonicalize().ok());
+    let is_named = |it: &OldMember| it.dir.canonicalize().is_ok_and(|it| Some(it) == wanted);
+    let Some(old) = list(old_members)?.into_iter().find(is_named) else { return Ok(None) };
+    let began = executor.ports.clock.now();
+    let read = executor.snapshots.salvage_old_member(old_members, &old).await;
+    let (file, _) = read.map_err(|why| failed(why, &format!("reading {}", dir.display())))?;
+    inspect(catalog, &old.dir, file, began).await.map(Some)
+}
+
+async fn inspect(
+    catalog: &SnapshotCatalog,
+    dir: &Path,
+    file: TemporaryFile,
+    began: Moment,
+) -> Result<Unstored, Problem> {
+    let ports = &catalog.executor.ports;
+    let inspected = ports.snapshots.inspect(&file.0).await;
+    let inspected = inspected.map_err(|error| failed(error.into(), "reading the old member"))?;
+    Ok(Unstored::Local(Box::new(LocalState {
         name: dir.display().to_string(),
         file: StateFile::Made(file),
         revision: inspected.revision,
         taken: None,
         min_etcd: inspected.min_etcd,
         is_comparable: false,
-        took: executor.ports.clock.now().since(began),
-    }))))
+        took: ports.clock.now().since(began),
+    })))
+}
+
+fn list(old_members: &dyn OldMembers) -> Result<Vec<OldMember>, Problem> {
+    old_members.list().map_err(|why| {
+        Problem::new(Code::Failed, "this node's old members can't be listed")
+            .because(why)
+            .next("run this command as root")
+    })
+}
+
+/// A learner that never reached its cluster leaves only an empty database.
+fn lacks_log(old: &OldMember) -> bool {
+    let files = old.dir.join("member/wal").read_dir();
+    files.map_or_else(|why| why.kind() == ErrorKind::NotFound, |mut it| it.next().is_none())
 }
 
 /// Salvages this node's member of an ended incarnation. It is still in place if no restored member has started here.
@@ -172,15 +225,14 @@ async fn read_member(
     let recorded = catalog.ctrl.predecessor().filter(|it| it.inc <= inc).map(|it| it.cluster_id);
     let ended = recorded.or_else(|| Some(last_state(catalogue)?.cluster_id));
     let in_place = executor.ports.machine.data().await.log.owner();
-    let all = node.old_members.list().map_err(|why| {
-        Problem::new(Code::Failed, "this node's old members can't be listed")
-            .because(why)
-            .next("run this command as root")
-    })?;
+    let all = list(node.old_members)?.into_iter().filter(|old| old.inc == inc);
+    let (without_log, all): (Vec<_>, Vec<_>) = all.partition(lacks_log);
+    for old in without_log {
+        catalog.notice(&format!("{} is not used: it has no etcd log", old.dir.display()));
+    }
     // The last one that was put aside has the longest name: `inc-3-1`, `inc-3-10`, `inc-3-9be1f2a07c31`. A member
     // that came back too late for the restore was replaced, so its name has no plan.
-    let all = all.into_iter().filter(|old| old.inc == inc);
-    let old = all.max_by_key(|old| old.dir.as_os_str().len());
+    let old = all.into_iter().max_by_key(|old| old.dir.as_os_str().len());
     let (dir, read) = if in_place.is_some_and(|(cluster_id, _)| Some(cluster_id) == ended) {
         let file = executor.snapshots.scratch();
         let read = executor.ports.snapshots.salvage(&file.0).await;
