@@ -18,6 +18,7 @@ use crate::{
         added::{Field, LocalSalvage, Upload},
     },
     source,
+    vote::Health,
 };
 
 impl ClusterView<'_> {
@@ -173,6 +174,7 @@ impl ClusterView<'_> {
                 && matches!(ctrl.parked, None | Some(WaitingFor::Approval(ApprovalReason::Ask)))
         } else {
             self.mine.restore.as_ref().is_none_or(|it| !it.failed || it.attempt != ctrl.attempt)
+                && self.health_of(self.seat_id) != Some(Health::DataLost)
         };
         goes_on && self.in_phase() < limit
     }
