@@ -170,9 +170,14 @@ impl<'a> ClusterView<'a> {
         if self.ctrl.members.iter().any(|it| it.id == member_id && it.seat_id != self.seat_id) {
             return Some(ANOTHERS_VOTER.into());
         }
+        let text = alloc::format!(
+            "the data dir holds data {whose}, so the agent does not start etcd on it"
+        );
+        if self.this_machine_is_attested() {
+            return Some(text); // neither another volume nor `replace` lets it run
+        }
         Some(alloc::format!(
-            "the data dir holds data {whose}, so the agent does not start etcd on it: mount the \
-             right volume, or if the member was replaced by hand, run `requorum replace {}`",
+            "{text}: mount the right volume, or if the member was replaced by hand, run `requorum replace {}`",
             self.core.me.name
         ))
     }

@@ -49,7 +49,7 @@ impl Coordinator {
                  run `requorum join --replaces {old}`; if it was renamed, `requorum rename {old} {name}`"
             ),
             (None, None) if had.is_some() => format!(
-                "{name} was removed from the cluster, so its etcd stays stopped: to add it again, run `requorum \
+                "{name} was removed from the cluster, so the agent does not start its etcd: to add it again, run `requorum \
                  join` on this node"
             ),
             (None, None) => format!(

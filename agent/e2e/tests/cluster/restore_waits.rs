@@ -89,3 +89,32 @@ async fn a_dry_run_does_not_count_on_an_attested_machine_that_is_back() {
     assert!(!says(&said, "no write that is on"), "{said}");
     assert!(says(&said, "move its data") && !says(&said, "save its state"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
+    let mut cluster = started().await;
+    saved(&cluster, "saved").await;
+    put(&cluster.hosts[2], "unsaved").await;
+    until_prints(&cluster, "status", "not backed up").await;
+    cluster.hosts[2].power_off().expect("off");
+    until_prints(&cluster, "replace etcd3", "").await;
+    until_prints(&cluster, "explain", "started as a learner").await;
+    cluster.hosts[..2].iter_mut().try_for_each(|host| host.power_off()).expect("off");
+    cluster.hosts[2].start_agent().expect("started");
+    let data = cluster.hosts[2].data_dir();
+    let (old, database) = (data.join(".requorum/old/inc-1-1"), data.join("member/snap/db"));
+    let has_tried = async |_: &Cluster| (old.exists() && database.exists()).then_some(());
+    cluster.until("the learner has started", has_tried).await.expect("in time");
+    for host in &mut cluster.hosts[..2] {
+        host.wipe(Wipe::Data).and_then(|()| host.start_agent()).expect("restarted");
+    }
+    approve(&cluster).await;
+    cluster.healed(2).await.expect("it is restored");
+    for (inc, how) in [(3, "--undo".into()), (4, format!("--rollback --from {}", old.display()))] {
+        put(&cluster.hosts[0], "later").await;
+        exits(&cluster.hosts[2], &format!("restore {how} --because test"), 0).await;
+        cluster.healed(inc).await.expect("it is restored");
+        assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+    }
+    until_prints(&cluster, "history", "etcd3 was being replaced").await;
+}

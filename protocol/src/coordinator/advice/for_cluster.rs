@@ -44,6 +44,7 @@ impl ClusterView<'_> {
             self.for_repeated_restore(),
             self.for_opened_restore(),
             self.for_overdue_salvage(),
+            self.for_silent_kept_node(),
         ];
         let mut actions = self.choices();
         actions.extend(single.into_iter().flatten());

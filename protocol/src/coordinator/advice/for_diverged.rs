@@ -76,6 +76,17 @@ impl ClusterView<'_> {
         all.iter().filter_map(|(seat, it)| mount(seat, it)).chain(choices).collect()
     }
 
+    /// The recorded members stay stopped while the attempt waits for the kept data.
+    pub(super) fn for_silent_kept_node(&self) -> Option<OperatorAction> {
+        let name = self.kept_node().filter(|_| self.ctrl.opened && !self.is_at_rest())?;
+        self.vote(self.ctrl.seat_named(name)?.id).is_none().then_some(())?;
+        let text =
+            format!("start the recorded members again, and choose again when {name} is back");
+        let abort = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "abort"]);
+        let condition = format!("clients can do without the writes that only {name} has");
+        Some(abort.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
+    }
+
     /// A forced member tells its former peers that they were removed, and they exit. Once it is stopped, they have
     /// quorum again without a restore.
     fn stop_forced(&self) -> Option<OperatorAction> {

@@ -122,7 +122,7 @@ impl ClusterView<'_> {
         let restored = match catalogue.iter().find(|found| found.sha256 == object.sha256) {
             Some(chosen) if chosen.reason == SnapshotTrigger::Adopted => {
                 let why = format!(
-                    "no snapshot of this cluster is left, only {}, which an operator added",
+                    "no snapshot of this incarnation is left, only {}, which an operator added",
                     chosen.key()
                 );
                 return self.propose(proposal, ApprovalReason::Doubt, &why, self.way_back());

@@ -133,6 +133,7 @@ impl ClusterView<'_> {
         let proposal = Proposal { revision: chosen.0.revision, loss };
         self.ask_about_returned_data(standing)
             .or_else(|| self.ask_about_doubtful(&self.with_offered(catalogue), &chosen.0, proposal))
+            .or_else(|| self.ask_about_doubtful(self.went_back_to(&chosen.0)?, &chosen.0, proposal))
             .or_else(|| self.ask_about_copies(standing, proposal))
             .or_else(|| self.ask_about_loss(proposal))
             .or_else(|| self.ask_about_going_back(&chosen.0, proposal))
@@ -432,7 +433,7 @@ impl ClusterView<'_> {
                 self.ctrl.attempt,
                 self.ctrl.inc,
                 plan.source.revision,
-                self.describe_choice().unwrap_or_else(|| adoption::loss_text(
+                self.describe_choice(loss).unwrap_or_else(|| adoption::loss_text(
                     &self.ctrl.adopted,
                     &plan.source,
                     loss
@@ -473,6 +474,18 @@ impl ClusterView<'_> {
         alloc::format!("; passed over, since they could not be restored: {}", keys.join(", "))
     }
 
+    /// No restore takes the data of a removed member by itself, because it may have been replaced for being wrong.
+    fn replaced_data_hint(&self, loss: u64) -> Option<String> {
+        let op = self.ctrl.op.as_ref().filter(|op| op.removed.is_some() && op.stage.may_start())?;
+        (loss > 0 && self.ctrl.named_source().is_none()).then(|| {
+            alloc::format!(
+                "{} was being replaced: `requorum restore --undo --dry-run` there shows whether its old member has \
+                 newer data",
+                self.name(op.seat_id)
+            )
+        })
+    }
+
     pub(crate) fn new_token(&self, inc: u64) -> String {
         alloc::format!("{}-{inc}-{}", self.ctrl.uid, self.core.fresh("token"))
     }
@@ -489,8 +502,11 @@ impl ClusterView<'_> {
             None if !self.ctrl.opened => "the last plan could not be completed".into(),
             None => alloc::format!("a quorum of incarnation {} was lost", inc - 1),
         } + &self.passed_over();
-        let because =
-            self.describe_choice().into_iter().fold(because, |text, choice| text + "; " + &choice);
+        let because = self
+            .describe_choice(loss)
+            .into_iter()
+            .chain(self.replaced_data_hint(loss))
+            .fold(because, |text, more| text + "; " + &more);
         Plan {
             uid: self.ctrl.uid.clone(),
             inc,

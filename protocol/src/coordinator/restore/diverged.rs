@@ -7,6 +7,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     divergence::{DIVERGED, HAS_DIVERGED, named_node},
     effect::TableEffect,
+    plan::loss_text,
     reason::{Reason, ReasonCode},
     registry::{
         Adoption, ApprovalReason, Change, RestoreRequest, WaitingFor, added::Diverged, adoption,
@@ -99,7 +100,7 @@ impl<'a> ClusterView<'a> {
     ) -> Result<(Change, Reason), Reason> {
         let Some(all) = self.describe_diverged() else {
             let text = "no agent has found diverged data, so there is nothing to choose; if you changed a node's \
-                        data by hand, start its agent first";
+                        data by hand, start its agent first. A machine that was attested to be gone does not count";
             return Err(Reason::new(ReasonCode::AllWell, text));
         };
         self.check_in_place(None)?;
@@ -294,14 +295,20 @@ impl<'a> ClusterView<'a> {
     }
 
     /// What a commit sets aside, if data has diverged. The revisions of two histories can't be compared.
-    pub(crate) fn describe_choice(&self) -> Option<String> {
+    pub(crate) fn describe_choice(&self, loss: u64) -> Option<String> {
         let names = Vec::from_iter(self.diverged_seats().map(|(seat, _)| seat.name.as_str()));
         let keeps = self.diverged_manifests().any(|key| Some(key) == self.ctrl.named_source());
         names.first()?;
         Some(if keeps {
             "the recorded cluster is set aside for diverged data".into()
         } else {
-            format!("the diverged data of {} is set aside", names.join(", "))
+            let is_known = loss > 0 && self.ctrl.named_source().is_none();
+            let lost = is_known.then(|| format!(", and {}", loss_text(loss)));
+            format!(
+                "the diverged data of {} is set aside{}",
+                names.join(", "),
+                lost.unwrap_or_default()
+            )
         })
     }
 }

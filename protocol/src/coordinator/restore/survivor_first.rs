@@ -158,6 +158,14 @@ impl<'a> ClusterView<'a> {
         Ok(usable.into_iter().find(|it| it.cluster_id == manifest.cluster_id))
     }
 
+    /// The predecessor's snapshots, if rule 6 has chosen among them.
+    pub(super) fn went_back_to(&self, chosen: &RestoreSource) -> Option<&[Manifest]> {
+        self.local_source().filter(|it| !is_source(it, chosen))?;
+        let older = self.before_local_source().ok()??;
+        chosen.object.as_ref().filter(|it| it.key == older.data)?;
+        self.catalogue_of(older.inc, self.listed_at()?).ok()
+    }
+
     /// Rule 6: asks before writes are given up that were only on the survivor's disk.
     pub(super) fn ask_about_going_back(
         &self,
