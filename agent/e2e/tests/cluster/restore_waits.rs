@@ -117,4 +117,10 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
         assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
     }
     until_prints(&cluster, "history", "etcd3 was being replaced").await;
+
+    // An old member that was changed by hand may have other writes at the same revision.
+    exits(&cluster.hosts[2], "restore --rollback --because test", 0).await;
+    cluster.healed(5).await.expect("it is restored");
+    let said = exits(&cluster.hosts[2], "restore --undo --dry-run", 12).await;
+    assert!(says(&said, "--rollback --from") && said.contains("old/inc-4-"), "{said}");
 }

@@ -165,14 +165,15 @@ async fn state_of(
     Ok(Some(own))
 }
 
-/// The last state of the old member in `dir`, with its whole log; `None` if `dir` is not one of this node's.
+/// The last state of the old member in `dir`, with its whole log; `None` if this node has no such log.
 pub(super) async fn named(
     old_members: &dyn OldMembers,
     catalog: &SnapshotCatalog,
     dir: &Path,
 ) -> Result<Option<Unstored>, Problem> {
     let (executor, wanted) = (&catalog.executor, dir.canonicalize().ok());
-    let is_named = |it: &OldMember| it.dir.canonicalize().is_ok_and(|it| Some(it) == wanted);
+    let is_named =
+        |it: &OldMember| !lacks_log(it) && it.dir.canonicalize().is_ok_and(|it| Some(it) == wanted);
     let Some(old) = list(old_members)?.into_iter().find(is_named) else { return Ok(None) };
     let began = executor.ports.clock.now();
     let read = executor.snapshots.salvage_old_member(old_members, &old).await;
