@@ -312,9 +312,13 @@ impl ClusterView<'_> {
         let counts = self.ctrl.drift.is_none() || self.is_healthy(seat_id);
         let too_few = !begun && counts && healthy < quorum(self.ctrl.members.len());
         if too_few && !mutant::is(Mutant::ReplacesAtTheEdge) {
-            let text = "too few of the other members are healthy to remove this one: bring \
-                        one of them back first";
-            return refuse(text.into());
+            let next = if healthy + 1 < self.ctrl.members.len() {
+                "bring one of them back"
+            } else {
+                "add a node with `requorum join`"
+            };
+            let text = "too few of the other members are healthy to remove this one";
+            return refuse(alloc::format!("{text}: {next} first").into());
         }
         let loses_a_voter = self.is_healthy(seat_id) && !mutant::is(Mutant::ReplacesAtTheEdge);
         self.check_learner(Some(seat_id))
