@@ -9,6 +9,7 @@ use sim_drill::{
     host::Wipe,
     status::says,
     stores::PREFIX,
+    verdict::connect_patiently,
 };
 use std::fs;
 
@@ -123,4 +124,26 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
     cluster.healed(5).await.expect("it is restored");
     let said = exits(&cluster.hosts[2], "restore --undo --dry-run", 12).await;
     assert!(says(&said, "--rollback --from") && said.contains("old/inc-4-"), "{said}");
+
+    // A database without its log may have newer data than any snapshot.
+    let last = said.split_whitespace().find(|it| it.contains("old/inc-4-")).expect("named");
+    fs::remove_dir_all(format!("{last}/member/wal")).expect("deleted");
+    let said = exits(&cluster.hosts[2], "restore --undo --dry-run", 15).await;
+    let advised = format!("restore --rollback --from {last}/member/snap/db --dry-run");
+    assert!(says(&said, &advised), "{said}");
+    exits(&cluster.hosts[2], &advised, 0).await;
+
+    let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    etcd.put("large", vec![0; 1 << 20], None).await.expect("written");
+    let small = format!("restore --rollback --from {} --because test", old.display());
+    exits(&cluster.hosts[2], &small, 0).await;
+    cluster.healed(6).await.expect("it is restored");
+    let host = &mut cluster.hosts[2];
+    host.set("ETCD_QUOTA_BACKEND_BYTES", "500000");
+    host.power_off().and_then(|()| host.start_agent()).expect("restarted");
+    cluster.ready().await.expect("it serves");
+    let all = fs::read_dir(data.join(".requorum/old")).expect("listed").flatten();
+    let large = all.map(|it| it.path()).max().expect("the last old member");
+    let line = format!("restore --rollback --from {} --dry-run", large.display());
+    assert!(says(&exits(&cluster.hosts[2], &line, 12).await, "quota"));
 }

@@ -148,13 +148,6 @@ async fn plan(
         let old_members = context.factory.old_members(settings);
         return RestorePlan::undo(catalog.get().await?, &settings.data_dir, &*old_members).await;
     }
-    let dir = flags.from.as_deref().map(std::path::Path::new);
-    if let Some(dir) = dir.filter(|it| flags.revision.is_none() && it.join("member").is_dir()) {
-        let all = context.factory.old_members(context.settings()?);
-        if let Some(plan) = RestorePlan::of_old_member(catalog.get().await?, &*all, dir).await? {
-            return Ok(plan);
-        }
-    }
     let pod = match context.settings().map(|settings| &settings.owner) {
         Ok(EtcdOwner::StaticPod(pod)) => Some(pod),
         Ok(EtcdOwner::Systemd(_) | EtcdOwner::Exec) | Err(_) => None,
@@ -165,13 +158,27 @@ async fn plan(
         Some(revision) if !catalog.get().await?.has_reached(revision).await? => {
             RestorePlan::of_unsaved(&live_sources(context, catalog).await, revision).await?
         }
-        Some(_) | None => {
-            RestorePlan::new(catalog, &point, flags.without.is_empty(), pod.is_some()).await?
-        }
+        Some(_) | None => match old_member_plan(context, catalog, flags).await? {
+            Some(plan) => plan,
+            None => {
+                RestorePlan::new(catalog, &point, flags.without.is_empty(), pod.is_some()).await?
+            }
+        },
     };
     let pod = pod.filter(|_| flags.rollback);
     plan.warnings.extend(pod.and_then(|pod| pod.authority_warning(&context.state_dir)));
     Ok(plan)
+}
+
+async fn old_member_plan(
+    context: &Context<'_>,
+    catalog: &LazyCatalog<'_>,
+    flags: &RestoreFlags,
+) -> Result<Option<RestorePlan>, Problem> {
+    let dir = flags.from.as_deref().filter(|_| flags.revision.is_none()).map(std::path::Path::new);
+    let Some(dir) = dir.filter(|it| it.join("member").is_dir()) else { return Ok(None) };
+    let all = context.factory.old_members(context.settings()?);
+    RestorePlan::of_old_member(catalog.get().await?, &*all, dir).await
 }
 
 /// Stores the plan's source if necessary, and returns its key.

@@ -142,7 +142,11 @@ impl RestorePlan {
         old_members: &dyn OldMembers,
         dir: &Path,
     ) -> Result<Option<Self>, Problem> {
-        Ok(undo::named(old_members, catalog, dir).await?.map(Self::replacing_all))
+        let Some(Unstored::Local(state)) = undo::named(old_members, catalog, dir).await? else {
+            return Ok(None);
+        };
+        let warnings = Vec::from_iter(file::check_quota(&catalog.executor, state.path()).await?);
+        Ok(Some(Self { warnings, ..Self::replacing_all(Unstored::Local(state)) }))
     }
 
     fn replacing_all(state: Unstored) -> Self {

@@ -4,7 +4,10 @@
 //! if that reaches further. It is adopted like any other file, and then restored by a rollback. So an undo puts the
 //! present state aside too, and can be undone itself. It also replaces a restore that has not let clients in.
 
-use super::state::{LocalState, StateFile, Unstored};
+use super::{
+    file,
+    state::{LocalState, StateFile, Unstored},
+};
 use crate::{
     commands::{
         catalog::SnapshotCatalog,
@@ -94,7 +97,7 @@ pub(super) async fn find(
             }
             for old in list(node.old_members)?.iter().filter(|it| it.inc == inc && !lacks_log(it)) {
                 next += &format!(
-                    "; if it was replaced or changed by hand, `requorum restore --rollback --from {} --dry-run` tries that old member",
+                    "; if this node's member was replaced or changed by hand, `requorum restore --rollback --from {} --dry-run` tries that old member",
                     quoted(&old.dir.to_string_lossy())
                 );
             }
@@ -209,7 +212,24 @@ fn list(old_members: &dyn OldMembers) -> Result<Vec<OldMember>, Problem> {
     })
 }
 
-/// A learner that never reached its cluster leaves only an empty database.
+/// A learner that never reached its cluster leaves only an empty database. Any other may have the newest writes.
+async fn may_have_data(catalog: &SnapshotCatalog, old: &OldMember) -> bool {
+    if !lacks_log(old) {
+        return true;
+    }
+    let (dir, database) = (old.dir.display(), old.dir.join("member/snap/db"));
+    let database = database.to_string_lossy();
+    let imported = file::import(&catalog.executor, &database).await;
+    let has_data = imported.map_or_else(|why| why.code != Code::NoSnapshot, |it| it.revision > 1);
+    catalog.notice(&if has_data {
+        let from = quoted(&database);
+        format!("{dir} has no etcd log: `requorum restore --rollback --from {from} --dry-run` tries its database")
+    } else {
+        format!("{dir} is not used: it has no etcd log and no usable data")
+    });
+    has_data
+}
+
 fn lacks_log(old: &OldMember) -> bool {
     let files = old.dir.join("member/wal").read_dir();
     files.map_or_else(|why| why.kind() == ErrorKind::NotFound, |mut it| it.next().is_none())
@@ -226,10 +246,11 @@ async fn read_member(
     let recorded = catalog.ctrl.predecessor().filter(|it| it.inc <= inc).map(|it| it.cluster_id);
     let ended = recorded.or_else(|| Some(last_state(catalogue)?.cluster_id));
     let in_place = executor.ports.machine.data().await.log.owner();
-    let all = list(node.old_members)?.into_iter().filter(|old| old.inc == inc);
-    let (without_log, all): (Vec<_>, Vec<_>) = all.partition(lacks_log);
-    for old in without_log {
-        catalog.notice(&format!("{} is not used: it has no etcd log", old.dir.display()));
+    let mut all = Vec::new();
+    for old in list(node.old_members)?.into_iter().filter(|old| old.inc == inc) {
+        if may_have_data(catalog, &old).await {
+            all.push(old);
+        }
     }
     // The last one that was put aside has the longest name: `inc-3-1`, `inc-3-10`, `inc-3-9be1f2a07c31`. A member
     // that came back too late for the restore was replaced, so its name has no plan.
