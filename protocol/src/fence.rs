@@ -722,9 +722,8 @@ mod tests {
         };
         let predecessor = Some(ended.into());
         let mut ctrl = ClusterRecord { inc: 2, intent: None, op: None, predecessor, ..promoting() };
-        assert!(!may_supply_data(&ctrl, &Records::default(), A.seat_id));
-        ctrl.opened = false;
-        for (inc, is_used) in [(1, true), (0, false)] {
+        for (opened, inc, is_used) in [(false, 1, true), (false, 0, false), (true, 1, false)] {
+            ctrl.opened = opened;
             let mut manifest = crate::example::manifest(7);
             manifest.data = alloc::format!("inc/{inc}/data/7.db");
             ctrl.source = Some(source::from_manifest(&manifest, 7));

@@ -174,7 +174,9 @@ impl<'a> ClusterView<'a> {
             "the data dir holds data {whose}, so the agent does not start etcd on it"
         );
         if self.this_machine_is_attested() {
-            return Some(text); // neither another volume nor `replace` lets it run
+            return Some(
+                text + "; this machine was attested to be gone, and `requorum status` shows how to replace it",
+            );
         }
         Some(alloc::format!(
             "{text}: mount the right volume, or if the member was replaced by hand, run `requorum replace {}`",

@@ -306,13 +306,13 @@ impl ClusterView<'_> {
             return Some(Reason::new(ReasonCode::SettingsConflict, text));
         }
         let others = self.ctrl.members.iter().filter(|member| member.seat_id != seat_id);
-        let healthy = others.filter(|member| self.is_healthy(member.seat_id)).count();
+        let healthy = others.clone().filter(|member| self.is_healthy(member.seat_id)).count();
         // After a manual membership change, skip this check for a member that serves no clients: removing it costs
         // nothing, and etcd's own list determines how many of the others are needed.
         let counts = self.ctrl.drift.is_none() || self.is_healthy(seat_id);
         let too_few = !begun && counts && healthy < quorum(self.ctrl.members.len());
         if too_few && !mutant::is(Mutant::ReplacesAtTheEdge) {
-            let next = if healthy + 1 < self.ctrl.members.len() {
+            let next = if healthy < others.count() {
                 "bring one of them back"
             } else {
                 "add a node with `requorum join`"
