@@ -5,7 +5,7 @@
 //! adoption, so no restore chooses it: the member may have been replaced because its data was wrong.
 
 use crate::{
-    cluster::SeatId,
+    cluster::{Seat, SeatId},
     coordinator::{ClusterState, ClusterStatus},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::{ApprovalReason, ClusterRecord, Phase, RestoreSource, WaitingFor, adoption},
@@ -19,6 +19,12 @@ pub const OLD_MEMBER: &str = "old member";
 pub fn may_remove(status: &ClusterStatus, state: ClusterState) -> bool {
     let is_left_alone = status.paused.is_none() && status.request.is_none();
     state == ClusterState::Healthy && status.phase == Phase::Idle && is_left_alone
+}
+
+/// The seat whose unfinished replacement may have left an old member with writes that no snapshot has.
+pub fn replaced_seat(ctrl: &ClusterRecord) -> Option<&Seat> {
+    let op = ctrl.op.as_ref().filter(|op| op.removed.is_some() && op.stage.may_start())?;
+    ctrl.seat(op.seat_id)
 }
 
 /// When to remove an old member first seen at `seen` and kept for `keep` seconds.

@@ -1,7 +1,7 @@
 //! What operators do while a restore waits.
 
 use crate::cluster::{
-    approve, asking_attempt, bucket, etcd_dir, exits, get, program, put, until_prints,
+    approve, asking_attempt, bucket, etcd_dir, exits, get, program, put, run, until_prints,
 };
 use agent_ports::object_store::ObjectStore as _;
 use sim_drill::{
@@ -109,6 +109,10 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
     for host in &mut cluster.hosts[..2] {
         host.wipe(Wipe::Data).and_then(|()| host.start_agent()).expect("restarted");
     }
+    asking_attempt(&cluster).await;
+    let (_, said) = run(&cluster.hosts[0], &["restore", "--dry-run"]).await;
+    assert!(says(&said, "etcd3 was being replaced"), "{said}");
+    exits(&cluster.hosts[2], &format!("restore --from {} --dry-run", old.display()), 0).await;
     approve(&cluster).await;
     cluster.healed(2).await.expect("it is restored");
     for (inc, how) in [(3, "--undo".into()), (4, format!("--rollback --from {}", old.display()))] {
@@ -130,7 +134,9 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
     fs::remove_dir_all(format!("{last}/member/wal")).expect("deleted");
     let said = exits(&cluster.hosts[2], "restore --undo --dry-run", 15).await;
     let advised = format!("restore --rollback --from {last}/member/snap/db --dry-run");
-    assert!(says(&said, &advised), "{said}");
+    assert!(says(&said, &advised) && says(&said, "on another node"), "{said}");
+    let said = exits(&cluster.hosts[2], &advised.replace("/snap/db", ""), 10).await;
+    assert!(says(&said, "not a complete old member"), "{said}");
     exits(&cluster.hosts[2], &advised, 0).await;
 
     let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");

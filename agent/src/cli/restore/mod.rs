@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     config::EtcdOwner,
-    exit::Problem,
+    exit::{Code, Problem},
     local::{AgentRequest, operator_name},
     render,
 };
@@ -176,9 +176,15 @@ async fn old_member_plan(
     flags: &RestoreFlags,
 ) -> Result<Option<RestorePlan>, Problem> {
     let dir = flags.from.as_deref().filter(|_| flags.revision.is_none()).map(std::path::Path::new);
-    let Some(dir) = dir.filter(|it| it.join("member").is_dir()) else { return Ok(None) };
+    let is_old = |it: std::path::PathBuf| it.ancestors().any(|it| it.ends_with(".requorum/old"));
+    let dir = dir.filter(|it| it.is_dir() && it.canonicalize().is_ok_and(is_old));
+    let Some(dir) = dir else { return Ok(None) };
     let all = context.factory.old_members(context.settings()?);
-    RestorePlan::of_old_member(catalog.get().await?, &*all, dir).await
+    let plan = RestorePlan::of_old_member(catalog.get().await?, &*all, dir).await?;
+    let text = format!("{} is not a complete old member of this node", dir.display());
+    let next = "name a directory in this node's .requorum/old by its original name; if it has no etcd log, name its \
+                file member/snap/db";
+    plan.map(Some).ok_or_else(|| Problem::new(Code::NoSnapshot, text).next(next))
 }
 
 /// Stores the plan's source if necessary, and returns its key.

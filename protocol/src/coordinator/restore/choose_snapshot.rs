@@ -476,12 +476,12 @@ impl ClusterView<'_> {
 
     /// No restore takes the data of a removed member by itself, because it may have been replaced for being wrong.
     fn replaced_data_hint(&self, loss: u64) -> Option<String> {
-        let op = self.ctrl.op.as_ref().filter(|op| op.removed.is_some() && op.stage.may_start())?;
+        let seat = crate::old_members::replaced_seat(self.ctrl)?;
         (loss > 0 && self.ctrl.named_source().is_none()).then(|| {
             alloc::format!(
                 "{} was being replaced: `requorum restore --undo --dry-run` there shows whether its old member has \
                  newer data",
-                self.name(op.seat_id)
+                seat.name
             )
         })
     }

@@ -23,7 +23,7 @@ use agent_ports::{
 };
 use protocol::{
     divergence::{SeatHistory, SetAside},
-    event::FailureKind,
+    event::{Failure, FailureKind},
     manifest::Manifest,
     old_members::{
         is_undo_useless, last_recorded_state, last_state, may_differ_from_source,
@@ -180,7 +180,7 @@ pub(super) async fn named(
     let Some(old) = list(old_members)?.into_iter().find(is_named) else { return Ok(None) };
     let began = executor.ports.clock.now();
     let read = executor.snapshots.salvage_old_member(old_members, &old).await;
-    let (file, _) = read.map_err(|why| failed(why, &format!("reading {}", dir.display())))?;
+    let (file, _) = read.map_err(|why| unreadable(why, dir))?;
     inspect(catalog, &old.dir, file, began).await.map(Some)
 }
 
@@ -202,6 +202,14 @@ async fn inspect(
         is_comparable: false,
         took: ports.clock.now().since(began),
     })))
+}
+
+fn unreadable(failure: Failure, dir: &Path) -> Problem {
+    let is_full = failure.kind == FailureKind::NoSpace;
+    let problem = failed(failure, &format!("reading {}", dir.display()));
+    let next = "to do without this data, run `requorum restore --undo --dry-run` on another node, or choose a snapshot \
+                from `requorum snapshot ls --all`";
+    if is_full { problem } else { problem.next(next) }
 }
 
 fn list(old_members: &dyn OldMembers) -> Result<Vec<OldMember>, Problem> {
@@ -268,9 +276,7 @@ async fn read_member(
     match read {
         Ok((file, salvaged)) => Ok(Some((dir, file, salvaged))),
         // it may have newer data, so an older state must not take its place
-        Err(failure) if failure.kind != FailureKind::Bad => {
-            Err(failed(failure, &format!("reading {}", dir.display())))
-        }
+        Err(failure) if failure.kind != FailureKind::Bad => Err(unreadable(failure, &dir)),
         Err(failure) => {
             catalog.notice(&format!("{} is not used: {}", dir.display(), failure.text));
             Ok(None)
