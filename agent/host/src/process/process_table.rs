@@ -242,12 +242,17 @@ impl EtcdProcess {
                     _ if is_ours => ServesMember::Yes,
                     Ok(found) if found.tcp.iter().any(|at| is_peer(*at)) => ServesMember::Yes,
                     Ok(_) => ServesMember::No,
-                    Err(_) => ServesMember::Unclear,
+                    Err(_) => self.unclear_unless_ended(),
                 }
             }
             (Some(_), None) => ServesMember::No,
-            (None, None) => ServesMember::Unclear,
+            (None, None) => self.unclear_unless_ended(),
         }
+    }
+
+    /// A process that has ended since it was listed can't be read either. A later list would not contain it.
+    fn unclear_unless_ended(&self) -> ServesMember {
+        read_process(self.id.pid).map_or(ServesMember::No, |_| ServesMember::Unclear)
     }
 
     /// Its data directory, if that holds a member and is not `data_dir`. A container's path counts only if it leads to

@@ -252,6 +252,34 @@ async fn other_members_on_this_machine_are_left_alone() {
     }
 }
 
+/// A process can begin or end between any two reads of /proc.
+#[tokio::test]
+async fn a_member_stays_stopped_while_others_start_and_end() {
+    let member = Supervised::new();
+    member.exec().start(&member.founding(false)).await.expect("started");
+    member.exec().stop().await.expect("stopped");
+    let others = std::thread::spawn(|| {
+        for round in 0..30 {
+            let other = Supervised::new();
+            let mut command = tool("etcd");
+            command.arg("--config-file").arg(config_file(&other, &other.config.peer_url));
+            command.stdout(Stdio::null()).stderr(Stdio::null());
+            let _etcd = common::Guard(command.spawn().expect("etcd starts"));
+            if round % 3 > 0 {
+                let database = other.dirs.data().join("member/snap/db");
+                common::wait_for("its database is open", || database.exists().then_some(()));
+            }
+        }
+    });
+    let mut states = Vec::new();
+    while !others.is_finished() {
+        states.push(member.exec().state().await);
+    }
+    others.join().expect("all have started");
+    states.dedup();
+    assert_eq!(states, [Process::Stopped]);
+}
+
 /// The proxies have the member's variables, as from one environment file. The last has no variables and no data dir.
 #[tokio::test]
 async fn other_programs_called_etcd_are_not_the_member() {
