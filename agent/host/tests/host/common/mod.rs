@@ -18,13 +18,14 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::{
     fs::{self, File},
     io::{Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
     sync::atomic::{AtomicU32, Ordering},
     time::{Duration, Instant},
 };
+use tokio::net::TcpSocket;
 
 /// Far longer than any step takes, so that only a hang reaches it.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -142,9 +143,15 @@ pub fn free_port() -> u16 {
     let first = std::process::id() % 43 * 512; // other processes begin elsewhere
     let next = || 10_000 + (first + TAKEN.fetch_add(1, Ordering::Relaxed)) % 22_000;
     let mut ports = std::iter::repeat_with(next).take(22_000).flat_map(u16::try_from);
-    ports
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
-        .expect("a free port on loopback")
+    // A socket that listened here could stay open for a moment, in a child that another thread is starting.
+    let is_free = |port: &u16| {
+        let socket = TcpSocket::new_v4().expect("a socket");
+        socket
+            .set_reuseaddr(true)
+            .and_then(|()| socket.bind(([127, 0, 0, 1], *port).into()))
+            .is_ok()
+    };
+    ports.find(is_free).expect("a free port on loopback")
 }
 
 /// A URL with such a port.
