@@ -130,6 +130,19 @@ impl Sim {
         })
     }
 
+    /// Follows the advice for a node with another URL than its seat. If the seat was claimed under a machine id that has
+    /// changed since, no machine has that id, and the cloud can't report it as gone.
+    fn free_seat(&mut self, machine: usize) {
+        let (records, seat_id) = (self.records(), self.seat_of(machine));
+        let holder = records.ctrl.as_ref().and_then(|it| records.seat(seat_id).starter(it.inc));
+        let is_unused = holder.is_some_and(|id| self.machines.iter().all(|it| it.instance != *id));
+        self.send_command(if is_unused {
+            Command::Attest { seat_id, by: "op".to_owned(), because: because() }
+        } else {
+            Command::Remove { name: self.machines[machine].name.clone(), because: because() }
+        });
+    }
+
     /// Does what the agents of machines without a seat ask for. `lost`: no member has a quorum.
     pub(super) fn seat_all_machines(&mut self, lost: bool, waited: bool) {
         for machine in 0..self.machines.len() {
@@ -152,8 +165,7 @@ impl Sim {
                     self.follow_up(tries * 10_000, FollowUp::JoinAgain(machine, lost));
                 }
             } else if says(ReasonCode::SeatsDiffer) && waited {
-                let name = self.machines[machine].name.clone();
-                self.send_command(Command::Remove { name, because: because() });
+                self.free_seat(machine);
             }
         }
         let records = self.records();
