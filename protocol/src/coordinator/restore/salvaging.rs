@@ -22,7 +22,7 @@ use crate::{
     mutant::{self, Mutant, WitnessMutant},
     observation::LogSummary,
     reason::{Reason, ReasonCode},
-    registry::{Phase, RestoreSource, Salvage, Survivor},
+    registry::{ApprovalReason, Phase, RestoreSource, Salvage, Survivor, WaitingFor},
     source,
     time::Moment,
     vote::Vote,
@@ -236,7 +236,10 @@ impl ClusterView<'_> {
 
     /// For a dry run: the attempt has a survivor without a fresh vote, whose data is not in the bucket.
     pub(super) fn silent_survivor(&self) -> Option<Reason> {
-        (self.ctrl.phase == Phase::Fencing && self.ctrl.parked.is_none()).then_some(())?;
+        // A request answers the question of REQUORUM_MODE. Any other one is an obstacle of its own.
+        let goes_on =
+            matches!(self.ctrl.parked, None | Some(WaitingFor::Approval(ApprovalReason::Ask)));
+        (self.ctrl.phase == Phase::Fencing && goes_on).then_some(())?;
         let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
         let name = self.name(seat_id);
         let text = alloc::format!(
