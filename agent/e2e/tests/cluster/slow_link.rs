@@ -103,6 +103,9 @@ async fn a_survivor_goes_first_and_uploads_after_a_power_cut() {
         .expect("in time");
     assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
     until_prints(&cluster, "status", "etcd3 has not uploaded").await;
+    // The members' data is saved for a rollback, so that does not need the upload.
+    let said = until_prints(&cluster, "restore --rollback --dry-run", "no write that is on").await;
+    assert!(said.contains("inc/1/data") && !said.contains("verified"), "{said}");
     cluster.hosts[2].power_off().and_then(|()| cluster.hosts[2].start_agent()).expect("restarted");
     links.iter().for_each(|it| it.set_megabits(Link::FAST));
     cluster.healed(2).await.expect("it is restored");

@@ -65,7 +65,7 @@ impl RestorePlan {
             && source.proposed_loss.is_none()
             && source.is_comparable
             && !survivors.is_empty();
-        let needs_snapshot = !salvages || source.size > 0;
+        let needs_snapshot = !salvages || (source.size > 0 && !source.is_unread);
         let mut obstacles = Vec::from_iter(source.tried.clone().err().filter(|_| needs_snapshot));
         let is_missing = !salvages && obstacles.iter().any(|it| it.code == ReasonCode::NoSnapshot);
         let refusal =

@@ -117,9 +117,9 @@ impl TriedSource {
         let (clock, key) =
             (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
         let began = clock.now();
-        let local = catalog.added.local_salvage();
+        let is_unread = catalog.added.local_salvage().is_some_and(|it| Some(&it.data) == key);
         let verified = match key {
-            Some(key) if local.is_some_and(|it| it.data == *key) => Err(
+            Some(_) if is_unread => Err(
                 "a survivor has gone first, and has not uploaded this data: wait for the upload, or if its disk is lost, see `requorum status`".into(),
             ),
             Some(key) => {
@@ -138,7 +138,7 @@ impl TriedSource {
             tried: verified
                 .map(|_| clock.now().since(began))
                 .map_err(|why| Reason::new(ReasonCode::NoSnapshot, why)),
-            is_unread: false,
+            is_unread,
             proposed_loss: None,
         }
     }
