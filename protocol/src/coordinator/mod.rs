@@ -357,7 +357,7 @@ impl Coordinator {
             let text = alloc::format!("{what}; the agent reads it again before taking any action");
             let trouble = self
                 .known
-                .trouble(Lane::LockTable, "the agent takes no action until that store responds");
+                .trouble(Lane::LockTable, "the agent takes no action until that store works");
             trouble.unwrap_or_else(|| Reason::new(ReasonCode::Blind, text))
         };
         let known = &self.known;
@@ -396,8 +396,8 @@ impl Coordinator {
         }
         let (_, records) = known.table.records.as_ref().ok_or_else(|| {
             let text = "the agent takes no action until it has read the lock table";
-            let trouble = known
-                .trouble(Lane::LockTable, "the agent takes no action until that store responds");
+            let trouble =
+                known.trouble(Lane::LockTable, "the agent takes no action until that store works");
             trouble.unwrap_or_else(|| blind(text))
         })?;
         let (observed_at, observation) = known.machine.observation.as_ref().ok_or_else(|| {
