@@ -239,7 +239,12 @@ impl ClusterView<'_> {
             )
             .once_fixed_on(name)
         });
-        let error = vote.etcd_error.as_ref().filter(|_| vote.health != Health::DataLost);
+        // etcd exits when its member is removed.
+        let ran = self.records.seat(vote.seat_id).ran.as_ref().map(|it| it.member_id);
+        let is_removed = ran.is_some() && ran == self.ctrl.op.as_ref().and_then(|op| op.removed);
+        let is_expected =
+            vote.health == Health::DataLost || (is_removed && self.quorum_is_proven());
+        let error = vote.etcd_error.as_ref().filter(|_| !is_expected);
         let failed = error.map(|why| {
             doctor(ReasonCode::EtcdFailed, format!("{name}: its etcd exited with: {why}"))
         });
