@@ -11,6 +11,7 @@ use crate::{
     registry::{ApprovalReason, ClusterRecord, Phase, RestoreSource, WaitingFor, adoption},
     snapshot_checks::{rewound_after, unsound_member, was_served},
 };
+use alloc::{format, string::String};
 
 /// The value of `etcd_version` that marks the manifest of an old member's snapshot.
 pub const OLD_MEMBER: &str = "old member";
@@ -22,9 +23,19 @@ pub fn may_remove(status: &ClusterStatus, state: ClusterState) -> bool {
 }
 
 /// The seat whose unfinished replacement may have left an old member with writes that no snapshot has.
-pub fn replaced_seat(ctrl: &ClusterRecord) -> Option<&Seat> {
+pub(crate) fn replaced_seat(ctrl: &ClusterRecord) -> Option<&Seat> {
     let op = ctrl.op.as_ref().filter(|op| op.removed.is_some() && op.stage.may_start())?;
     ctrl.seat(op.seat_id)
+}
+
+/// Where to look for those writes before a restore gives them up.
+pub fn replaced_data_advice(ctrl: &ClusterRecord) -> Option<String> {
+    Some(format!(
+        "{} was being replaced, and may have newer data in .requorum/old/inc-{}-*: first try `requorum restore --from DIR \
+         --dry-run` there",
+        replaced_seat(ctrl)?.name,
+        ctrl.inc
+    ))
 }
 
 /// When to remove an old member first seen at `seen` and kept for `keep` seconds.

@@ -112,6 +112,7 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
     asking_attempt(&cluster).await;
     let (_, said) = run(&cluster.hosts[0], &["restore", "--dry-run"]).await;
     assert!(says(&said, "etcd3 was being replaced"), "{said}");
+    until_prints(&cluster, "status", "may have newer data in .requorum/old/inc-1-*").await;
     exits(&cluster.hosts[2], &format!("restore --from {} --dry-run", old.display()), 0).await;
     approve(&cluster).await;
     cluster.healed(2).await.expect("it is restored");
@@ -152,4 +153,19 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
     let large = all.map(|it| it.path()).max().expect("the last old member");
     let line = format!("restore --rollback --from {} --dry-run", large.display());
     assert!(says(&exits(&cluster.hosts[2], &line, 12).await, "quota"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_undo_names_a_member_that_was_replaced_since_the_restore() {
+    let cluster = started().await;
+    let host = &cluster.hosts[2];
+    exits(host, "restore --rollback --because test", 0).await;
+    cluster.healed(2).await.expect("it is restored");
+    until_prints(&cluster, "replace etcd3", "").await;
+    let replaced = host.data_dir().join(".requorum/old/inc-2-1/member/wal");
+    let is_aside = async |_: &Cluster| replaced.exists().then_some(());
+    cluster.until("its member is set aside", is_aside).await.expect("in time");
+    let said = exits(host, "restore --undo --dry-run", 12).await;
+    let (newer, older) = said.split_once("old/inc-2-1").expect(&said);
+    assert!(!newer.contains("old/inc-1-") && older.contains("old/inc-1-"), "{said}");
 }

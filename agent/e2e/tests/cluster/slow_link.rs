@@ -137,6 +137,23 @@ async fn an_operator_is_asked_if_all_disks_are_lost_before_the_upload() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_question_leads_to_the_old_member_of_the_survivor() {
+    let (mut cluster, _links) = failed_over().await;
+    cluster.hosts[1].wipe(Wipe::Data).expect("wiped");
+    let data = cluster.hosts[0].data_dir();
+    for dir in ["member", ".requorum/local"] {
+        std::fs::remove_dir_all(data.join(dir)).expect("deleted");
+    }
+    cluster.hosts.iter_mut().try_for_each(Host::start_agent).expect("started");
+    until_prints(&cluster, "status", "etcd1 (if its .requorum/old is left)").await;
+    let said = exits(&cluster.hosts[0], "restore --undo --dry-run", 0).await;
+    let old = said.split_whitespace().find(|it| it.contains("old/inc-1-")).expect("named");
+    exits(&cluster.hosts[0], &format!("restore --from {old} --because TEXT"), 0).await;
+    cluster.healed(3).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_other_site_makes_up_for_a_source_that_was_never_uploaded() {
     tokio::join!(undo_on_the_other_site(false), undo_on_the_other_site(true));
 }

@@ -15,6 +15,7 @@ use crate::{
     fence::fence_status,
     manifest::Doubt,
     observation::AlarmKind,
+    old_members,
     reason::ReasonCode,
     registry::{ApprovalReason, Phase, WaitingFor, adoption},
     source,
@@ -81,6 +82,9 @@ impl ClusterView<'_> {
         if parked == WaitingFor::Approval(ApprovalReason::Doubt) {
             text.push_str("; `requorum explain` shows the alternative");
         }
+        let may_lose = self.ctrl.named_source().is_none() && self.ctrl.asked_loss() > Some(0);
+        let replaced = old_members::replaced_data_advice(self.ctrl).filter(|_| may_lose);
+        text.extend(replaced.map(|it| format!("; {it}")));
         text.extend(self.ctrl.parked_question().and_then(|it| self.old_data_hint(it.proposal)));
         let argv = ["requorum", "approve", &attempt.to_string()];
         let mut action = OperatorAction::new(ReasonCode::ApprovalNeeded, text, &argv);

@@ -211,7 +211,8 @@ impl<'a> ClusterView<'a> {
         self.ctrl.parked_question().filter(|_| is_chosen && self.local_source().is_some())
     }
 
-    /// Names the nodes that were left out with their data, which may be newer than the predecessor's snapshots.
+    /// Names the nodes whose data may be newer than the predecessor's snapshots: those that were left out with it, and
+    /// the survivor, whose old member may have outlasted the local salvage.
     pub(crate) fn old_data_hint(&self, proposal: Option<Proposal>) -> Option<String> {
         let local = &self.local_source().filter(|it| it.upload != Upload::Done)?.manifest;
         let goes_back = proposal.is_none_or(|it| it.revision <= local.revision);
@@ -220,8 +221,11 @@ impl<'a> ClusterView<'a> {
             seat.id != local.taken_by
                 && fence.is_none_or(|it| it.inc < local.inc || it.kind != Evidence::DataLost)
         };
-        let names =
-            Vec::from_iter(self.ctrl.seats.iter().filter(may_have_data).map(|it| &*it.name));
+        let is_ahead = proposal.is_none_or(|it| it.revision < local.revision);
+        let survivor = (is_ahead && self.vote(local.taken_by).is_some())
+            .then(|| format!("{} (if its .requorum/old is left)", self.name(local.taken_by)));
+        let others = self.ctrl.seats.iter().filter(may_have_data).map(|it| it.name.clone());
+        let names = Vec::from_iter(survivor.into_iter().chain(others));
         (goes_back && !names.is_empty()).then(|| {
             format!(
                 "; {} may have newer data, so first try `requorum restore --undo --dry-run` there",

@@ -12,7 +12,7 @@ use crate::{
 use protocol::{
     fence::may_supply_data,
     limits::{Timers, time_to_start},
-    old_members::replaced_seat,
+    old_members::replaced_data_advice,
     reason::{Reason, ReasonCode},
 };
 
@@ -78,13 +78,7 @@ impl RestorePlan {
         let set_aside = diverged.iter().map(|(name, data)| data.fate(name)).chain(unused.iter().map(|(name, _)| {
             format!("the restore does not use the data of {name}, which was attested to be gone or is not a member")
         }));
-        let replaced = replaced_seat(&current.ctrl).filter(|_| !is_named && !salvages).map(|it| {
-            format!(
-                "{} was being replaced, and may have newer data in a directory in .requorum/old: run `requorum restore \
-                 --from DIR --dry-run` there",
-                it.name
-            )
-        });
+        let replaced = replaced_data_advice(&current.ctrl).filter(|_| !is_named && !salvages);
         let age =
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
         let behind =

@@ -32,6 +32,7 @@ use protocol::{
     time::Moment,
 };
 use std::{
+    cmp::Reverse,
     io::ErrorKind,
     path::{Path, PathBuf},
 };
@@ -95,7 +96,10 @@ pub(super) async fn find(
             if catalogue.iter().all(|it| source.is_some_and(|pin| pin.key != it.data)) {
                 next += "; if the restored data is lost, run it again once `requorum status` asks for an approval";
             }
-            for old in list(node.old_members)?.iter().filter(|it| it.inc == inc && !lacks_log(it)) {
+            // A member that was replaced since the restore has later writes, so it comes first.
+            let mut all = list(node.old_members)?;
+            all.sort_by_key(|it| Reverse(it.inc));
+            for old in all.iter().filter(|it| it.inc >= inc && !lacks_log(it)) {
                 next += &format!(
                     "; if this node's member was replaced or changed by hand, `requorum restore --rollback --from {} --dry-run` tries that old member",
                     quoted(&old.dir.to_string_lossy())
