@@ -104,8 +104,10 @@ impl Sim {
         let machine = &self.machines[agent.machine];
         let its_own = machine.root.ran.as_ref().filter(|ran| ran.instance == machine.instance);
         let Some(ran) = its_own else { return };
-        let elsewhere = agent.observed_empty.as_ref().is_some_and(|fs| *fs != ran.fs)
-            && !self.has_another_volume(machine);
+        // The volume that the agent saw counts, although it may have been unmounted since.
+        let is_new = |fs: &String| *fs == machine.mounted.0 && self.was_mounted_long_ago(machine);
+        let elsewhere =
+            agent.observed_empty.as_ref().is_some_and(|fs| *fs != ran.fs && !is_new(fs));
         if elsewhere && self.detached().any(|volume| volume.fs == ran.fs) {
             let name = machine.instance.0.clone();
             self.fail(format!(

@@ -137,7 +137,8 @@ impl Sim {
         }
         // unless another volume was mounted for so long that the member's own counts as lost
         let machine = self.machines.iter().find(|machine| machine.instance == fence.instance);
-        let replaced = machine.is_some_and(|machine| self.has_another_volume(machine));
+        let replaced =
+            machine.is_some_and(|it| it.volume.is_some() && self.was_mounted_long_ago(it));
         // a copied volume has the same member, but is not the one that it ran on
         let elsewhere = self.detached().filter(|volume| volume.fs == ran.fs);
         let members = elsewhere.filter_map(|volume| volume.member.as_ref());
@@ -150,10 +151,9 @@ impl Sim {
         }
     }
 
-    /// Whether the present volume was mounted for so long that the one before counts as lost.
-    pub(super) fn has_another_volume(&self, machine: &Machine) -> bool {
-        let mounted = machine.moment(self.now).since(machine.mounted.1);
-        machine.volume.is_some() && mounted >= self.options.pace.timers().permanent
+    /// Whether the last volume was mounted so long ago that the one before counts as lost.
+    pub(super) fn was_mounted_long_ago(&self, machine: &Machine) -> bool {
+        machine.moment(self.now).since(machine.mounted.1) >= self.options.pace.timers().permanent
     }
 
     // ------------------------------------------------------------ machines
