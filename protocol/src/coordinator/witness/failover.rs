@@ -221,18 +221,21 @@ impl<'a> ClusterView<'a> {
 
     /// Whether the nodes of the committed plan are too silent to start it. Others can restore the same source.
     pub(crate) fn is_winner_gone(&self) -> bool {
-        let silent = self
-            .ctrl
-            .members
-            .iter()
-            .filter(|it| self.core.known.votes.unchanged_for(it.seat_id) >= self.timers().lin);
+        self.is_half_silent_for(self.timers().lin)
+    }
+
+    fn is_half_silent_for(&self, span: Span) -> bool {
+        let votes = &self.core.known.votes;
+        let silent = self.ctrl.members.iter().filter(|it| votes.unchanged_for(it.seat_id) >= span);
         self.witness().is_some() && silent.count() >= blocking(self.ctrl.members.len())
     }
 
     /// Whether half of the restored members are silent. The others are then enough to fence their incarnation.
+    /// A starting etcd does not answer, which delays its agent's vote, so this waits twice as long as usual.
     pub(crate) fn is_restored_half_gone(&self) -> bool {
         let voting = self.ctrl.members.iter().filter(|it| self.vote(it.seat_id).is_some());
-        self.is_winner_gone() && voting.count() >= blocking(self.ctrl.members.len())
+        self.is_half_silent_for(self.timers().lin.times(2))
+            && voting.count() >= blocking(self.ctrl.members.len())
     }
 
     /// For how long an attempt waits for fences. A rollback needs all, so it soon gives way to a failover.
