@@ -486,25 +486,31 @@ impl Coordinator {
         }
     }
 
-    /// Begins the regular exchange of votes.
+    /// Begins the regular exchange of votes. A late vote is written as soon as there is a view, because two missed
+    /// votes look like silence.
     fn begin_exchange(&mut self, now: Moment, periods: Periods, turn: &mut Turn) {
         let is_due = self.known.asked.votes.is_none_or(|last| now.since(last) >= periods.vote);
-        if self.known.cluster.uid.is_none() || !is_due || !self.lanes.is_free(Lane::Votes, now) {
+        let is_wanted = is_due || self.known.exchange.is_vote_late;
+        if self.known.cluster.uid.is_none() || !is_wanted || !self.lanes.is_free(Lane::Votes, now) {
             return;
         }
         let view = self.view(now).ok().filter(|_| !self.has_old_records(now));
-        // Without a view no vote is written. At the slow pace the next chance would be minutes away.
+        // Without a view no vote is written. At the slow pace, waiting for the view saves a second exchange.
         let is_reading =
             self.lanes.running(Lane::LockTable).is_some() || self.known.machine.must_observe;
-        if view.is_none() && is_reading && self.known.pace.recorded.0.is_slow() {
+        let is_blind = view.is_none();
+        if is_blind && (!is_due || (is_reading && self.known.pace.recorded.0.is_slow())) {
             return;
         }
         let vote = view.and_then(|view| view.my_vote()).map(Box::new);
+        self.known.exchange.is_vote_late = is_blind && self.known.exchange.seq > 0;
         if let Some(vote) = &vote {
             self.known.exchange.seq += 1;
             self.known.pace.sent = vote.calm.map(|_| vote.clone());
         }
-        self.known.asked.votes = Some(now);
+        if is_due {
+            self.known.asked.votes = Some(now);
+        }
         self.begin(now, Effect::ExchangeVotes(vote), None, turn);
     }
 

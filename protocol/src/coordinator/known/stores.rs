@@ -43,6 +43,8 @@ pub(crate) struct VoteExchange {
     /// The age of each vote at the last read, according to its timestamp.
     pub(crate) ages: Vec<(SeatId, Span)>,
     pub(crate) seq: u64,
+    /// This process has voted before, but had no view when its last vote was due.
+    pub(crate) is_vote_late: bool,
 }
 
 /// The lock table as it was last read.

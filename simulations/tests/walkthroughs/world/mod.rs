@@ -112,6 +112,8 @@ pub(crate) struct World {
     logs_refused: bool,
     /// Half of the time that snapshots and restores take, in milliseconds.
     data_delay: u64,
+    /// The same for an observation of the machine.
+    look_delay: u64,
     /// etcd's quota. A database has half of it, unless it is full.
     quota: u64,
     /// Observations include the provenance of the data.
@@ -156,6 +158,7 @@ impl World {
             alarms: BTreeSet::new(),
             logs_refused: false,
             data_delay: 400,
+            look_delay: 15,
             quota: 1000,
             reads_provenance: false,
             survivor_first: false,
@@ -337,7 +340,7 @@ impl World {
         match effect.lane() {
             Lane::LockTable => 10,
             Lane::Votes => 25,
-            Lane::Observe => 15,
+            Lane::Observe => self.look_delay,
             Lane::Machine => 60,
             Lane::Data | Lane::Draft => 40,
             Lane::Etcd | Lane::Cloud => 30,

@@ -103,6 +103,7 @@ impl World {
             ("explain", [name]) => self.explain(&self.leader_or(name)),
             ("expect", what) => self.expect(what),
             ("slow-data", [span]) => self.data_delay = seconds(span).0 / 2,
+            ("slow-looks", [span]) => self.look_delay = seconds(span).0 / 2,
             ("database-gb", [size]) => self.quota = 2 * number(size) * 1_000_000_000,
             ("booted-at-zero", [name]) => self.reset_clock(self.machine(name)),
             ("cut-s3", [how]) => self.s3_cut = *how == "on",
@@ -366,6 +367,9 @@ impl World {
                 voters.map(|it| &it.name).eq(names.split(','))
             }
             Some(("seats", count)) => ctrl.seats.len() == number(count) as usize,
+            Some(("silent", span)) => {
+                self.voted_at.values().any(|at| self.now - at >= seconds(span).0)
+            }
             Some(("pace", pace)) => ctrl.pace.name() == pace,
             Some(("inc", inc)) => ctrl.inc == number(inc),
             Some(("attempt", attempt)) => ctrl.attempt == number(attempt),
