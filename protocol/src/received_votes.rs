@@ -44,6 +44,8 @@ struct ReceivedVote {
     advanced: bool,
     /// When the sequence number last increased.
     advanced_at: Moment,
+    /// Since when the seat's votes have been fresh.
+    fresh_since: Moment,
     /// Since when all votes of the seat have been failures, without a gap.
     failing_since: Option<Moment>,
     /// Since when the seat has voted `stopped` continuously; `None` if its last vote was different.
@@ -153,6 +155,7 @@ impl ReceivedVotes {
                 vote: Arc::clone(vote),
                 advanced: false,
                 advanced_at: asked,
+                fresh_since: asked,
                 failing_since,
                 stopped_since: None,
                 applied_at: None,
@@ -178,6 +181,7 @@ impl ReceivedVotes {
                 vote: Arc::clone(vote),
                 advanced: false,
                 advanced_at: asked,
+                fresh_since: asked,
                 failing_since: None,
                 stopped_since: None,
                 applied_at: None,
@@ -192,6 +196,9 @@ impl ReceivedVotes {
         let is_recent = asked.since(received.advanced_at) <= timers.lin;
         if before.is_some() && vote.learner_applied > before && is_recent {
             received.applied_at = Some(asked);
+        }
+        if !received.is_fresh(asked, timers) {
+            received.fresh_since = asked;
         }
         received.vote = Arc::clone(vote);
         received.advanced = true;
@@ -214,6 +221,16 @@ impl ReceivedVotes {
         self.received(seat_id)
             .filter(|received| received.is_fresh(now, timers))
             .map(|received| &*received.vote)
+    }
+
+    /// Since when the votes of `seat_id` have been fresh, if the last one is.
+    pub(crate) fn fresh_since(
+        &self,
+        seat_id: SeatId,
+        now: Moment,
+        timers: &Timers,
+    ) -> Option<Moment> {
+        self.received(seat_id).filter(|it| it.is_fresh(now, timers)).map(|it| it.fresh_since)
     }
 
     /// The last vote of `seat_id`, however old.

@@ -493,7 +493,7 @@ impl ClusterView<'_> {
             let missing = standing.missing.iter().copied().filter(|id| !self.stands_by(*id));
             return (NextStep::AwaitFences(names(&Vec::from_iter(missing))), due);
         }
-        let waited = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
+        let waited = self.waited_for_others(&standing);
         let may_recover =
             self.ctrl.is_guarded() && standing.may_recover && !standing.awaited.is_empty();
         let (late, window) = if may_recover {

@@ -483,7 +483,7 @@ impl ClusterView<'_> {
         if self.awaits_nobody(standing) {
             return None;
         }
-        let blocking = self.waited_since(self.core.known.since.blocking.map(|(_, since)| since));
+        let blocking = self.waited_for_others(standing);
         let may_recover = self.ctrl.is_guarded()
             && standing.may_recover
             && !standing.recoverable // if recoverable here, the intact members have moved
@@ -516,6 +516,25 @@ impl ClusterView<'_> {
         None
     }
 
+    /// For how long the fences have blocked. That begins anew for an unfenced member whose agent returns with data,
+    /// because its vote may be all that a parked attempt lacks.
+    pub(crate) fn waited_for_others(&self, standing: &FenceStatus) -> Span {
+        let known = &self.core.known;
+        let awaited = standing
+            .missing
+            .iter()
+            .filter(|id| self.votes_with_data(**id) && !self.stands_by(**id));
+        let returned =
+            awaited.filter_map(|id| known.votes.fresh_since(*id, self.now, self.timers()));
+        self.waited_since(known.since.blocking.map(|(_, since)| returned.fold(since, Moment::max)))
+    }
+
+    fn votes_with_data(&self, seat_id: SeatId) -> bool {
+        self.vote(seat_id).is_some_and(|vote| {
+            !matches!(vote.health, Health::DataLost | Health::NeverRan | Health::Unmounted)
+        })
+    }
+
     /// The seats without a fence whose agents run and have data, if no fenced log can be read. Operators may
     /// have removed members right before the others lost their data, and only such a log shows it. Then a
     /// member that is not fenced may be a quorum of its own.
@@ -523,12 +542,7 @@ impl ClusterView<'_> {
         &'s self,
         standing: &'s FenceStatus,
     ) -> impl Iterator<Item = SeatId> + 's {
-        let has_data = |seat_id: &SeatId| {
-            self.is_vote_unread(*seat_id)
-                || self.vote(*seat_id).is_some_and(|vote| {
-                    !matches!(vote.health, Health::DataLost | Health::NeverRan | Health::Unmounted)
-                })
-        };
+        let has_data = |id: &SeatId| self.is_vote_unread(*id) || self.votes_with_data(*id);
         let unknown = standing.survivors.is_empty() && !mutant::is(Mutant::LastLogUnawaited);
         standing.missing.iter().copied().filter(move |seat_id| unknown && has_data(seat_id))
     }
