@@ -94,6 +94,13 @@ pub fn went_further_back(ctrl: &ClusterRecord, planned: &[Option<&RestoreSource>
     !planned.is_empty() && planned.iter().all(differs)
 }
 
+/// Whether the last restore took the whole logs of enough members of incarnation `inc` to have each acknowledged write.
+/// Another member's log can still be longer.
+pub fn kept_acknowledged_writes(ctrl: &ClusterRecord, inc: u64) -> bool {
+    ctrl.predecessor()
+        .is_some_and(|it| it.inc == inc && it.was_intact && !it.is_named && it.loss == 0)
+}
+
 fn restored<'a>(ctrl: &ClusterRecord, catalogue: &'a [Manifest]) -> Option<&'a Manifest> {
     catalogue.iter().find(|it| ctrl.source.as_ref().is_some_and(|source| is_source(source, it)))
 }

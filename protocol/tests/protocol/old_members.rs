@@ -1,12 +1,13 @@
 //! Checks to which state `restore --undo` goes back, and when there is nothing to undo.
 
 use protocol::{
-    cluster::SeatId,
+    cluster::{ClusterId, SeatId},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     old_members::{
-        OLD_MEMBER, is_undo_useless, last_state, removal_time, was_restored, went_further_back,
+        OLD_MEMBER, is_undo_useless, kept_acknowledged_writes, last_state, removal_time,
+        was_restored, went_further_back,
     },
-    registry::{Adoption, ClusterRecord},
+    registry::{Adoption, ClusterRecord, Predecessor},
     source,
 };
 
@@ -76,4 +77,32 @@ fn an_undo_looks_before_the_predecessor_only_if_its_plans_show_another_source() 
     for planned in [&[][..], &[None], &[Some(&lost), None], &[Some(&lost), Some(&taken)]] {
         assert!(!went_further_back(&ctrl, planned), "{planned:?}");
     }
+}
+
+#[test]
+fn only_whole_logs_of_enough_members_are_known_to_have_all_acknowledged_writes() {
+    let kept = |was_intact, is_named, loss, inc| {
+        let (survivors, unsaved, cluster_id) = (Vec::new(), Vec::new(), ClusterId(1));
+        let ended = Predecessor {
+            of: 3,
+            inc: 2,
+            cluster_id,
+            survivors,
+            unsaved,
+            was_intact,
+            loss,
+            is_named,
+        };
+        let ctrl = ClusterRecord {
+            inc: 3,
+            predecessor: Some(ended.into()),
+            ..ClusterRecord::new("u".into(), Vec::new())
+        };
+        kept_acknowledged_writes(&ctrl, inc)
+    };
+    assert!(kept(true, false, 0, 2), "a failover");
+    assert!(!kept(false, false, 0, 2), "a lost quorum");
+    assert!(!kept(true, true, 0, 2), "a rollback to a snapshot");
+    assert!(!kept(true, false, 1, 2), "an approved loss");
+    assert!(!kept(true, false, 0, 1), "an earlier incarnation");
 }

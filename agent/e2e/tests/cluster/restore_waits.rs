@@ -169,3 +169,17 @@ async fn a_refused_undo_names_a_member_that_was_replaced_since_the_restore() {
     let (newer, older) = said.split_once("old/inc-2-1").expect(&said);
     assert!(!newer.contains("old/inc-1-") && older.contains("old/inc-1-"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_undo_names_the_member_from_before_an_earlier_restore() {
+    let cluster = started().await;
+    let host = &cluster.hosts[2];
+    for inc in [2, 3] {
+        put(host, "any").await;
+        exits(host, "restore --rollback --because test", 0).await;
+        cluster.healed(inc).await.expect("it is restored");
+    }
+    let said = exits(host, "restore --undo --dry-run", 12).await;
+    let old = said.split_whitespace().find(|it| it.contains("old/inc-1-")).expect(&said);
+    exits(host, &format!("restore --rollback --from {old} --dry-run"), 0).await;
+}

@@ -26,8 +26,8 @@ use protocol::{
     event::{Failure, FailureKind},
     manifest::Manifest,
     old_members::{
-        is_undo_useless, last_recorded_state, last_state, may_differ_from_source,
-        state_before_rewind, went_further_back,
+        is_undo_useless, kept_acknowledged_writes, last_recorded_state, last_state,
+        may_differ_from_source, state_before_rewind, went_further_back,
     },
     time::Moment,
 };
@@ -96,16 +96,15 @@ pub(super) async fn find(
             if catalogue.iter().all(|it| source.is_some_and(|pin| pin.key != it.data)) {
                 next += "; if the restored data is lost, run it again once `requorum status` asks for an approval";
             }
-            // A member that was replaced since the restore has later writes, so it comes first.
-            let mut all = list(node.old_members)?;
-            all.sort_by_key(|it| Reverse(it.inc));
-            for old in all.iter().filter(|it| it.inc >= inc && !lacks_log(it)) {
-                next += &format!(
-                    "; if this node's member was replaced or changed by hand, `requorum restore --rollback --from {} --dry-run` tries that old member",
-                    quoted(&old.dir.to_string_lossy())
-                );
-            }
+            next += &other_members(node, inc)?;
             return Err(refused(&text).next(next));
+        }
+        let restored = ctrl.source.as_ref().map_or(0, |it| it.revision);
+        if revision > restored && kept_acknowledged_writes(ctrl, inc) {
+            catalog.notice(&format!(
+                "this undo is probably not needed: the last restore had enough logs to keep all acknowledged \
+                 writes, so those after revision {restored} were never acknowledged, unless a disk lost data"
+            ));
         }
         return Ok(state);
     }
@@ -113,6 +112,27 @@ pub(super) async fn find(
     let cause = unreadable.map(|why| format!("earlier incarnations were not searched: {why}"));
     Err(Problem { cause, ..Problem::new(Code::NoSnapshot, text) }
         .next("run this command on a node that has old members; `requorum status` shows them"))
+}
+
+/// Advice on this node's old members, if an undo to incarnation `inc` gains nothing.
+fn other_members(node: &OwnNode<'_>, inc: u64) -> Result<String, Problem> {
+    // A member that was replaced since the restore has later writes, so it comes first.
+    let mut all = list(node.old_members)?;
+    all.retain(|it| !lacks_log(it));
+    all.sort_by_key(|it| Reverse(it.inc));
+    let (later, earlier) = all.split_at(all.partition_point(|it| it.inc >= inc));
+    let tries = |when: &str, old: &OldMember| {
+        let dir = quoted(&old.dir.to_string_lossy());
+        format!(
+            "; {when}, `requorum restore --rollback --from {dir} --dry-run` tries that old member"
+        )
+    };
+    let replaced =
+        later.iter().map(|it| tries("if this node's member was replaced or changed by hand", it));
+    let before = earlier
+        .first()
+        .map(|it| tries("to undo an earlier restore, such as a rollback before a failover", it));
+    Ok(replaced.chain(before).collect())
 }
 
 /// The history that was set aside last, if data had diverged. Its revisions can't be compared with those of
