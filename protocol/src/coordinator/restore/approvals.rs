@@ -49,6 +49,8 @@ impl ClusterView<'_> {
         let mut survivors = self.ctrl.predecessor().into_iter().flat_map(|it| &it.survivors);
         if self.ctrl.opened {
             "run `requorum abort` to start the old members again"
+        } else if self.not_uploaded().is_some() {
+            "bring back the survivor, or run `requorum restore --undo --because TEXT` on a node that had data"
         } else if survivors.any(|it| !it.has_log) {
             "put the unreadable snapshot back" // `--undo` can't read a database without a log
         } else {
@@ -223,19 +225,16 @@ impl ClusterView<'_> {
                 return None;
             }
         }
+        let lost = || self.describe_lost_source("the committed snapshot");
         if let Some(name) = self.returned_seat().map(|seat_id| self.name(seat_id)) {
-            let why = format!(
-                "the committed snapshot can't be read, and {name} may have newer data than the next one"
-            );
+            let why = format!("{}, and {name} may have newer data than the next snapshot", lost());
             return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
         }
-        let is_fixed = committed.is_some() && !source::was_newest(self.ctrl);
-        let (reason, why) = if is_fixed {
-            (
-                ApprovalReason::Loss,
-                "the committed snapshot can't be read, and the next one is older",
-            )
-        } else if self.is_failover()
+        if committed.is_some() && !source::was_newest(self.ctrl) {
+            let why = format!("{}, and the next snapshot is older", lost());
+            return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
+        }
+        let (reason, why) = if self.is_failover()
             && !self.reaches(proposal.revision, self.core.known.votes.highest_revision())
         {
             (ApprovalReason::Loss, "a member has reported writes that the logs of this half lack")

@@ -396,7 +396,8 @@ impl ClusterView<'_> {
     /// now. No member has started yet, and the snapshot stays the same: changing it requires a new attempt.
     fn replan(&self) -> Option<Step> {
         if let Some(lost) = self.unreadable_source() {
-            let trouble = alloc::format!("the committed snapshot {} can't be read", lost.key);
+            let trouble =
+                self.describe_lost_source(&alloc::format!("the committed snapshot {}", lost.key));
             return self.attempt_again(ReasonCode::Restoring, &trouble);
         }
         let source = self.as_tested(self.committed_source()?.clone());

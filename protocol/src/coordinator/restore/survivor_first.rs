@@ -234,13 +234,16 @@ impl<'a> ClusterView<'a> {
         })
     }
 
+    /// Says so if the source of the last restore was never in the bucket.
+    pub(super) fn not_uploaded(&self) -> Option<String> {
+        let local = self.local_source().filter(|it| it.upload != Upload::Done)?;
+        let name = self.name(local.manifest.taken_by);
+        Some(format!("{name} has not uploaded the data of the last restore"))
+    }
+
     /// Why the cluster is not protected after a survivor has gone first.
     pub(crate) fn local_gap(&self) -> Option<Reason> {
-        let local = self.local_source().filter(|it| it.upload != Upload::Done)?;
-        let text = format!(
-            "{} has not uploaded the data of the last restore",
-            self.name(local.manifest.taken_by)
-        );
+        let text = self.not_uploaded()?;
         let text =
             self.report_single_disk().into_iter().fold(text, |text, it| text + ", and " + &it.text);
         Some(Reason::new(ReasonCode::NoSnapshot, text))

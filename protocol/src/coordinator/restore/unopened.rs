@@ -32,6 +32,11 @@ impl<'a> ClusterView<'a> {
         object.filter(|object| self.bad_snapshots().contains(&object.sha256))
     }
 
+    /// Why the committed snapshot can't be used.
+    pub(crate) fn describe_lost_source(&self, lost: &str) -> String {
+        self.not_uploaded().unwrap_or_else(|| format!("{lost} can't be read"))
+    }
+
     /// Whether an operator has requested another snapshot in place of the committed restore. An abort would resume the
     /// rejected restore, so only an operator may abort this attempt.
     pub(crate) fn replaces_a_restore(&self) -> bool {

@@ -35,7 +35,7 @@ impl ClusterView<'_> {
             return Ok(self.unchanged(format!("the agents already go on without {list}")));
         }
         self.await_votes()?;
-        let rest = self.check_rest(&gone, &request)?;
+        let rest = self.check_rest(&gone, &request).map_err(|why| self.unless_unheard(why))?;
         // A node may have failed between its `join` and the claim of its seat. It has no member to fence.
         let is_unclaimed = |id: SeatId| {
             let starter = self.records.seat(id).starter(ctrl.inc);
@@ -63,6 +63,22 @@ impl ClusterView<'_> {
             ),
         };
         Ok((change, Reason::new(ReasonCode::Requested, text)))
+    }
+
+    /// Makes a refusal for missing nodes temporary while this agent has yet to read its own first votes.
+    fn unless_unheard(&self, refusal: Reason) -> Reason {
+        let is_starting = !self.core.observes
+            && self.vote(self.seat_id).is_none()
+            && self.mine.owner.as_ref().is_some_and(|it| it.instance == self.core.me.instance);
+        if is_starting
+            && matches!(refusal.code, ReasonCode::MinMembers | ReasonCode::EvidenceMissing)
+        {
+            return Reason::new(
+                ReasonCode::Pace,
+                "this node's agent has not voted yet: run this again in a moment",
+            );
+        }
+        refusal
     }
 
     /// The nodes on which the cluster would be restored, or why it would not be.
