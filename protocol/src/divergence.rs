@@ -100,8 +100,9 @@ impl<'a> SeatHistory<'a> {
     ) -> Option<Diverged> {
         let ran = self.records.seat(self.seat_id).ran.as_ref()?;
         // An interrupted swap may have installed the restored member without recording its incarnation. Such a member
-        // has no request in its log.
-        let is_swapped_in = data.swap.is_some() && found.origin == Origin::Pending;
+        // has no request in its log, and is no longer where it was restored.
+        let is_swapped_in = found.origin == Origin::Pending
+            && data.swap.as_ref().is_some_and(|plan| !data.restored.contains(plan));
         if self.ctrl.inc == 0 || is_swapped_in || data.log.owner() != Some(found.owner()) {
             return None;
         }

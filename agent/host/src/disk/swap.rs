@@ -122,8 +122,11 @@ impl SwapPaths {
 
     /// The plan of a swap that was begun and not finished.
     pub(crate) fn unfinished(&self) -> Result<Option<String>, MachineError> {
-        let record = memory_file::read(&self.swap_json(), |record: &SwapRecord| record.version)?;
-        Ok(record.map(|record| record.plan))
+        Ok(self.swap_record()?.map(|record| record.plan))
+    }
+
+    fn swap_record(&self) -> Result<Option<SwapRecord>, MachineError> {
+        memory_file::read(&self.swap_json(), |record: &SwapRecord| record.version)
     }
 
     /// The incarnation of the member in place; `None` if there is no member, or it was not recorded.
@@ -392,7 +395,10 @@ impl Swap {
     pub fn perform(&self, step: SwapStep) -> Result<(), MachineError> {
         let (plan, paths) = (&self.record.plan, &self.paths);
         match step {
-            SwapStep::Record => memory_file::write(&paths.swap_json(), &self.record),
+            SwapStep::Record => {
+                self.note_earlier_member()?;
+                memory_file::write(&paths.swap_json(), &self.record)
+            }
             SwapStep::MoveOut => {
                 let old_inc = self.recorded()?.map_or(self.record.old_inc, |record| record.old_inc);
                 paths.move_out(|n| name_of_old(old_inc, plan, n)).map(drop)
@@ -412,15 +418,25 @@ impl Swap {
         }
     }
 
+    /// Records the incarnation of a member that an interrupted swap has put in place. Until then, only that swap's
+    /// record distinguishes it from a member that was restored by hand.
+    fn note_earlier_member(&self) -> Result<(), MachineError> {
+        let Some(record) = self.paths.swap_record()? else { return Ok(()) };
+        let earlier = Self { paths: self.paths.clone(), record };
+        // A swap that can't be continued must not block this one.
+        if matches!(earlier.next_step(), Ok(Some(SwapStep::Note))) {
+            earlier.perform(SwapStep::Note)?;
+        }
+        Ok(())
+    }
+
     /// What was recorded when the swap of this plan began. An agent that continues the swap may find the new
     /// member in place already, and take its incarnation for that of the old one.
     fn recorded(&self) -> Result<Option<SwapRecord>, MachineError> {
-        let record =
-            memory_file::read(&self.paths.swap_json(), |record: &SwapRecord| record.version)?;
         let is_same = |record: &SwapRecord| {
             record.plan == self.record.plan && record.new_inc == self.record.new_inc
         };
-        Ok(record.filter(is_same))
+        Ok(self.paths.swap_record()?.filter(is_same))
     }
 
     fn new_dir(&self) -> PathBuf {

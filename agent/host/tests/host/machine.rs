@@ -267,6 +267,25 @@ async fn a_swap_may_continue_with_another_plan() {
     assert_eq!(dirs.content(&kept).as_deref(), Some("old"));
 }
 
+/// Without the note, the first plan's member would look like one that was restored by hand.
+#[tokio::test]
+async fn an_interrupted_swap_notes_its_member_before_the_next_one_begins() {
+    let steps = [SwapStep::Record, SwapStep::MoveOut, SwapStep::MoveIn, SwapStep::Note];
+    for (done, noted) in [(1, Some(1)), (2, None), (3, Some(2)), (4, Some(2))] {
+        let dirs = Dirs::new();
+        dirs.member("member", "old");
+        dirs.disk().remember_ran(&ran(1)).await.expect("ran");
+        dirs.restored("first", "first");
+        let swap = Swap::new(&dirs.data(), "first", 2, 1);
+        steps[..done].iter().for_each(|step| swap.perform(*step).expect("a step"));
+        dirs.restored("second", "second");
+        Swap::new(&dirs.data(), "second", 3, 2).perform(SwapStep::Record).expect("a step");
+        let data = dirs.disk().data().await;
+        assert_eq!(data.swap.as_deref(), Some("second"));
+        assert_eq!(data.incarnation.map(|it| it.inc), noted, "after {done}");
+    }
+}
+
 #[tokio::test]
 async fn data_that_appears_during_an_interrupted_swap_is_kept_by_the_next_one() {
     let steps = [SwapStep::Record, SwapStep::MoveOut, SwapStep::MoveIn, SwapStep::Note];

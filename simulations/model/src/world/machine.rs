@@ -508,10 +508,10 @@ impl Machine {
                 self.dir_mut().incarnation = Some(incarnation_of(ran));
             }
             MachineEffect::Swap { digest, old_inc, .. } => {
-                self.dir_mut().swap = Some(digest.short());
                 if first {
                     self.move_aside(*old_inc);
                 }
+                self.dir_mut().swap = Some(digest.short());
             }
             _ => {}
         }

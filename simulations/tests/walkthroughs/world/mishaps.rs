@@ -197,6 +197,22 @@ impl World {
         }
     }
 
+    /// Leaves the disk as a power cut does after this step of putting the restored member in place.
+    pub(super) fn interrupt_swap(&mut self, name: &str, after: &str) {
+        let (at, ctrl) = (self.machine(name), self.records().ctrl.clone().expect("founded"));
+        let plan = ctrl.plan.expect("a committed restore").sha256.short();
+        let dir = self.machines[at].dir_mut();
+        assert!(dir.restored.contains_key(&plan), "a member is restored before the swap");
+        let old = match after {
+            "record" => None,
+            "move-out" => dir.member.take(),
+            "move-in" => std::mem::replace(&mut dir.member, dir.restored.remove(&plan)),
+            _ => panic!("no such step: {after}"),
+        };
+        dir.aside.extend(old.map(|it| (ctrl.inc - 1, it)));
+        dir.swap = Some(plan);
+    }
+
     /// Two machines that are off get each other's data volume.
     pub(super) fn swap_volumes(&mut self, one: &str, other: &str) {
         let (one, other) = (self.machine(one), self.machine(other));
