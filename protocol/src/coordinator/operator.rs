@@ -275,7 +275,7 @@ impl ClusterView<'_> {
 
     fn abort_reply(&self) -> &'static str {
         if self.refuse_while_committed().is_some() {
-            return "the restore attempt is aborted, but the restore before it is committed, so the agents go on with \
+            return "the restore attempt is aborted, but the previous restore is committed, so the agents go on with \
                     that: to replace it, run `requorum restore --undo --because TEXT`";
         }
         if self.diverged_seats().next().is_none() {
