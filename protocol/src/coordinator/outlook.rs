@@ -357,6 +357,7 @@ impl ClusterView<'_> {
         }
         let next = match self.ctrl.phase {
             Phase::Fencing => self.next_in_attempt(),
+            Phase::Aborted if !self.ctrl.opened => return (NextStep::FinishRestore, None),
             Phase::Aborted => return (NextStep::Restart, None),
             _ if self.ctrl.parked.is_some() => return (NextStep::AwaitOperator, None),
             _ if self.cluster_state() == ClusterState::Restoring => {

@@ -62,10 +62,16 @@ impl ClusterView<'_> {
         )
     }
 
+    /// A seat's report on the present plan. One from before an aborted attempt does not count, and is repeated.
+    fn report_of(&self, seat_id: SeatId) -> Option<&RestoreReport> {
+        let plan = self.ctrl.plan.as_ref()?.sha256;
+        let report = self.records.seat(seat_id).restore.as_ref();
+        report.filter(|it| it.plan == plan && it.attempt == self.ctrl.attempt)
+    }
+
     /// Reports once that this machine can't restore the plan.
     fn report_failure(&self, plan: Digest) -> Option<Step> {
-        let reported = self.mine.restore.as_ref().filter(|restored| restored.plan == plan);
-        if reported.is_some_and(|restored| restored.failed) {
+        if self.report_of(self.seat_id).is_some_and(|it| it.failed) {
             let text = match self.core.known.why_unable() {
                 Some(failure) => {
                     alloc::format!("this machine can't take part in the restore: {}", failure.text)
@@ -101,8 +107,7 @@ impl ClusterView<'_> {
         let conflict = self.conflict_here().or_else(too_old).or_else(|| self.await_own_url());
         if let Some(conflict) = conflict {
             // The leader may have written the plan without knowing of these settings or this version.
-            let reported = self.mine.restore.as_ref().filter(|it| it.plan == digest && it.failed);
-            let reports = restoring && reported.is_none();
+            let reports = restoring && self.report_of(self.seat_id).is_none_or(|it| !it.failed);
             return if reports { self.report_failure(digest) } else { Some(conflict) };
         }
         if self.is_volume_away() && !mutant::is(Mutant::RestoresBeneath) {
@@ -119,8 +124,7 @@ impl ClusterView<'_> {
         let swapping = self.data().swap.as_ref() == Some(&short);
         let ready = self.data().restored.contains(&short) || swapping || self.holds_plan(plan);
         let empty = plan.source.object.is_none();
-        let reported = self.mine.restore.as_ref().filter(|restored| restored.plan == digest);
-        let has_failed = reported.is_some_and(|restored| restored.failed);
+        let has_failed = self.report_of(self.seat_id).is_some_and(|it| it.failed);
         // If the disk was full, somebody may have made space since.
         let again = has_failed && self.core.known.shortage().is_some();
         let unable = restoring && !again && self.core.known.plans.unable.contains(&digest);
@@ -163,8 +167,7 @@ impl ClusterView<'_> {
                 "compares the restored data with the snapshot",
             );
         }
-        let reported = self.mine.restore.as_ref().filter(|it| it.plan == digest);
-        if reported.is_none_or(|it| it.failed || it.attempt != self.ctrl.attempt) {
+        if self.report_of(self.seat_id).is_none_or(|it| it.failed) {
             return self.report(RestoreReport {
                 plan: digest,
                 content: self.content_to_report(plan),
@@ -276,9 +279,7 @@ impl ClusterView<'_> {
         // once it is not needed.
         let started = Some(started).filter(|it| it.check.is_some() || !self.is_quorum_checked());
         let attempt = self.ctrl.attempt;
-        let shown =
-            self.mine.restore.as_ref().filter(|it| it.plan == plan && it.attempt == attempt);
-        let recorded = shown.and_then(|restored| restored.started);
+        let recorded = self.report_of(self.seat_id).and_then(|it| it.started);
         let compared = |it: StartReport| (it.leader, it.check);
         if recorded.map(compared) == started.map(compared) {
             return None;
@@ -304,18 +305,10 @@ impl ClusterView<'_> {
 
     /// The members' reports on the present plan and attempt.
     fn reports(&self) -> Vec<(SeatId, &RestoreReport)> {
-        let Some(pin) = &self.ctrl.plan else { return Vec::new() };
-        let report = |seat_id: SeatId| {
-            self.records
-                .seat(seat_id)
-                .restore
-                .as_ref()
-                .filter(|r| r.plan == pin.sha256 && r.attempt == self.ctrl.attempt)
-        };
         self.ctrl
             .members
             .iter()
-            .filter_map(|member| Some((member.seat_id, report(member.seat_id)?)))
+            .filter_map(|member| Some((member.seat_id, self.report_of(member.seat_id)?)))
             .collect()
     }
 
