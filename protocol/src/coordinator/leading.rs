@@ -235,6 +235,12 @@ impl ClusterView<'_> {
             Phase::Committed => {
                 self.go(Phase::Restoring, ReasonCode::Restoring, "the plan is on record")
             }
+            // Once clients write to the restored cluster, either choice loses writes.
+            Phase::Restoring | Phase::Starting | Phase::Verifying
+                if let Some(why) = self.why_choice_is_needed() =>
+            {
+                Some(Step::Wait(why))
+            }
             Phase::Restoring => self.lead_restoring(),
             Phase::Starting => self.begin_fencing().or_else(|| self.lead_starting()),
             Phase::Verifying => self.begin_fencing().or_else(|| self.lead_verifying()),

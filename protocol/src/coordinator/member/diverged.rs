@@ -156,7 +156,7 @@ impl<'a> ClusterView<'a> {
         Step::act_with(TableEffect::Write(change), addition, ReasonCode::Degraded, text)
     }
 
-    fn update_record(&self, diverged: &Diverged) -> Option<Step> {
+    pub(super) fn update_record(&self, diverged: &Diverged) -> Option<Step> {
         // The revision of a member that serves clients is informational, so its updates are rate-limited.
         let written = self.core.known.diverged_written;
         let is_recent = written.is_some_and(|at| self.now.since(at) < self.timers().lin);

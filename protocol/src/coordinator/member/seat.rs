@@ -275,7 +275,12 @@ impl ClusterView<'_> {
         };
         if !free {
             // The machine that ran the member may fence and run it without owning the seat.
-            return if self.ran_here() { None } else { self.waits_for_seat() };
+            if self.ran_here() {
+                return None;
+            }
+            // Agents that restart together must learn of diverged data before they go on with a restore.
+            let record = self.diverged.as_deref().and_then(|it| self.update_record(it));
+            return record.or_else(|| self.waits_for_seat());
         }
         let owner = self.as_owner(self.ctrl.seat(self.seat_id)?);
         let ran = match self.member_before_founding() {

@@ -62,7 +62,7 @@ impl<'a> ClusterView<'a> {
         all.reduce(|list, next| list + ", " + &next)
     }
 
-    /// Why no restore may begin or be committed.
+    /// Why no restore may begin, be committed or open.
     pub(crate) fn why_choice_is_needed(&self) -> Option<Reason> {
         self.diverged_seats().find(|(_, it)| !self.is_chosen(it))?;
         let text = format!(
@@ -71,6 +71,19 @@ impl<'a> ClusterView<'a> {
             self.describe_diverged()?
         );
         Some(Reason::new(ReasonCode::Foreign, text))
+    }
+
+    /// Keeps a prepared restore, which opens before any etcd runs, from beginning a second history.
+    pub(super) fn hold_first_member(&self) -> Option<Step> {
+        let (seat, _) = self.diverged_seats().next()?;
+        let has_run = |it: &Seat| {
+            self.records.seat(it.id).ran.as_ref().is_some_and(|ran| ran.inc == self.ctrl.inc)
+        };
+        let text = format!(
+            "does not start the restored member, because the data of {} has diverged",
+            seat.name
+        );
+        Step::wait(ReasonCode::Starting, text).filter(|_| !self.ctrl.seats.iter().any(has_run))
     }
 
     /// Like `why_choice_is_needed`, unless all diverged members are being replaced at an operator's request.

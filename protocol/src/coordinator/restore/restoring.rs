@@ -221,7 +221,8 @@ impl ClusterView<'_> {
                 "is ready; etcd starts once enough members are",
             );
         }
-        if let Some(step) = self.leave_anothers_voter().or_else(|| self.await_earlier_call()) {
+        let wait = self.hold_first_member().or_else(|| self.leave_anothers_voter());
+        if let Some(step) = wait.or_else(|| self.await_earlier_call()) {
             return Some(step);
         }
         let digest = self.ctrl.plan.as_ref()?.sha256;
