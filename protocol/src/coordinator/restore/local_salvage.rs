@@ -175,6 +175,7 @@ impl ClusterView<'_> {
         } else {
             self.mine.restore.as_ref().is_none_or(|it| !it.failed || it.attempt != ctrl.attempt)
                 && self.health_of(self.seat_id) != Some(Health::DataLost)
+                && self.diverged_seats().next().is_none()
         };
         goes_on && self.in_phase() < limit
     }

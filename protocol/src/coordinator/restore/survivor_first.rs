@@ -192,14 +192,16 @@ impl<'a> ClusterView<'a> {
             );
             return self.propose(proposal, ApprovalReason::Loss, &why, "the cluster stays down");
         }
-        let since = if self.local_source().is_some() && self.ctrl.opened {
-            " with any writes since its restore,"
+        let why = if self.local_source().is_some() && self.ctrl.opened {
+            format!(
+                "no log or snapshot is left of the member that the agents restored on {name}, the only survivor, so \
+                 any writes that it accepted are lost"
+            )
         } else {
-            ""
+            format!(
+                "the last state of {name}, the only survivor, is in no log or snapshot that is left"
+            )
         };
-        let why = format!(
-            "the last state of {name}, the only survivor,{since} is in no log or snapshot that is left"
-        );
         let hint = self.old_data_hint(Some(proposal)).unwrap_or_default();
         let otherwise = format!("bring back the disk of {name}{hint}");
         self.propose(proposal, ApprovalReason::Loss, &why, &otherwise)
