@@ -127,7 +127,7 @@ fn restore_by_hand(host: &Host, file: &Path) {
     restore_into(host, file, &host.data_dir());
 }
 
-fn restore_into(host: &Host, file: &Path, dir: &Path) {
+pub(crate) fn restore_into(host: &Host, file: &Path, dir: &Path) {
     let mut restore = Command::new(etcd_dir().join("etcdutl"));
     restore.args(["snapshot", "restore", "--name", &host.name]);
     restore.args(["--initial-advertise-peer-urls", &host.peer_url]);

@@ -158,6 +158,29 @@ async fn the_other_site_makes_up_for_a_source_that_was_never_uploaded() {
     tokio::join!(undo_on_the_other_site(false), undo_on_the_other_site(true));
 }
 
+/// The incarnation that is set aside has no snapshot of its own.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_returns_to_the_source_if_the_survivor_was_restored_by_hand() {
+    let (mut cluster, _links) = failed_over().await;
+    let (first, [file, dir]) =
+        (&cluster.hosts[0], ["old.db", "old"].map(|it| cluster.dir().join(it)));
+    let listed = exits(first, "snapshot ls --all", 0).await;
+    let key = listed.split_whitespace().find(|it| it.starts_with("inc/1/")).expect("a snapshot");
+    exits(first, &format!("snapshot get {key} {}", file.display()), 0).await;
+    crate::diverged::restore_into(first, &file, &dir);
+    let member = first.data_dir().join("member");
+    std::fs::remove_dir_all(&member).expect("deleted");
+    std::fs::rename(dir.join("member"), member).expect("moved");
+    cluster.hosts.iter_mut().try_for_each(Host::start_agent).expect("started");
+    until_prints(&cluster, "snapshot ls --all", "salvage").await;
+    until_prints(&cluster, "restore --keep etcd1 --because TEXT", "the restore is requested").await;
+    cluster.healed(3).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "saved");
+    exits(&cluster.hosts[0], "restore --undo --because TEXT", 0).await;
+    cluster.healed(4).await.expect("it is undone");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
+
 /// Leaves both nodes off. The first has gone first, and the second has all writes from before that.
 async fn failed_over() -> (Cluster, Vec<Link>) {
     let (mut cluster, links) = filled(2, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;

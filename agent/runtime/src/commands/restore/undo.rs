@@ -29,6 +29,7 @@ use protocol::{
         is_undo_useless, kept_acknowledged_writes, last_recorded_state, last_state,
         may_differ_from_source, state_before_rewind, went_further_back,
     },
+    snapshot_checks::source_manifest,
     time::Moment,
 };
 use std::{
@@ -159,7 +160,10 @@ async fn other_history(
     let state = match history.set_aside(&catalogue) {
         Some(SetAside::Diverged(Some(manifest))) => Some(snapshot(manifest)),
         Some(SetAside::OldMember) => state_of(node, catalog, catalog.ctrl.inc - 1, &[]).await?,
-        Some(SetAside::Recorded) => last_recorded_state(&catalogue).map(snapshot),
+        Some(SetAside::Recorded) => match last_recorded_state(&catalogue) {
+            Some(manifest) => Some(snapshot(manifest)),
+            None => first_state(catalog, ended).await?,
+        },
         Some(_) | None => None,
     };
     let missing = || {
@@ -169,6 +173,23 @@ async fn other_history(
             )
     };
     state.ok_or_else(missing).map(Some)
+}
+
+/// The snapshot from which `inc`, the last incarnation that served clients, was restored.
+async fn first_state(catalog: &SnapshotCatalog, inc: u64) -> Result<Option<Unstored>, Problem> {
+    let cluster_id = catalog.ctrl.predecessor().map(|it| it.cluster_id);
+    let plans = plans(&catalog.executor, &catalog.uid, inc).await?;
+    let committed = plans.iter().find(|(_, it)| Some(it.cluster_id()) == cluster_id);
+    let Some(key) = committed.and_then(|(_, it)| source_manifest(&it.source)) else {
+        return Ok(None);
+    };
+    let Some(saved_in) = Manifest::inc_of(&key) else { return Ok(None) };
+    let (catalogue, _) = catalog.manifests(saved_in, usize::MAX).await?;
+    let Some(source) = catalogue.into_iter().find(|it| it.key() == key) else { return Ok(None) };
+    catalog.notice(&format!(
+        "incarnation {inc} has no snapshot, so the one that it was restored from is used, without any later writes"
+    ));
+    Ok(Some(Unstored::InBucket(source.into())))
 }
 
 /// The last state of an ended incarnation.
