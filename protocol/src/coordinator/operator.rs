@@ -276,7 +276,7 @@ impl ClusterView<'_> {
     fn abort_reply(&self) -> &'static str {
         if self.refuse_while_committed().is_some() {
             return "the restore attempt is aborted, but the previous restore is committed, so the agents go on with \
-                    that: to replace it, run `requorum restore --undo --because TEXT`";
+                    that, or ask again if they can't; `requorum status` shows what to do";
         }
         if self.diverged_seats().next().is_none() {
             return "the restore attempt is aborted";

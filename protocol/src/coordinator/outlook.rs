@@ -105,7 +105,7 @@ pub enum NextStep {
     },
     /// Begin the restore that an operator asked for.
     BeginRequested,
-    /// Abort the attempt, unless these members are fenced.
+    /// Wait until these members are fenced. If a time is due, abort the attempt then.
     AwaitFences(Vec<String>),
     /// Restore without these members, unless they come back.
     AwaitLate(Vec<String>),
@@ -490,7 +490,8 @@ impl ClusterView<'_> {
             if self.replaces_a_restore() && self.in_phase() >= timers.fence {
                 return (NextStep::AwaitOperator, None);
             }
-            let due = left(self.time_for_fences(&standing), self.in_phase());
+            let due = left(self.time_for_fences(&standing), self.in_phase())
+                .filter(|_| !self.replaces_a_restore());
             let missing = standing.missing.iter().copied().filter(|id| !self.stands_by(*id));
             return (NextStep::AwaitFences(names(&Vec::from_iter(missing))), due);
         }

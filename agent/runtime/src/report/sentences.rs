@@ -182,6 +182,10 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         NextStep::BeginRequested => {
             plain("begin-requested", "test the snapshot, then begin the requested restore")
         }
+        NextStep::AwaitFences(names) if outlook.due.is_none() => plain(
+            "await-fences",
+            &format!("wait until etcd is confirmed stopped on {}", listed(names)),
+        ),
         NextStep::AwaitFences(names) => {
             let condition = format!("unless etcd is confirmed stopped on {}", listed(names));
             timed("await-fences", "abort this attempt", &condition)

@@ -156,6 +156,9 @@ impl ClusterView<'_> {
         }
         let name = &seat.name;
         let mut text = format!("keep the cluster that has quorum, and give {name} a new member");
+        if self.diverged_seats().count() > 1 {
+            text += "; members are replaced one at a time";
+        }
         if let Some(op) = self.ctrl.op.as_ref().filter(|op| self.yields_to(op, seat.id)) {
             let waiting = self.name(op.seat_id);
             text += &format!(

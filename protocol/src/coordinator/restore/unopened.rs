@@ -157,8 +157,8 @@ impl<'a> ClusterView<'a> {
             self.committed_source().filter(|_| source::lineage(self.ctrl) < self.ctrl.inc)?;
         let text = format!(
             "the restore of revision {} is committed but not yet open to clients; `requorum status` shows \
-             why. To replace it, run `requorum restore --undo --because TEXT` or `requorum restore --from \
-             KEY --because TEXT`",
+             what it needs. To replace it, run `requorum restore --undo --because TEXT` on a node with newer \
+             data, or `requorum restore --from KEY --because TEXT`, which gives up the writes after that snapshot",
             source.revision
         );
         Some(Reason::new(ReasonCode::Restoring, text))
