@@ -187,7 +187,7 @@ async fn first_state(catalog: &SnapshotCatalog, inc: u64) -> Result<Option<Unsto
     let (catalogue, _) = catalog.manifests(saved_in, usize::MAX).await?;
     let Some(source) = catalogue.into_iter().find(|it| it.key() == key) else { return Ok(None) };
     catalog.notice(&format!(
-        "incarnation {inc} has no snapshot, so the one that it was restored from is used, without any later writes"
+        "incarnation {inc} has no snapshot of its own, so its source is used, which lacks any later writes"
     ));
     Ok(Some(Unstored::InBucket(source.into())))
 }
