@@ -237,7 +237,7 @@ impl ClusterView<'_> {
             }
             // Once clients write to the restored cluster, either choice loses writes.
             Phase::Restoring | Phase::Starting | Phase::Verifying
-                if let Some(why) = self.why_choice_is_needed() =>
+                if let Some(why) = self.open_choice() =>
             {
                 Some(Step::Wait(why))
             }

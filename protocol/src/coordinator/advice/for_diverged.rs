@@ -150,7 +150,8 @@ impl ClusterView<'_> {
             return None;
         }
         // An agent records its data before it may vote. Meanwhile a restore must not seem the only choice.
-        let awaits_vote = self.quorum_is_proven() && self.vote(seat.id).is_none();
+        let awaits_vote =
+            self.ctrl.opened && self.quorum_is_proven() && self.vote(seat.id).is_none();
         if !awaits_vote {
             self.decide_replace_diverged(seat.id, String::new()).ok()?;
         }
