@@ -182,13 +182,9 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         NextStep::BeginRequested => {
             plain("begin-requested", "test the snapshot, then begin the requested restore")
         }
-        NextStep::AwaitFences(names) if outlook.due.is_none() => plain(
-            "await-fences",
-            &format!("wait until etcd is confirmed stopped on {}", listed(names)),
-        ),
         NextStep::AwaitFences(names) => {
-            let condition = format!("unless etcd is confirmed stopped on {}", listed(names));
-            timed("await-fences", "abort this attempt", &condition)
+            let (action, condition) = await_fences(names, outlook);
+            timed("await-fences", &action, &condition)
         }
         NextStep::AwaitLate(names) => {
             let condition = format!("or as soon as they know the data of {}", listed(names));
@@ -215,6 +211,15 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         }
         NextStep::AwaitOperator => waits("await-operator", "the agents wait for you"),
         NextStep::Unknown(_) => waits("unknown", "this node's agent only keeps its etcd running"),
+    }
+}
+
+/// An attempt that replaces a committed restore has no deadline.
+fn await_fences(names: &[String], outlook: &Outlook) -> (String, String) {
+    let stopped = format!("etcd is confirmed stopped on {}", listed(names));
+    match outlook.due {
+        Some(_) => ("abort this attempt".into(), format!("unless {stopped}")),
+        None => (format!("wait until {stopped}"), String::new()),
     }
 }
 
