@@ -565,6 +565,7 @@ async fn a_longer_log_of_another_copy_does_not_take_the_place_of_the_kept_data()
     for _ in 0..30 {
         put(&cluster, 0, "/other").await;
     }
+    save_by_hand(&cluster); // makes etcd flush its database, which is later restored without the log
     stop_all(&mut cluster);
     for (host, new) in cluster.hosts.iter_mut().zip(&dirs) {
         let old = host.data_dir();
