@@ -115,7 +115,7 @@ impl SnapshotStore {
 }
 
 pub(crate) const NO_REVISION: &str =
-    "etcd's tools find no revision in the file, so it is not an etcd database";
+    "etcd's tools find no revision in the file, so it has no keys or is not an etcd database";
 
 pub(crate) fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {
     File::options().append(true).open(file)?.write_all(&sha256.0)
