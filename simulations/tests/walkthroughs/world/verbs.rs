@@ -135,7 +135,6 @@ impl World {
             ("mend", ["snapshots"]) => self.repair_snapshots(),
             ("by-hand", [how, name]) => self.change_by_hand(how, name),
             ("swap-volumes", [one, other]) => self.swap_volumes(one, other),
-            ("interrupt-swap", [name, after]) => self.interrupt_swap(name, after),
             ("new-machine", [name, instance]) => _ = self.add_machine(name, instance),
             ("move-volume", [from, to]) => self.move_volume(from, to),
             ("manually", [what, names @ ..]) => self.work_manually(what, names),
@@ -156,6 +155,10 @@ impl World {
         let Some(name) = rest.first() else { return false };
         if verb == "start-agent" {
             self.start_agent_on(name, &rest[1..]);
+            return true;
+        }
+        if verb == "interrupt-swap" {
+            self.interrupt_swap(name, rest[1]);
             return true;
         }
         if !DISTURBANCES.contains(&verb) {
