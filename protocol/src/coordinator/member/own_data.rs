@@ -7,10 +7,10 @@
 use crate::{
     change,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, Effect, TableEffect},
+    effect::{DataEffect, Effect, MachineEffect, TableEffect},
     member_data::{DataState, EtcdVerdict, ExpectedData, classify},
     mutant::{self, Mutant},
-    observation::{LogState, Process},
+    observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
 };
 
@@ -62,7 +62,7 @@ impl ClusterView<'_> {
     /// Whether the data dir is empty and not on the file system where this machine ran its member. A restore
     /// there would be hidden once the volume is mounted again.
     pub(crate) fn is_volume_away(&self) -> bool {
-        let mine = |ran: &&crate::observation::MemberHost| ran.instance == self.core.me.instance;
+        let mine = |ran: &&MemberHost| ran.instance == self.core.me.instance;
         let remembered = self.observation.persistent_state.ran.as_ref().filter(mine);
         let ran = remembered.or_else(|| self.mine.ran.as_ref().filter(mine));
         let elsewhere = ran.is_some_and(|ran| !self.data().is_on(&ran.fs));
@@ -154,21 +154,36 @@ impl ClusterView<'_> {
         self.data().incarnation.as_ref().map(|belongs| belongs.inc) < ran
     }
 
-    /// Records the file system of the data if the member now runs on another one.
+    /// Records the file system of the running member's data if that has changed, and the incarnation on that file
+    /// system if it is missing there.
     pub(crate) fn record_volume(&self) -> Option<Step> {
         let ran = self.mine.ran.as_ref().filter(|_| self.ran_here())?;
-        let fs = self.data().fs.as_ref().filter(|fs| **fs != ran.fs)?;
         let serves = self.answer().is_some_and(|status| status.member_id == ran.member_id);
-        let its_own =
-            self.data().log.owner().is_some_and(|(_, member_id)| member_id == ran.member_id);
-        if !serves || !its_own {
+        if !serves || self.held() != Some(ran.member_id) {
             return None;
         }
+        let Some(fs) = self.data().fs.as_ref().filter(|fs| **fs != ran.fs) else {
+            return self.note_incarnation(ran);
+        };
         let change = change::record_file_system(self.seat_id, self.mine, ran, fs);
         Step::act(
             TableEffect::Write(change),
             ReasonCode::AllWell,
             "records which volume holds its data",
+        )
+    }
+
+    /// If the volume was not mounted when `ran` was stored, `incarnation.json` is beneath the mount point. A missing
+    /// file is also a sign of diverged data, so the data is compared first.
+    fn note_incarnation(&self, ran: &MemberHost) -> Option<Step> {
+        let data = self.data();
+        let is_stored = self.observation.persistent_state.ran.as_ref() == Some(ran);
+        let is_due = is_stored && data.incarnation.is_none() && data.writable;
+        self.provenance().filter(|_| is_due)?;
+        Step::act(
+            MachineEffect::StoreRan(ran.clone()),
+            ReasonCode::AllWell,
+            "records the incarnation of its data on the volume",
         )
     }
 }
