@@ -281,7 +281,8 @@ impl ClusterView<'_> {
         if self.diverged_seats().next().is_none() {
             return "the restore attempt is aborted";
         }
-        "the restore attempt is aborted, but no agent starts diverged data: `requorum status` shows the choices"
+        "the restore attempt is aborted; no agent starts diverged data, except a forced member that is the last \
+         survivor: `requorum status` shows what to do"
     }
 
     fn nothing_to_abort(&self) -> Reason {
