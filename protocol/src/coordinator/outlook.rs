@@ -355,7 +355,7 @@ impl ClusterView<'_> {
         if self.open_choice().is_some() {
             return (NextStep::AwaitOperator, None);
         }
-        let next = match self.ctrl.phase {
+        let mut next = match self.ctrl.phase {
             Phase::Fencing => self.next_in_attempt(),
             Phase::Aborted if !self.ctrl.opened => return (NextStep::FinishRestore, None),
             Phase::Aborted => return (NextStep::Restart, None),
@@ -374,6 +374,9 @@ impl ClusterView<'_> {
         };
         if next.0 == NextStep::Nothing && self.is_finishing_restore() {
             return (NextStep::FinishRestore, None);
+        }
+        if next.0 == NextStep::Nothing && self.ctrl.request.is_some() && self.quorum_is_proven() {
+            next = (NextStep::BeginRequested, None);
         }
         // these steps are the same once the pause has ended
         let stays = matches!(
