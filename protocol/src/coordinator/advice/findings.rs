@@ -40,7 +40,8 @@ impl ClusterView<'_> {
             saver.member == self.seat_id || saver.passed.contains(&self.seat_id)
         });
         let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
-        let text = format!("the last snapshot could not be saved: {}", failure.text);
+        let name = &self.core.me.name;
+        let text = format!("the last snapshot of {name} could not be saved: {}", failure.text);
         (counts && !self.holds_nothing_new()).then(|| Reason::new(ReasonCode::SaveFailed, text))
     }
 

@@ -127,8 +127,8 @@ impl ClusterView<'_> {
         let all = self.ctrl.members.len();
         let needed = if needs_all || self.may_need_every_fence() { all } else { blocking(all) };
         let text = format!(
-            "etcd is not confirmed to be stopped on {}: bring the machine back, or if it is permanently gone, \
-             run `requorum attest NAME --because TEXT`",
+            "no agent is voting on {}, so etcd may be running there: start the agent and wait for its first vote, or \
+             if the machine is permanently gone, run `requorum attest NAME --because TEXT`",
             silent.join(", ")
         );
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))

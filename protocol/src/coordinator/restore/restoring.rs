@@ -218,7 +218,7 @@ impl ClusterView<'_> {
         if !may_start {
             return Step::wait(
                 ReasonCode::Restoring,
-                "is ready; etcd starts once enough members are",
+                "the restored member is ready; etcd starts once enough members are",
             );
         }
         let wait = self.hold_first_member().or_else(|| self.leave_anothers_voter());

@@ -195,7 +195,7 @@ impl<'a> ClusterView<'a> {
         let why = if self.local_source().is_some() && self.ctrl.opened {
             format!(
                 "no log or snapshot is left of the member that the agents restored on {name}, the only survivor, so \
-                 any writes that it accepted are lost"
+                 writes that no agent knows of may be lost"
             )
         } else {
             format!(
@@ -239,7 +239,8 @@ impl<'a> ClusterView<'a> {
     /// Says so if the source of the last restore was never in the bucket.
     pub(super) fn not_uploaded(&self) -> Option<String> {
         let local = self.local_source().filter(|it| it.upload != Upload::Done)?;
-        let name = self.name(local.manifest.taken_by);
+        let seat = self.ctrl.seat(local.manifest.taken_by);
+        let name = seat.map_or("the removed survivor", |it| &it.name);
         Some(format!("{name} has not uploaded the data of the last restore"))
     }
 

@@ -94,7 +94,8 @@ pub(super) async fn find(
                 "there is nothing to undo: the last restore has reached the newest revision known to this node, {revision}"
             );
             let mut next = "if another node had newer data, run this command there; `requorum snapshot ls --all` lists earlier states".to_owned();
-            if catalogue.iter().all(|it| source.is_some_and(|pin| pin.key != it.data)) {
+            let is_stored = catalogue.iter().any(|it| source.is_none_or(|pin| pin.key == it.data));
+            if !is_stored && ctrl.parked_question().is_none() {
                 next += "; if the restored data is lost, run it again once `requorum status` asks for an approval";
             }
             next += &other_members(node, inc)?;
