@@ -149,7 +149,8 @@ async fn past_states_are_those_that_etcd_had() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deleted_keys_come_back_and_others_stay() {
-    let settings = &[("ETCD_MAX_REQUEST_BYTES", "262144")];
+    // A regular save might have the very revision that is restored, and then nothing would be rewound.
+    let settings = &[("ETCD_MAX_REQUEST_BYTES", "262144"), ("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
     let options =
         DrillOptions { settings, sealed: true, ..DrillOptions::new(etcd_dir(), program()) };
     let cluster = Cluster::start(&options).await.expect("it starts");
