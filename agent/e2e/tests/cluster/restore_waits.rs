@@ -87,8 +87,12 @@ async fn a_dry_run_does_not_count_on_an_attested_machine_that_is_back() {
     asking_attempt(&cluster).await;
     cluster.hosts[2].start_agent().expect("started");
     let said = until_prints(&cluster, "restore --dry-run", "does not use the data of etcd3").await;
-    assert!(!says(&said, "no write that is on"), "{said}");
-    assert!(says(&said, "move its data") && !says(&said, "save its state"), "{said}");
+    // This advice needs a fresh vote of etcd3, which may come later.
+    let advised = until_prints(&cluster, "restore --dry-run", "move its data").await;
+    for said in [said, advised] {
+        assert!(says(&said, "does not use the data of etcd3"), "{said}");
+        assert!(!says(&said, "no write that is on") && !says(&said, "save its state"), "{said}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
