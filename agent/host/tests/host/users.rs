@@ -71,6 +71,9 @@ async fn a_password_permits_all_requests_and_is_checked_once() {
     // etcd gives no new token without a quorum. That must not look as if a quorum existed
     let answer = client_for("root", "secret").probe(&endpoint).await;
     assert!(matches!(answer, ProbeResult::Refused { quorum: Some(false), .. }), "{answer:?}");
+    let error = client_for("root", "secret").keys(&endpoint).await.err().expect("it has no token");
+    assert!(error.0.contains("login of ETCDCTL_USER root was not completed"), "{error:?}");
+    assert!(root.keys(&endpoint).await.is_ok());
 }
 
 /// The flag with which etcd signs its tokens (JWT) with this key. By default tokens are random letters.

@@ -217,11 +217,11 @@ impl Etcd for EtcdClient {
     }
 
     async fn keys(&self, address: &MemberEndpoint) -> Result<Box<dyn LiveKeys>, EtcdError> {
-        let client = self.open(address).await?;
-        match self.session.as_ref().and_then(|session| session.refusal(address)) {
-            Some(why) => Err(EtcdError(why)),
-            None => Ok(Box::new(live_keys::MemberKeys::new(address.clone(), &client))),
+        let mut client = self.open(address).await?;
+        if let Some(session) = &self.session {
+            session.require_login(address, &mut client, self.call).await.map_err(EtcdError)?;
         }
+        Ok(Box::new(live_keys::MemberKeys::new(address.clone(), &client)))
     }
 
     async fn addresses(&self, address: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {

@@ -82,6 +82,25 @@ impl Session {
         }
     }
 
+    /// Fails if the client has no token that etcd requires. etcd itself would only say that the user name is empty.
+    pub(super) async fn require_login(
+        &self,
+        address: &MemberEndpoint,
+        client: &mut Client,
+        limit: Duration,
+    ) -> Result<(), String> {
+        if let Some(why) = self.refusal(address) {
+            return Err(why);
+        }
+        match timeout(limit, is_user_accepted(client)).await {
+            Ok(false) => Err(format!(
+                "the login of ETCDCTL_USER {} was not completed: etcd has no quorum or is overloaded",
+                self.user.name
+            )),
+            Ok(true) | Err(_) => Ok(()),
+        }
+    }
+
     pub(super) fn is_at_learner(&self, address: &MemberEndpoint) -> bool {
         matches!(self.login(address), Login::AtLearner)
     }
