@@ -36,8 +36,9 @@ impl ClusterView<'_> {
         let (_, failure) = unfinished.find(|(effect, _)| {
             matches!(effect, Effect::Data(DataEffect::Save(save)) if save.inc == self.ctrl.inc)
         })?;
+        let is_made_up = self.newest_snapshot() >= Some(self.core.known.saves.failed_revision);
         let had_turn = self.records.save.as_ref().is_some_and(|saver| {
-            saver.member == self.seat_id || saver.passed.contains(&self.seat_id)
+            saver.member == self.seat_id || (saver.passed.contains(&self.seat_id) && !is_made_up)
         });
         let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
         let name = &self.core.me.name;

@@ -196,6 +196,10 @@ impl VolatileState {
     }
 
     fn data_failed(&mut self, effect: &DataEffect, kind: FailureKind) {
+        if let DataEffect::Save(_) = effect {
+            let status = self.machine.observation.as_ref().and_then(|(_, it)| it.etcd.status());
+            self.saves.failed_revision = status.map_or(u64::MAX, |it| it.revision);
+        }
         match effect {
             // The operator got the failure as a reply, and decides whether to repeat the save.
             DataEffect::Save(save) if save.reason == SnapshotTrigger::Hand => {

@@ -17,6 +17,8 @@ pub(crate) struct SaveHistory {
     pub(crate) last: Option<(Moment, Manifest)>,
     /// When the last successful salvage of the stopped member began.
     pub(crate) copied: Option<Moment>,
+    /// The member's revision when a save last failed.
+    pub(crate) failed_revision: u64,
     /// An operator's `save` is not done yet.
     pub(crate) requested: bool,
     /// The last claim to save that this process wrote, and when.
