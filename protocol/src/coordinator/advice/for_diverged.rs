@@ -149,15 +149,20 @@ impl ClusterView<'_> {
         if self.is_being_replaced(seat.id) {
             return None;
         }
-        // An agent records its data before it may vote. Meanwhile a restore must not seem the only choice.
-        let awaits_vote =
-            self.ctrl.opened && self.quorum_is_proven() && self.vote(seat.id).is_none();
-        if !awaits_vote {
+        // An agent records its data before it may vote, and members are changed one at a time. Meanwhile a restore
+        // must not seem the only choice.
+        let before = self.ctrl.op.as_ref().filter(|op| !self.yields_to(op, seat.id));
+        let only_waits = self.ctrl.opened
+            && self.quorum_is_proven()
+            && (self.vote(seat.id).is_none() || before.is_some());
+        if !only_waits {
             self.decide_replace_diverged(seat.id, String::new()).ok()?;
         }
         let name = &seat.name;
         let mut text = format!("keep the cluster that has quorum, and give {name} a new member");
-        if self.diverged_seats().count() > 1 {
+        if let Some(op) = before {
+            text += &format!(". It must wait, because {}", self.why_busy(op));
+        } else if self.diverged_seats().count() > 1 {
             text += "; members are replaced one at a time";
         }
         if let Some(op) = self.ctrl.op.as_ref().filter(|op| self.yields_to(op, seat.id)) {
@@ -167,7 +172,8 @@ impl ClusterView<'_> {
             );
         }
         let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
-        let condition = format!("the writes that only {name} has may be set aside");
+        let ended = if before.is_some() { ", and the other change has ended" } else { "" };
+        let condition = format!("the writes that only {name} has may be set aside{ended}");
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
     }
 
