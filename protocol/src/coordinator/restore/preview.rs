@@ -2,10 +2,10 @@
 //! from beginning or ending. It asks the same rules as the restore, and records nothing.
 
 use crate::{
-    cluster::{SeatId, blocking},
+    cluster::{Seat, SeatId, blocking},
     coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
     reason::{Reason, ReasonCode},
-    registry::{ApprovalReason, Phase, RestoreRequest, RestoreSource, WaitingFor},
+    registry::{ApprovalReason, ClusterRecord, Phase, RestoreRequest, RestoreSource, WaitingFor},
     time::Moment,
     version::EtcdVersion,
     vote::Health,
@@ -36,10 +36,11 @@ impl Coordinator {
         let view = self.last_view(now)?;
         let blind = self.view(now).err().filter(|why| why.code != ReasonCode::Blind);
         let source = RestoreSource { min_etcd, ..RestoreSource::empty() };
-        // In witness mode a rollback needs no minimum of nodes, which `view` knows only once the request is on record.
-        let is_one_enough = view.witness().is_some()
-            && request.rollback
-            && !view.new_seats(Some(&source)).is_empty();
+        // In witness mode the request decides how many nodes are needed, and which are planned.
+        let recorded = view.ctrl.request.as_ref().filter(|it| it.accepts_fewer());
+        let ctrl =
+            ClusterRecord { request: recorded.or(Some(request)).cloned(), ..view.ctrl.clone() };
+        let requested = ClusterView { ctrl: &ctrl, ..self.last_view(now)? };
         let obstacles = [
             blind,
             view.decide_restore(request.clone()).err(),
@@ -47,29 +48,20 @@ impl Coordinator {
             view.too_few_fences(request),
             view.silent_survivor().filter(|_| request.source.is_none()),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),
-            view.too_few_nodes(Some(&source)).filter(|_| !is_one_enough),
+            requested.too_few_nodes(Some(&source)),
         ];
         let seats = view.ctrl.seats.iter();
         let votes = seats.clone().filter_map(|seat| self.known.votes.last(seat.id));
         let revisions = votes.filter(|vote| vote.inc == view.ctrl.inc).map(|vote| vote.revision);
         let first = view.sole_survivor().filter(|_| !request.rollback && request.source.is_none());
-        let joins_later = |seat_id| {
-            let name = view.name(first.filter(|it| *it != seat_id)?);
-            let when = if view.policy().mode == Mode::Off {
-                "after `requorum replace`"
-            } else {
-                "afterwards"
-            };
-            Some(format!(
-                "it joins {when}; until a second voter has them, new writes are only on the disk of {name}"
-            ))
-        };
+        let mut planned = requested.able_seats(Some(&source));
+        planned.retain(|seat| first.is_none_or(|id| id == seat.id));
         Ok(RestorePreview {
             obstacles: obstacles.into_iter().flatten().collect(),
             nodes: seats
                 .map(|seat| {
                     let why = view.why_left_out(seat.id, Some(&source)).map(Into::into);
-                    (seat.name.clone(), why.or_else(|| joins_later(seat.id)))
+                    (seat.name.clone(), why.or_else(|| view.why_not_planned(seat.id, &planned)))
                 })
                 .collect(),
             highest_revision: view.committed_source().map_or_else(
@@ -81,6 +73,26 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
+    /// What becomes of a node that could take part, unless it is among the `planned` ones.
+    fn why_not_planned(&self, seat_id: SeatId, planned: &[Seat]) -> Option<String> {
+        if planned.iter().any(|it| it.id == seat_id) {
+            return None;
+        }
+        let text = if self.ctrl.leaving() == Some(seat_id) {
+            "it is being removed"
+        } else if self.added().is_away_on_request(seat_id) {
+            "it is away"
+        } else if self.policy().mode == Mode::Off {
+            "it joins after `requorum replace`"
+        } else {
+            "it joins afterwards"
+        };
+        let [Seat { name, .. }] = planned else { return Some(text.into()) };
+        Some(format!(
+            "{text}; until a second voter has them, new writes are only on the disk of {name}"
+        ))
+    }
+
     fn is_busy_or_paused(&self, request: &RestoreRequest) -> Option<Reason> {
         if let Some(because) = self.pause() {
             let text = format!("automation is paused: {because}; `requorum resume` ends the pause");
