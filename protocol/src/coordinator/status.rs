@@ -47,7 +47,7 @@ pub struct ClusterStatus {
     pub drift: Option<String>,
     /// etcd's alarms, as this machine's member reports them.
     pub alarms: Vec<RaisedAlarm>,
-    /// The seat that holds the lease, with its epoch; `None` if the lease is free.
+    /// The seat that holds the lease, with its epoch; `None` if the lease is free, or that seat was removed.
     pub leader: Option<(String, u64)>,
     /// Whether this agent leads.
     pub leading: bool,
@@ -120,7 +120,7 @@ impl Coordinator {
             request: view.ctrl.request.clone(),
             drift: view.ctrl.drift.clone(),
             alarms: view.raised_alarms(),
-            leader: lease.map(|lease| (view.name(lease.holder), lease.epoch)),
+            leader: lease.and_then(|it| Some((view.ctrl.seat(it.holder)?.name.clone(), it.epoch))),
             leading: self
                 .known
                 .watch

@@ -31,6 +31,14 @@ impl World {
         })
     }
 
+    /// Whether any agent's status names a leader.
+    pub(super) fn is_any_leader_shown(&self) -> bool {
+        self.agents.iter().any(|agent| {
+            let status = agent.core.status(self.machines[agent.machine].moment(self.now));
+            status.is_ok_and(|it| it.leader.is_some())
+        })
+    }
+
     /// Handles `preview restore` and `preview rollback`.
     pub(super) fn show_preview(&mut self, kind: &str) {
         let request = RestoreRequest {

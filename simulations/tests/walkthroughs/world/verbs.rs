@@ -332,6 +332,7 @@ impl World {
             }
             None if what == "protected" => self.is_protected(),
             None if what == "called-dead" => self.is_any_called_dead(),
+            None if what == "led" => self.is_any_leader_shown(),
             None if what == "requested" => ctrl.request.is_some(),
             None if what == "drafted" => ctrl.draft.is_some(),
             None if what == "replacing" => ctrl.op.is_some(),
