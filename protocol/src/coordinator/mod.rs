@@ -210,6 +210,9 @@ impl Coordinator {
             let lane = effect.lane();
             let failed = self.why_retried(&effect, &reason);
             let begins = self.begin(now, effect, Some(&reason), turn);
+            if begins && lane == Lane::Data {
+                self.known.saves_diverged = addition == Some(Addition::Diverged);
+            }
             if let Some(addition) = addition.filter(|_| begins) {
                 self.known.local.began(&addition, self.known.table.ctrl().map(|it| it.attempt));
                 additions.push((lane, addition));

@@ -72,6 +72,8 @@ pub(crate) struct VolatileState {
     /// When this process last wrote the record of its diverged data.
     pub(crate) diverged_written: Option<Moment>,
     pub(crate) rewind: RewindWatch,
+    /// Whether the last work that began in the data lane saves diverged data.
+    pub(crate) saves_diverged: bool,
     /// When the last save of diverged data began, and its manifest's key.
     pub(crate) diverged_copy: Option<(Moment, String)>,
     pub(crate) etcd: EtcdHistory,

@@ -367,6 +367,14 @@ impl<'a> ClusterView<'a> {
             let is_test = self.core.known.local.running.is_none();
             lanes.extend((is_test && self.preparation_replaces_test(source)).then_some(Lane::Data));
         }
+        if let Some(Effect::Data(DataEffect::SalvageCopy { .. })) =
+            self.core.lanes.running(Lane::Data)
+        {
+            // Once the operator's choice is aborted, a last survivor starts on the data that is being copied.
+            let is_wanted = self.diverged.as_ref().is_some_and(|it| self.is_chosen(it))
+                || self.is_being_replaced(self.seat_id);
+            lanes.extend((self.core.known.saves_diverged && !is_wanted).then_some(Lane::Data));
+        }
         lanes.extend(self.delays_survivor().then_some(Lane::Data));
         lanes.dedup();
         lanes
