@@ -162,6 +162,10 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
     cluster.hosts[..2].iter_mut().try_for_each(Host::power_off).expect("they stop");
     let first = &mut cluster.hosts[0];
     assert_eq!(value_at(first, "key", 2).await, "ours");
+    for (line, code) in [("keys log --prefix key", 0), ("keys get key --revision 999", 10)] {
+        let said = exits(first, line, code).await;
+        assert!(says(&said, "no etcd with a quorum is reachable"), "{said}");
+    }
     for line in [restore, "check", "cluster-is-healthy"] {
         exits(first, line, 21).await;
     }

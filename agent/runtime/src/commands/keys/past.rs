@@ -111,7 +111,8 @@ impl<'a, 'c> Sources<'a, 'c> {
 
     /// The snapshots alone.
     pub(in crate::commands) fn in_bucket(catalog: &'a LazyCatalog<'c>) -> Self {
-        Self::new(KeySelection::below(b""), Err(no_etcd()), catalog)
+        let unused = Problem::new(Code::NoSnapshot, "only snapshots are read");
+        Self::new(KeySelection::below(b""), Err(unused), catalog)
     }
 
     pub(super) fn live(&self) -> Result<Arc<dyn LiveKeys>, Problem> {
@@ -171,6 +172,12 @@ impl<'a, 'c> Sources<'a, 'c> {
             return found.map_err(|nearest| match &self.live {
                 // etcd may have the revision, but refuses this user
                 Err(refusal) if refusal.code == Code::Failed => refusal.clone(),
+                Err(why) if why.code == Code::QuorumLost && nearest.above.is_none() => {
+                    unavailable("no source has", revision, &nearest).next(format!(
+                        "name one of these with --revision; etcd may have later ones, but {}",
+                        why_not_live(why)
+                    ))
+                }
                 _ => unavailable("no source has", revision, &nearest),
             });
         };
@@ -191,9 +198,11 @@ impl<'a, 'c> Sources<'a, 'c> {
             (None, None) if self.live.is_ok() => return Ok(self.present().await?.revision),
             (None, Some(at)) => at,
             (None, None) => {
-                if let Some(why) = self.live.as_ref().err().filter(|why| why.code == Code::Failed) {
-                    let text =
-                        format!("writes since the last snapshot are not shown: {}", why.clause());
+                if let Err(why) = &self.live {
+                    let text = format!(
+                        "writes since the last snapshot are not shown: {}",
+                        why_not_live(why)
+                    );
                     self.catalog().await?.notice(&text);
                 }
                 self.now().await?
@@ -344,6 +353,14 @@ fn unavailable(source: &str, revision: u64, nearest: &Nearest) -> Problem {
             side(nearest.above)
         ))
         .next("name one of these with --revision; a snapshot of diverged data is read only if --from names it")
+}
+
+/// Why the running etcd is no source, as a clause.
+pub(super) fn why_not_live(why: &Problem) -> String {
+    match why.code == Code::QuorumLost {
+        true => "no etcd with a quorum is reachable from here".into(),
+        false => why.clause(),
+    }
 }
 
 /// The failure of a command that needs the running etcd.

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     commands::keys::{
-        past::{Sources, problem},
+        past::{Sources, problem, why_not_live},
         replay::{Follower, Replay},
     },
     exit::{Code, Problem},
@@ -98,10 +98,7 @@ impl<'a> Deletions<'a> {
         let earlier = self.bucket_failure.iter().map(|why| {
             format!("deletions before etcd's last compaction are not known: {}", why.clause())
         });
-        let later = sources.live().err().map(|why| match why.code == Code::QuorumLost {
-            true => "no etcd with a quorum is reachable from here".into(),
-            false => why.clause(),
-        });
+        let later = sources.live().err().map(|why| why_not_live(&why));
         earlier
             .chain(later.map(|why| format!("changes since the last snapshot are not known: {why}")))
             .chain(rescues(&self.objects))
