@@ -198,6 +198,11 @@ impl AddedFields {
         self.local.as_ref().filter(|it| it.upload == Upload::Pending).map(|it| &it.manifest)
     }
 
+    /// The salvage on record that was lost before its upload.
+    pub fn lost_salvage(&self) -> Option<&Manifest> {
+        self.local.as_ref().filter(|it| it.upload == Upload::Impossible).map(|it| &it.manifest)
+    }
+
     /// Whether the record names this salvage, uploaded or not.
     pub fn has_salvage(&self, manifest: &Manifest) -> bool {
         self.local.as_ref().is_some_and(|it| it.manifest == *manifest)

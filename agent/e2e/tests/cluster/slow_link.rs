@@ -122,6 +122,18 @@ async fn a_survivor_goes_first_and_uploads_after_a_power_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_uses_the_members_if_the_source_is_lost_before_its_upload() {
+    let (mut cluster, _links) = filled(3, &[FIRST, NO_SAVES, NO_TESTS], 20, 1).await;
+    wipe(&cluster.hosts[..2]);
+    until_prints(&cluster, "status", "etcd3 has not uploaded").await;
+    cluster.hosts[2].kill_agent(); // it has the file open
+    std::fs::remove_dir_all(cluster.hosts[2].data_dir().join(".requorum/local")).expect("deleted");
+    cluster.hosts[2].start_agent().expect("started");
+    let said = until_prints(&cluster, "restore --rollback --dry-run", "has lost this data").await;
+    assert!(says(&said, "no write that is on"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_operator_is_asked_if_all_disks_are_lost_before_the_upload() {
     let (mut cluster, links) = filled(3, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;
     wipe(&cluster.hosts[..2]);

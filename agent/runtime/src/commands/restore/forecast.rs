@@ -79,6 +79,8 @@ impl RestorePlan {
             format!("the restore does not use the data of {name}, which was attested to be gone or is not a member")
         }));
         let replaced = replaced_data_advice(&current.ctrl).filter(|_| !is_named && !salvages);
+        let unread = source.tried.as_ref().err().filter(|_| source.is_unread && !needs_snapshot);
+        let unread = unread.map(|why| why.text.to_string());
         let age =
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
         let behind =
@@ -97,7 +99,11 @@ impl RestorePlan {
             },
             with_data: names.chain(diverged.keys().cloned()).collect(),
             obstacles,
-            warnings: set_aside.chain(replaced).chain(self.warnings.iter().cloned()).collect(),
+            warnings: set_aside
+                .chain(replaced)
+                .chain(unread)
+                .chain(self.warnings.iter().cloned())
+                .collect(),
         })
     }
 }

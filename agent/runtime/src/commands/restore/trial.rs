@@ -33,7 +33,7 @@ pub struct TriedSource {
     pub is_comparable: bool,
     /// How long its check took, or why it can't be restored.
     pub tried: Result<Span, Reason>,
-    /// Whether it is only on a survivor's disk, so that this node has not read it.
+    /// Whether it never left a survivor's disk, so that this node has not read it.
     pub(super) is_unread: bool,
     /// The lost revisions according to the waiting attempt that has chosen it.
     pub(super) proposed_loss: Option<u64>,
@@ -117,10 +117,15 @@ impl TriedSource {
         let (clock, key) =
             (&catalog.executor.ports.clock, source.object.as_ref().map(|it| &it.key));
         let began = clock.now();
-        let is_unread = catalog.added.local_salvage().is_some_and(|it| Some(&it.data) == key);
+        let is_source = |it: &Manifest| Some(&it.data) == key;
+        let is_lost = catalog.added.lost_salvage().is_some_and(is_source);
+        let is_unread = is_lost || catalog.added.local_salvage().is_some_and(is_source);
         let verified = match key {
+            Some(_) if is_lost => Err(
+                "a survivor has gone first, and has lost this data before its upload: if no member has data, the restore asks for approval to go back to an older snapshot".into(),
+            ),
             Some(_) if is_unread => Err(
-                "a survivor has gone first, and has not uploaded this data: wait for the upload, or if its disk is lost, see `requorum status`".into(),
+                "a survivor has gone first, and has not uploaded this data: if no member has data, the restore waits for the upload; if the disk is lost, see `requorum status`".into(),
             ),
             Some(key) => {
                 catalog.verify_source(source.clone(), key).await.map_err(|why| why.clause())
