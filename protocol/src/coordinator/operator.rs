@@ -405,8 +405,9 @@ impl ClusterView<'_> {
         }
         let alive = self.verdict() == QuorumState::QuorumAlive;
         if alive && !request.rollback {
-            let text = "etcd has a quorum, so nothing has to be restored: to go back to an earlier \
-                        snapshot, run `requorum restore --rollback --from KEY --because TEXT`";
+            let text = "the last votes show a quorum, so nothing has to be restored: if etcd has only just \
+                        failed, run this again in a minute; to go back to an earlier snapshot, run `requorum \
+                        restore --rollback --from KEY --because TEXT`";
             return refuse(ReasonCode::QuorumAlive, text);
         }
         if !request.rollback && self.is_kept_down_by_operators() {

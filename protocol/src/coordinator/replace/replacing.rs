@@ -131,8 +131,7 @@ impl ClusterView<'_> {
         };
         if next.is_none() {
             let text = alloc::format!(
-                "{} can't be {done} now: too few of the other members are healthy; unless \
-                 one is still starting, bring one of them back first",
+                "{} will be {done} once enough of the other members are healthy; if one stays down, bring it back",
                 self.name(seat_id)
             );
             return Step::wait(ReasonCode::ReplaceWaits, text);

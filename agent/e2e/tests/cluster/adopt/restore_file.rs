@@ -87,7 +87,7 @@ async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
         (format!("{cut} --rollback"), 10, "can't be used"),
         (format!("{} --rollback", zipped_twice(&file)), 10, "several databases"),
         (format!("{file} --rollback --revision 2"), 2, "is a file"),
-        (file.clone(), 12, "etcd has a quorum"),
+        (file.clone(), 12, "show a quorum"),
         (format!("{file} --rollback --dry-run"), 0, "all current data"),
         (format!("{file} --rollback --dry-run -o json"), 0, r#""warnings": []"#),
     ] {

@@ -91,7 +91,7 @@ pub(super) async fn find(
                 return Ok(Unstored::InBucket(manifest.clone().into()));
             }
             let text = format!(
-                "there is nothing to undo: the last restore has reached the newest revision known to this node, {revision}"
+                "there is nothing to undo: this node knows no revision after {revision}, which the last restore has reached"
             );
             let mut next = "if another node had newer data, run this command there; `requorum snapshot ls --all` lists earlier states".to_owned();
             let is_stored = catalogue.iter().any(|it| source.is_none_or(|pin| pin.key == it.data));
