@@ -124,13 +124,11 @@ impl Sim {
         if is_its(&machine) {
             return self.empty(machine); // its agent asks for the removal of the other member
         }
-        match (0..self.machines.len()).find(|at| is_its(at) && !is_others(at)) {
-            Some(other) => _ = self.swap_volumes(machine, other, 1),
-            // the volume is gone, so the machine is replaced, as its agent asks for
-            None => {
-                self.destroy(machine);
-                self.refill(machine);
-            }
+        let other = (0..self.machines.len()).find(|at| is_its(at) && !is_others(at));
+        // the volume is gone or can't be swapped back, so the machine is replaced, as its agent asks for
+        if !other.is_some_and(|other| self.swap_volumes(machine, other, 1)) {
+            self.destroy(machine);
+            self.refill(machine);
         }
     }
 
