@@ -3,7 +3,7 @@
 
 use super::{number, text};
 use crate::{
-    cluster::{Instance, SeatId},
+    cluster::{Instance, Nonce, SeatId},
     mutant::{self, Mutant},
     observation::{LogSummary, MemberHost, MemberProgress, OperatorStop},
     registry::{
@@ -11,7 +11,7 @@ use crate::{
         RestoreReport, Row, Salvage, SeatRecord,
     },
 };
-use alloc::{boxed::Box, vec, vec::Vec};
+use alloc::{boxed::Box, string::String, vec, vec::Vec};
 
 fn slot_change(
     name: &'static str,
@@ -261,6 +261,25 @@ pub fn attest(seat_id: SeatId, before: &SeatRecord, attest: Attestation) -> Chan
         guard,
         SeatRecord { attest: Some(attest), ..before.clone() },
     )
+}
+
+/// Records that `owner`, which took the seat of the attested machine, is gone too. The row has room for one attestation,
+/// so the seat goes back to that machine and is vacant again. `rvn` is new, and ends the owner's process.
+pub(crate) fn attest_successor(
+    seat_id: SeatId,
+    before: &SeatRecord,
+    owner: &Owner,
+    attested: &Attestation,
+    rvn: String,
+) -> Change {
+    let guard = Guard::All(vec![
+        text("owner.rvn", &owner.rvn),
+        may_start(attested.inc, &attested.instance),
+    ]);
+    let (instance, nonce) = (attested.instance.clone(), Nonce(rvn.clone()));
+    let owner = Some(Owner { instance, nonce, rvn, ..owner.clone() });
+    let after = SeatRecord { owner, gen_: before.gen_ + 1, ..before.clone() };
+    slot_change("attest", seat_id, before, guard, after)
 }
 
 /// Records the progress of the seat's restore.

@@ -478,7 +478,7 @@ impl ClusterView<'_> {
             return refuse(ReasonCode::NoSeat, text);
         }
         let record = self.records.seat(seat_id);
-        let Some(machine) = record.starter(self.ctrl.inc) else {
+        let Some(machine) = self.machine_to_attest(seat_id) else {
             let text = alloc::format!(
                 "no machine of {} ran a member of this incarnation, so there is none to attest; `requorum \
                  explain` shows what the agents are waiting for",
@@ -511,6 +511,22 @@ impl ClusterView<'_> {
             );
             return refuse(self.core.not_silent(self.now, ReasonCode::Retrying), text);
         }
+        if let Some((owner, attested)) =
+            self.diverged_successor(seat_id).zip(record.attest.as_ref())
+        {
+            let change = change::attest_successor(
+                seat_id,
+                record,
+                owner,
+                attested,
+                self.core.fresh("owner"),
+            );
+            let text = alloc::format!(
+                "recorded: machine {machine} of {} is gone too, and its diverged data with it",
+                self.name(seat_id)
+            );
+            return Ok((change, Reason::new(ReasonCode::Requested, text)));
+        }
         let attest = Attestation { inc: self.ctrl.inc, instance: machine.clone(), by, because };
         let text = alloc::format!(
             "recorded: machine {machine} of {} may never run this incarnation again",
@@ -519,16 +535,22 @@ impl ClusterView<'_> {
         Ok((change::attest(seat_id, record, attest), Reason::new(ReasonCode::Requested, text)))
     }
 
+    /// The machine that `requorum attest` means.
+    pub(crate) fn machine_to_attest(&self, seat_id: SeatId) -> Option<&Instance> {
+        let successor = self.diverged_successor(seat_id).map(|owner| &owner.instance);
+        successor.or_else(|| self.records.seat(seat_id).starter(self.ctrl.inc))
+    }
+
     /// Whether `machine` has stopped voting. The votes must have been read continuously for long enough to see a
     /// running agent's vote change. A vote from another machine in the seat is also proof, because taking the seat
     /// requires a longer silence (`is_abandoned`).
     ///
-    /// A new owner of the seat may have sent no vote yet. So if no machine has run the member, the owner must have been
+    /// A new owner of the seat may have sent no vote yet. So unless it has run the member, the owner must have been
     /// on record for `timers.lin`: the operator may mean the previous owner.
     fn is_silent(&self, seat_id: SeatId, machine: &Instance) -> bool {
         let votes = &self.core.known.votes;
-        let ran =
-            self.records.seat(seat_id).ran.as_ref().is_some_and(|ran| ran.inc == self.ctrl.inc);
+        let ran = self.records.seat(seat_id).ran.as_ref();
+        let ran = ran.is_some_and(|ran| ran.inc == self.ctrl.inc && ran.instance == *machine);
         let seated = self.core.known.since.owner.get(&seat_id).map(|(_, since)| *since);
         if !ran && seated.is_none_or(|since| self.now.since(since) < self.timers().lin) {
             return false;

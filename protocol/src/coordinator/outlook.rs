@@ -258,7 +258,9 @@ impl ClusterView<'_> {
             let retry = timers.poll.times(1 << BACKOFF_DOUBLINGS) + limit;
             let may_lack_table =
                 self.core.known.table.back_at.is_some_and(|at| self.now.since(at) < retry);
-            return if self.records.is_attested(seat_id, ctrl.inc) || self.is_vacant(seat_id) {
+            let is_gone = self.records.is_attested(seat_id, ctrl.inc)
+                && self.diverged_successor(seat_id).is_none();
+            return if is_gone || self.is_vacant(seat_id) {
                 MemberState::Dead
             } else if unchanged >= limit && !may_lack_table {
                 MemberState::Unreachable

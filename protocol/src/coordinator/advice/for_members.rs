@@ -117,7 +117,9 @@ impl ClusterView<'_> {
             format!("start the agent on {name}, after starting or replacing its machine if needed");
         let mut actions =
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
-        let is_awaited = self.is_joining(seat.id) || self.unsaved_survivor() == Some(seat.id);
+        let is_awaited = self.is_joining(seat.id)
+            || self.unsaved_survivor() == Some(seat.id)
+            || self.diverged_successor(seat.id).is_some();
         // A failover waits for a silent machine only to save its fenced log.
         let is_needless = self.expects_failover() && !self.is_fenced(seat.id);
         if (self.ctrl.is_member(seat.id) && !is_needless) || is_awaited {
@@ -194,7 +196,7 @@ impl ClusterView<'_> {
     }
 
     fn attest_action(&self, seat: &Seat, code: ReasonCode, text: String) -> Option<OperatorAction> {
-        let (name, machine) = (&seat.name, self.records.seat(seat.id).starter(self.ctrl.inc)?);
+        let (name, machine) = (&seat.name, self.machine_to_attest(seat.id)?);
         let argv = ["requorum", "attest", name, "--because", "the machine is gone"];
         let condition = format!("machine {machine} is permanently gone, with its disk");
         let action = OperatorAction::new(code, text, &argv);

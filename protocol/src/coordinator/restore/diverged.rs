@@ -10,7 +10,8 @@ use crate::{
     plan::loss_text,
     reason::{Reason, ReasonCode},
     registry::{
-        Adoption, ApprovalReason, Change, RestoreRequest, WaitingFor, added::Diverged, adoption,
+        Adoption, ApprovalReason, Change, Owner, RestoreRequest, WaitingFor, added::Diverged,
+        adoption,
     },
     source,
     vote::Health,
@@ -21,6 +22,14 @@ impl<'a> ClusterView<'a> {
     /// The diverged data that is on record for a seat.
     pub(crate) fn diverged_at(&self, seat_id: SeatId) -> Option<&'a Diverged> {
         self.added().diverged(self.records, seat_id)
+    }
+
+    /// The silent machine with diverged data that has taken the seat of an attested one. Every restore waits for it.
+    pub(crate) fn diverged_successor(&self, seat_id: SeatId) -> Option<&'a Owner> {
+        let (diverged, owner) =
+            self.diverged_at(seat_id).zip(self.records.seat(seat_id).owner.as_ref())?;
+        let is_silent = self.vote(seat_id).is_none() && owner.instance == diverged.instance;
+        (is_silent && self.records.is_attested(seat_id, self.ctrl.inc)).then_some(owner)
     }
 
     /// All seats with diverged data. This machine's counts before it is on record.

@@ -126,6 +126,14 @@ impl Sim {
             .any(|at| self.branch_at(at).is_some() || self.is_recorded_as_diverged(at))
     }
 
+    /// Whether the seat's diverged data is on record for an owner that no longer exists.
+    pub(super) fn is_diverged_and_gone(&self, seat_id: SeatId) -> bool {
+        let records = self.records();
+        let owner = records.seat(seat_id).owner.as_ref().map(|it| &it.instance);
+        self.has_diverged_record(seat_id)
+            && self.machines.iter().any(|it| it.terminated && Some(&it.instance) == owner)
+    }
+
     /// Whether only the machine's log shows which branch it holds. Its record may still describe an earlier one.
     pub(super) fn hides_a_branch(&self, machine: usize) -> bool {
         let branch = self.branch_at(machine);

@@ -242,7 +242,9 @@ impl Sim {
         let unattested: Vec<_> = self
             .gone_for_good()
             .into_iter()
-            .filter(|seat_id| !self.records().is_attested(*seat_id, ctrl.inc))
+            .filter(|id| {
+                !self.records().is_attested(*id, ctrl.inc) || self.is_diverged_and_gone(*id)
+            })
             .collect();
         let lost = !(0..self.machines.len()).any(|at| self.serves(at));
         // what the agents did not solve in this time is done by hand

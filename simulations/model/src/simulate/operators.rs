@@ -147,12 +147,14 @@ impl Sim {
     }
 
     /// An attestation was recorded. If the machine still exists, it is destroyed.
-    pub(super) fn attested(&mut self, record: &SeatRecord) {
-        let Some(attest) = &record.attest else { return };
+    pub(super) fn attested(&mut self, old: &SeatRecord, new: &SeatRecord) {
+        let Some(attest) = &new.attest else { return };
         self.history.count("attested");
-        let named = |at: &usize| self.machines[*at].instance == attest.instance;
+        let successor = old.owner.as_ref().filter(|_| old.owner != new.owner);
+        let gone = successor.map_or(&attest.instance, |owner| &owner.instance);
+        let named = |at: &usize| self.machines[*at].instance == *gone;
         let Some(machine) = (0..self.machines.len()).find(named) else { return };
-        if !self.machines[machine].terminated && attest.by == THE_CLOUD {
+        if !self.machines[machine].terminated && attest.by == THE_CLOUD && successor.is_none() {
             return self.fail(format!(
                 "S5: {} runs, and an agent attested it in the cloud's name",
                 attest.instance

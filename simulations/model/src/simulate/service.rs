@@ -69,7 +69,7 @@ impl Sim {
             self.check_taken_over(old, new);
         }
         if name == "attest" {
-            self.attested(new);
+            self.attested(old, new);
         }
         let Some(fence) = written_fence(old, new) else { return };
         self.history.count(fence.kind.name());
