@@ -58,7 +58,12 @@ impl CallError {
 /// The text of an error. If etcd refuses the user, its own message says all, and gRPC's details are omitted.
 pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
     let denied = status_in(error).filter(|status| is_denied(status));
-    denied.map_or_else(|| chain(error), |status| status.message().into())
+    denied.map_or_else(|| describe(error), |status| status.message().into())
+}
+
+/// An error with its causes. A status would print the failure of its connection as a Rust value.
+fn describe(error: &(dyn Error + 'static)) -> String {
+    chain(status_in(error).and_then(Error::source).unwrap_or(error))
 }
 
 /// Whether etcd refuses the user. It has read the request then.
@@ -86,14 +91,14 @@ fn is_refusal(error: &(dyn Error + 'static)) -> bool {
 }
 
 /// The answer to a call, if it comes in time.
-pub(crate) async fn in_time<T, E: Error>(
+pub(crate) async fn in_time<T, E: Error + 'static>(
     address: &MemberEndpoint,
     what: &str,
     limit: Duration,
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, EtcdError> {
     match timeout(limit, work).await {
-        Ok(done) => done.map_err(|error| at(address, &format!("{what} failed"), &chain(&error))),
+        Ok(done) => done.map_err(|error| at(address, &format!("{what} failed"), &describe(&error))),
         Err(_) => Err(at(address, what, &late(limit))),
     }
 }
@@ -117,4 +122,22 @@ fn prefix(address: &MemberEndpoint) -> String {
 
 pub(crate) fn late(limit: Duration) -> String {
     format!("no answer within {} ms", limit.as_millis())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_broken_connection_is_described_in_words() {
+        let reset = || {
+            let status = Status::from_error(io::Error::from(io::ErrorKind::ConnectionReset).into());
+            etcd_client::Error::GRpcStatus(status)
+        };
+        assert_eq!(cause(&reset()), "connection reset");
+        let address = MemberEndpoint::Client("http://a:2379".into());
+        let failed = in_time(&address, "snapshot", SLOW, async { Err::<(), _>(reset()) }).await;
+        let text = "etcd at http://a:2379: snapshot failed: connection reset";
+        assert_eq!(failed, Err(EtcdError(text.into())));
+    }
 }
