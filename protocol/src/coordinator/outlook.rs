@@ -401,7 +401,7 @@ impl ClusterView<'_> {
 
     /// The time until the leader gives up on a restore that makes no progress, and starts over.
     fn start_over_due(&self) -> Option<Span> {
-        let is_timed = !self.ctrl.opened && self.pause().is_none();
+        let is_timed = !self.ctrl.opened && self.pause().is_none() && !self.is_quorum_ready();
         is_timed.then(|| Span(self.timers().restore.times(2).0.saturating_sub(self.in_phase().0)))
     }
 

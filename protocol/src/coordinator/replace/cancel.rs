@@ -29,15 +29,15 @@ use alloc::string::String;
 const STANDSTILL: u64 = 6;
 
 impl ClusterView<'_> {
-    /// Cancels a stalled replacement if another seat could get a new member. It has stalled if the learner's agent is
-    /// silent for `timers.replace`, or if no etcd runs there for `STANDSTILL` times as long.
+    /// Cancels a stalled replacement if another seat could get a new member. It has stalled if the learner's machine is
+    /// gone, its agent is silent for `timers.replace`, or no etcd runs there for `STANDSTILL` times as long.
     pub(crate) fn give_way(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let (known, patience) = (&self.core.known, self.timers().replace);
         let since = known.since.version.map(|(_, since)| since);
         let stands_still =
             since.is_some_and(|since| self.now.since(since) >= patience.times(STANDSTILL));
         let late = match self.vote(op.seat_id) {
-            None => known.votes.unchanged_for(op.seat_id) >= patience,
+            None => self.is_vacant(op.seat_id) || known.votes.unchanged_for(op.seat_id) >= patience,
             Some(vote) => stands_still && vote.health != Health::NoQuorum,
         };
         let is_promoted = listed.iter().any(|it| Some(it.id) == op.added && !it.learner);

@@ -333,14 +333,13 @@ impl ClusterView<'_> {
     }
 
     /// Lets the members start once all have restored the snapshot. A quorum is enough after `timers.restore`, or if the
-    /// rest have failed.
+    /// rest have failed or are gone.
     pub(crate) fn lead_restoring(&self) -> Option<Step> {
         let reports = self.reports();
         let ready = reports.iter().filter(|(_, restored)| !restored.failed).count();
         let failed = reports.len() - ready;
         let all = self.ctrl.members.len();
-        let enough = ready >= quorum(all)
-            && (ready + failed == all || self.in_phase() >= self.timers().restore);
+        let enough = ready >= quorum(all) && !self.awaits_a_member(|_| true);
         if ready == all && is_same_content(&reports) {
             let why = alloc::format!("{all} members were prepared with the same data");
             return self.go(
@@ -375,6 +374,25 @@ impl ClusterView<'_> {
             text += &alloc::format!("; {names} can't: run `requorum explain` there to see why");
         }
         Step::wait(ReasonCode::Restoring, text)
+    }
+
+    /// Whether a quorum still waits for a member that is not done with this phase. One that can't restore the plan, or
+    /// whose machine is gone, joins later, while the cluster serves clients.
+    fn awaits_a_member(&self, is_done: fn(&RestoreReport) -> bool) -> bool {
+        let is_settled = |id| {
+            self.is_vacant(id) || self.report_of(id).is_some_and(|it| it.failed || is_done(it))
+        };
+        self.in_phase() < self.timers().restore
+            && !self.ctrl.members.iter().all(|it| is_settled(it.seat_id))
+    }
+
+    /// Whether a quorum is done with this phase, so that the restore goes on even if the others stay away.
+    pub(crate) fn is_quorum_ready(&self) -> bool {
+        let is_done = |(_, it): &(SeatId, &RestoreReport)| {
+            (self.ctrl.phase == Phase::Restoring && !it.failed)
+                || (self.ctrl.phase == Phase::Starting && it.started.is_some())
+        };
+        self.reports().into_iter().filter(is_done).count() >= quorum(self.ctrl.members.len())
     }
 
     /// Whether the plan can succeed once full disks have space. With another plan all members would download
@@ -439,15 +457,11 @@ impl ClusterView<'_> {
     pub(crate) fn lead_starting(&self) -> Option<Step> {
         let reports = self.reports();
         let started = reports.iter().filter(|(_, restored)| restored.started.is_some()).count();
-        let failed = reports.iter().filter(|(_, restored)| restored.failed).count();
         let all = self.ctrl.members.len();
         if mutant::is(Mutant::OpenUnverified) && started > 0 {
             return self.go(Phase::Open, ReasonCode::Opening, "the members were not compared");
         }
-        // A member that can't restore the plan is not waited for. It joins later, while the
-        // cluster serves clients.
-        let waited = started + failed == all || self.in_phase() >= self.timers().restore;
-        let enough = started >= quorum(all) && waited;
+        let enough = started >= quorum(all) && !self.awaits_a_member(|it| it.started.is_some());
         if started == all || enough {
             return self.go(
                 Phase::Verifying,
