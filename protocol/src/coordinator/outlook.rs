@@ -500,6 +500,9 @@ impl ClusterView<'_> {
             let missing = standing.missing.iter().copied().filter(|id| !self.stands_by(*id));
             return (NextStep::AwaitFences(names(&Vec::from_iter(missing))), due);
         }
+        if self.ctrl.seats.iter().any(|seat| self.withholds_diverged_data(seat.id)) {
+            return (NextStep::AwaitOperator, None);
+        }
         let waited = self.waited_for_others(&standing);
         let may_recover =
             self.ctrl.is_guarded() && standing.may_recover && !standing.awaited.is_empty();

@@ -79,7 +79,8 @@ impl ClusterView<'_> {
     /// The recorded members stay stopped while the attempt waits for the kept data.
     pub(super) fn for_silent_kept_node(&self) -> Option<OperatorAction> {
         let name = self.kept_node().filter(|_| self.ctrl.opened && !self.is_at_rest())?;
-        self.vote(self.ctrl.seat_named(name)?.id).is_none().then_some(())?;
+        let seat_id = self.ctrl.seat_named(name)?.id;
+        (self.vote(seat_id).is_none() && !self.is_vacant(seat_id)).then_some(())?;
         let text =
             format!("start the recorded members again, and choose again when {name} is back");
         let abort = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "abort"]);

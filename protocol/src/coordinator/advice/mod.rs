@@ -47,8 +47,15 @@ impl Coordinator {
             Ok(view) => view,
             Err(why) => return self.advice_without_view(why, reports),
         };
-        let mut actions = view.cluster_actions(reports);
-        actions.extend(view.ctrl.seats.iter().flat_map(|seat| view.member_actions(seat, reports)));
+        // No choice of data leads to a restore until these machines are back or attested.
+        let is_choosing = view.open_choice().is_some() && !view.quorum_is_proven();
+        let seats = view.ctrl.seats.iter();
+        let (blocking, others): (Vec<_>, Vec<_>) =
+            seats.partition(|seat| is_choosing && view.withholds_diverged_data(seat.id));
+        let for_member = |seat| view.member_actions(seat, reports);
+        let mut actions = Vec::from_iter(blocking.into_iter().flat_map(for_member));
+        actions.extend(view.cluster_actions(reports));
+        actions.extend(others.into_iter().flat_map(for_member));
         actions.extend(view.for_missing_machines());
         reported::add_remedies(&mut actions, &reports.reasons);
         actions.extend(view.check_actions(reports));

@@ -4,14 +4,17 @@
 use crate::{
     change,
     cluster::{Seat, SeatId, quorum},
-    coordinator::cluster_view::{ClusterView, Step},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        outlook::MemberState,
+    },
     divergence::{DIVERGED, HAS_DIVERGED, named_node},
     effect::TableEffect,
     plan::loss_text,
     reason::{Reason, ReasonCode},
     registry::{
-        Adoption, ApprovalReason, Change, Owner, RestoreRequest, WaitingFor, added::Diverged,
-        adoption,
+        Adoption, ApprovalReason, Change, Owner, Phase, RestoreRequest, WaitingFor,
+        added::Diverged, adoption,
     },
     source,
     vote::Health,
@@ -30,6 +33,16 @@ impl<'a> ClusterView<'a> {
             self.diverged_at(seat_id).zip(self.records.seat(seat_id).owner.as_ref())?;
         let is_silent = self.vote(seat_id).is_none() && owner.instance == diverged.instance;
         (is_silent && self.records.is_attested(seat_id, self.ctrl.inc)).then_some(owner)
+    }
+
+    /// Whether the seat's agent is silent, and no restore can be committed until it has saved its diverged data.
+    pub(crate) fn withholds_diverged_data(&self, seat_id: SeatId) -> bool {
+        let is_saved = |it: &Diverged| {
+            self.ctrl.phase == Phase::Fencing
+                && it.saved.as_ref().is_some_and(|(of, _)| *of == self.ctrl.attempt)
+        };
+        self.diverged_at(seat_id).is_some_and(|it| !is_saved(it))
+            && self.reported_state(seat_id) == MemberState::Unreachable
     }
 
     /// All seats with diverged data. This machine's counts before it is on record.
