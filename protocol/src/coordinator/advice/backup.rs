@@ -7,7 +7,7 @@ use crate::{
     coordinator::{cluster_view::ClusterView, state::Coordinator},
     manifest::Manifest,
     pace::AgentPace,
-    registry::adoption,
+    registry::{Phase, adoption},
     time::{Moment, Span},
 };
 use alloc::vec::Vec;
@@ -55,8 +55,12 @@ impl ClusterView<'_> {
     /// The age of the oldest write that is in no snapshot: zero if there is none, `None` if it is unknown.
     pub(super) fn unsaved_for(&self, backup: &BackupState, unix_time: u64) -> Option<Span> {
         let age = |(_, at): &(u64, u64)| Span::seconds(unix_time.saturating_sub(*at).max(1));
-        let is_saved =
-            backup.saved >= Some(self.latest_revision()) && self.diverged_seats().next().is_none();
+        // Just after a restore, the votes may be from before the first write.
+        let is_outdated = self.ctrl.phase == Phase::Open
+            || (self.ctrl.phase == Phase::Healing && self.answer().is_none());
+        let is_saved = backup.saved >= Some(self.latest_revision())
+            && !is_outdated
+            && self.diverged_seats().next().is_none();
         backup.unsaved.first().map(age).or_else(|| is_saved.then_some(Span(0)))
     }
 

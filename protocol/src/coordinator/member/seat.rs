@@ -345,6 +345,11 @@ impl ClusterView<'_> {
                 "another agent owns {name} and has the same instance id, {instance}: give each machine a \
                  unique REQUORUM_INSTANCE, and restart this agent"
             ),
+            None if self.mine.is_vacant() => alloc::format!(
+                "the last machine of {name} was attested to be gone: this agent takes the seat once it has seen \
+                 no vote of that one for {} s",
+                self.abandoned_after().0 / 1000
+            ),
             None => alloc::format!(
                 "machine {} votes for {name}: this agent waits until that one stops voting, or until an \
                  operator runs `requorum attest {name} --because ...`",
