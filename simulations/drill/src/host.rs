@@ -8,7 +8,7 @@ use super::{
     client_url::ClientUrl,
     process::{self, etcd_on},
     small_disk::SmallDisk,
-    trouble::Trouble,
+    trouble::{Trouble, block_until},
 };
 use rustix::process::{Pid, Signal};
 use std::{
@@ -22,8 +22,6 @@ use std::{
 
 /// Bytes at the end of a log that an error shows.
 const TAIL: u64 = 2_000;
-/// How often a directory is emptied while etcd still writes to it.
-const ROUNDS: u32 = 10;
 /// Variables that the agent gets from the drill's own environment. All others are set here, so a
 /// developer's AWS profile or ETCD_ variables can't change a drill.
 const INHERITED: [&str; 4] = ["PATH", "REQUORUM_LOG", "RUST_BACKTRACE", "SSL_CERT_FILE"];
@@ -305,16 +303,9 @@ impl Host {
     /// Deletes the data while etcd runs. etcd goes on with the files that it has open.
     ///
     /// # Errors
-    /// If something is left after several rounds, because etcd may create files in between.
+    /// If something can't be deleted.
     pub fn delete_data(&self) -> Result<(), Trouble> {
-        let mut outcome = Ok(());
-        for _ in 0..ROUNDS {
-            outcome = empty(&self.data_dir());
-            if outcome.is_ok() {
-                break;
-            }
-        }
-        outcome
+        empty(&self.data_dir())
     }
 
     /// Kills agent and etcd at once. The disks remain.
@@ -326,10 +317,7 @@ impl Host {
     /// Ends the machine and deletes all its disks.
     pub fn vanish(&mut self) -> Result<(), Trouble> {
         self.power_off()?;
-        for dir in [self.data_dir(), self.state_dir()] {
-            fs::remove_dir_all(&dir).map_err(|e| Trouble::of(dir.display(), e))?;
-        }
-        Ok(())
+        [self.data_dir(), self.state_dir()].iter().try_for_each(|dir| delete(dir))
     }
 
     /// Replaces the machine: the same addresses, empty disks, another instance id.
@@ -426,18 +414,21 @@ pub(super) fn empty(dir: &Path) -> Result<(), Trouble> {
     let at = |error: std::io::Error| Trouble::of(format!("can't empty {}", dir.display()), error);
     for entry in fs::read_dir(dir).map_err(at)? {
         let entry = entry.map_err(at)?;
-        let kind = entry.file_type().map_err(at)?;
-        let removed = match (kind.is_dir(), kind.is_socket()) {
-            (true, _) => fs::remove_dir_all(entry.path()),
-            (false, true) => Ok(()),
-            (false, false) => fs::remove_file(entry.path()),
-        };
-        match removed {
-            Ok(()) => {}
-            // etcd may rename its files meanwhile
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => return Err(at(error)),
+        if !entry.file_type().map_err(at)?.is_socket() {
+            delete(&entry.path())?;
         }
     }
     Ok(())
+}
+
+/// Deletes a file or a directory. Meanwhile etcd and the agent's tools may create and rename files there.
+fn delete(path: &Path) -> Result<(), Trouble> {
+    block_until(&format!("{} is deleted", path.display()), process::GONE_WITHIN, || {
+        match if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+            Ok(()) => Ok(true),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
+            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(false),
+            Err(error) => Err(Trouble::of(format!("can't delete {}", path.display()), error)),
+        }
+    })
 }

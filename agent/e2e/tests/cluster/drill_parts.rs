@@ -210,6 +210,29 @@ async fn host_faults_work_and_leave_no_processes() {
     assert!(etcds_below(&home).is_empty(), "a dropped host leaves no process");
 }
 
+/// An agent's tools go on writing while the agent is paused.
+#[test]
+fn disk_is_lost_while_files_are_created() {
+    type Fault = fn(&mut Host) -> Result<(), Trouble>;
+    let faults: [Fault; 3] = [|it| it.wipe(Wipe::Data), |it| it.delete_data(), Host::vanish];
+    for fault in faults {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (home, unused) = (dir.path().to_owned(), PathBuf::new());
+        let made = Host::new("etcd1".into(), "127.0.0.1", home, unused, BTreeMap::new());
+        let mut host = made.expect("directories");
+        let scratch = host.data_dir().join("scratch");
+        fs::create_dir(&scratch).expect("created");
+        let create = |n: u32| fs::File::create(scratch.join(n.to_string())).map(drop);
+        (0..500).try_for_each(create).expect("created");
+        std::thread::scope(|scope| {
+            // Like a tool, it ends when its directory is gone.
+            scope.spawn(|| (0..20_000).try_for_each(|n| create(n % 500)));
+            fault(&mut host).expect("the disk is lost");
+        });
+        assert!(!scratch.exists());
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn agent_that_ends_by_itself_is_reported() {
     let dir = tempfile::tempdir().expect("a temporary directory");
