@@ -347,7 +347,7 @@ impl ClusterView<'_> {
             ),
             None if self.mine.is_vacant() => alloc::format!(
                 "the last machine of {name} was attested to be gone: this agent takes the seat once it has seen \
-                 no vote of that one for {} s",
+                 no vote from that machine for {} s",
                 self.abandoned_after().0 / 1000
             ),
             None => alloc::format!(

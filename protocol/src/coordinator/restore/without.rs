@@ -155,7 +155,7 @@ impl ClusterView<'_> {
         let Some(Proposal { revision, loss }) = self.expected_restore() else {
             let text = if self.local_source().is_some_and(|it| it.upload != Upload::Done) {
                 "The survivor has not uploaded its data, so all writes since the newest snapshot in the bucket \
-                 may be lost; only if that is from before its restore, `requorum status` first asks for approval"
+                 may be lost; if that snapshot predates the last restore, `requorum status` first asks for approval"
             } else {
                 "No remaining node has current data, so the newest snapshot is restored, and later writes are lost"
             };
