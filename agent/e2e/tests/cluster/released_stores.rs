@@ -332,6 +332,28 @@ async fn cluster_of_the_third_release_with_the_lock_in_s3() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_of_the_fourth_release_with_the_lock_in_dynamodb() {
+    runs_on_and_is_restored(&Archive {
+        folder: "dc07a96-dynamodb",
+        lock: LockKind::DynamoDb,
+        volume: "fsid:8a6fd0907c6e9f48",
+        snapshots: 12,
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_of_the_fourth_release_with_the_lock_in_s3() {
+    runs_on_and_is_restored(&Archive {
+        folder: "dc07a96-s3",
+        lock: LockKind::S3,
+        volume: "fsid:8a6fd0907c6e9f48",
+        snapshots: 12,
+    })
+    .await;
+}
+
 async fn runs_on_and_is_restored(archive: &Archive) {
     let _addresses = ADDRESSES.lock().await;
     let mut cluster = unpacked(archive).await;
