@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
+.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -165,16 +165,13 @@ test-processes: test-processes-short
 test-seeds:
 	$(IDLE) target/proof/simulate --seeds 100
 	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
-	$(IDLE) target/proof/simulate --seeds 50 --from $(NEW_SEEDS)
-	$(IDLE) target/proof/simulate --seeds 10 --from $(NEW_SEEDS) --production
 	$(IDLE) target/proof/simulate --seeds 1 --from 928753126754 --production
-	$(IDLE) target/proof/simulate --seeds 50 --lock s3
-	$(IDLE) target/proof/simulate --seeds 200 --from 1000000000 --manual-work
-	$(IDLE) target/proof/simulate --seeds 25 --from 1000840040
-	$(IDLE) target/proof/simulate --seeds 40 --from 2000000000000
-	$(IDLE) target/proof/simulate --seeds 60 --from 2000000005000
-	$(IDLE) target/proof/simulate --seeds 40 --from 1500000000000
-	$(IDLE) target/proof/simulate --seeds 40 --from 3000000000000
+	$(IDLE) target/proof/simulate --seeds 100 --from 1000000000 --manual-work
+	for profile in $(PROFILES); do \
+		$(IDLE) target/proof/simulate --profile $$profile --seeds 60 --from $(NEW_SEEDS) && \
+		$(IDLE) target/proof/simulate --profile $$profile --seeds 12 --from $$(($(NEW_SEEDS) + 60)) --lock s3 && \
+		$(IDLE) target/proof/simulate --profile $$profile --seeds 2 --from $$(($(NEW_SEEDS) + 72)) --production || exit 1; \
+	done
 	for seed in 25495 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361 2000000000888 2000000005130 2000000005153 2000000006779 2000000010593 2000000014660 2000000015774 2000000015971 2000000016037 2000000016082 2000000024980 2000000028383 2000000043200 2000000046435 2000000050610 2000000050672 2000000057442 2000000064814 2000000088966 1500000000283 1500000012406 1500000016310 1500000026851 1500000401108 1500000415828 3000000000121 3000000000122 3000000000236 3000000001300 3000000011557 3000000011618 3000000015140 3000000015149 3000000022880 3000000028212 3000000028460 3000000033046 3000000033700 3000000043844 3000000043872 3000000054646 3000000200928 3000000704866 3000000731918 3000000732542; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
 
 test-explorer: test-seeds
@@ -185,6 +182,8 @@ test-models: test-explorer
 	$(IDLE) cargo check --workspace --locked $(RELEASED)
 	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
 
+PROFILES = default survivor-first witness witness-survivor-first
+
 # Each commit tests new seeds, derived from its id. A failing seed prints the command that replays it.
 NEW_SEEDS = $$((0x$$(git rev-parse --short=12 HEAD 2>/dev/null || date +%s) % 1000000000000))
 
@@ -192,17 +191,25 @@ NEW_SEEDS = $$((0x$$(git rev-parse --short=12 HEAD 2>/dev/null || date +%s) % 10
 RELEASED = --config profile.dev.package.protocol.debug-assertions=false \
 	--config profile.dev.package.sim-model.debug-assertions=false
 
-# Explores every sub-model with three to five members, and runs every mutant and thousands of seeds.
+# Explores every sub-model with three to five members, and runs every mutant and 2,000 new seeds of each profile.
 prove: tools proof
 	target/proof/explore --members 3
 	target/proof/explore --members 4 --bound 40000
 	target/proof/explore --members 5 --bound 40000
 	target/proof/explore --mutants
 	ASYNC_SEEDS=400 cargo test --workspace --locked --test async_agent
-	target/proof/simulate --seeds 1000 --production --members 3
-	target/proof/simulate --seeds 2000
-	target/proof/simulate --seeds 2000 --from 1000200000
-	target/proof/simulate --seeds 2000 --lock s3
+	$(MAKE) prove-seeds
+
+# Runs 2,000 seeds of each profile. They are new in each run, unless FROM=SEED names the first.
+prove-seeds: proof
+	from=$(or $(FROM),$$(date +%s)0000); failed=0; \
+	for profile in $(PROFILES); do \
+		echo "profile $$profile, from seed $$from"; \
+		target/proof/simulate --profile $$profile --seeds 1300 --from $$from || failed=1; \
+		target/proof/simulate --profile $$profile --seeds 500 --from $$((from + 1300)) --lock s3 || failed=1; \
+		target/proof/simulate --profile $$profile --seeds 200 --from $$((from + 1800)) --production || failed=1; \
+	done; \
+	exit $$failed
 
 # Builds the explorer and the simulator, optimized and with assertions.
 proof:

@@ -3,7 +3,7 @@
 
 use sim_model::{
     mutation_gate,
-    simulate::{Options, run, shrink::shrink},
+    simulate::{Options, Profile, Seed, run, shrink::shrink},
 };
 use sim_pace::Pace;
 use std::collections::BTreeMap;
@@ -24,6 +24,32 @@ fn the_same_seed_is_the_same_story() {
     let traces: Vec<u64> =
         [1, 7].map(|seed| run::run(mutation_gate::options(seed), false).trace).into();
     assert_ne!(traces[0], traces[1]);
+}
+
+#[test]
+fn a_profile_selects_its_mode_with_any_seed() {
+    for (profile, name, expected) in [
+        (Profile::Default, "default", [false, false]),
+        (Profile::SurvivorFirst, "survivor-first", [false, true]),
+        (Profile::Witness, "witness", [true, false]),
+        (Profile::WitnessSurvivorFirst, "witness-survivor-first", [true, true]),
+    ] {
+        // without a profile, the first of these have neither mode, and the others have both
+        for first in [0, 3_000_000_000_000] {
+            let mut seen = BTreeMap::new();
+            let is_reached = (first..first + 60).any(|number| {
+                let seed = Seed::new(number, Some(profile));
+                assert_eq!(seed.to_string(), format!("--seed {number} --profile {name}"));
+                let options = seed.options(seed.seats(), Pace::Quick, 3);
+                let result = run::run_in(Some(profile), options, false);
+                assert_eq!(result.broken, None, "{seed} --minutes 3");
+                seen.extend(result.witness.0);
+                number > first
+                    && ["failover", "survivor first"].map(|it| seen.contains_key(it)) == expected
+            });
+            assert!(is_reached, "{name} from {first}: {seen:?}");
+        }
+    }
 }
 
 #[test]

@@ -4,7 +4,7 @@
 
 use clap::Parser;
 use protocol::{lock::LockKind, mutant::Mutant};
-use sim_model::simulate::{Options, run, shrink::shrink};
+use sim_model::simulate::{Options, Profile, Seed, run, shrink::shrink_in};
 use sim_pace::Pace;
 use std::{
     collections::BTreeMap,
@@ -38,7 +38,10 @@ struct Arguments {
     /// The first seed.
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Skip the seeds in which nobody changes data by hand. Those below 1000000000 have no such work.
+    /// The mode in which the agents run. Without it, the seed's number selects the mode, and some faults are left out.
+    #[arg(long, value_name = "NAME")]
+    profile: Option<Profile>,
+    /// Skip the seeds in which nobody changes data by hand. Without a profile, those below 1000000000 have no such work.
     #[arg(long)]
     manual_work: bool,
     /// Number of members. 0 means three, four or five, by the seed.
@@ -91,23 +94,24 @@ fn switch_to(_: Mutant) -> Result<(), &'static str> {
 }
 
 fn options(arguments: &Arguments, seed: u64) -> Options {
+    let seed = Seed::new(seed, arguments.profile);
     let members = match arguments.members {
-        0 => Options::seats(seed),
+        0 => seed.seats(),
         members => members,
     };
     let pace = if arguments.production { Pace::Production } else { Pace::Quick };
-    Options { lock: arguments.lock, ..Options::drawn(seed, members, pace, arguments.minutes) }
+    Options { lock: arguments.lock, ..seed.options(members, pace, arguments.minutes) }
 }
 
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let mut options = options(arguments, seed);
-    println!("{options}");
-    let first = run::run(options.clone(), false);
+    println!("{}", options.description(arguments.profile));
+    let first = run::run_in(arguments.profile, options.clone(), false);
     if first.broken.is_some() && !arguments.whole {
-        options = shrink(options);
-        println!("still fails with fewer faults:\n{options}");
+        options = shrink_in(arguments.profile, options);
+        println!("still fails with fewer faults:\n{}", options.description(arguments.profile));
     }
-    let result = run::run(options, true);
+    let result = run::run_in(arguments.profile, options, true);
     for line in &result.event_log {
         println!("{line}");
     }
@@ -129,9 +133,9 @@ fn replay_command(arguments: &Arguments, seed: u64) -> String {
         members => format!(" --members {members}"),
     };
     let lock = if arguments.lock == LockKind::S3 { " --lock s3" } else { "" };
-    let minutes = arguments.minutes;
+    let (seed, minutes) = (Seed::new(seed, arguments.profile), arguments.minutes);
     format!(
-        "make proof && target/proof/simulate --seed {seed} --minutes {minutes}{production}{members}{lock}"
+        "make proof && target/proof/simulate {seed} --minutes {minutes}{production}{members}{lock}"
     )
 }
 
@@ -145,11 +149,10 @@ fn run_many(arguments: &Arguments) -> ExitCode {
         if seed >= arguments.from + arguments.seeds {
             return;
         }
-        let options = options(arguments, seed);
-        if arguments.manual_work && !options.has_manual_work() {
+        if arguments.manual_work && !Seed::new(seed, arguments.profile).has_manual_work() {
             continue;
         }
-        let result = run::run(options, false);
+        let result = run::run_in(arguments.profile, options(arguments, seed), false);
         if let Some(broken) = &result.broken {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {seed}: {broken}\n  details: {}", replay_command(arguments, seed));

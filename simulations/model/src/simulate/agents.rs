@@ -71,9 +71,8 @@ impl Sim {
         let process = self.count;
         let coordinator =
             Coordinator::new(here.policy(&self.policy), self.identity(machine, process));
-        let coordinator = self
-            .checking(coordinator, machine)
-            .with_survivor_first(self.options.has_survivor_first());
+        let coordinator =
+            self.checking(coordinator, machine).with_survivor_first(self.seed.has_survivor_first());
         let wake_at = self.now;
         let reasons = Vec::new();
         let (vote, read) = (None, None);

@@ -48,7 +48,7 @@ pub(super) struct Backups {
 
 impl Sim {
     pub(super) fn checking(&self, coordinator: Coordinator, machine: usize) -> Coordinator {
-        if !self.options.has_checks() || self.backups.is_unchecked {
+        if !self.seed.has_checks() || self.backups.is_unchecked {
             return coordinator;
         }
         let own = Vec::from_iter(u32::try_from(machine).ok().filter(|_| self.backups.has_own_keys));
@@ -151,7 +151,7 @@ impl Sim {
     /// The last part of a quarter of the seeds that have checks.
     pub(super) fn harm_backups(&mut self) {
         let serves = (0..self.machines.len()).any(|at| self.serves(at));
-        if !self.options.has_checks() || !(self.options.seed / 5).is_multiple_of(4) || !serves {
+        if !self.seed.has_checks() || !(self.options.seed / 5).is_multiple_of(4) || !serves {
             return;
         }
         self.backups.chains = Some(BTreeMap::new());
@@ -263,7 +263,7 @@ impl Sim {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Options, Sim, options::CHECKS_FROM};
+    use super::super::{Options, Sim, seed::CHECKS_FROM};
     use sim_pace::Pace;
 
     #[test]

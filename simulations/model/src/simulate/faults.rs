@@ -75,9 +75,9 @@ impl Sim {
         }
         let machine = living[planned.pick as usize % living.len()];
         let is_of_site = super::sites::OF_SITES.contains(&planned.fault) && planned.pick % 5 < 4;
-        if self.options.has_sites() && is_of_site {
+        if self.seed.has_sites() && is_of_site {
             self.strike_site(machine, planned)
-        } else if self.options.has_survivor_first()
+        } else if self.seed.has_survivor_first()
             && planned.fault.loses_data()
             && planned.pick % 7 < 3
         {
@@ -218,7 +218,7 @@ impl Sim {
     }
 
     pub(super) fn power_cut(&mut self, machine: usize, duration: u64) {
-        if self.options.has_absences() {
+        if self.seed.has_absences() {
             self.sites.power_cuts.insert(machine, self.now);
         }
         if self.machines[machine].terminated || !self.machines[machine].on {

@@ -82,7 +82,7 @@ impl Sim {
 
     /// Gives each machine the volume with its member again, or the one that it ran on if the member is gone.
     fn return_volumes(&mut self) {
-        if self.options.has_only_outages() {
+        if self.seed.has_only_outages() {
             return; // only an agent can have changed a member, and emptying its volume would be no outage
         }
         for machine in 0..self.machines.len() {

@@ -24,7 +24,7 @@ impl Sim {
         use ManualWork::{
             Choose, Force, ForceLastSurvivor, KeepAny, Rebuild, Restore, ReuseAddress,
         };
-        if !self.options.has_manual_work() {
+        if !self.seed.has_manual_work() {
             return;
         }
         let changes = [Force, ForceLastSurvivor, Restore, Rebuild, ReuseAddress];
@@ -172,7 +172,7 @@ impl Sim {
 
     /// Runs one of the choices that `status` offers on some node.
     pub(super) fn choose_data(&mut self) {
-        if !self.options.has_manual_work() && !self.has_diverged_data() {
+        if !self.seed.has_manual_work() && !self.has_diverged_data() {
             return;
         }
         let Some(agent) = self.rng.choice(&self.agents) else { return };

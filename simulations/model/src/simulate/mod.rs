@@ -11,6 +11,7 @@
     reason = "a simulated part handles what concerns it; only the coordinator names all cases"
 )]
 
+mod seed;
 pub mod options;
 mod planned;
 mod agents;
@@ -71,6 +72,7 @@ use protocol::{
     registry::{Change, Records},
     time::Moment,
 };
+pub use seed::{Profile, Seed};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{DefaultHasher, Hash as _, Hasher as _},
@@ -125,6 +127,7 @@ struct Call {
 
 /// The simulated cluster.
 pub struct Sim {
+    seed: Seed,
     options: Options,
     rng: fastrand::Rng,
     now: u64,
@@ -173,9 +176,30 @@ pub struct Sim {
     broken: Option<String>,
 }
 
+/// The agents' settings.
+fn policy(seed: Seed, options: &Options, seats: Vec<Seat>) -> Policy {
+    Policy {
+        mode: options.mode,
+        threshold: options.threshold,
+        max_loss: options.max_loss,
+        prepares: !options.is_plain(),
+        confirms_early: options.confirms_early_in(seed.profile),
+        slows: !options.is_plain(),
+        exports: seed.has_checks(),
+        cloud: options.cloud,
+        joins: seed.has_turnover() && options.seed.is_multiple_of(2),
+        ..Policy::new(options.timers(), seats, true)
+    }
+}
+
 impl Sim {
     /// A cluster without a record. If `keep_log` is set, each event becomes a line of text.
     pub fn new(options: Options, keep_log: bool) -> Self {
+        Self::in_profile(None, options, keep_log)
+    }
+
+    fn in_profile(profile: Option<Profile>, options: Options, keep_log: bool) -> Self {
+        let seed = Seed::new(options.seed, profile);
         let names: Vec<String> = ('a'..).take(options.members).map(String::from).collect();
         let seats = seats(&names);
         let mut rng = fastrand::Rng::with_seed(options.seed ^ 0x5EED);
@@ -186,19 +210,9 @@ impl Sim {
                 Machine::new(&seat.name, &format!("{}1", seat.name), clock)
             })
             .collect();
-        let policy = Policy {
-            mode: options.mode,
-            threshold: options.threshold,
-            max_loss: options.max_loss,
-            prepares: !options.is_plain(),
-            confirms_early: options.confirms_early(),
-            slows: !options.is_plain(),
-            exports: options.has_checks(),
-            cloud: options.cloud,
-            joins: options.has_turnover() && options.seed.is_multiple_of(2),
-            ..Policy::new(options.timers(), seats, true)
-        };
+        let policy = policy(seed, &options, seats);
         let mut sim = Self {
+            seed,
             rng,
             now: 0,
             count: 0,
@@ -242,7 +256,7 @@ impl Sim {
     fn begin(&mut self) {
         if let Some(adopted) = self.options.adopted {
             self.begin_without_agents(adopted);
-        } else if self.options.begins_with_snapshot() {
+        } else if self.options.begins_with_snapshot(self.seed.profile) {
             self.begin_with_snapshot();
         }
         for machine in 0..self.machines.len() {

@@ -7,6 +7,7 @@
 use crate::simulate::{
     planned::{Fault, Planned, goes_with_manual_work},
     scenarios::{FaultScenario, Kind},
+    seed::{Profile, Seed},
 };
 use protocol::{
     coordinator::{CloudTrust, Mode, Threshold},
@@ -18,18 +19,6 @@ use std::fmt;
 
 /// When the first fault may start, in milliseconds.
 const FIRST_FAULT: u64 = 20_000;
-
-/// The first [extended](Options::is_extended) seed.
-const EXTENDED_FROM: u64 = 1_000_000_000;
-/// The first seed in which the agents check their backups.
-pub(super) const CHECKS_FROM: u64 = 1_000_840_000;
-
-/// The first seed in witness mode.
-const SITES_FROM: u64 = 2_000_000_000_000;
-/// The first seeds with `REQUORUM_RESTORE=survivor-first`: without witness mode, and with it.
-const SURVIVOR_FIRST_FROM: [u64; 2] = [1_500_000_000_000, 3_000_000_000_000];
-/// The first seed in which members may be away.
-const ABSENCES_FROM: u64 = SITES_FROM + 5_000;
 
 /// How many calls in a thousand go wrong, by kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,15 +104,14 @@ pub struct Options {
 }
 
 impl Options {
-    /// The number of seats: three, four or five, by the seed; two to four in witness mode.
+    /// The number of seats of a seed without a profile.
     pub fn seats(seed: u64) -> usize {
-        if seed >= ABSENCES_FROM && seed % 3 == 1 {
-            return 3;
-        }
-        if seed >= SITES_FROM {
-            return if seed % 4 < 2 { 2 } else { 4 };
-        }
-        3 + usize::try_from(seed % 3).unwrap_or(0)
+        Seed::new(seed, None).seats()
+    }
+
+    /// Draws the options of a seed without a profile.
+    pub fn drawn(seed: u64, members: usize, pace: Pace, minutes: u64) -> Self {
+        Seed::new(seed, None).options(members, pace, minutes)
     }
 
     /// The agents' timers. In two seeds of three they go to the slow pace soon, so that faults meet them there.
@@ -141,65 +129,63 @@ impl Options {
         self.seed % 5 == 3
     }
 
-    /// Whether no operator has set the failure period. It is set in most of the first thousand seeds, and beside a second
-    /// cluster, so that these still find the rare mutants for which `mutants.txt` names them.
+    /// Whether no operator has set the failure period, if the seed runs without a profile.
     pub fn confirms_early(&self) -> bool {
+        self.confirms_early_in(None)
+    }
+
+    /// Without a profile the period is set in most of the first thousand seeds, and beside a second cluster, so that these
+    /// still find the rare mutants for which `mutants.txt` names them.
+    pub(super) fn confirms_early_in(&self, profile: Option<Profile>) -> bool {
         let is_named = (self.seed < 1000 && self.seed % 10 != 9) || has_second_cluster(self.seed);
-        !self.is_plain() && !is_named
+        !self.is_plain() && (profile.is_some() || !is_named)
     }
 
-    /// Whether machines come and go, as in about one seed of four: successors have other addresses and names, and operators
-    /// add and remove members.
+    /// [`Seed::has_turnover`], if the seed runs without a profile.
     pub fn has_turnover(&self) -> bool {
-        has_turnover(self.seed)
+        Seed::new(self.seed, None).has_turnover()
     }
 
-    /// Whether the agents get the readings of `protocol::extension`. Lower seeds run without them, as `Coordinator::handle`
-    /// does, so that they remain the runs for which `mutants.txt` and `seeds.txt` name them.
-    pub(super) const fn is_extended(&self) -> bool {
-        self.seed >= EXTENDED_FROM
-    }
-
-    /// Whether the agents check their backups. Lower seeds remain the runs that once found a fault.
-    pub(super) const fn has_checks(&self) -> bool {
-        self.seed >= CHECKS_FROM
-    }
-
-    /// Whether the machines stand at two sites, and witness mode is turned on.
-    pub(super) const fn has_sites(&self) -> bool {
-        self.seed >= SITES_FROM
-    }
-
-    /// Whether that is so, and members are taken out: on request, and by `--shrink`.
-    pub(super) const fn has_absences(&self) -> bool {
-        self.seed >= ABSENCES_FROM && !self.seed.is_multiple_of(3)
-    }
-
-    pub(super) const fn has_survivor_first(&self) -> bool {
-        self.seed >= SURVIVOR_FIRST_FROM[self.has_sites() as usize]
-    }
-
-    /// Whether it has sites, and no fault loses data or needs an operator.
-    pub(super) const fn has_only_outages(&self) -> bool {
-        has_only_outages(self.seed)
-    }
-
-    /// Whether operators force, restore and rebuild members by hand, as in about one extended seed of four.
+    /// [`Seed::has_manual_work`], if the seed runs without a profile.
     pub fn has_manual_work(&self) -> bool {
-        self.is_extended()
-            && !has_scenario(self.seed)
-            && !self.has_turnover()
-            && !self.has_only_outages()
-            && fastrand::Rng::with_seed(self.seed ^ 0x4A2D).bool()
+        Seed::new(self.seed, None).has_manual_work()
     }
 
     /// Whether the cluster is founded by `restore --new-cluster`.
-    pub(super) const fn begins_with_snapshot(&self) -> bool {
-        self.is_extended() && self.adopted.is_none() && self.seed.is_multiple_of(11)
+    pub(super) const fn begins_with_snapshot(&self, profile: Option<Profile>) -> bool {
+        Seed::new(self.seed, profile).is_extended()
+            && self.adopted.is_none()
+            && self.seed.is_multiple_of(11)
+    }
+}
+
+impl Seed {
+    /// Whether machines come and go, as in about one seed of four: successors have other addresses and names, and operators
+    /// add and remove members.
+    pub fn has_turnover(self) -> bool {
+        // the few seeds with a second cluster need machines that stay
+        !self.has_scenario()
+            && !has_second_cluster(self.number)
+            && !self.has_only_outages()
+            && fastrand::Rng::with_seed(self.number ^ 0x70E2).u8(0..10) < 3
     }
 
-    /// Draws the options of a seed. `minutes` is how long faults happen with the quick timers.
-    pub fn drawn(seed: u64, members: usize, pace: Pace, minutes: u64) -> Self {
+    /// Whether operators force, restore and rebuild members by hand, as in about one extended seed of four.
+    pub fn has_manual_work(self) -> bool {
+        self.is_extended()
+            && !self.has_scenario()
+            && !self.has_turnover()
+            && !self.has_only_outages()
+            && fastrand::Rng::with_seed(self.number ^ 0x4A2D).bool()
+    }
+
+    fn has_scenario(self) -> bool {
+        !self.has_sites() && (takes_turn(self.number) || rare_scenario(self.number).is_some())
+    }
+
+    /// Draws its options. `minutes` is how long faults happen with the quick timers.
+    pub fn options(self, members: usize, pace: Pace, minutes: u64) -> Options {
+        let seed = self.number;
         let safety = minutes * 60_000;
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut rate = |most: u64| if rng.bool() { 0 } else { rng.u64(0..=most) };
@@ -223,8 +209,8 @@ impl Options {
         let stretch = pace.stretch();
         let faults = faults(&mut rng, safety);
         let faults = with_second_cluster(seed, safety, with_rarer(seed, safety, faults));
-        let faults = with_turnover(seed, safety, faults);
-        let faults = with_sites(seed, safety, faults);
+        let faults = with_turnover(self, safety, faults);
+        let faults = with_sites(self, safety, faults);
         let slower = |planned: Planned| Planned {
             at: planned.at * stretch,
             duration: planned.duration * stretch,
@@ -237,7 +223,7 @@ impl Options {
         let lies = seed.is_multiple_of(2);
         let mut of_lies = |most| if lies { rng.u64(0..=most) } else { 0 };
         let rates = Rates { cloud: of_lies(500), doubted: of_lies(300), ..rates };
-        let mut drawn = Self {
+        let mut drawn = Options {
             seed,
             members,
             pace,
@@ -256,16 +242,15 @@ impl Options {
             scenario: None,
             lock: LockKind::DynamoDb,
         };
-        if drawn.has_only_outages() {
+        if self.has_only_outages() {
             (drawn.lost_for_good, drawn.adopted, drawn.max_loss) = (0, None, None);
             drawn.rates.forged = 0; // a forged revision would make a failover ask
         }
-        if drawn.has_manual_work() {
+        if self.has_manual_work() {
             drawn.faults.retain(|it| goes_with_manual_work(it.fault));
         }
         // a scenario checks its next step every few milliseconds, which suits the quick timers only
-        let has_scenario = pace == Pace::Quick && has_scenario(seed);
-        if has_scenario { with_scenario(drawn) } else { drawn }
+        if pace == Pace::Quick && self.has_scenario() { with_scenario(drawn) } else { drawn }
     }
 }
 
@@ -292,11 +277,6 @@ const fn takes_turn(seed: u64) -> bool {
 fn rare_scenario(seed: u64) -> Option<Kind> {
     let mut all = RARE.iter();
     all.find(|(at, _)| seed % SEEDS_PER_RARE == *at).map(|(_, kind)| *kind)
-}
-
-/// Whether a seed has a scenario.
-fn has_scenario(seed: u64) -> bool {
-    seed < SITES_FROM && (takes_turn(seed) || rare_scenario(seed).is_some())
 }
 
 /// Adds a scenario to the options of a seed. It has random numbers of its own, so that all other seeds stay
@@ -363,18 +343,10 @@ fn has_second_cluster(seed: u64) -> bool {
     !with_second_cluster(seed, u64::MAX, Vec::new()).is_empty()
 }
 
-fn has_turnover(seed: u64) -> bool {
-    // the few seeds with a second cluster need machines that stay
-    !has_scenario(seed)
-        && !has_second_cluster(seed)
-        && !has_only_outages(seed)
-        && fastrand::Rng::with_seed(seed ^ 0x70E2).u8(0..10) < 3
-}
-
 /// Adds the faults by which machines come and go, with random numbers of their own.
-fn with_turnover(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
-    let mut rng = fastrand::Rng::with_seed(seed ^ 0x70E3);
-    if has_turnover(seed) && safety > FIRST_FAULT {
+fn with_turnover(seed: Seed, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
+    let mut rng = fastrand::Rng::with_seed(seed.number ^ 0x70E3);
+    if seed.has_turnover() && safety > FIRST_FAULT {
         for fault in Fault::TURNOVER {
             let most = if matches!(fault, Fault::Join | Fault::Attest) { 30 } else { 4 };
             for _ in 0..rng.usize(0..most) {
@@ -387,15 +359,11 @@ fn with_turnover(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec<Plann
     planned
 }
 
-const fn has_only_outages(seed: u64) -> bool {
-    seed >= SITES_FROM && seed % 2 == 1
-}
-
 /// Adds outages that are long enough for a failover, with random numbers of their own.
-fn with_sites(seed: u64, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
-    let mut rng = fastrand::Rng::with_seed(seed ^ 0x517E);
-    planned.retain(|it| it.fault.is_outage() || !has_only_outages(seed));
-    if seed >= SITES_FROM && safety > FIRST_FAULT {
+fn with_sites(seed: Seed, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
+    let mut rng = fastrand::Rng::with_seed(seed.number ^ 0x517E);
+    planned.retain(|it| it.fault.is_outage() || !seed.has_only_outages());
+    if seed.has_sites() && safety > FIRST_FAULT {
         for fault in super::sites::OF_SITES {
             for _ in 0..rng.usize(0..8) {
                 let (at, duration) = (rng.u64(FIRST_FAULT..safety), rng.u64(2_000..40_000));
@@ -443,6 +411,17 @@ fn faults(rng: &mut fastrand::Rng, safety: u64) -> Vec<Planned> {
 
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.describe(None, f)
+    }
+}
+
+impl Options {
+    /// What the run in a profile is like, for people.
+    pub fn description(&self, profile: Option<Profile>) -> impl fmt::Display {
+        fmt::from_fn(move |f| self.describe(profile, f))
+    }
+
+    fn describe(&self, profile: Option<Profile>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Rates { refused, lost, late, twice, torn, stale, forged, slow, cloud, doubted } =
             self.rates;
         let (least, most) = self.latency;
@@ -470,10 +449,13 @@ impl fmt::Display for Options {
         if self.lock == LockKind::S3 {
             writeln!(f, "  the lock table is in the bucket")?;
         }
-        if self.has_manual_work() {
+        if let Some(profile) = profile {
+            writeln!(f, "  profile {profile}")?;
+        }
+        if Seed::new(self.seed, profile).has_manual_work() {
             writeln!(f, "  operators change members' data by hand")?;
         }
-        if self.begins_with_snapshot() {
+        if self.begins_with_snapshot(profile) {
             writeln!(f, "  the cluster begins with a snapshot")?;
         }
         if let Some(adopted) = self.adopted {

@@ -37,7 +37,7 @@ impl Sim {
         let seals = addition == Some(Addition::Seal);
         let result = self.carry_out(process, machine, &uid, effect, addition);
         let reading = match &result {
-            _ if !self.options.is_extended() => None,
+            _ if !self.seed.is_extended() => None,
             Deferred::Ready(Outcome::Observed(seen)) => {
                 let here = &self.machines[machine];
                 let mut reading = here.provenance(&seen.etcd);

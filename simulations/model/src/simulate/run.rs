@@ -1,6 +1,6 @@
 //! Runs one seed from beginning to end.
 
-use super::{Options, Sim};
+use super::{Options, Profile, Sim};
 use crate::simulate::history::EventCounts;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -28,10 +28,15 @@ impl RunResult {
     }
 }
 
+/// Runs one seed without a profile.
+pub fn run(options: Options, keep_log: bool) -> RunResult {
+    run_in(None, options, keep_log)
+}
+
 /// Runs one seed: first with faults, then until the cluster has recovered. A failed assertion in the
 /// coordinator counts as a broken invariant.
-pub fn run(options: Options, keep_log: bool) -> RunResult {
-    let mut sim = Sim::new(options, keep_log);
+pub fn run_in(profile: Option<Profile>, options: Options, keep_log: bool) -> RunResult {
+    let mut sim = Sim::in_profile(profile, options, keep_log);
     let outcome = catch_unwind(AssertUnwindSafe(|| run_phases(&mut sim)));
     if let Err(panic) = outcome {
         let text = panic.downcast_ref::<String>().cloned();
@@ -58,5 +63,5 @@ fn run_phases(sim: &mut Sim) {
     if let Err(missing) = sim.wait_for_recovery() {
         return sim.fail(missing);
     }
-    if sim.options.has_sites() { sim.lose_sites() } else { sim.harm_backups() }
+    if sim.seed.has_sites() { sim.lose_sites() } else { sim.harm_backups() }
 }

@@ -1,13 +1,19 @@
 //! Makes a failing run smaller: removes faults and failures of the stores as long as the same invariant
 //! breaks.
 
-use super::{Options, options::Rates};
+use super::{Options, Profile, options::Rates};
 use crate::simulate::run;
 
-/// Returns the smallest options found that break the same invariant as `options`.
+/// Shrinks a run without a profile.
 pub fn shrink(options: Options) -> Options {
-    let invariant =
-        |options: &Options| run::run(options.clone(), false).invariant().map(ToOwned::to_owned);
+    shrink_in(None, options)
+}
+
+/// Returns the smallest options found that break the same invariant as `options`.
+pub fn shrink_in(profile: Option<Profile>, options: Options) -> Options {
+    let invariant = |options: &Options| {
+        run::run_in(profile, options.clone(), false).invariant().map(ToOwned::to_owned)
+    };
     let Some(wanted) = invariant(&options) else { return options };
     let still = |options: &Options| invariant(options).as_ref() == Some(&wanted);
     let mut best = options;

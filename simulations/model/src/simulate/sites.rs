@@ -50,7 +50,7 @@ impl Sim {
 
     /// An operator turns the mode on as soon as that is possible.
     pub(super) fn turn_witness_on(&mut self) {
-        if !self.options.has_sites() || self.has_witness() || self.is_table_outdated() {
+        if !self.seed.has_sites() || self.has_witness() || self.is_table_outdated() {
             return;
         }
         let records = self.records();
@@ -58,7 +58,7 @@ impl Sim {
         let sites = ctrl.seats.split_at(ctrl.seats.len() / 2);
         let site = if self.rng.bool() { sites.0 } else { sites.1 };
         let names = Vec::from_iter(site.iter().map(|it| it.name.clone()));
-        let (added, shrinks) = (self.table.added(&ctrl.uid), self.options.has_absences());
+        let (added, shrinks) = (self.table.added(&ctrl.uid), self.seed.has_absences());
         self.store(ctrl, witness::turn_on(ctrl, &added, &names, shrinks, |_| true));
     }
 
@@ -82,7 +82,7 @@ impl Sim {
 
     /// Now and then an operator takes a node out, or cancels that. After the faults all requests are cancelled.
     pub(super) fn plan_work(&mut self) {
-        if !self.options.has_absences()
+        if !self.seed.has_absences()
             || self.now < self.sites.next_work
             || self.table_deleted
             || self.is_table_outdated()
@@ -185,7 +185,7 @@ impl Sim {
     /// L13: once `status` says that either site may fail, one does, and no operator is needed. This is done twice.
     pub(super) fn lose_sites(&mut self) {
         let options = &self.options;
-        if !options.has_only_outages() || options.mode != Mode::Automatic || !self.has_witness() {
+        if !self.seed.has_only_outages() || options.mode != Mode::Automatic || !self.has_witness() {
             return;
         }
         for _ in 0..2 {

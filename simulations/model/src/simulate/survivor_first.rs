@@ -57,7 +57,7 @@ impl Sim {
         self.saved(&manifest);
         self.unsent.insert(manifest.sha256);
         if self.chance(500) {
-            let kinds = if self.options.has_only_outages() { 3 } else { STRIKES.len() };
+            let kinds = if self.seed.has_only_outages() { 3 } else { STRIKES.len() };
             let (fault, after) = (
                 STRIKES[self.rng.usize(..kinds)],
                 self.rng.u64(..self.options.timers().confirm.0 * 2),

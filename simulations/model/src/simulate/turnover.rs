@@ -46,7 +46,7 @@ impl Sim {
 
     /// Of three successors, one keeps the address, one has another, and one has another name too.
     pub(super) fn give_other_address(&mut self, new: &mut Machine) {
-        if !self.options.has_turnover() || self.present() == 0 {
+        if !self.seed.has_turnover() || self.present() == 0 {
             return;
         }
         let kind = self.rng.u8(0..3);
@@ -174,7 +174,7 @@ impl Sim {
         };
         let unused =
             self.seats().into_iter().find(|seat| is_awaited(seat) && self.has_no_machine(seat));
-        if let Some(Seat { name, .. }) = unused.filter(|_| waited && self.options.has_turnover()) {
+        if let Some(Seat { name, .. }) = unused.filter(|_| waited && self.seed.has_turnover()) {
             self.send_command(Command::Remove { name, because: because() });
         }
         // A successor with another seat's volume can't join, and a node that lacks its own takes part in no restore.

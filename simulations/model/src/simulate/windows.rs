@@ -46,7 +46,7 @@ impl Sim {
         let voters = || ctrl.members.iter().map(|member| member.seat_id);
         let vote = |seat_id, span| agent.votes.failed_for(seat_id, now, span);
         let needed = blocking(ctrl.members.len());
-        let is_short = self.options.has_sites() && self.policy.confirms_early;
+        let is_short = self.seed.has_sites() && self.policy.confirms_early;
         let period = if is_short { timers.lin } else { timers.confirm };
         let has_failed =
             |id: &SeatId| vote(*id, period).is_some() || records.is_attested(*id, ctrl.inc);
