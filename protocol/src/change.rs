@@ -401,6 +401,11 @@ pub(crate) fn survivor_first(seat_id: SeatId, records: &Records, owner: &Owner) 
     diverged::to_seat("survivor first", seat_id, records, text("owner.nonce", &owner.nonce.0))
 }
 
+/// Carries the attribute `skipped_save` of a seat's owner.
+pub(crate) fn skipped_save(seat_id: SeatId, records: &Records, owner: &Owner) -> Change {
+    Change { name: "skipped save", ..survivor_first(seat_id, records, owner) }
+}
+
 /// Records another pace. Any agent may.
 pub fn pace(ctrl: &ClusterRecord, pace: AgentPace) -> Change {
     Change { name: "pace", ..operator_command(ctrl, ClusterRecord { pace, ..ctrl.clone() }) }

@@ -20,6 +20,7 @@ pub struct AddedFields {
     pub(crate) local: Option<LocalSalvage>,
     /// The last process of each seat that had `REQUORUM_RESTORE=survivor-first`.
     pub(crate) survivor_first: BTreeMap<SeatId, Nonce>,
+    pub(crate) skipped_saves: BTreeMap<SeatId, SkippedSave>,
     pub(crate) origins: BTreeMap<SeatId, RecordedOrigin>,
     pub(crate) diverged: BTreeMap<SeatId, Diverged>,
 }
@@ -34,6 +35,7 @@ pub(crate) enum Field {
     Witness(Option<Witness>),
     Local(Option<LocalSalvage>),
     SurvivorFirst(Nonce),
+    SkippedSave(SkippedSave),
     Origin(RecordedOrigin),
     Diverged(Option<Diverged>),
 }
@@ -53,6 +55,13 @@ pub(crate) enum Upload {
     Done,
     /// The file is missing or damaged.
     Impossible,
+}
+
+/// The attribute `skipped_save` of a seat: the state of its member when it left out the last snapshot before a fence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct SkippedSave {
+    pub(crate) inc: u64,
+    pub(crate) revision: u64,
 }
 
 /// The attribute `witness` of the cluster record.

@@ -17,7 +17,7 @@ use crate::{
         Proposal, Row,
         added::{
             AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, LocalSalvage,
-            NamedHalf, OtherDataDir, RecordedOrigin, Upload, Witness,
+            NamedHalf, OtherDataDir, RecordedOrigin, SkippedSave, Upload, Witness,
         },
     },
 };
@@ -58,6 +58,8 @@ pub fn parse_added<'a>(
                 let nonce =
                     at.get("survivor_first").optional(|it| it.map()?.get("nonce").text())?;
                 added.survivor_first.extend(nonce.map(|it| (id, Nonce(it))));
+                let skipped = at.get("skipped_save").optional(read_skipped_save)?;
+                added.skipped_saves.extend(skipped.map(|it| (id, it)));
                 added.origins.extend(at.get("origin").optional(read_origin)?.map(|it| (id, it)));
                 added
                     .diverged
@@ -83,6 +85,9 @@ impl WireChange {
             }
             Field::Local(it) => ("local", it.as_ref().map(local)),
             Field::SurvivorFirst(it) => ("survivor_first", Some(json!({ "nonce": it.0 }))),
+            Field::SkippedSave(it) => {
+                ("skipped_save", Some(json!({ "inc": it.inc, "revision": it.revision })))
+            }
             Field::Origin(it) => ("origin", Some(origin(it))),
             Field::Diverged(it) => ("diverged", it.as_ref().map(diverged)),
         };
@@ -181,6 +186,11 @@ fn read_local(node: &Node<'_>) -> Result<LocalSalvage, WireError> {
         manifest: parse_manifest(at.get("manifest").text()?.as_bytes())?,
         upload: at.get("upload").named(upload)?,
     })
+}
+
+fn read_skipped_save(node: &Node<'_>) -> Result<SkippedSave, WireError> {
+    let at = node.map()?;
+    Ok(SkippedSave { inc: at.get("inc").number()?, revision: at.get("revision").number()? })
 }
 
 fn origin(it: &RecordedOrigin) -> Value {
@@ -306,6 +316,7 @@ mod tests {
             Field::Witness(it) => expected.witness = it,
             Field::Local(it) => expected.local = it,
             Field::SurvivorFirst(it) => expected.survivor_first.extend([(SeatId(1), it)]),
+            Field::SkippedSave(it) => expected.skipped_saves.extend([(SeatId(1), it)]),
             Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
             Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
         }
@@ -347,6 +358,7 @@ mod tests {
     #[test]
     fn survivor_first_keeps_its_stored_format() {
         check("survivor_first", Field::SurvivorFirst(Nonce("n-1".into())));
+        check("skipped_save", Field::SkippedSave(SkippedSave { inc: 3, revision: 54 }));
         for (upload, name) in UPLOADS {
             let it = LocalSalvage {
                 instance: Instance("i-1".into()),

@@ -8,6 +8,7 @@ use crate::{
         policy::Mode,
     },
     effect::TableEffect,
+    fence,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
     plan::loss_text,
@@ -48,7 +49,12 @@ impl ClusterView<'_> {
     fn way_back(&self) -> &'static str {
         let mut survivors = self.ctrl.predecessor().into_iter().flat_map(|it| &it.survivors);
         if self.ctrl.opened {
-            "run `requorum abort` to start the old members again"
+            let standing = fence::fence_status(self.ctrl, self.records);
+            let others = [&standing.survivors, &standing.awaited, &self.returned_data(&standing)];
+            match others.iter().all(|seats| seats.is_empty()) {
+                true => "bring back a disk with newer data",
+                false => "run `requorum abort` to start the old members again",
+            }
         } else if self.not_uploaded().is_some() {
             "bring back the survivor, or run `requorum restore --undo --because TEXT` on a node that had data"
         } else if survivors.any(|it| !it.has_log) {
@@ -194,7 +200,7 @@ impl ClusterView<'_> {
 
     /// Whether a snapshot of `revision` has all writes up to `wanted`. No write has revision 1, or a revision that the
     /// bump skipped.
-    fn reaches(&self, revision: u64, wanted: u64) -> bool {
+    pub(super) fn reaches(&self, revision: u64, wanted: u64) -> bool {
         let again =
             self.ctrl.source.as_ref().filter(|it| self.ctrl.opened && it.revision == revision);
         (revision + again.map_or(0, |source| source.bump)).max(1) >= wanted

@@ -104,9 +104,11 @@ impl ClusterView<'_> {
             || self.core.known.fence.final_snapshot == Some(self.ctrl.attempt)
             || self.is_saved_lately()
             || self.is_salvaged_early()
-            || self.skips_saves()
         {
             return None;
+        }
+        if self.skips_saves() {
+            return self.record_skipped_save();
         }
         let reason = if self.ctrl.is_guarded() {
             SnapshotTrigger::Suspicion

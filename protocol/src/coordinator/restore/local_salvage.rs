@@ -15,7 +15,7 @@ use crate::{
     reason::ReasonCode,
     registry::{
         ApprovalReason, Evidence, Phase, WaitingFor,
-        added::{Field, LocalSalvage, Upload},
+        added::{Field, LocalSalvage, SkippedSave, Upload},
     },
     source,
     vote::Health,
@@ -32,13 +32,29 @@ impl ClusterView<'_> {
             let failing = self.failing_since(self.seat_id).map(|at| self.now.since(at));
             self.policy().mode != Mode::Off && failing < Some(self.timers().confirm.times(2))
         };
-        self.sole_survivor().is_some()
+        // Only the owner of a seat can record that it skips.
+        self.owner().is_some()
+            && self.sole_survivor().is_some()
             && self.ctrl.paused.is_none()
             && (self.ctrl.phase == Phase::Fencing || is_coming())
             && !self.runs_without_a_log()
             && self
                 .answer()
                 .is_none_or(|it| it.alarms.iter().all(|it| it.kind != AlarmKind::Corrupt))
+    }
+
+    /// Rule 2: records the revision that a skipped snapshot would have had. Rule 6 needs it if this disk fails before
+    /// the local salvage is on record.
+    pub(super) fn record_skipped_save(&self) -> Option<Step> {
+        let skipped = SkippedSave { inc: self.ctrl.inc, revision: self.answer()?.revision };
+        let is_recorded = self.added().skipped_saves.get(&self.seat_id) >= Some(&skipped);
+        let owner = self.owner().filter(|_| !is_recorded && self.skips_saves())?;
+        Step::act_with(
+            TableEffect::Write(change::skipped_save(self.seat_id, self.records, owner)),
+            Addition::Field(Field::SkippedSave(skipped).change()),
+            ReasonCode::Saving,
+            "records that it saves no last snapshot, because a survivor goes first",
+        )
     }
 
     /// Rule 2: the survivor's step after its fence. If that does not hold the log, an ordinary salvage follows.
@@ -116,7 +132,10 @@ impl ClusterView<'_> {
             return self
                 .record_local(Some(local), "records the snapshot that it keeps on this machine");
         }
-        self.discard_local().or_else(|| self.upload_local()).or_else(|| self.supersede_local())
+        self.record_skipped_save()
+            .or_else(|| self.discard_local())
+            .or_else(|| self.upload_local())
+            .or_else(|| self.supersede_local())
     }
 
     fn record_local(&self, local: Option<LocalSalvage>, text: &'static str) -> Option<Step> {

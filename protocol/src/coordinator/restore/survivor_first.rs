@@ -166,33 +166,30 @@ impl<'a> ClusterView<'a> {
         self.catalogue_of(older.inc, self.listed_at()?).ok()
     }
 
-    /// Rule 6: asks before writes are given up that were only on the survivor's disk.
+    /// Rule 6: asks before writes are given up that were only on one disk. The question has a reason of its own, so that
+    /// no approval of a known loss answers it.
     pub(super) fn ask_about_going_back(
         &self,
         chosen: &RestoreSource,
         proposal: Proposal,
     ) -> Option<Step> {
-        let local =
-            &self.added().local.as_ref().filter(|_| self.ctrl.named_source().is_none())?.manifest;
-        let goes_back = match self.local_source() {
-            Some(_) if self.ctrl.opened => {
-                Manifest::inc_of(&chosen.object.as_ref()?.key) < Some(self.ctrl.inc)
-            }
-            Some(_) => chosen.revision < local.revision,
-            None => local.inc == self.ctrl.inc && chosen.revision < local.revision,
-        };
-        if !goes_back || SurvivorMutant::GoesBackUnasked.is_on() {
+        if self.ctrl.named_source().is_some() || SurvivorMutant::GoesBackUnasked.is_on() {
             return None;
         }
-        let name = self.name(local.taken_by);
-        if self.is_attested_with_data(local.taken_by) {
+        let ask = |why: &str, otherwise: &str| {
+            self.propose(proposal, ApprovalReason::Salvage, why, otherwise)
+        };
+        let lost_voter = self.lost_sole_voter(chosen);
+        let seat_id = lost_voter.or_else(|| self.lost_last_state(chosen))?;
+        let name = self.name(seat_id);
+        if self.is_attested_with_data(seat_id) {
             let why = format!(
                 "{name}, the only survivor, is back, but was attested to be gone; after this restore, \
                  `requorum restore --undo --because TEXT` there gets its writes back and sets later ones aside"
             );
-            return self.propose(proposal, ApprovalReason::Loss, &why, "the cluster stays down");
+            return ask(&why, "the cluster stays down");
         }
-        let why = if self.local_source().is_some() && self.ctrl.opened {
+        let why = if lost_voter.is_some() {
             format!(
                 "no log or snapshot is left of the member that the agents restored on {name}, the only survivor, so \
                  writes that no agent knows of may be lost"
@@ -203,8 +200,45 @@ impl<'a> ClusterView<'a> {
             )
         };
         let hint = self.old_data_hint(Some(proposal)).unwrap_or_default();
-        let otherwise = format!("bring back the disk of {name}{hint}");
-        self.propose(proposal, ApprovalReason::Loss, &why, &otherwise)
+        ask(&why, &format!("bring back the disk of {name}{hint}"))
+    }
+
+    /// The seat with which this incarnation began, if it was alone and `chosen` has none of the incarnation's writes.
+    fn lost_sole_voter(&self, chosen: &RestoreSource) -> Option<SeatId> {
+        let ctrl = self.ctrl;
+        (ctrl.opened && Manifest::inc_of(&chosen.object.as_ref()?.key) < Some(ctrl.inc))
+            .then_some(())?;
+        if let Some(local) = self.local_source() {
+            return Some(local.manifest.taken_by);
+        }
+        // The plan itself may be unreadable. Only a member that joined later has no plan in its record.
+        let is_planned = |id: &SeatId| {
+            let ran = self.records.seat(*id).ran.as_ref();
+            ran.is_none_or(|ran| ran.inc < ctrl.inc || !ran.plan.is_empty())
+        };
+        let voters = || ctrl.members.iter().map(|it| it.seat_id);
+        match Vec::from_iter(voters().filter(is_planned))[..] {
+            [only] => Some(only),
+            [] => voters().next(), // it has been replaced since
+            _ => None,
+        }
+    }
+
+    /// The seat that has kept its last state out of the bucket by rule 2, if `chosen` lacks that state.
+    fn lost_last_state(&self, chosen: &RestoreSource) -> Option<SeatId> {
+        let is_current = |it: &&LocalSalvage| match self.local_source() {
+            Some(_) => !self.ctrl.opened,
+            None => it.manifest.inc == self.ctrl.inc,
+        };
+        let local = self.added().local.as_ref().filter(is_current).map(|it| &it.manifest);
+        let kept = local.filter(|it| chosen.revision < it.revision).map(|it| it.taken_by);
+        kept.or_else(|| {
+            self.ctrl.seats.iter().map(|seat| seat.id).find(|id| {
+                self.added().skipped_saves.get(id).is_some_and(|it| {
+                    it.inc == self.ctrl.inc && !self.reaches(chosen.revision, it.revision)
+                })
+            })
+        })
     }
 
     /// An open question under rule 6. An operator may answer it by naming a better source.

@@ -185,7 +185,9 @@ impl Sim {
         }
         let after_commit = self.local_source(old).filter(|it| !self.is_superseded(it));
         let before_commit = added.local_salvage().filter(|it| it.inc == old.inc);
-        let is_lost = (old.opened && after_commit.is_some())
+        let saved_in = source.object.as_ref().and_then(|it| Manifest::inc_of(&it.key));
+        let was_alone = old.members.len() == 1 && saved_in.is_some_and(|inc| inc < old.inc);
+        let is_lost = (old.opened && (after_commit.is_some() || was_alone))
             || after_commit.or(before_commit).is_some_and(|it| source.revision < it.revision);
         if is_lost && old.named_source().is_none() {
             self.history.count("sole voter lost");
