@@ -51,6 +51,8 @@ pub enum Addition {
     /// With `SalvageCopy`: save the data in place as a snapshot that no restore chooses by itself, with the trigger
     /// `Adopted`, the version `divergence::DIVERGED` and the effect's cluster id.
     Diverged,
+    /// With `SalvageCopy`: if the log is damaged or etcd refuses the data, save the database alone.
+    DatabaseAsLastResort,
     /// With `Start`: ask these peers first, and fail if the check refuses an answer.
     PeerCheck(Box<PeerCheck>),
     /// With `ExchangeVotes`: store this report in the vote.

@@ -15,7 +15,10 @@ use std::{
     collections::BTreeMap,
     fs,
     io::{ErrorKind, Read as _, Seek as _, SeekFrom},
-    os::unix::{fs::FileTypeExt as _, process::CommandExt as _},
+    os::unix::{
+        fs::{FileExt as _, FileTypeExt as _},
+        process::CommandExt as _,
+    },
     path::{Path, PathBuf},
     process::{Child, Command, Output, Stdio},
 };
@@ -298,6 +301,30 @@ impl Host {
             empty(&self.state_dir())?;
         }
         self.continue_agent()
+    }
+
+    /// Kills etcd, and changes one byte of its log, `percent` of the way through what was written. Returns whether there
+    /// was a log.
+    ///
+    /// # Errors
+    /// If the log can't be read or written.
+    pub fn damage_log(&self, percent: usize) -> Result<bool, Trouble> {
+        self.kill_etcd()?;
+        let own = || self.data_dir().join("member/wal");
+        let dir = self.env.get("ETCD_WAL_DIR").map_or_else(own, PathBuf::from);
+        let files = fs::read_dir(dir).into_iter().flatten().flatten().map(|it| it.path());
+        let Some(path) = files.filter(|it| it.extension().is_some_and(|it| it == "wal")).max()
+        else {
+            return Ok(false);
+        };
+        let trouble = |e| Trouble::of(path.display(), e);
+        let bytes = fs::read(&path).map_err(trouble)?;
+        // The file is allocated in advance, and ends with zeros.
+        let Some(written) = bytes.iter().rposition(|byte| *byte != 0) else { return Ok(false) };
+        let at = written * percent / 100;
+        let file = fs::File::options().write(true).open(&path).map_err(trouble)?;
+        file.write_all_at(&[!bytes[at]], at as u64).map_err(trouble)?;
+        Ok(true)
     }
 
     /// Deletes the data while etcd runs. etcd goes on with the files that it has open.

@@ -4,6 +4,7 @@ mod cluster;
 mod adopt;
 mod checks;
 mod credentials;
+mod damaged_logs;
 mod diverged;
 mod doctor;
 mod drill_parts;

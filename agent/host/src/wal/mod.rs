@@ -22,7 +22,7 @@ pub(crate) mod provenance;
 use crate::wal::protobuf::{Fields, Value};
 use std::{
     fs::File,
-    io::{BufReader, Read},
+    io::{self, BufReader, Read},
     path::{Path, PathBuf},
 };
 
@@ -45,6 +45,15 @@ pub enum WalError {
     /// It could not be read this time.
     #[error("{0}")]
     Unread(String),
+}
+
+impl From<WalError> for io::Error {
+    fn from(error: WalError) -> Self {
+        match error {
+            WalError::Damaged(why) => Self::new(io::ErrorKind::InvalidData, why),
+            WalError::Unread(why) => Self::other(why),
+        }
+    }
 }
 
 /// The type of a record's data ([SRC] wal.go: metadataType .. snapshotType).
@@ -94,7 +103,7 @@ pub(super) enum Flow {
 /// The directory can't be listed, contains no log file, or lacks one of the sequence.
 pub(super) fn files(dir: &Path) -> Result<Vec<WalFile>, WalError> {
     let damaged = |why: String| WalError::Damaged(format!("{}: {why}", dir.display()));
-    let unread = |why: std::io::Error| WalError::Unread(format!("{}: {why}", dir.display()));
+    let unread = |why: io::Error| WalError::Unread(format!("{}: {why}", dir.display()));
     let mut found = Vec::new();
     for entry in dir.read_dir().map_err(unread)? {
         let entry = entry.map_err(unread)?;
@@ -117,7 +126,7 @@ pub(super) fn files(dir: &Path) -> Result<Vec<WalFile>, WalError> {
 ///
 /// # Errors
 /// The directory can't be listed.
-pub(super) fn has_files(dir: &Path) -> std::io::Result<bool> {
+pub(super) fn has_files(dir: &Path) -> io::Result<bool> {
     for entry in dir.read_dir()? {
         if is_log(&entry?.path()) {
             return Ok(true);
@@ -267,7 +276,7 @@ struct Frames<'a> {
 impl<'a> Frames<'a> {
     fn open(file: &'a WalFile, is_last: bool) -> Result<Self, WalError> {
         let unread =
-            |why: std::io::Error| WalError::Unread(format!("{}: {why}", file.path.display()));
+            |why: io::Error| WalError::Unread(format!("{}: {why}", file.path.display()));
         let opened = File::open(&file.path).map_err(unread)?;
         let size = opened.metadata().map_err(unread)?.len();
         let reader = BufReader::with_capacity(1 << 18, opened);
@@ -326,7 +335,7 @@ impl<'a> Frames<'a> {
 
     fn fill(&mut self, into: &mut [u8]) -> Result<(), WalError> {
         if let Err(why) = self.reader.read_exact(into) {
-            let is_cut = why.kind() == std::io::ErrorKind::UnexpectedEof;
+            let is_cut = why.kind() == io::ErrorKind::UnexpectedEof;
             let unread = || WalError::Unread(format!("{}: {why}", self.file.path.display()));
             return Err(if is_cut { self.damage(&why.to_string()) } else { unread() });
         }

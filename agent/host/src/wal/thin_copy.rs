@@ -30,7 +30,7 @@ pub(crate) fn copy_as(
     applied: u64,
 ) -> io::Result<()> {
     let before = wal::listing(from).map_err(io::Error::other)?;
-    let files = wal::files(from).map_err(io::Error::other)?;
+    let files = wal::files(from)?;
     let mut copy = LogCopy { dir: to, open: None };
     let mut written = Ok(());
     let read = wal::read_by_file(&files, |file, kind, data| {
@@ -47,7 +47,7 @@ pub(crate) fn copy_as(
         let why = format!("{} changed while it was being copied: is etcd running?", from.display());
         return Err(io::Error::other(why));
     }
-    read.map_err(io::Error::other)?;
+    read?;
     copy.end_file().map(drop)
 }
 

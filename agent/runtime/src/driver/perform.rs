@@ -161,7 +161,7 @@ async fn move_data(
     effect: &DataEffect,
     addition: Option<&Addition>,
 ) -> DataResult {
-    let (snapshots, is_local) = (&executor.snapshots, addition == Some(&Addition::KeepLocal));
+    let snapshots = &executor.snapshots;
     if let Some(Addition::Upload(manifest)) = addition {
         return Ok(snapshots.upload_local(manifest).await?);
     }
@@ -174,10 +174,10 @@ async fn move_data(
         DataEffect::Restore(plan, digest) => snapshots.restore(uid, plan, *digest).await?,
         DataEffect::Save(save) => snapshots.save(uid, seat(context)?, save).await?,
         DataEffect::SalvageCopy { inc, cluster_id } => {
-            snapshots.salvage(uid, seat(context)?, *inc, *cluster_id, is_local).await?
+            snapshots.salvage(uid, seat(context)?, *inc, *cluster_id, addition).await?
         }
         DataEffect::SalvageRunning { inc, cluster_id } => {
-            snapshots.salvage_running(uid, seat(context)?, *inc, *cluster_id, is_local).await?
+            snapshots.salvage_running(uid, seat(context)?, *inc, *cluster_id, addition).await?
         }
         DataEffect::OpenCopy => snapshots.open_copy().await?,
         DataEffect::ReadCatalogue { inc, pointers } => {

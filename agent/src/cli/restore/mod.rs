@@ -182,8 +182,7 @@ async fn old_member_plan(
     let all = context.factory.old_members(context.settings()?);
     let plan = RestorePlan::of_old_member(catalog.get().await?, &*all, dir).await?;
     let text = format!("{} is not a complete old member of this node", dir.display());
-    let next = "name a directory in this node's .requorum/old by its original name; if it has no etcd log, name its \
-                file member/snap/db";
+    let next = "name a directory in this node's .requorum/old by its original name";
     plan.map(Some).ok_or_else(|| Problem::new(Code::NoSnapshot, text).next(next))
 }
 

@@ -47,7 +47,6 @@ impl ClusterView<'_> {
 
     /// How to decline a restore. Once an incarnation has ended, an abort does not bring its members back.
     fn way_back(&self) -> &'static str {
-        let mut survivors = self.ctrl.predecessor().into_iter().flat_map(|it| &it.survivors);
         if self.ctrl.opened {
             let standing = fence::fence_status(self.ctrl, self.records);
             let others = [&standing.survivors, &standing.awaited, &self.returned_data(&standing)];
@@ -57,8 +56,6 @@ impl ClusterView<'_> {
             }
         } else if self.not_uploaded().is_some() {
             "bring back the survivor, or run `requorum restore --undo --because TEXT` on a node that had data"
-        } else if survivors.any(|it| !it.has_log) {
-            "put the unreadable snapshot back" // `--undo` can't read a database without a log
         } else {
             "put the unreadable snapshot back, or run `requorum restore --undo --because TEXT` on a \
              node that had data"

@@ -276,7 +276,8 @@ impl ClusterView<'_> {
         if damaged {
             // The configurations in its log still count.
             let log = log.or_else(|| self.log_shown_before(self.seat_id));
-            let fence = self.my_fence(Evidence::DataLost, log);
+            let fence =
+                Fence { database: self.left_database(), ..self.my_fence(Evidence::DataLost, log) };
             let text = "fences its seat: the member's data is lost, etcd refuses a copy of it";
             let change = change::fence_own(self.seat_id, self.mine, fence);
             return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
@@ -321,7 +322,7 @@ impl ClusterView<'_> {
         fence::log_shown_before(self.ctrl, self.records, seat_id).cloned()
     }
 
-    /// The last entry in the remaining database of a member that lost its log.
+    /// The last entry in the remaining database of a member whose log is lost or damaged.
     fn left_database(&self) -> Option<EntryId> {
         let ran = self.mine.ran.as_ref()?;
         let database = self.data().database.as_ref()?;

@@ -15,6 +15,7 @@ use crate::{
         known::snapshots::Catalogue,
     },
     effect::{DataEffect, Effect, TableEffect},
+    extension::Addition,
     fence::{self, FenceStatus},
     limits::FAILURES_OF_A_LEADER,
     manifest::{Manifest, SnapshotTrigger},
@@ -98,8 +99,9 @@ impl ClusterView<'_> {
                         log or the volume that it had then; `requorum status` shows how to restore without that data";
             return Step::wait(ReasonCode::DataLost, text);
         }
-        Step::act(
+        Step::act_with(
             DataEffect::SalvageCopy { inc, cluster_id },
+            database.then_some(Addition::DatabaseAsLastResort),
             ReasonCode::Salvaging,
             "saves a snapshot from a copy of its data, because its log ends later than any snapshot",
         )
@@ -314,6 +316,20 @@ impl ClusterView<'_> {
         let held =
             source::snapshot_instead_of_salvage(self.ctrl, self.catalogue().ok()?, &bad, &log);
         held.is_none().then_some(seat_id)
+    }
+
+    /// Says that writes may be lost which no vote has reported, because at best a database is left of these members.
+    pub(super) fn describe_lost_logs(&self) -> Option<String> {
+        let standing = fence::fence_status(self.ctrl, self.records);
+        let is_covered = fence::is_intact_half(self.ctrl, self.records) || standing.recoverable;
+        let seats = self.ctrl.seats.iter().filter(|it| self.has_only_database(it.id));
+        let names = Vec::from_iter(seats.map(|it| it.name.as_str()));
+        (!names.is_empty() && !is_covered && self.ctrl.named_source().is_none()).then(|| {
+            alloc::format!(
+                "the last writes may be lost, because no usable log is left on {}",
+                names.join(", ")
+            )
+        })
     }
 
     fn has_only_database(&self, seat_id: SeatId) -> bool {

@@ -270,6 +270,9 @@ impl Sim {
     /// Reads the log in the machine's data directory.
     fn read_log(&mut self, machine: usize) -> Outcome {
         self.check_followed(machine, "shows the log of");
+        if self.machines[machine].has_damaged_log() {
+            return bad("a record of the log has the wrong checksum");
+        }
         let read = self.machines[machine].dir().member.as_ref();
         let Some((id, summary)) = read.map(|state| (state.id, state.summary())) else {
             return unavailable("the log is gone");

@@ -66,7 +66,7 @@ impl Sim {
                 unavailable("the copy does not fit")
             }
             DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. }
-                if self.refuses_copies(machine) =>
+                if self.refuses_copies(machine, addition.as_ref()) =>
             {
                 bad("etcd refuses a copy of this member")
             }
@@ -111,9 +111,10 @@ impl Sim {
 
     /// Whether etcd does not come up with a copy of the data: the data is damaged, or its log gives the
     /// member no vote.
-    fn refuses_copies(&self, machine: usize) -> bool {
-        let dir = self.machines[machine].dir();
-        dir.spoiled || dir.member.as_ref().is_some_and(|state| !state.is_voter())
+    fn refuses_copies(&self, machine: usize, addition: Option<&Addition>) -> bool {
+        let here = &self.machines[machine];
+        let member = here.dir().member.as_ref().filter(|_| !here.has_damaged_log());
+        here.refuses_salvage(addition) || member.is_some_and(|state| !state.is_voter())
     }
 
     pub(super) fn exchange(

@@ -10,6 +10,7 @@ use protocol::{
     coordinator::Policy,
     effect::{MachineEffect, StartEtcd},
     event::Outcome,
+    extension::Addition,
     mutant::{self, Mutant},
     observation::{
         AttemptId, DataIncarnation, EntryId, Identity, LogState, MemberData, MemberDatabase,
@@ -34,7 +35,7 @@ pub struct Volume {
     pub spoiled: bool,
     /// `member/`.
     pub member: Option<MemberState>,
-    /// The database of a member whose log was lost. It has what the member had applied.
+    /// The database of a member whose log was lost or damaged. It has what the member had applied.
     pub database: Option<MemberState>,
     /// Whether the disk was put back to an older copy.
     pub older: bool,
@@ -367,12 +368,13 @@ impl Machine {
 
     /// The last index in the log of a stopped member. A new log shows none.
     fn last_index(&self) -> Option<u64> {
-        let state = self.stopped()?;
+        let state = self.stopped().filter(|_| !self.has_damaged_log())?;
         (!state.is_new()).then_some(state.last().1 as u64)
     }
 
     fn database(&self) -> Option<MemberDatabase> {
-        let state = self.dir().database.as_ref().or_else(|| self.stopped())?;
+        let dir = self.dir();
+        let state = dir.database.as_ref().or_else(|| self.stopped().filter(|_| !dir.spoiled))?;
         let (term, index) = state.last();
         Some(MemberDatabase {
             members: state.peers().iter().map(|peer| peer.id).collect(),
@@ -538,7 +540,13 @@ impl Machine {
         if data.swap.is_some() || data.incarnation.is_some_and(|it| it.inc > inc) {
             return dir.aside.iter().rfind(|(of, _)| *of == inc).map(|(_, old)| old);
         }
-        dir.member.as_ref().or(dir.database.as_ref())
+        dir.database.as_ref().or(dir.member.as_ref())
+    }
+
+    /// Whether etcd's tools refuse a salvage with this addition.
+    pub fn refuses_salvage(&self, addition: Option<&Addition>) -> bool {
+        let takes_database = addition == Some(&Addition::DatabaseAsLastResort);
+        self.dir().spoiled && !(takes_database && self.dir().database.is_some())
     }
 
     /// The content of the member that was restored for this plan or draft.
@@ -553,10 +561,25 @@ impl Machine {
     pub fn lose_log(&mut self) {
         self.etcd = None;
         let dir = self.dir_mut();
-        if let Some(mut left) = dir.member.take() {
-            left.log.truncate(left.commit);
-            dir.database = Some(left);
-        }
+        let Some(mut left) = dir.member.take() else { return };
+        left.log.truncate(left.commit);
+        dir.database = Some(left);
+    }
+
+    /// Changes a byte in the middle of the member's log, and ends etcd. The log still names its member, and the database
+    /// is sound.
+    pub fn damage_log(&mut self) {
+        let Some(member) = self.dir().member.clone().filter(|_| !self.dir().spoiled) else {
+            return;
+        };
+        self.lose_log();
+        let dir = self.dir_mut();
+        (dir.member, dir.spoiled) = (Some(member), true);
+    }
+
+    /// Whether [`Self::damage_log`] has struck the member in place.
+    pub fn has_damaged_log(&self) -> bool {
+        self.dir().member.is_some() && self.dir().database.is_some()
     }
 
     /// Stores the state of the lock table. The agent does so before the coordinator reads the records.
@@ -570,7 +593,7 @@ impl Machine {
     fn move_aside(&mut self, inc: u64) {
         let dir = self.dir_mut();
         (dir.spoiled, dir.older, dir.swap, dir.incarnation) = (false, false, None, None);
-        let old = dir.member.take().or_else(|| dir.database.take());
+        let old = [dir.database.take(), dir.member.take()].into_iter().flatten().next();
         dir.aside.extend(old.map(|old| (inc, old)));
     }
 }

@@ -122,6 +122,7 @@ impl World {
                     self.end_etcd(machine);
                 }
             }
+            "damage-log" => here.damage_log(),
             // the same files on another file system
             "copied-disk" => here.dir_mut().fs = format!("fs-copy-{}", here.name),
             "new-disk" => {

@@ -117,10 +117,7 @@ impl World {
                 Outcome::Ok
             }
             Effect::Machine(MachineEffect::Start(start)) => self.start_etcd(agent, &start),
-            Effect::Machine(MachineEffect::ReadLog) => {
-                let member = self.machines[machine].dir().member.as_ref();
-                Outcome::Log(member.expect("the coordinator has seen a log").summary())
-            }
+            Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
             Effect::Data(DataEffect::FetchPlan(plan_ref)) => match self.bucket.plan(&plan_ref) {
                 Some(plan) => Outcome::Plan(plan.clone()),
                 None => bad("the plan on record is not in the bucket"),
@@ -137,7 +134,9 @@ impl World {
                 self.save(machine, &uid, (save.reason, save.inc), doubt)
             }
             Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. })
-                if self.logs_refused || self.machines[machine].dir().spoiled =>
+                if self.logs_refused
+                    || self.machines[machine]
+                        .refuses_salvage(self.agents[agent].additions[&Lane::Data].as_ref()) =>
             {
                 bad("etcd refuses a copy of this member")
             }
@@ -169,6 +168,14 @@ impl World {
                 Outcome::Ok
             }
         }
+    }
+
+    fn read_log(&self, machine: usize) -> Outcome {
+        let here = &self.machines[machine];
+        if here.has_damaged_log() {
+            return bad("a record of the log has the wrong checksum");
+        }
+        Outcome::Log(here.dir().member.as_ref().expect("the coordinator has seen a log").summary())
     }
 
     fn read_records(&mut self, machine: usize, uid: &str) -> Outcome {
@@ -347,8 +354,8 @@ impl World {
 
     /// Takes a snapshot of a stopped member's data, with its whole log applied.
     fn salvage(&mut self, agent: usize, uid: &str, inc: u64) -> Outcome {
-        let (machine, is_local) =
-            (self.agents[agent].machine, self.agents[agent].additions[&Lane::Data].is_some());
+        let machine = self.agents[agent].machine;
+        let is_local = self.agents[agent].additions[&Lane::Data] == Some(Addition::KeepLocal);
         if self.faults[machine].mute && !is_local {
             return unavailable(NO_SNAPSHOT);
         }

@@ -41,6 +41,7 @@ const DISTURBANCES: &[&str] = &[
     "spoil",
     "wipe",
     "delete-log",
+    "damage-log",
     "new-disk",
     "copied-disk",
     "image",

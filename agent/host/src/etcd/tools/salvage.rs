@@ -105,9 +105,9 @@ fn copy_committed(
         Database::open(&member.join("snap/db")).and_then(read).unwrap_or_default();
     let applied = applied.map_or(0, |entry| entry.index);
     let owner = id.map(|member_id| log::head_in(log).map(|head| LogOwner { member_id, ..head }));
-    let owner = owner.transpose().map_err(io::Error::other)?;
+    let owner = owner.transpose()?;
     thin_copy::copy_as(owner, log, &member.join("wal"), applied)?;
-    let log = log::summary(member).map_err(io::Error::other)?;
+    let log = log::summary(member)?;
     let committed = log.commit.max(applied) >= log.last_index;
     // Older etcd also drops entries that the database has applied, which may include this member's promotion.
     if log.commit < log.last_index {

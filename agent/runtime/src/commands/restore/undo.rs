@@ -21,10 +21,12 @@ use agent_ports::{
     old_members::{OldMember, OldMembers},
     snapshots::SalvagedData,
 };
+use futures_util::future::OptionFuture;
 use protocol::{
     divergence::{SeatHistory, SetAside},
     event::{Failure, FailureKind},
     manifest::Manifest,
+    observation::{EntryId, LogState},
     old_members::{
         is_undo_useless, kept_acknowledged_writes, last_recorded_state, last_state,
         may_differ_from_source, state_before_rewind, went_further_back,
@@ -120,7 +122,7 @@ pub(super) async fn find(
 fn other_members(node: &OwnNode<'_>, inc: u64) -> Result<String, Problem> {
     // A member that was replaced since the restore has later writes, so it comes first.
     let mut all = list(node.old_members)?;
-    all.retain(|it| !lacks_log(it));
+    all.retain(|it| !lacks_log(&it.dir));
     all.sort_by_key(|it| Reverse(it.inc));
     let (later, earlier) = all.split_at(all.partition_point(|it| it.inc >= inc));
     let tries = |when: &str, old: &OldMember| {
@@ -203,29 +205,29 @@ async fn state_of(
     let (saved, executor) = (last_state(catalogue), &catalog.executor);
     let of_bucket = saved.map(|manifest| Unstored::InBucket(manifest.clone().into()));
     let began = executor.ports.clock.now();
-    let Some((dir, file, salvaged)) = read_member(node, catalog, inc, catalogue).await? else {
+    let Some((dir, file, last)) = read_member(node, catalog, inc, catalogue).await? else {
         return Ok(of_bucket);
     };
     let own = inspect(catalog, &dir, file, began).await?;
     // If both have the same state, the member is used: the snapshot may be the one that can't be read.
-    if saved.is_some_and(|it| it.revision != own.revision() && it.last_entry() >= salvaged.last) {
-        return Ok(of_bucket);
-    }
-    Ok(Some(own))
+    let is_later = |it: &Manifest| match last {
+        Some(last) => it.revision != own.revision() && it.last_entry() >= last,
+        None => it.revision > own.revision(),
+    };
+    Ok(if saved.is_some_and(is_later) { of_bucket } else { Some(own) })
 }
 
-/// The last state of the old member in `dir`, with its whole log; `None` if this node has no such log.
+/// The last state of the old member in `dir`; `None` if this node has no such member.
 pub(super) async fn named(
     old_members: &dyn OldMembers,
     catalog: &SnapshotCatalog,
     dir: &Path,
 ) -> Result<Option<Unstored>, Problem> {
     let (executor, wanted) = (&catalog.executor, dir.canonicalize().ok());
-    let is_named =
-        |it: &OldMember| !lacks_log(it) && it.dir.canonicalize().is_ok_and(|it| Some(it) == wanted);
+    let is_named = |it: &OldMember| it.dir.canonicalize().is_ok_and(|it| Some(it) == wanted);
     let Some(old) = list(old_members)?.into_iter().find(is_named) else { return Ok(None) };
     let began = executor.ports.clock.now();
-    let read = executor.snapshots.salvage_old_member(old_members, &old).await;
+    let read = read_old(catalog, old_members, &old).await;
     let (file, _) = read.map_err(|why| unreadable(why, dir))?;
     inspect(catalog, &old.dir, file, began).await.map(Some)
 }
@@ -268,25 +270,56 @@ fn list(old_members: &dyn OldMembers) -> Result<Vec<OldMember>, Problem> {
 
 /// A learner that never reached its cluster leaves only an empty database. Any other may have the newest writes.
 async fn may_have_data(catalog: &SnapshotCatalog, old: &OldMember) -> bool {
-    if !lacks_log(old) {
+    if !lacks_log(&old.dir) {
         return true;
     }
     let (dir, database) = (old.dir.display(), old.dir.join("member/snap/db"));
     let database = database.to_string_lossy();
     let imported = file::import(&catalog.executor, &database).await;
     let has_data = imported.map_or_else(|why| why.code != Code::NoSnapshot, |it| it.revision > 1);
-    catalog.notice(&if has_data {
-        let from = quoted(&database);
-        format!("{dir} has no etcd log: `requorum restore --rollback --from {from} --dry-run` tries its database")
-    } else {
-        format!("{dir} is not used: it has no etcd log and no usable data")
-    });
+    if !has_data {
+        catalog.notice(&format!("{dir} is not used: it has no etcd log and no usable data"));
+    }
     has_data
 }
 
-fn lacks_log(old: &OldMember) -> bool {
-    let files = old.dir.join("member/wal").read_dir();
+fn lacks_log(dir: &Path) -> bool {
+    let files = dir.join("member/wal").read_dir();
     files.map_or_else(|why| why.kind() == ErrorKind::NotFound, |mut it| it.next().is_none())
+}
+
+/// A snapshot of a member, and the last entry of its log if that could be used.
+type MemberState = (TemporaryFile, Option<EntryId>);
+
+async fn read_old(
+    catalog: &SnapshotCatalog,
+    all: &dyn OldMembers,
+    old: &OldMember,
+) -> Result<MemberState, Failure> {
+    let snapshots = &catalog.executor.snapshots;
+    let log = (!lacks_log(&old.dir)).then(|| snapshots.salvage_old_member(all, old));
+    or_database(catalog, &old.dir, log, Some((all, old))).await
+}
+
+/// The result of `log`, or the member's database if its log is missing or damaged.
+async fn or_database(
+    catalog: &SnapshotCatalog,
+    dir: &Path,
+    log: Option<impl Future<Output = Result<(TemporaryFile, SalvagedData), Failure>>>,
+    old: Option<(&dyn OldMembers, &OldMember)>,
+) -> Result<MemberState, Failure> {
+    let why = match OptionFuture::from(log).await {
+        Some(Ok((file, salvaged))) => return Ok((file, Some(salvaged.last))),
+        Some(Err(failure)) if failure.kind != FailureKind::Bad => return Err(failure),
+        Some(Err(failure)) => failure.text,
+        None => "it has no usable log".into(),
+    };
+    let file = catalog.executor.snapshots.copy_database(old).await?;
+    catalog.notice(&format!(
+        "only the database in {} is read, which may lack the member's last writes: {why}",
+        dir.display()
+    ));
+    Ok((file, None))
 }
 
 /// Salvages this node's member of an ended incarnation. It is still in place if no restored member has started here.
@@ -295,11 +328,17 @@ async fn read_member(
     catalog: &SnapshotCatalog,
     inc: u64,
     catalogue: &[Manifest],
-) -> Result<Option<(PathBuf, TemporaryFile, SalvagedData)>, Problem> {
+) -> Result<Option<(PathBuf, TemporaryFile, Option<EntryId>)>, Problem> {
     let executor = &catalog.executor;
     let recorded = catalog.ctrl.predecessor().filter(|it| it.inc <= inc).map(|it| it.cluster_id);
     let ended = recorded.or_else(|| Some(last_state(catalogue)?.cluster_id));
-    let in_place = executor.ports.machine.data().await.log.owner();
+    let data = executor.ports.machine.data().await;
+    let is_in_place = match data.log.owner() {
+        Some((cluster_id, _)) => Some(cluster_id) == ended,
+        None => {
+            data.size > 0 && data.swap.is_none() && data.incarnation.is_some_and(|it| it.inc == inc)
+        }
+    };
     let mut all = Vec::new();
     for old in list(node.old_members)?.into_iter().filter(|old| old.inc == inc) {
         if may_have_data(catalog, &old).await {
@@ -309,18 +348,21 @@ async fn read_member(
     // The last one that was put aside has the longest name: `inc-3-1`, `inc-3-10`, `inc-3-9be1f2a07c31`. A member
     // that came back too late for the restore was replaced, so its name has no plan.
     let old = all.into_iter().max_by_key(|old| old.dir.as_os_str().len());
-    let (dir, read) = if in_place.is_some_and(|(cluster_id, _)| Some(cluster_id) == ended) {
-        let file = executor.snapshots.scratch();
-        let read = executor.ports.snapshots.salvage(&file.0).await;
-        (node.data_dir.into(), read.map(|it| (file, it)).map_err(Into::into))
+    let (dir, read) = if is_in_place {
+        let log = (data.log != LogState::Missing).then_some(async {
+            let file = executor.snapshots.scratch();
+            let salvaged = executor.ports.snapshots.salvage(&file.0).await?;
+            Ok((file, salvaged))
+        });
+        (node.data_dir.into(), or_database(catalog, node.data_dir, log, None).await)
     } else if let Some(old) = old {
-        let read = executor.snapshots.salvage_old_member(node.old_members, &old).await;
+        let read = read_old(catalog, node.old_members, &old).await;
         (old.dir, read)
     } else {
         return Ok(None);
     };
     match read {
-        Ok((file, salvaged)) => Ok(Some((dir, file, salvaged))),
+        Ok((file, last)) => Ok(Some((dir, file, last))),
         // it may have newer data, so an older state must not take its place
         Err(failure) if failure.kind != FailureKind::Bad => Err(unreadable(failure, &dir)),
         Err(failure) => {

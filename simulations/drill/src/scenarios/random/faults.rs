@@ -33,6 +33,7 @@ impl Round {
             }
             Injection::PowerOff(on) => return self.power_off(on, end),
             Injection::Wipe(on, what) => return self.wipe(on, *what, end),
+            Injection::DamageLog(on, percent) => return self.damage_logs(on, *percent),
             Injection::Destroy(on) => return self.destroy(on, end),
             Injection::Diverge(work) => return self.diverge(work, *seconds).await,
             Injection::ReuseAddress(at) => return self.reuse_address(*at, end).await,
@@ -162,6 +163,17 @@ impl Round {
             if what != Wipe::Log || host.data_dir().join("member/wal").exists() {
                 host.wipe(what)?;
             }
+            host.continue_agent()?;
+        }
+        Ok(())
+    }
+
+    fn damage_logs(&mut self, on: &[usize], percent: usize) -> Result<(), Trouble> {
+        on.iter().try_for_each(|at| self.cluster.hosts[*at].pause_agent())?;
+        self.kill_tools(on)?;
+        self.ledger.disks.retain(|disk| !on.contains(&disk.machine));
+        for host in on.iter().map(|at| &self.cluster.hosts[*at]) {
+            host.damage_log(percent)?;
             host.continue_agent()?;
         }
         Ok(())

@@ -37,6 +37,8 @@ pub(super) enum Injection {
     FreezeMachine(Machines),
     PowerOff(Machines),
     Wipe(Machines, Wipe),
+    /// One byte of each log is changed, so many percent of the way through it.
+    DamageLog(Machines, usize),
     /// The machines are destroyed, and new ones get their addresses.
     Destroy(Machines),
     CutBucket,
@@ -301,6 +303,8 @@ impl Dice {
         let fault = match (self.point, self.rng.u8(..8)) {
             ("aborted", _) => return (Injection::FreezeEtcd(victims), 20),
             (_, 0) => Injection::Destroy(victims),
+            ("replacing", 3) | (_, 7) => Injection::DamageLog(victims, self.rng.usize(..80)),
+            (_, 3) => Injection::DamageLog(all, self.rng.usize(..80)),
             ("replacing", _) | (_, 4..) => Injection::Wipe(victims, self.wipe()),
             ("confirming", _) | (_, 2..) => Injection::Wipe(all, self.wipe()),
             (_, 1) => Injection::RollBack(self.rng.usize(..self.members)),

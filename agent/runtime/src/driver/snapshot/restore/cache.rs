@@ -212,7 +212,7 @@ mod tests {
         assert!(!path.exists(), "gone before etcd starts");
         let (_, _, path) = cache_file(store).await;
         store
-            .salvage(UID, SeatId(0), 1, ClusterId(1), false)
+            .salvage(UID, SeatId(0), 1, ClusterId(1), None)
             .await
             .expect_err("no database is here");
         assert!(!path.exists(), "gone before a salvage");

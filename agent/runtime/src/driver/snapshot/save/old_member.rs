@@ -44,6 +44,20 @@ impl SnapshotStore {
         Ok((file, salvaged))
     }
 
+    /// Writes a checked snapshot of the database in `old`, or else of the one in place, without reading any log.
+    pub(crate) async fn copy_database(
+        &self,
+        old: Option<(&dyn OldMembers, &OldMember)>,
+    ) -> Result<TemporaryFile, Failure> {
+        let separate = old.map(|(all, old)| self.for_old_member(all, old));
+        let store = separate.as_ref().unwrap_or(self);
+        let file = store.scratch();
+        let _work = self.begin_work("reads the old member's database", 0);
+        store.ports.snapshots.salvage_database(&file.0, 0).await?;
+        store.check_file(&file.0).await?;
+        Ok(file)
+    }
+
     /// Stores the old member's last state among the snapshots of incarnation `inc`, and rehearses that snapshot.
     pub(crate) async fn store_old_member(
         &self,

@@ -1,0 +1,62 @@
+//! Damages etcd's logs, and leaves the databases sound.
+
+use crate::cluster::{self, exits, get, put, until_prints};
+use sim_drill::{cluster::Cluster, host::Wipe, verdict::own_view};
+use std::process::Command;
+
+/// A cluster without agents whose databases have a write that no snapshot has.
+async fn stopped_after_a_write() -> Cluster {
+    let mut cluster = cluster::cluster().await;
+    put(&cluster.hosts[0], "saved").await;
+    exits(&cluster.hosts[0], "save", 0).await;
+    cluster.hosts.iter_mut().for_each(|host| host.kill_agent());
+    put(&cluster.hosts[0], "unsaved").await;
+    let (revision, ..) = own_view(&cluster.hosts[0].client_url).await.expect("etcd answers");
+    for host in &cluster.hosts {
+        let has_it =
+            async |_: &Cluster| own_view(&host.client_url).await.ok().filter(|it| it.0 == revision);
+        cluster.until("the member has the write", has_it).await.expect("it does");
+        // etcd writes to its database in batches. A snapshot ends the batch.
+        let mut save = Command::new(cluster::etcd_dir().join("etcdctl"));
+        save.args(["--endpoints", &host.env()["ETCD_ADVERTISE_CLIENT_URLS"], "snapshot", "save"]);
+        let saved = save.arg(cluster.dir().join("unused.db")).output().expect("etcdctl runs");
+        assert!(saved.status.success(), "{saved:?}");
+    }
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_is_restored_if_all_logs_are_damaged() {
+    let mut cluster = stopped_after_a_write().await;
+    // In the header, which names the member, and among the entries.
+    for (host, percent) in cluster.hosts.iter_mut().zip([0, 30, 60]) {
+        assert!(host.damage_log(percent).expect("it is written"));
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+    until_prints(&cluster, "history", "the last writes may be lost").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_undo_reads_the_database_beside_a_damaged_or_missing_log() {
+    let mut cluster = stopped_after_a_write().await;
+    let [damaged, missing, wiped] = &cluster.hosts[..] else { unreachable!("it has three") };
+    assert!(damaged.damage_log(50).expect("it is written"));
+    missing.wipe(Wipe::Log).and_then(|()| wiped.wipe(Wipe::Data)).expect("they are emptied");
+    for host in &mut cluster.hosts {
+        host.set("REQUORUM_MODE", "off");
+        host.start_agent().expect("it starts");
+    }
+    let listed = exits(&cluster.hosts[0], "snapshot ls -o json", 0).await;
+    let listed: serde_json::Value = serde_json::from_str(&listed).expect("JSON");
+    let newest = listed["snapshots"][0]["key"].as_str().expect("a key");
+    until_prints(&cluster, &format!("restore --rollback --from {newest} --because test"), "").await;
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "saved");
+
+    let plan = exits(&cluster.hosts[1], "restore --undo --dry-run", 0).await;
+    assert!(plan.contains("only the database in"), "{plan}");
+    exits(&cluster.hosts[0], "restore --undo --because test --wait", 0).await;
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
