@@ -1,7 +1,7 @@
-//! Decides whether etcd may start on this machine (`docs/protocol/starting-etcd.md#boot-rule`).
+//! Judges whether this machine's own state lets etcd start (`docs/protocol/starting-etcd.md#boot-rule`).
 //!
-//! This rule is shared by the coordinator and the gate of etcd's unit (`requorum reconfigure --gate`), so that both
-//! give the same answer. They pass the machine's local state and, if the lock table can be read, the cluster record.
+//! These are the parts of `start::decide`, which adds the rules about other machines. They take the machine's local
+//! state and, if the lock table can be read, the cluster record.
 //!
 //! A machine may start etcd without coordination if its own record of the last start covers that data and no fence
 //! marker forbids it. Then no restore counted on this machine being stopped. When in doubt, the answer is `Pending`.

@@ -5,7 +5,7 @@ pub use crate::registry::added::{Diverged, OtherDataDir};
 use crate::{
     boot::StartDecision,
     change,
-    cluster::{ClusterId, Instance, Member, MemberId, Seat, SeatId, quorum},
+    cluster::{ClusterId, Instance, Member, MemberId, Seat, SeatId, blocking, quorum},
     extension::Addition,
     manifest::Manifest,
     observation::{EtcdStatus, MemberData, MemberHost},
@@ -363,6 +363,33 @@ impl<'a> SeatHistory<'a> {
     pub fn other_seats(&self) -> impl Iterator<Item = &'a Seat> {
         self.ctrl.seats.iter().filter(|seat| {
             seat.id != self.seat_id && self.added.diverged(self.records, seat.id).is_none()
+        })
+    }
+
+    /// The voters that have the recorded ids but a different log. Removed members are omitted: they can reach no peer.
+    pub(crate) fn other_logs(self) -> impl Iterator<Item = (&'a Seat, &'a Diverged)> {
+        self.ctrl.seats.iter().filter_map(move |seat| {
+            let it = self.added.diverged(self.records, seat.id)?;
+            let has_ids = matches!(it.data.cause, Cause::OtherLog | Cause::Copied);
+            (has_ids && self.ctrl.is_member(seat.id)).then_some((seat, it))
+        })
+    }
+
+    /// Whether other voters with the recorded ids but a different log have a quorum, or are needed for one. If the
+    /// recorded member started, raft would overwrite one of the two histories.
+    pub(crate) fn has_diverged_peers(self) -> bool {
+        let others = || self.other_logs().filter(|(seat, _)| seat.id != self.seat_id);
+        others().any(|(_, it)| {
+            it.data.has_quorum || others().count() >= blocking(self.ctrl.members.len())
+        })
+    }
+
+    /// Whether another voter may still run the recorded history.
+    pub(crate) fn has_recorded_voter(self) -> bool {
+        self.ctrl.members.iter().map(|it| it.seat_id).any(|id| {
+            id != self.seat_id
+                && self.added.diverged(self.records, id).is_none()
+                && !self.records.is_attested(id, self.ctrl.inc)
         })
     }
 

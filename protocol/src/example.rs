@@ -93,5 +93,11 @@ pub fn seats(names: &[impl AsRef<str>]) -> Vec<Seat> {
 
 /// The check of a member whose database has this revision.
 pub fn peer_check(peers: &[&str], cluster_id: ClusterId, revision: u64) -> PeerCheck {
-    PeerCheck { peers: seats(peers), cluster_id, revision, applied: EntryId::default() }
+    PeerCheck {
+        peers: seats(peers),
+        cluster_id,
+        moved: None,
+        revision,
+        applied: EntryId::default(),
+    }
 }

@@ -5,6 +5,7 @@
 
 use crate::{
     checks::{CheckInput, CheckReport},
+    effect::ExpectedMember,
     event::Event,
     manifest::Manifest,
     provenance::{PeerCheck, Provenance},
@@ -13,7 +14,7 @@ use crate::{
         added::{AddedFields, FieldChange, OtherDataDir},
     },
 };
-use alloc::{boxed::Box, sync::Arc};
+use alloc::{boxed::Box, string::String, sync::Arc};
 
 /// What `Coordinator::step` takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +39,8 @@ pub enum Reading {
     OtherDataDir(OtherDataDir),
     /// About the checks of the backups. Each kind names its event.
     Checks(CheckInput),
+    /// With `Ping`: the member of [`Addition::Member`] has answered.
+    MemberAnswers,
     /// With `CommitEmptyEntry`: its [`Addition::Seal`] was committed too.
     Sealed,
 }
@@ -55,6 +58,10 @@ pub enum Addition {
     DatabaseAsLastResort,
     /// With `Start`: ask these peers first, and fail if the check refuses an answer.
     PeerCheck(Box<PeerCheck>),
+    /// With `StoreSeat`: also write this reason to `start::HOLD_FILE`, or with `None` delete that file.
+    Hold(Option<String>),
+    /// With `Ping`: count only the answers of this member. The own member is stopped.
+    Member(ExpectedMember),
     /// With `ExchangeVotes`: store this report in the vote.
     Checks(Box<CheckReport>),
     /// With `CommitEmptyEntry`: first commit an update of this node's member that changes nothing.

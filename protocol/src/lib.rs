@@ -48,6 +48,7 @@ pub mod checks;
 pub mod event;
 pub mod extension;
 pub mod divergence;
+pub mod start;
 pub mod reason;
 pub mod away;
 pub mod witness;

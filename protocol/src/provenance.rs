@@ -90,6 +90,8 @@ pub struct Provenance {
     pub missing_dir: Option<String>,
     /// `incarnation.json` says that an agent has started a member with this id.
     pub was_started: bool,
+    /// Whether the state directory holds starts back (`start::HOLD_FILE`); `None` if the agent keeps no such file.
+    pub is_held: Option<bool>,
     /// Samples of the log. They are complete only while etcd is stopped.
     pub samples: LogSamples,
     /// The applied index, if the member has just served a linearizable read.
@@ -112,6 +114,7 @@ impl Provenance {
             revision: 0,
             missing_dir: None,
             was_started: false,
+            is_held: None,
             samples: LogSamples { entries: Vec::new(), commit: 0 },
             serves_at: None,
             is_below_a_snapshot: false,
@@ -156,17 +159,31 @@ pub struct PeerCheck {
     pub(crate) revision: u64,
     /// The last entry that was applied to it.
     pub(crate) applied: EntryId,
+    /// The member, if this node is not at its recorded peer URL. It must not answer there.
+    pub(crate) moved: Option<MemberId>,
 }
 
 impl PeerCheck {
-    /// Whether `answer` is authoritative: it has this member's cluster id and proves a quorum.
+    /// Whether `answer` is authoritative: it has this member's cluster id and proves a quorum. For a node that has
+    /// moved, no answer makes the others needless.
     pub fn is_decided_by(&self, answer: &EtcdStatus) -> bool {
+        self.proves_quorum(answer) && self.moved.is_none()
+    }
+
+    fn proves_quorum(&self, answer: &EtcdStatus) -> bool {
         answer.cluster_id == self.cluster_id && answer.linearizable
     }
 
     /// Why the member must not start. A quorum with the same history has every entry that the member has applied,
     /// whereas a restore begins again with the first term and index.
     pub fn refusal(&self, peer: &Seat, answer: &EtcdStatus) -> Option<String> {
+        if answer.cluster_id == self.cluster_id && Some(answer.member_id) == self.moved {
+            return Some(format!(
+                "this member already runs at {}, so this node is a clone: give it its own \
+                 ETCDADM_CLUSTER_SNAPSHOTS_S3_URI",
+                peer.client_url
+            ));
+        }
         let counters = [
             ("revision", answer.revision, self.revision),
             ("raft index", answer.applied, self.applied.index),
@@ -174,7 +191,7 @@ impl PeerCheck {
         ];
         let (what, theirs, own) = counters.into_iter().find(|(_, theirs, own)| theirs < own)?;
         let name = &peer.name;
-        self.is_decided_by(answer).then(|| {
+        self.proves_quorum(answer).then(|| {
             format!(
                 "{name} has quorum at {what} {theirs}, below this member's {own}, so its data may have been changed by \
                  hand: start the agent on {name}, and run `requorum status`"

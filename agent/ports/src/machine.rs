@@ -56,6 +56,15 @@ pub trait Machine: Send + Sync {
     async fn remember_opened(&self, inc: u64) -> Result<(), MachineError>;
     /// Records this machine's cluster and seat.
     async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError>;
+    /// Whether starts are held back while the lock table can't be read; `true` if that can't be determined. `None` if
+    /// this machine keeps no such record.
+    async fn is_held(&self) -> Option<bool> {
+        None
+    }
+    /// Holds starts back for this reason, or with `None` ends that.
+    async fn hold(&self, _why: Option<&str>) -> Result<(), MachineError> {
+        Ok(())
+    }
     /// Records the high-water mark of cluster `uid`'s lock table, before the agent acts on that state. Does nothing if
     /// this machine belongs to another cluster.
     async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError>;

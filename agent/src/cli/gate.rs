@@ -2,48 +2,51 @@
 //! before each start with `requorum reconfigure --gate`, which also prepares etcd's arguments, and after each
 //! stop it reports with `--stopped`.
 //!
-//! The decision is based on this machine's data and stored state, the agent's permit and, if it answers, the lock
-//! table. It waits for no other machine and no running agent (`docs/protocol/starting-etcd.md#boot-rule`).
-//! [`protocol::boot`] decides.
+//! The decision is based on this machine's data and stored state, the agent's permit, and on the lock table and the
+//! peers if they answer. It needs none of them, and no running agent (`docs/protocol/starting-etcd.md#boot-rule`).
+//! [`start::decide`] decides.
 
 use super::{Context, restarting};
 use crate::{
     cli::without_agent::open_cluster,
     config::Settings,
-    driver::check_empty_start,
+    driver::{Executor, decide_at_gate},
     exit::{Code, Problem},
     ports::{permits::StartPermits, service::ServiceError},
     render,
 };
-use agent_runtime::commands::stores::read_records;
+use agent_runtime::commands::stores;
 use protocol::{
-    boot::{
-        self, StartDecision, StoredCluster, empty_member::EmptyStart, gate, permitted,
-        unless_outdated,
-    },
-    divergence::unless_elsewhere,
+    boot::StartDecision,
     observation::{MemberData, PersistentState},
-    registry::Records,
+    registry::{Records, added::AddedFields},
     restart::RestartMeans,
+    start::{self, StartFacts, Starter, Table},
 };
-use std::{sync::Arc, time::Duration};
+use std::{future::pending, sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long the stores may take. If they do not answer, the stored state of this machine decides.
 const TABLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two tries to read the lock table.
 const PAUSE: Duration = Duration::from_secs(5);
+/// After this time the peers are asked without the lock table, so that a pod's gate hears of a refusal before it decides
+/// alone.
+const POD_PATIENCE: Duration = Duration::from_secs(4);
+
+/// What the stores have answered.
+enum Stores {
+    Unread,
+    NotFounded,
+    Read(Box<Executor>, Arc<Records>, Arc<AddedFields>),
+}
 
 /// `reconfigure`: reports whether etcd may start.
 pub(super) async fn report(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
     let (data, state) = read_machine(context, settings).await?;
-    let usual = decide(context, settings, &data, &state);
-    report_decision(
-        unless_diverged(usual, context, settings, &data, &state).await,
-        Code::Failed,
-        context,
-    )
+    let stores = read_stores(context, settings, &state).await;
+    report_decision(decide(context, settings, &data, &state, &stores).await, Code::Failed, context)
 }
 
 /// `reconfigure --gate`: decides about a start of etcd's unit and prepares etcd's arguments for it.
@@ -53,7 +56,13 @@ pub(super) async fn decide_start(context: &Context<'_>) -> Result<(), Problem> {
     let start = permits.take().map_err(|error| unprepared(&error))?;
     let (data, state) = read_machine(context, settings).await?;
     let decision = match &start {
-        Some(start) => permitted(&settings.instance, &data, &state, start),
+        Some(start) => start::decide(&StartFacts::new(
+            Starter::Agent(start),
+            &settings.instance,
+            &data,
+            &state,
+        ))
+        .alone(),
         None => {
             let decision = decide_without_permit(context, settings, &data, &state).await;
             permits.clear_operator_stop().map_err(|error| unprepared(&error))?;
@@ -76,8 +85,21 @@ pub async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> Start
         Ok(read) => read,
         Err(problem) => return StartDecision::Pending(problem.clause()),
     };
-    let usual = decide(context, &settings, &data, &state);
-    unless_diverged(usual, context, &settings, &data, &state).await
+    let with_stores = async {
+        let stores = read_stores(context, &settings, &state).await;
+        decide(context, &settings, &data, &state, &stores).await
+    };
+    let refusal_without = async {
+        sleep(POD_PATIENCE).await;
+        match decide(context, &settings, &data, &state, &Stores::Unread).await {
+            StartDecision::Start(_) | StartDecision::Unknown(_) => pending().await,
+            no @ (StartDecision::Pending(_) | StartDecision::Fenced(_)) => no,
+        }
+    };
+    tokio::select! {
+        decision = with_stores => decision,
+        refusal = refusal_without => refusal,
+    }
 }
 
 /// Decides about a start that the agent did not ask for. If only the lock table can tell, it is tried for the
@@ -90,8 +112,7 @@ async fn decide_without_permit(
 ) -> StartDecision {
     let until = Instant::now() + TABLE_TIMEOUT;
     loop {
-        let usual = decide_once(context, settings, data, state);
-        let decision = unless_diverged(usual, context, settings, data, state).await;
+        let decision = decide_once(context, settings, data, state).await;
         if !matches!(decision, StartDecision::Unknown(_)) || Instant::now() >= until {
             return decision;
         }
@@ -105,15 +126,20 @@ async fn decide_once(
     data: &MemberData,
     state: &PersistentState,
 ) -> StartDecision {
-    if settings.restart_means == RestartMeans::Restore {
-        let decision = restarting::decide_start(context, settings, data, state).await;
-        if state.seat_id.is_some() || !matches!(decision, StartDecision::Pending(_)) {
-            return decision;
+    // Both at once, so that a lock table that does not answer is waited for only once.
+    let (stores, meaning) = tokio::join!(read_stores(context, settings, state), async {
+        match settings.restart_means {
+            RestartMeans::Restore => {
+                Some(restarting::decide_start(context, settings, data, state).await)
+            }
+            RestartMeans::Resume => None,
         }
-        let (table, _) = read_table(context, settings, state).await;
-        return unless_added_by_hand(decision, context, settings, data, state, &table).await;
+    });
+    match (decide(context, settings, data, state, &stores).await, meaning) {
+        // This start may have asked for a restore.
+        (StartDecision::Start(_), Some(meaning)) if state.seat_id.is_some() => meaning,
+        (decision, _) => decision,
     }
-    decide(context, settings, data, state).await
 }
 
 async fn decide(
@@ -121,50 +147,22 @@ async fn decide(
     settings: &Settings,
     data: &MemberData,
     state: &PersistentState,
+    stores: &Stores,
 ) -> StartDecision {
-    let (table, records) = read_table(context, settings, state).await;
-    let decision = gate(&settings.instance, data, state, &table);
-    let decision = unless_outdated(decision, data, state, &records);
-    unless_added_by_hand(decision, context, settings, data, state, &table).await
-}
-
-async fn unless_added_by_hand(
-    decision: StartDecision,
-    context: &Context<'_>,
-    settings: &Settings,
-    data: &MemberData,
-    state: &PersistentState,
-    table: &StoredCluster,
-) -> StartDecision {
-    let Some(node) = settings.own_seat() else { return decision };
     let joins = |(name, value): &(String, String)| {
         name == "ETCD_INITIAL_CLUSTER_STATE" && value == "existing"
     };
-    let joins = settings.etcd_environment.iter().any(joins);
-    let decision = boot::unless_added_by_hand(decision, (node, joins), data, state, table);
-    let Some(start) = EmptyStart::of(&decision, node, data, table) else { return decision };
-    check_empty_start(&*context.etcd, start, &settings.seats).await.unwrap_or(decision)
-}
-
-/// The `usual` decision, unless this node's data has diverged. Both are made at once, so that a lock table that does
-/// not answer is waited for only once.
-async fn unless_diverged(
-    usual: impl Future<Output = StartDecision>,
-    context: &Context<'_>,
-    settings: &Settings,
-    data: &MemberData,
-    state: &PersistentState,
-) -> StartDecision {
-    let comparing = async {
-        let (executor, uid) = open_cluster(context, settings, state).await.ok()??;
-        let decision = executor.gate_for_diverged(&uid, data, state).await;
-        decision
-            .inspect_err(|why| tracing::warn!("could not check for diverged data: {}", why.text))
-            .ok()?
-    };
-    let (usual, diverged) = tokio::join!(usual, timeout(TABLE_TIMEOUT, comparing));
+    let starter = Starter::Gate { joins: settings.etcd_environment.iter().any(joins) };
     let other_dir = context.factory.other_data_dir(settings);
-    unless_elsewhere(diverged.ok().flatten().unwrap_or(usual), other_dir.as_ref())
+    let (table, executor) = match stores {
+        Stores::Unread => (Table::Unread, None),
+        Stores::NotFounded => (Table::NotFounded, None),
+        Stores::Read(executor, records, added) => (Table::Read(records, added), Some(&**executor)),
+    };
+    let mut facts = StartFacts::new(starter, &settings.instance, data, state);
+    (facts.name, facts.configured) = (&settings.name, &settings.seats);
+    (facts.table, facts.other_dir) = (table, other_dir.as_ref());
+    decide_at_gate(facts, &*context.factory.machine(settings), &*context.etcd, executor).await
 }
 
 /// `reconfigure --stopped`: records for the agent whether an operator stopped etcd's unit.
@@ -248,20 +246,18 @@ fn report_decision(
     }
 }
 
-/// Reads the cluster's records. If the lock table does not answer in time, there are none.
-async fn read_table(
+/// Reads the cluster's records, unless the stores take too long.
+async fn read_stores(
     context: &Context<'_>,
     settings: &Settings,
     state: &PersistentState,
-) -> (StoredCluster, Arc<Records>) {
+) -> Stores {
     let reading = async {
         let Some((executor, uid)) = open_cluster(context, settings, state).await? else {
-            return Ok((StoredCluster::NotFounded, Arc::default()));
+            return Ok(Stores::NotFounded);
         };
-        let records = read_records(&executor, uid).await?;
-        // a table that lost the cluster's record proves nothing about this machine
-        let table = records.ctrl.clone().map_or(StoredCluster::Unread, StoredCluster::Read);
-        Ok::<_, Problem>((table, records))
+        let (records, added) = stores::read_table(&executor, &uid).await?;
+        Ok::<_, Problem>(Stores::Read(executor.into(), records, added))
     };
     match timeout(TABLE_TIMEOUT, reading).await {
         Ok(Ok(read)) => return read,
@@ -274,5 +270,5 @@ async fn read_table(
         }
         Err(_) => tracing::warn!("decided without the lock table, which does not answer"),
     }
-    (StoredCluster::Unread, Arc::default())
+    Stores::Unread
 }

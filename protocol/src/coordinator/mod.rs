@@ -141,6 +141,7 @@ impl Coordinator {
             }
         }
         self.settle_uid();
+        self.watch_for_original(now);
         if concerns_checks {
             self.advance_checks(now);
         }
@@ -314,7 +315,9 @@ impl Coordinator {
                 let older = outdated.and_then(|_| self.last_view(now).ok());
                 let stated = older.and_then(|older| older.record_member_again());
                 let seatless = self.view_without_seat(now).map(|view| view.seatless_steps());
-                let steps = [alone, stated].into_iter().chain(seatless.into_iter().flatten());
+                let steps = [self.stop_clone(), alone, stated]
+                    .into_iter()
+                    .chain(seatless.into_iter().flatten());
                 let steps = steps.chain([first, reason.map(Step::Wait)]);
                 return steps.flatten().collect();
             }
@@ -322,6 +325,8 @@ impl Coordinator {
         let mut steps = Vec::new();
         steps.extend(view.overdue_upload());
         steps.extend(view.member_part());
+        steps.extend(view.keep_hold(true));
+        steps.extend(view.ask_for_original());
         steps.extend(view.pace_part());
         steps.extend(view.ask_cloud());
         steps.extend(view.attest_silent());
@@ -425,6 +430,7 @@ impl Coordinator {
         if let Some(another) = self.serves_another_cluster(ctrl, seat, records, observation) {
             return Err(another);
         }
+        self.why_clone().map_or(Ok(()), Err)?;
         let mine = records.seat(seat.id);
         let view = ClusterView {
             now,

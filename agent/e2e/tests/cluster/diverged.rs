@@ -659,7 +659,7 @@ async fn the_others_regain_quorum_once_the_forced_member_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
+async fn no_agent_or_gate_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
     let mut cluster = founded_by_hand().await;
     put(&cluster, 0, "/old").await;
     // Leases add entries and no revision, so that only the raft index tells the two histories apart.
@@ -677,6 +677,8 @@ async fn no_agent_starts_a_member_beside_a_rebuilt_majority_with_its_ids() {
         put(&cluster, 1, "/new").await;
     }
 
+    let refusal = cluster::exits(&cluster.hosts[0], "reconfigure", 1).await;
+    assert!(says(&refusal, "has quorum at raft index"), "{refusal}");
     cluster.hosts[0].start_agent().expect("it starts");
     let refuses = async |it: &Cluster| {
         let (_, text) = run(&it.hosts[0], &["status"]).await;
@@ -765,6 +767,40 @@ async fn a_member_that_was_restored_into_its_cluster_has_diverged() {
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 1, "replace").await;
     succeeds(&cluster, &["status", "--exit-code"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_gate_remembers_diverged_data_while_nothing_answers() {
+    let mut cluster = founded_by_hand().await;
+    protect(&mut cluster).await;
+    put(&cluster, 0, "/old").await;
+    let (file, host) = (save_by_hand(&cluster), &mut cluster.hosts[2]);
+    host.power_off().expect("it ends");
+    // As in etcd's manual, only `member` is exchanged.
+    let (restored, member) = (file.with_extension("etcd"), host.data_dir().join("member"));
+    restore_into(host, &file, &restored);
+    std::fs::remove_dir_all(&member).expect("it is removed");
+    std::fs::rename(restored.join("member"), member).expect("it is moved");
+    host.start_agent().expect("it starts");
+    let hold = host.state_dir().join("start-held");
+    cluster
+        .until("starts are held", async |_| hold.exists().then_some(()))
+        .await
+        .expect("they are");
+
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it ends"));
+    cluster.stores.tables.cut(true);
+    let refusal = cluster::exits(&cluster.hosts[2], "reconfigure", 1).await;
+    assert!(says(&refusal, "start-held"), "{refusal}");
+    cluster::exits(&cluster.hosts[0], "reconfigure", 0).await;
+
+    cluster.stores.tables.cut(false);
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    choose(&cluster, 1, "replace").await;
+    cluster
+        .until("the hold ends", async |_| (!hold.exists()).then_some(()))
+        .await
+        .expect("it does");
 }
 
 /// A cluster whose last member lacks `/majority`, and whose rollback waits for an approval.

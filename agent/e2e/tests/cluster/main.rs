@@ -3,6 +3,7 @@
 mod cluster;
 mod adopt;
 mod checks;
+mod clones;
 mod credentials;
 mod damaged_logs;
 mod diverged;

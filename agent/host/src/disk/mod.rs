@@ -35,6 +35,7 @@ use protocol::{
         TableState,
     },
     provenance::Provenance,
+    start::HOLD_FILE,
 };
 use rustix::{
     fs::{Access, Mode, OFlags, access, open, stat, statvfs},
@@ -300,6 +301,23 @@ impl Machine for Disk {
     async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError> {
         let uid = uid.to_owned();
         self.change(move |disk| disk.memory.remember_seat(&uid, seat_id)).await
+    }
+
+    async fn is_held(&self) -> Option<bool> {
+        let found = self.on_disk(|disk| Ok(durable::exists(&disk.state_dir.join(HOLD_FILE)).ok()));
+        Some(found.await.ok().flatten().unwrap_or(true))
+    }
+
+    async fn hold(&self, why: Option<&str>) -> Result<(), MachineError> {
+        let (path, line) = (self.state_dir.join(HOLD_FILE), why.map(|why| format!("{why}\n")));
+        self.change(move |_| {
+            let done = match line {
+                Some(line) => durable::write(&path, line.as_bytes()),
+                None => durable::remove(&path),
+            };
+            done.map_err(|why| memory_file::failed(&path, &why))
+        })
+        .await
     }
 
     async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError> {

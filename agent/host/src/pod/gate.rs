@@ -1,7 +1,7 @@
 //! The first process of etcd's container. It runs etcd as its child whenever that is allowed
 //! (docs/protocol/starting-etcd.md#etcd-in-a-static-pod).
 //!
-//! A start is allowed by the agent's permit, by the agent's answer, or by [`protocol::boot`] and the files of this
+//! A start is allowed by the agent's permit, by the agent's answer, or by [`start::decide`] and the files of this
 //! machine. The gate reads those files for the last time while it holds the start lock, and etcd inherits the lock.
 //! So an agent that wrote a fence marker and then found the lock free knows that no etcd will start.
 
@@ -14,9 +14,10 @@ use super::{
 use crate::disk::{Disk, durable};
 use agent_ports::machine::Machine as _;
 use protocol::{
-    boot::{self, StartDecision},
+    boot::StartDecision,
     cluster::Instance,
     observation::{MemberData, PersistentState},
+    start::{self, StartFacts, Starter},
 };
 use rustix::process::{Pid, Signal, kill_process};
 use std::{
@@ -147,23 +148,42 @@ impl Gate {
             Ok(seen) => seen,
             Err(why) => return Ok(Err(why)),
         };
-        let decision = match answers::ask(&self.files).await {
+        let agent_agrees = match answers::ask(&self.files).await {
             Some(answer) => {
                 let refusal = self.check_mount(answer.data_dir)?.or(answer.refusal);
                 self.was_refused.set(refusal.is_some());
-                let start = StartDecision::Start("the agent agrees".into());
-                refusal.map_or(start, StartDecision::Pending)
+                if let Some(why) = refusal {
+                    return Ok(Err(why));
+                }
+                true
             }
-            None if self.was_refused.get() => StartDecision::Pending(
-                "the agent refused this start, and does not answer now: start it".into(),
-            ),
-            None => {
-                let ran_at_setup = self.files.ran_at_setup().exists();
-                boot::gate_in_pod(&self.instance(), &data, &state, ran_at_setup)
+            None if self.was_refused.get() => {
+                let why = "the agent refused this start, and does not answer now: start it";
+                return Ok(Err(why.into()));
             }
+            None => false,
         };
         let joins = self.etcd.setting("initial-cluster-state").is_some_and(|it| it == "existing");
-        Ok(allowed(boot::unless_founding(decision, joins, &data)).map(|()| (data, state)))
+        let ran_at_setup = self.files.ran_at_setup().exists();
+        let starter = Starter::Pod { joins, ran_at_setup, agent_agrees };
+        Ok(self.allows(starter, &data, &state).await.map(|()| (data, state)))
+    }
+
+    async fn allows(
+        &self,
+        starter: Starter<'_>,
+        data: &MemberData,
+        state: &PersistentState,
+    ) -> Result<(), String> {
+        let me = self.instance();
+        let mut facts = StartFacts::new(starter, &me, data, state);
+        facts.is_held = self.disk.is_held().await == Some(true);
+        match start::decide(&facts).alone() {
+            StartDecision::Start(_) => Ok(()),
+            StartDecision::Pending(why)
+            | StartDecision::Fenced(why)
+            | StartDecision::Unknown(why) => Err(why),
+        }
     }
 
     async fn take_permit(&self) -> io::Result<Result<Permit, String>> {
@@ -176,12 +196,14 @@ impl Gate {
             self.was_refused.set(true);
             return Ok(Err(why));
         }
-        Ok(self.read().await.and_then(|(data, state)| {
-            // A container can't look up the volume's UUID, but this is the directory that the agent checked.
-            let data = MemberData { mounted: true, ..data };
-            let start = permit.start.to_start();
-            allowed(boot::permitted(&self.instance(), &data, &state, &start)).map(|()| permit)
-        }))
+        let (data, state) = match self.read().await {
+            Ok(seen) => seen,
+            Err(why) => return Ok(Err(why)),
+        };
+        // A container can't look up the volume's UUID, but this is the directory that the agent checked.
+        let data = MemberData { mounted: true, ..data };
+        let start = permit.start.to_start();
+        Ok(self.allows(Starter::Agent(&start), &data, &state).await.map(|()| permit))
     }
 
     /// An operator may have changed `REQUORUM_INSTANCE` since the container began.
@@ -251,15 +273,6 @@ impl Gate {
             tracing::warn!("etcd must not start: {why}. Run `requorum status` on this node");
         }
         drop(fs::write(self.files.presence(), why)); // a full /run must not keep etcd down
-    }
-}
-
-fn allowed(decision: StartDecision) -> Result<(), String> {
-    match decision {
-        StartDecision::Start(_) => Ok(()),
-        StartDecision::Pending(why) | StartDecision::Fenced(why) | StartDecision::Unknown(why) => {
-            Err(why)
-        }
     }
 }
 

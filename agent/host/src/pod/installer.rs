@@ -17,8 +17,9 @@ use crate::{
 };
 use agent_ports::{limits, machine::Machine as _};
 use protocol::{
-    boot::{self, StartDecision},
+    boot::StartDecision,
     cluster::Instance,
+    start::{self, StartFacts, Starter},
 };
 use std::{
     fs, io,
@@ -242,7 +243,11 @@ impl PodInstaller {
         let data = disk.data().await;
         match disk.memory().await {
             Ok(state) => {
-                boot::unless_founding(boot::gate_alone(instance, &data, &state), false, &data)
+                let starter =
+                    Starter::Pod { joins: false, ran_at_setup: true, agent_agrees: false };
+                let mut facts = StartFacts::new(starter, instance, &data, &state);
+                facts.is_held = disk.is_held().await == Some(true);
+                start::decide(&facts).alone()
             }
             Err(why) => StartDecision::Unknown(why.to_string()),
         }

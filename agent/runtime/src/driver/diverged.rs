@@ -1,15 +1,13 @@
 //! Compares this node's data with the cluster's history outside of the agent's loop: for the gate and for `setup`.
 
-use super::executor::Executor;
-use agent_ports::etcd::MemberEndpoint;
-use futures_util::future::join_all;
+use super::{executor::Executor, gate::decide_at_gate};
 use protocol::{
-    boot::{self, StartDecision, StoredCluster},
-    cluster::Seat,
+    boot::StartDecision,
     divergence::{Diverged, SeatHistory},
     event::Failure,
     observation::{MemberData, PersistentState, ProbeResult},
     provenance::Provenance,
+    start::{StartFacts, Starter, Table},
 };
 
 impl Executor {
@@ -30,34 +28,20 @@ impl Executor {
         Ok(both.and_then(|(history, found)| history.compare(&self.config.instance, &data, &found)))
     }
 
-    /// The gate's answer if this node's data has diverged. Data that starts is recorded first, because no agent may be
-    /// running, and the gates of its peers would take it for the recorded member.
+    /// The answer of [`decide_at_gate`], if this node's data has diverged.
     pub async fn gate_for_diverged(
         &self,
         uid: &str,
         data: &MemberData,
         state: &PersistentState,
     ) -> Result<Option<StartDecision>, Failure> {
-        let me = &self.config.instance;
-        let Some(found) = self.ports.machine.provenance(None).await else { return Ok(None) };
-        let (records, added) = self.read_table(uid).await?;
-        let ctrl = records.ctrl.as_ref().filter(|it| !it.reached().is_behind(state.reached()));
-        let history = SeatHistory::new(&records, &added, &self.config.name);
-        let Some((ctrl, history)) = ctrl.zip(history) else { return Ok(None) };
-        let Some(diverged) = history.compare(me, data, &found) else { return Ok(None) };
-        let ask = |seat: &Seat| {
-            let endpoint = MemberEndpoint::Client(seat.client_url.clone());
-            async move { self.ports.etcd.probe(&endpoint).await }
-        };
-        let asked = Vec::from_iter(history.other_seats().map(ask));
-        let answers = join_all(asked).await;
-        let answers = Vec::from_iter(answers.iter().filter_map(ProbeResult::status).cloned());
-        let decision = boot::gate(me, data, state, &StoredCluster::Read(ctrl.clone()));
-        let decision = history.unless_beside_cluster(decision, &diverged, &found, &answers);
-        if matches!(decision, StartDecision::Start(_)) {
-            let (change, addition) = history.record(Some(diverged));
-            self.write(uid, &change, Some(&addition)).await?;
+        if self.diverged_data(uid).await?.is_none() {
+            return Ok(None);
         }
-        Ok(Some(decision))
+        let (records, added) = self.read_table(uid).await?;
+        let starter = Starter::Gate { joins: false };
+        let mut facts = StartFacts::new(starter, &self.config.instance, data, state);
+        (facts.name, facts.table) = (&self.config.name, Table::Read(&records, &added));
+        Ok(Some(decide_at_gate(facts, &*self.ports.machine, &*self.ports.etcd, Some(self)).await))
     }
 }

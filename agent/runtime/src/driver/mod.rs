@@ -16,6 +16,7 @@ mod objects;
 mod node;
 mod diverged;
 mod own_endpoint;
+mod gate;
 mod peers;
 mod listing;
 pub mod alarms;
@@ -44,6 +45,7 @@ pub(crate) mod fakes;
 use crate::driver::failures::disk_failed;
 pub use executor::{Executor, NodeConfig, Ports};
 pub use failures::store_failed;
+pub use gate::decide_at_gate;
 pub use peers::check_empty_start;
 use protocol::{event::Failure, manifest::Manifest};
 pub use snapshot::{

@@ -10,12 +10,13 @@ use crate::driver::{
 use agent_ports::etcd::MemberEndpoint;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use protocol::{
-    boot::{StartDecision, permitted},
+    boot::StartDecision,
     cluster::ClusterId,
     effect::{EtcdEffect, MachineEffect, StartEtcd},
     event::{Failure, FailureKind, Outcome},
     extension::Reading,
     observation::{ContentCheck, NodeObservation, ProbeResult, Process},
+    start::{self, StartFacts, Starter},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -61,11 +62,12 @@ impl Executor {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,
         };
+        let is_held = self.ports.machine.is_held().await;
         let missing_dir = other_dir.as_ref().and_then(|it| it.missing_path()).map(String::from);
         let reading = match other_dir.filter(|_| missing_dir.is_none()) {
             Some(dir) => Some(Reading::OtherDataDir(dir)),
             None => self.provenance(&etcd).await.map(|mut found| {
-                found.missing_dir = missing_dir;
+                (found.missing_dir, found.is_held) = (missing_dir, is_held);
                 Reading::Provenance(found.into())
             }),
         };
@@ -162,7 +164,8 @@ impl Executor {
         }
         let machine = &self.ports.machine;
         let (data, memory) = (machine.data().await, machine.memory().await?);
-        match permitted(&self.config.instance, &data, &memory, start) {
+        let facts = StartFacts::new(Starter::Agent(start), &self.config.instance, &data, &memory);
+        match start::decide(&facts).alone() {
             StartDecision::Start(_) => Ok(()),
             StartDecision::Pending(text)
             | StartDecision::Fenced(text)

@@ -5,7 +5,10 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use protocol::{
     boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
+    effect::ExpectedMember,
+    observation::EtcdStatus,
     provenance::PeerCheck,
+    start::PeerAnswer,
 };
 
 async fn cluster_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<ClusterId> {
@@ -28,23 +31,62 @@ pub(super) async fn of_same_cluster(
     same.map(|(url, _)| url.clone()).collect()
 }
 
+/// At how many of these client URLs `member` answers.
+pub(super) async fn count_member(
+    etcd: &dyn Etcd,
+    urls: &[String],
+    member: &ExpectedMember,
+) -> usize {
+    let answers = join_all(urls.iter().map(|url| status_at(etcd, url))).await;
+    answers.into_iter().flatten().filter(|it| member.is(it.cluster_id, it.member_id)).count()
+}
+
+async fn status_at(etcd: &dyn Etcd, client_url: &str) -> Option<EtcdStatus> {
+    etcd.probe(&MemberEndpoint::Client(client_url.into())).await.status().cloned()
+}
+
+/// A status that shows all that was committed before the call, if it proves a quorum. A probe reads the status before
+/// the read that makes a follower catch up.
+async fn current_status(etcd: &dyn Etcd, client_url: &str) -> Option<EtcdStatus> {
+    let first = status_at(etcd, client_url).await?;
+    if !first.linearizable {
+        return Some(first);
+    }
+    Some(status_at(etcd, client_url).await.filter(|it| it.linearizable).unwrap_or(first))
+}
+
 /// Why the agent must not start its member, if a peer's answer shows that.
 pub(super) async fn check_start(etcd: &dyn Etcd, check: &PeerCheck) -> Option<String> {
-    let ask = |peer: &Seat| {
-        let endpoint = MemberEndpoint::Client(peer.client_url.clone());
-        async move { etcd.probe(&endpoint).await.status().filter(|it| check.is_decided_by(it)).cloned() }
-    };
     let mut asked = FuturesUnordered::new();
     for peer in &check.peers {
-        asked.push(async move { (peer, ask(peer).await) });
+        asked.push(async move { (peer, current_status(etcd, &peer.client_url).await) });
     }
     while let Some((peer, answer)) = asked.next().await {
-        let Some(first) = answer else { continue };
-        check.refusal(peer, &first)?;
-        // A probe reads the status before the read that makes a follower catch up.
-        return check.refusal(peer, &ask(peer).await.unwrap_or(first));
+        let Some(answer) = answer else { continue };
+        let refusal = check.refusal(peer, &answer);
+        if refusal.is_some() || check.is_decided_by(&answer) {
+            return refusal;
+        }
     }
     None
+}
+
+/// The answers of the etcds at these client URLs. `lists_members`: each must also give its member list.
+pub(super) async fn ask(
+    etcd: &dyn Etcd,
+    urls: Vec<String>,
+    lists_members: bool,
+) -> Vec<PeerAnswer> {
+    let ask = |url: String| async move {
+        let status = current_status(etcd, &url).await?;
+        let members = match lists_members {
+            true => etcd.addresses(&MemberEndpoint::Client(url.clone())).await.ok()?,
+            false => Vec::new(),
+        };
+        let listed = members.into_iter().map(|[_, peer, client]| (peer, !client.is_empty()));
+        Some(PeerAnswer::new(url, status, listed.collect()))
+    };
+    join_all(urls.into_iter().map(ask)).await.into_iter().flatten().collect()
 }
 
 /// The gate's refusal, if the peers' member lists forbid this start.
@@ -53,16 +95,8 @@ pub async fn check_empty_start<'a>(
     mut start: EmptyStart<'a>,
     configured: &'a [Seat],
 ) -> Option<StartDecision> {
-    let ask = |url: &str| {
-        let endpoint = MemberEndpoint::Client(url.into());
-        async move { Some((cluster_at(etcd, &endpoint).await?, etcd.addresses(&endpoint).await.ok()?)) }
-    };
-    let asked = Vec::from_iter(start.targets(configured).into_iter().map(ask));
-    for (cluster_id, members) in join_all(asked).await.into_iter().flatten() {
-        for [_, peer_url, client_url] in members {
-            start.add(cluster_id, &peer_url, !client_url.is_empty());
-        }
-    }
+    let urls = start.targets(configured).into_iter().map(Into::into).collect();
+    ask(etcd, urls, true).await.iter().for_each(|answer| answer.add_to(&mut start));
     start.refusal()
 }
 

@@ -6,12 +6,13 @@
 use crate::driver::{
     executor::Executor,
     failures::{EffectResult, unavailable},
+    peers,
     snapshot::failure::{DataFailure, DataResult},
 };
 use protocol::{
     checks::CheckInput,
     cluster::{Instance, SeatId},
-    effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
+    effect::{DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
     event::Outcome,
     extension::{Addition, Reading},
     registry::RecordChange,
@@ -119,14 +120,7 @@ async fn dispatch(
             return Ok((outcome, Some(Reading::Checks(reports))));
         }
         Effect::Observe { check_at } => return executor.observe(*check_at).await,
-        Effect::Machine(effect) => {
-            if let Some(Addition::PeerCheck(check)) = addition
-                && let Some(refusal) = super::peers::check_start(&*executor.ports.etcd, check).await
-            {
-                return Err(unavailable(refusal));
-            }
-            executor.change_machine(effect).await
-        }
+        Effect::Machine(effect) => change_machine(executor, effect, addition).await,
         Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
             if addition == Some(&Addition::Diverged) =>
         {
@@ -148,10 +142,30 @@ async fn dispatch(
         Effect::Etcd(_) if addition == Some(&Addition::Seal) => {
             return Ok((executor.seal().await?, Some(Reading::Sealed)));
         }
+        Effect::Etcd(EtcdEffect::Ping(urls)) if let Some(Addition::Member(member)) = addition => {
+            let count = peers::count_member(&*executor.ports.etcd, urls, member).await;
+            return Ok((Outcome::Answering(count), (count > 0).then_some(Reading::MemberAnswers)));
+        }
         Effect::Etcd(effect) => executor.change_etcd(effect).await,
         Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,
     };
     Ok((outcome?, None))
+}
+
+async fn change_machine(
+    executor: &Executor,
+    effect: &MachineEffect,
+    addition: Option<&Addition>,
+) -> EffectResult {
+    if let Some(Addition::PeerCheck(check)) = addition
+        && let Some(refusal) = peers::check_start(&*executor.ports.etcd, check).await
+    {
+        return Err(unavailable(refusal));
+    }
+    if let Some(Addition::Hold(why)) = addition {
+        executor.ports.machine.hold(why.as_deref()).await?;
+    }
+    executor.change_machine(effect).await
 }
 
 async fn move_data(

@@ -72,6 +72,8 @@ pub(crate) struct VolatileState {
     /// When this process last wrote the record of its diverged data.
     pub(crate) diverged_written: Option<Moment>,
     pub(crate) rewind: RewindWatch,
+    /// Whether this process has seen the original of this machine at work, at another address.
+    pub(crate) has_seen_original: bool,
     /// Whether the last work that began in the data lane saves diverged data.
     pub(crate) saves_diverged: bool,
     /// When the last save of diverged data began, and its manifest's key.
@@ -116,6 +118,11 @@ impl VolatileState {
         match reading {
             Some(Reading::Fields(added)) => self.take_added(added),
             Some(Reading::Sealed) if *outcome == Outcome::Ok => self.etcd.sealed = Some(asked),
+            Some(Reading::MemberAnswers) => {
+                // An etcd that runs here may be the one that has answered.
+                let observed = self.machine.observation.as_ref();
+                self.has_seen_original |= observed.is_some_and(|(_, it)| it.process.is_stopped());
+            }
             Some(Reading::OtherDataDir(dir)) => {
                 (self.provenance, self.rewind) = Default::default();
                 self.other_data_dir = Some(dir);

@@ -3,24 +3,20 @@
 
 use crate::{
     change,
-    cluster::{Seat, blocking},
-    coordinator::{
-        cluster_view::{ClusterView, Step},
-        state::Coordinator,
-    },
+    cluster::blocking,
+    coordinator::cluster_view::{ClusterView, Step},
     divergence::SeatHistory,
     effect::{DataEffect, MachineEffect, TableEffect},
     extension::Addition,
     limits::FAILURES_OF_A_LEADER,
     observation::LogState,
-    provenance::{Origin, PeerCheck, Provenance},
+    provenance::{Origin, Provenance},
     reason::ReasonCode,
     registry::{
         Phase,
         added::{Cause, Diverged, DivergedData, RecordedOrigin},
     },
     source,
-    time::Moment,
 };
 use alloc::{format, string::String};
 
@@ -258,19 +254,6 @@ impl<'a> ClusterView<'a> {
         )
     }
 
-    /// The comparison with peers to run before etcd starts, if the member has ever had quorum.
-    pub(super) fn peer_check(&self) -> Option<Addition> {
-        self.history().origin()?;
-        self.core.peer_check(self.now, self.history().other_seats())
-    }
-
-    /// The voters that have the recorded ids but a different log. Removed members are omitted: they can reach no peer.
-    fn other_logs(&self) -> impl Iterator<Item = (&'a Seat, &Diverged)> {
-        self.diverged_seats().filter(|(seat, it)| {
-            matches!(it.data.cause, Cause::OtherLog | Cause::Copied) && self.ctrl.is_member(seat.id)
-        })
-    }
-
     /// Stops a recorded member that can have quorum only with peers that serve another log. raft would mix the two,
     /// and the mixture would be saved as the backup.
     pub(super) fn leave_diverged_peers(&self) -> Option<Step> {
@@ -279,45 +262,12 @@ impl<'a> ClusterView<'a> {
         }
         // Older copies have a recorded origin. This member may be one of them, which it finds out only while it runs.
         let is_new = |origin| self.added().origins.values().all(|it| it.digest != Some(origin));
-        let serves = self
+        let history = self.history();
+        let serves = history
             .other_logs()
             .any(|(seat, it)| it.data.origin.is_some_and(is_new) && self.serves_diverged(seat, it));
         let text = "stops etcd, because the diverged members would overwrite its data";
-        (serves && self.other_logs().count() >= blocking(self.ctrl.members.len()))
+        (serves && history.other_logs().count() >= blocking(self.ctrl.members.len()))
             .then(|| Step::act(MachineEffect::Stop, ReasonCode::Degraded, text))?
-    }
-
-    /// Keeps a recorded member stopped if peers with the recorded ids but a different log have a quorum, or are needed
-    /// for one. raft would overwrite one of the two histories.
-    pub(crate) fn await_diverged_peers(&self) -> Option<Step> {
-        let text =
-            "etcd stays stopped, because it could overwrite the diverged data of other members";
-        (self.other_logs().any(|(_, it)| it.data.has_quorum)
-            || self.other_logs().count() >= blocking(self.ctrl.members.len()))
-        .then(|| Step::wait(ReasonCode::Degraded, text))?
-    }
-}
-
-impl Coordinator {
-    /// The comparison with peers to run before etcd starts, unless the member has just had quorum. A peer's data may
-    /// have been changed without its agent noticing.
-    pub(super) fn peer_check<'a>(
-        &self,
-        now: Moment,
-        peers: impl Iterator<Item = &'a Seat>,
-    ) -> Option<Addition> {
-        if self.known.etcd.reached.is_some_and(|(_, at)| now.since(at) < self.policy.timers.lin) {
-            return None;
-        }
-        let data = &self.known.machine.observation.as_ref()?.1.data;
-        let found =
-            self.known.provenance.as_deref().filter(|it| data.log.owner() == Some(it.owner()))?;
-        let check = PeerCheck {
-            peers: peers.cloned().collect(),
-            cluster_id: found.cluster_id,
-            revision: found.revision,
-            applied: data.database.as_ref().map(|it| it.last).unwrap_or_default(),
-        };
-        Some(Addition::PeerCheck(check.into()))
     }
 }

@@ -7,6 +7,8 @@ pub(crate) mod without_stores;
 pub(crate) mod progress;
 pub(crate) mod voting;
 pub(crate) mod running;
+mod starting;
+mod clones;
 pub(crate) mod takeover;
 pub(crate) mod seat;
 pub(crate) mod operator_stops;

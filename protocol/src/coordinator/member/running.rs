@@ -122,7 +122,7 @@ impl ClusterView<'_> {
             let text = "etcd stays stopped for the restore that was requested, provided that it begins soon";
             return Step::wait(ReasonCode::Requested, text);
         }
-        self.await_diverged_peers().or_else(|| self.forget_progress()).or_else(|| self.start(ran))
+        self.start(ran)
     }
 
     fn report_deleted_log(&self) -> Option<Step> {
@@ -154,8 +154,25 @@ impl ClusterView<'_> {
     }
 
     fn start(&self, ran: &MemberHost) -> Option<Step> {
-        if let Some(examined) = self.examine_data().filter(|_| self.starts_in_vain()) {
-            return Some(examined);
+        let join = self.beginning(ran).filter(|_| self.data().log == LogState::Missing);
+        let quarantined = self.observation.persistent_state.opened < self.ctrl.inc
+            && !mutant::is(Mutant::StartUnquarantined);
+        let needs_settings = quarantined || join.is_some();
+        let seen = self.held().filter(|_| mutant::is(Mutant::StartForeign));
+        let member = ExpectedMember {
+            member_id: seen.unwrap_or(ran.member_id),
+            cluster_id: self.ctrl.cluster_id,
+        };
+        let start = StartEtcd { quarantined, member, join };
+        let check = match self.decide_start(&start) {
+            Ok(check) => check,
+            Err(refusal) => return Some(Step::Wait(refusal)),
+        };
+        let step = self
+            .forget_progress()
+            .or_else(|| self.examine_data().filter(|_| self.starts_in_vain()));
+        if step.is_some() {
+            return step;
         }
         if self.core.known.etcd.waits_to_start(self.now, self.timers()) {
             return Step::wait(
@@ -163,22 +180,11 @@ impl ClusterView<'_> {
                 "etcd exited right after starting; the agent will retry shortly",
             );
         }
-        let join = self.beginning(ran).filter(|_| self.data().log == LogState::Missing);
-        let quarantined = self.observation.persistent_state.opened < self.ctrl.inc
-            && !mutant::is(Mutant::StartUnquarantined);
-        if (quarantined || join.is_some())
-            && let Some(conflict) = self.conflict_here()
-        {
+        if needs_settings && let Some(conflict) = self.conflict_here() {
             return Some(conflict);
         }
-        let seen = self.held().filter(|_| mutant::is(Mutant::StartForeign));
-        let member = ExpectedMember {
-            member_id: seen.unwrap_or(ran.member_id),
-            cluster_id: self.ctrl.cluster_id,
-        };
-        let start = MachineEffect::Start(StartEtcd { quarantined, member, join });
         let text = "starts etcd with its data";
-        Step::act_with(start, self.peer_check(), ReasonCode::Restarting, text)
+        Step::act_with(MachineEffect::Start(start), check, ReasonCode::Restarting, text)
     }
 
     /// Whether etcd serves clients before the restored members were compared. Another attempt would lose the clients'

@@ -263,6 +263,7 @@ impl ClusterView<'_> {
         }
         let free = match &self.mine.owner {
             None => true,
+            Some(_) if self.is_claimed_by_a_clone() => true,
             // The owner may be an earlier process on this machine. An owner that still votes is another machine with
             // the same id. This process also waits if another agent took the seat from it.
             Some(owner)
@@ -273,6 +274,9 @@ impl ClusterView<'_> {
             }
             Some(_) => self.is_abandoned(),
         };
+        if let Some(wait) = self.await_original(free) {
+            return Some(wait);
+        }
         if !free {
             // The machine that ran the member may fence and run it without owning the seat.
             if self.ran_here() {

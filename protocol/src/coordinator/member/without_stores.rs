@@ -4,6 +4,7 @@
 //! starts a member that this machine's own record allows. That delay only makes stale reads from a minority rarer; the
 //! record and the marker alone keep the start safe.
 
+use super::starting;
 use crate::{
     boot::{self, AllowedStart, StartDecision, StoredCluster},
     coordinator::{cluster_view::Step, state::Coordinator},
@@ -11,6 +12,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{NodeObservation, PersistentState, Process},
     reason::{Reason, ReasonCode},
+    start::{StartFacts, Starter},
     time::{Moment, Span},
 };
 
@@ -51,13 +53,15 @@ impl Coordinator {
                 && now.since(*observed_at) <= self.policy.timers.gap
         });
         let (_, observation) = observation?;
+        let state = self.remembered(observation);
         let may = boot::may_start(
             &self.me.instance,
             &observation.data,
-            &self.remembered(observation),
+            &state,
             &self.last_read_cluster(),
         );
-        match (may, observation.process) {
+        let view = self.last_view(now).ok();
+        let step = match (may, observation.process) {
             (Err(StartDecision::Fenced(reason)), Process::Running { .. } | Process::Unknown) => {
                 Step::act(
                     MachineEffect::Stop,
@@ -65,20 +69,22 @@ impl Coordinator {
                     alloc::format!("stops etcd: {reason}"),
                 )
             }
-            (Ok(_), Process::Stopped) if self.is_outdated(observation) => None,
-            (Ok(_), Process::Stopped)
-                if self.last_view(now).is_ok_and(|it| {
-                    it.diverged.is_some() || it.await_diverged_peers().is_some()
-                }) =>
-            {
-                None
-            }
             (Ok(_), Process::Stopped) if self.is_table_untried(observation) => self.try_table(),
-            (Ok(may), Process::Stopped) => self.start_without_stores(now, may),
+            (Ok(may), Process::Stopped) => {
+                let facts = StartFacts {
+                    diverged: view.as_ref().and_then(|it| it.diverged.as_deref()),
+                    ..self.start_facts(now, Starter::AgentWithoutStores, &observation.data, &state)
+                };
+                self.start_without_stores(now, may, &facts)
+            }
             (Ok(_), _) if mutant::is(Mutant::SilenceStops) => {
                 Step::act(MachineEffect::Stop, ReasonCode::WithoutStores, "the stores are silent")
             }
             (Ok(_) | Err(_), _) => None,
+        };
+        match step {
+            None | Some(Step::Wait(_)) => view.and_then(|it| it.keep_hold(false)).or(step),
+            Some(Step::Do(..) | Step::DoWith(..)) => step,
         }
     }
 
@@ -95,13 +101,22 @@ impl Coordinator {
         Step::act(TableEffect::ReadRecords, ReasonCode::Blind, text)
     }
 
-    fn start_without_stores(&self, now: Moment, may: AllowedStart) -> Option<Step> {
+    fn start_without_stores(
+        &self,
+        now: Moment,
+        may: AllowedStart,
+        facts: &StartFacts<'_>,
+    ) -> Option<Step> {
         let tried = self.known.blind_since.map_or(Span(0), |since| now.since(since));
         if tried < self.policy.timers.alone
             || self.known.etcd.waits_to_start(now, &self.policy.timers)
         {
             return None;
         }
+        let check = match starting::decide(facts) {
+            Ok(check) => check,
+            Err(refusal) => return Some(Step::Wait(refusal)),
+        };
         let text = alloc::format!(
             "the lock table is unreachable or unusable, and this machine's own record allows it to run incarnation {}",
             may.inc
@@ -114,23 +129,7 @@ impl Coordinator {
         let member_id = observation.persistent_state.ran.as_ref()?.member_id;
         let member = ExpectedMember { member_id, cluster_id };
         let start = StartEtcd { quarantined: may.quarantined, member, join: None };
-        let start = MachineEffect::Start(start);
-        match self.peer_check(now, self.policy.seats.iter().filter(|it| it.name != self.me.name)) {
-            Some(check) => Step::act_with(start, check, ReasonCode::WithoutStores, text),
-            None => Step::act(start, ReasonCode::WithoutStores, text),
-        }
-    }
-
-    /// Whether the data in place is an older copy, according to the last read of the table.
-    fn is_outdated(&self, observation: &NodeObservation) -> bool {
-        let Some((_, records)) = &self.known.table.records else { return false };
-        let start = StartDecision::Start(alloc::string::String::new());
-        boot::unless_outdated(
-            start.clone(),
-            &observation.data,
-            &observation.persistent_state,
-            records,
-        ) != start
+        Step::act_with(MachineEffect::Start(start), check, ReasonCode::WithoutStores, text)
     }
 
     /// The cluster record that was read last, however long ago. Its decisions are final.

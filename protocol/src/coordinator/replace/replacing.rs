@@ -484,6 +484,9 @@ impl ClusterView<'_> {
     fn start_learner(&self, added: MemberId) -> Option<Step> {
         let member = ExpectedMember { member_id: added, cluster_id: self.ctrl.cluster_id };
         let start = StartEtcd { quarantined: false, member, join: Some(self.join(self.seat_id)) };
+        if let Err(refusal) = self.decide_start(&start) {
+            return Some(Step::Wait(refusal));
+        }
         Step::act(MachineEffect::Start(start), ReasonCode::Replacing, "starts the learner")
     }
 

@@ -12,10 +12,11 @@ use super::{
     world::{MACHINES, State, World},
 };
 use protocol::{
-    boot::{self, StartDecision, StoredCluster},
+    boot::StartDecision,
     cluster::{MemberId, quorum},
     effect::{Effect, MachineEffect, TableEffect},
     registry::{ClusterRecord, Evidence, Fence, Phase, Records, SeatRecord},
+    start::{self, StartFacts, Starter, Table, Verdict},
     vote::Health,
 };
 
@@ -202,15 +203,28 @@ fn is_fenced(machine: &ModelMachine, ctrl: &ClusterRecord, records: &Records) ->
 fn pod_may_start(machine: &ModelMachine, ctrl: &ClusterRecord) -> bool {
     let data = machine.data();
     let state = machine.memory();
-    let table = StoredCluster::Read(ctrl.clone());
-    let alone = boot::gate_in_pod(&machine.instance, &data, &state, false);
+    let starts = |facts: &StartFacts<'_>| {
+        // The peers may let an empty member in.
+        matches!(
+            start::decide(facts),
+            Verdict::Decided(StartDecision::Start(_)) | Verdict::AskPeers(_)
+        )
+    };
+    let pod = |agent_agrees| {
+        let starter = Starter::Pod { joins: true, ran_at_setup: false, agent_agrees };
+        starts(&StartFacts::new(starter, &machine.instance, &data, &state))
+    };
+    let (records, added) =
+        (Records { ctrl: Some(ctrl.clone()), ..Records::default() }, Default::default());
     let node = ctrl.seats.iter().find(|seat| usize::from(seat.id.0) == machine.seat);
-    let answer = node.map(|node| {
-        let decision = boot::gate(&machine.instance, &data, &state, &table);
-        boot::unless_added_by_hand(decision, (node, true), &data, &state, &table)
+    let agent_agrees = node.is_some_and(|node| {
+        let mut facts =
+            StartFacts::new(Starter::Gate { joins: true }, &machine.instance, &data, &state);
+        (facts.name, facts.configured) = (&node.name, &ctrl.seats);
+        facts.table = Table::Read(&records, &added);
+        starts(&facts)
     });
-    let starts = |it| matches!(boot::unless_founding(it, true, &data), StartDecision::Start(_));
-    !machine.gone && answer.into_iter().chain([alone]).any(starts)
+    !machine.gone && (pod(false) || (agent_agrees && pod(true)))
 }
 
 /// The fences of one attempt, with the records of their seats.

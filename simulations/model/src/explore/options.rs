@@ -8,9 +8,10 @@ use super::{
     world::{MACHINES, State, World},
 };
 use protocol::{
-    boot::{self, StartDecision, StoredCluster},
+    boot::StartDecision,
     cluster::blocking,
     effect::{Effect, TableEffect},
+    start::{self, StartFacts, Starter},
 };
 
 impl World {
@@ -104,7 +105,9 @@ impl World {
         may(FaultKind::LoseRoot, true, Mishap::LoseRoot(at));
         if left.has(FaultKind::Gate) && !runs {
             let (data, memory) = (machine.data(), machine.memory());
-            let decision = boot::gate(&machine.instance, &data, &memory, &StoredCluster::Unread);
+            let starter = Starter::Gate { joins: false };
+            let decision =
+                start::decide(&StartFacts::new(starter, &machine.instance, &data, &memory)).alone();
             may(FaultKind::Gate, matches!(decision, StartDecision::Start(_)), Mishap::AskGate(at));
         }
         into.extend(machine.forking.then_some(Action::Mishap(Mishap::Fork(at))));

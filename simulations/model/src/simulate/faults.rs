@@ -189,8 +189,7 @@ impl Sim {
                 }
             }
             Fault::GateRaces => {
-                let records = self.records();
-                if self.machines[machine].gate_allows_start(&records) {
+                if self.gate_allows_start(machine) {
                     self.follow_up(duration % 500, FollowUp::StartAfterGate(machine));
                 }
             }
@@ -286,9 +285,8 @@ impl Sim {
 
     /// Until a cluster is adopted, no agent starts etcd. Its own unit does, if the gate allows it.
     pub(super) fn start_unadopted(&mut self, machine: usize) {
-        let records = self.records();
         let adopted = self.options.adopted.is_none() || self.present() > 0;
-        if !adopted && self.machines[machine].gate_allows_start(&records) {
+        if !adopted && self.gate_allows_start(machine) {
             self.follow_up(GATE, FollowUp::StartAfterGate(machine));
         }
     }
@@ -380,8 +378,7 @@ impl Sim {
             FollowUp::MountOwnVolume(machine, volume) => self.mount_own_volume(machine, *volume),
             FollowUp::StartEtcd(machine) => {
                 self.machines[machine].stopped_by_operator = false;
-                let records = self.records();
-                if self.machines[machine].gate_allows_start(&records) {
+                if self.gate_allows_start(machine) {
                     self.follow_up(GATE, FollowUp::StartAfterGate(machine));
                 }
             }

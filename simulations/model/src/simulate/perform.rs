@@ -19,6 +19,7 @@ use protocol::{
     lock::LockKind,
     observation::{EtcdStatus, ProbeResult},
     registry::{Change, RecordChange, WriteOutcome},
+    start::{self, PeerAnswer, StartFacts, Starter, Table},
 };
 use std::sync::Arc;
 
@@ -42,8 +43,9 @@ impl Sim {
                 let here = &self.machines[machine];
                 let mut reading = here.provenance(&seen.etcd);
                 if let Some(Reading::Provenance(found)) = &mut reading {
-                    Arc::make_mut(found).was_started =
-                        self.started.get(&here.dir().fs) == Some(&found.member_id);
+                    let found = Arc::make_mut(found);
+                    found.was_started = self.started.get(&here.dir().fs) == Some(&found.member_id);
+                    found.is_held = self.seed.has_profile().then_some(here.is_held);
                 }
                 reading
             }
@@ -143,7 +145,12 @@ impl Sim {
                 None => self.start_etcd(machine, &start),
             },
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
-            Effect::Machine(effect) => self.change_machine(machine, &effect),
+            Effect::Machine(effect) => {
+                if let Some(Addition::Hold(why)) = addition {
+                    self.machines[machine].is_held = why.is_some();
+                }
+                self.change_machine(machine, &effect)
+            }
             Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
                 if addition == Some(Addition::Diverged) =>
             {
@@ -267,6 +274,32 @@ impl Sim {
         })
     }
 
+    /// Runs the gate of etcd's unit, and returns whether a start is queued. Only under a profile does it read all that
+    /// the real one does.
+    pub(super) fn gate_allows_start(&mut self, machine: usize) -> bool {
+        let records = self.records();
+        if !self.seed.has_profile() || !self.machines[machine].on || records.ctrl.is_none() {
+            return self.machines[machine].gate_allows_start(&records);
+        }
+        let added = self.table.added(self.bucket.uid().unwrap_or_default());
+        let is_read = self.table_answers(machine);
+        let table = if is_read { Table::Read(&records, &added) } else { Table::Unread };
+        let ask = |url: String| {
+            let at = (0..self.machines.len())
+                .find(|at| self.machines[*at].is_at(&url) && self.is_reachable(machine, *at))?;
+            let (_, own) = self.machines[at].running()?;
+            let leader = self.live_leader(at).filter(|_| self.is_linearizable(at));
+            let current = leader.and_then(|it| self.machines[it].running()).map(|it| it.1);
+            let status = current.unwrap_or(own).status(None, current.is_some(), None);
+            Some(PeerAnswer::new(url, EtcdStatus { member_id: own.id, ..status }, Vec::new()))
+        };
+        let here = &self.machines[machine];
+        let node = (&here.instance, &here.policy(&self.policy).seats[..]);
+        let (verdict, is_held) = here.gate(Starter::Gate { joins: false }, node, table, ask);
+        self.machines[machine].is_held = is_held;
+        self.machines[machine].allow_start(&verdict.alone())
+    }
+
     /// Reads the log in the machine's data directory.
     fn read_log(&mut self, machine: usize) -> Outcome {
         self.check_followed(machine, "shows the log of");
@@ -311,7 +344,9 @@ impl Sim {
         }
         // the agent checks again right before the start, because without a unit there is no other gate
         let here = &self.machines[machine];
-        let gate = boot::permitted(&here.instance, &here.data(), &here.memory(), start);
+        let (data, memory) = (here.data(), here.memory());
+        let facts = StartFacts::new(Starter::Agent(start), &here.instance, &data, &memory);
+        let gate = start::decide(&facts).alone();
         if let (
             Some(_),
             StartDecision::Pending(why) | StartDecision::Fenced(why) | StartDecision::Unknown(why),

@@ -5,7 +5,7 @@
 
 use super::etcd::MemberState;
 use protocol::{
-    boot::{self, StartDecision, StoredCluster},
+    boot::{self, StartDecision},
     cluster::{Digest, Instance, MemberId, Nonce},
     coordinator::Policy,
     effect::{MachineEffect, StartEtcd},
@@ -17,7 +17,8 @@ use protocol::{
         MemberHost, MemberLocation, NodeObservation, PersistentState, ProbeResult, Process,
     },
     plan::Plan,
-    registry::{ClusterRecord, Records},
+    registry::{ClusterRecord, Records, added::AddedFields},
+    start::{self, StartFacts, Starter, Table},
     time::Moment,
     version::InstalledVersions,
 };
@@ -133,6 +134,8 @@ pub struct Machine {
     pub at_quota: bool,
     /// Whether settings override how the agent starts etcd, so that clients always reach it.
     pub overridden: bool,
+    /// Whether the root disk has `start::HOLD_FILE`.
+    pub is_held: bool,
     /// Its clock.
     pub clock: Clock,
     /// The last observation of the disks. It is used again while nothing changes.
@@ -177,6 +180,7 @@ impl Machine {
             login_refused: None,
             at_quota: false,
             overridden: false,
+            is_held: false,
             clock,
             last_observed: None,
         }
@@ -284,17 +288,21 @@ impl Machine {
     /// (A3). Returns whether the gate allows the start. It needs the lock table only to recognize an older
     /// copy of a disk, and for a cluster that was not adopted yet.
     pub fn gate_allows_start(&mut self, records: &Records) -> bool {
-        let (data, memory) = (self.data(), self.memory());
         let asks = self.dir().older || self.root.ran.is_none();
-        let table = records.ctrl.clone().filter(|_| asks);
-        let table = table.map_or(StoredCluster::Unread, StoredCluster::Read);
-        let gate = boot::gate(&self.instance, &data, &memory, &table);
-        let gate = match table {
-            StoredCluster::Read(_) => boot::unless_outdated(gate, &data, &memory, records),
-            StoredCluster::Unread | StoredCluster::NotFounded => gate,
-        };
+        let added = AddedFields::default();
+        let table = if asks { Table::Read(records, &added) } else { Table::Unread };
+        let (data, memory) = (self.data(), self.memory());
+        let mut facts =
+            StartFacts::new(Starter::Gate { joins: false }, &self.instance, &data, &memory);
+        facts.table = table;
+        let decision = start::decide(&facts).alone();
+        self.allow_start(&decision)
+    }
+
+    /// Queues a start if the gate has allowed it, and returns whether one is queued.
+    pub(crate) fn allow_start(&mut self, decision: &StartDecision) -> bool {
         let idle = self.on && !self.frozen && self.etcd.is_none();
-        self.start_allowed |= idle && matches!(gate, StartDecision::Start(_));
+        self.start_allowed |= idle && matches!(decision, StartDecision::Start(_));
         self.start_allowed
     }
 

@@ -10,6 +10,7 @@
 pub mod etcd;
 pub mod instant_raft;
 pub mod log;
+mod gate;
 mod local;
 pub mod machine;
 mod manual;

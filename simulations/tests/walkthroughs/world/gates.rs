@@ -1,14 +1,13 @@
-//! Starts of etcd by the gate of a static pod (`agent/host/src/pod/gate.rs`).
+//! Starts of etcd by the gate of a unit (`agent/src/cli/gate.rs`) or of a static pod (`agent/host/src/pod/gate.rs`).
 
 use super::World;
 use protocol::{
-    boot::{self, StartDecision, StoredCluster, empty_member::EmptyStart},
+    boot::StartDecision,
     observation::PersistentState,
+    registry::WriteOutcome,
+    start::{PeerAnswer, Starter, Table, Verdict},
 };
-use simulations::world::{
-    machine::{EtcdProcess, Role},
-    seats,
-};
+use simulations::world::machine::{EtcdProcess, Role};
 
 impl World {
     /// The kubelet starts the container. `joins`: the manifest has `--initial-cluster-state=existing`. `ran-at-setup`:
@@ -16,17 +15,31 @@ impl World {
     pub(super) fn start_pod(&mut self, name: &str, words: &[&str]) {
         assert!(words.iter().all(|word| matches!(*word, "joins" | "ran-at-setup")), "{words:?}");
         let at = self.machine(name);
-        let here = &self.machines[at];
-        let data = here.data();
-        let decision = self.answer_to_pod(at).unwrap_or_else(|| {
-            boot::gate_in_pod(
-                &here.instance,
-                &data,
-                &here.memory(),
-                words.contains(&"ran-at-setup"),
-            )
-        });
-        let decision = boot::unless_founding(decision, words.contains(&"joins"), &data);
+        let (joins, ran_at_setup) = (words.contains(&"joins"), words.contains(&"ran-at-setup"));
+        let pod = |agent_agrees| Starter::Pod { joins, ran_at_setup, agent_agrees };
+        let agent = self.agents.iter().find(|agent| agent.machine == at && !agent.paused);
+        let reads_table = agent.map(|agent| !agent.cut && !self.table_cut);
+        let answer = reads_table.map(|it| self.ask_gate(at, Starter::Gate { joins: true }, it));
+        let decision = match answer {
+            None | Some(StartDecision::Unknown(_)) => self.ask_gate(at, pod(false), false),
+            Some(agreed @ StartDecision::Start(_)) => match self.ask_gate(at, pod(true), false) {
+                StartDecision::Start(_) => agreed,
+                refusal => refusal,
+            },
+            Some(refusal) => refusal,
+        };
+        self.start_if_allowed(name, &decision);
+    }
+
+    /// systemd starts etcd's unit, as after a boot.
+    pub(super) fn start_unit(&mut self, name: &str) {
+        let decision =
+            self.ask_gate(self.machine(name), Starter::Gate { joins: false }, !self.table_cut);
+        self.start_if_allowed(name, &decision);
+    }
+
+    fn start_if_allowed(&mut self, name: &str, decision: &StartDecision) {
+        let at = self.machine(name);
         self.print(name, &format!("{decision:?}"));
         if !matches!(decision, StartDecision::Start(_)) {
             return;
@@ -40,30 +53,48 @@ impl World {
         here.etcd = Some(EtcdProcess { quarantined: false, role: Role::Follower(None) });
     }
 
-    /// The answer of the machine's agent, if one runs and can tell (`agent/src/cli/gate.rs`).
-    fn answer_to_pod(&self, at: usize) -> Option<StartDecision> {
-        let agent = self.agents.iter().find(|agent| agent.machine == at && !agent.paused)?;
-        let records = Some(self.records()).filter(|_| !agent.cut && !self.table_cut);
-        let table = records.as_ref().map_or(StoredCluster::Unread, |records| {
-            records.ctrl.clone().map_or(StoredCluster::NotFounded, StoredCluster::Read)
-        });
-        let here = &self.machines[at];
-        let node = &seats(&[&here.name])[0];
-        let data = here.data();
-        let state = here.memory();
-        let decision = boot::gate(&here.instance, &data, &state, &table);
-        let decision = boot::unless_outdated(decision, &data, &state, &records.unwrap_or_default());
-        let decision = boot::unless_added_by_hand(decision, (node, true), &data, &state, &table);
-        let refusal = EmptyStart::of(&decision, node, &data, &table).and_then(|mut start| {
-            for (_, member) in self.machines.iter().filter_map(|peer| peer.running()) {
-                for listed in member.peers().iter().map(|peer| self.raft.listed(peer)) {
-                    start.add(member.cluster, &listed.peer_url, listed.started);
-                }
-            }
-            start.refusal()
-        });
-        Some(refusal.unwrap_or(decision))
-            .filter(|decision| !matches!(decision, StartDecision::Unknown(_)))
+    pub(super) fn ask_gate(
+        &mut self,
+        at: usize,
+        starter: Starter<'_>,
+        reads_table: bool,
+    ) -> StartDecision {
+        let (records, added) = (self.records(), self.table.added(&self.uid()));
+        let table = match (reads_table, &records.ctrl) {
+            (false, _) => Table::Unread,
+            (true, None) => Table::NotFounded,
+            (true, Some(_)) => Table::Read(&records, &added),
+        };
+        let node = (&self.identity(at, 0).instance, &self.policy_of(at).seats[..]);
+        let (verdict, is_held) =
+            self.machines[at].gate(starter, node, table, |url| self.ask_peer(at, url));
+        self.machines[at].is_held = is_held;
+        let Verdict::RecordFirst(why, write) = verdict else { return verdict.alone() };
+        let (uid, tag) = (self.uid(), self.table.tag());
+        let written = self.table.write_with(&uid, &write.0, Some(&write.1), &tag);
+        assert_eq!(written, WriteOutcome::Applied);
+        StartDecision::Start(why)
+    }
+
+    /// The machine that `from` reaches at this client URL.
+    pub(super) fn peer_at(&self, from: usize, client_url: &str) -> Option<usize> {
+        let is_near = |at: &usize| (*at < self.behind_link) == (from < self.behind_link);
+        let runs = |at: &usize| self.machines[*at].running().is_some();
+        (0..self.machines.len())
+            .filter(is_near)
+            .filter(runs)
+            .find(|at| self.machines[*at].is_at(client_url))
+    }
+
+    fn ask_peer(&self, from: usize, client_url: String) -> Option<PeerAnswer> {
+        let at = self.peer_at(from, &client_url)?;
+        let status = self.answer(at, None).status()?.clone();
+        let listed = self.machines[at].running()?.1.peers().iter().map(|it| self.raft.listed(it));
+        Some(PeerAnswer::new(
+            client_url,
+            status,
+            listed.map(|it| (it.peer_url, it.started)).collect(),
+        ))
     }
 
     /// Deletes the state directory (`state`), the fence marker on the data volume (`marker`), or the volume's record

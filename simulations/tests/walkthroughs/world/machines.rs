@@ -58,6 +58,16 @@ impl World {
         self.machines.len() - 1
     }
 
+    /// Copies a machine with its id and both disks. The copy is called `host`, and has that address.
+    pub(super) fn clone_machine(&mut self, name: &str, host: &str) {
+        let original = self.machines[self.machine(name)].clone();
+        let at = self.add_machine(name, host);
+        let copy = &mut self.machines[at];
+        (copy.root, copy.volume) = (original.root, original.volume);
+        copy.peer_url = format!("http://{host}:2380");
+        self.faults[at].mistaken_for = Some(original.instance);
+    }
+
     /// The identity of an agent process on a machine.
     pub(super) fn identity(&self, machine: usize, process: u64) -> Identity {
         let (here, faults) = (&self.machines[machine], &self.faults[machine]);

@@ -3,13 +3,14 @@
 
 use super::World;
 use protocol::{
-    boot::{self, StartDecision, StoredCluster},
+    boot::StartDecision,
     change,
     cluster::{Digest, member_id},
     event::Command,
     manifest::Manifest,
     registry::{Owner, WriteOutcome},
     restart::{self, RestartMeans, StartOutcome},
+    start::Starter,
 };
 use simulations::world::{
     etcd::{Entry, MemberState, Peer},
@@ -120,15 +121,14 @@ impl World {
         let urls =
             self.machines.iter().map(|machine| format!("{}={}", machine.name, machine.peer_url));
         let initial = urls.collect::<Vec<_>>().join(",");
-        let table = self.records().ctrl.clone();
-        let table = table.map_or(StoredCluster::NotFounded, StoredCluster::Read);
+        let is_founded = self.records().ctrl.is_some();
         let running = self.machines.iter().filter(|machine| machine.etcd.is_some()).count();
         let at = self.machine(name);
+        let decision = self.ask_gate(at, Starter::Gate { joins: false }, true);
         let here = &mut self.machines[at];
-        let decision = boot::gate(&here.instance, &here.data(), &here.memory(), &table);
         if matches!(decision, StartDecision::Start(_)) {
             let state = MemberState::founded(&here.peer_url, &initial, "etcd-cluster");
-            if table == StoredCluster::NotFounded && running == 0 {
+            if !is_founded && running == 0 {
                 self.raft.founded(state.peers());
             }
             here.dir_mut().member = Some(state);

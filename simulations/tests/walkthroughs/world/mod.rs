@@ -41,7 +41,10 @@ use simulations::world::{
     seats,
     stores::{Bucket, LockTable},
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// An event that waits in the queue.
 enum QueuedEvent {
@@ -268,7 +271,17 @@ impl World {
             Outcome::Records(_) => Some(Reading::Fields(self.table.added(core.uid()?))),
             Outcome::Ok if self.seals(agent, lane) => Some(Reading::Sealed),
             Outcome::Observed(seen) if self.reads_provenance => {
-                self.machines[*machine].provenance(&seen.etcd)
+                let here = &self.machines[*machine];
+                let mut reading = here.provenance(&seen.etcd);
+                if let Some(Reading::Provenance(found)) = &mut reading {
+                    Arc::make_mut(found).is_held = Some(here.is_held);
+                }
+                reading
+            }
+            Outcome::Answering(1..)
+                if matches!(self.agents[agent].additions[&lane], Some(Addition::Member(_))) =>
+            {
+                Some(Reading::MemberAnswers)
             }
             _ => None,
         }

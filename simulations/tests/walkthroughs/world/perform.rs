@@ -74,6 +74,18 @@ impl World {
         {
             return self.save_diverged(machine, inc, cluster_id);
         }
+        match (&self.agents[agent].additions[&effect.lane()], &effect) {
+            (Some(Addition::Hold(why)), _) => self.machines[machine].is_held = why.is_some(),
+            (Some(Addition::Member(member)), Effect::Etcd(EtcdEffect::Ping(urls))) => {
+                let found = urls
+                    .iter()
+                    .filter_map(|url| self.machines[self.peer_at(machine, url)?].running());
+                return Outcome::Answering(
+                    found.filter(|(_, it)| member.is(it.cluster, it.id)).count(),
+                );
+            }
+            _ => {}
+        }
         if self.seals(agent, effect.lane()) {
             return self.seal(machine);
         }

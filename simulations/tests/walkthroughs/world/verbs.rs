@@ -89,6 +89,8 @@ impl World {
             }
             ("etcd-runs", names) => self.run_etcd_without_agents(names),
             ("pod-starts", [name, words @ ..]) => self.start_pod(name, words),
+            ("unit-starts", [name]) => self.start_unit(name),
+            ("clone", [name, host]) => self.clone_machine(name, host),
             ("lose-files", [name, files @ ..]) => self.lose_files(name, files),
             ("new-cluster", [uid, from]) => self.found_from_snapshot(uid, from),
             ("first-start", [name]) => self.start_etcd_first(name),
@@ -365,6 +367,8 @@ impl World {
                 let seat_id = ctrl.seat_named(name).expect("a seat").id;
                 self.table.added(&self.uid()).diverged(&records, seat_id).is_some()
             }
+            Some(("runs", name)) => self.machines[self.machine(name)].etcd.is_some(),
+            Some(("held", name)) => self.machines[self.machine(name)].is_held,
             Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,
             Some(("attested", name)) => record(name).attest.is_some(),
             Some(("serving", count)) => self.serves() >= number(count) as usize,

@@ -1,0 +1,43 @@
+//! A gate that reads all that it can, as `agent/runtime/src/driver/gate.rs` does.
+
+use super::machine::Machine;
+use protocol::{
+    cluster::{Instance, Seat},
+    extension::Reading,
+    observation::ProbeResult,
+    start::{self, PeerAnswer, StartFacts, Starter, Table, Verdict},
+};
+
+impl Machine {
+    /// The verdict of the gate, which runs as `me` with these settings, and whether it leaves `start::HOLD_FILE`. `ask`:
+    /// the answer at a client URL.
+    pub fn gate(
+        &self,
+        starter: Starter<'_>,
+        (me, configured): (&Instance, &[Seat]),
+        table: Table<'_>,
+        ask: impl Fn(String) -> Option<PeerAnswer>,
+    ) -> (Verdict, bool) {
+        let (data, memory) = (self.data(), self.memory());
+        let reading = self.provenance(&ProbeResult::NoAnswer);
+        let mut facts = StartFacts::new(starter, me, &data, &memory);
+        facts.is_held = self.is_held;
+        if matches!(starter, Starter::Gate { .. }) {
+            (facts.name, facts.configured, facts.table) = (&self.name, configured, table);
+            if let Some(Reading::Provenance(found)) = &reading {
+                facts.provenance = Some(found);
+            }
+        }
+        let is_held = self.is_held || facts.hold().is_some();
+        let verdict = start::decide(&facts);
+        let Verdict::AskPeers(urls) = verdict else { return (verdict, is_held) };
+        let answers = Vec::from_iter(urls.into_iter().filter_map(ask));
+        facts.answers = Some(&answers);
+        (start::decide(&facts), is_held)
+    }
+
+    /// Whether its member has this client URL.
+    pub fn is_at(&self, client_url: &str) -> bool {
+        self.peer_url.strip_suffix("80") == client_url.strip_suffix("79")
+    }
+}
