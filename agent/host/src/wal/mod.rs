@@ -275,8 +275,7 @@ struct Frames<'a> {
 
 impl<'a> Frames<'a> {
     fn open(file: &'a WalFile, is_last: bool) -> Result<Self, WalError> {
-        let unread =
-            |why: io::Error| WalError::Unread(format!("{}: {why}", file.path.display()));
+        let unread = |why: io::Error| WalError::Unread(format!("{}: {why}", file.path.display()));
         let opened = File::open(&file.path).map_err(unread)?;
         let size = opened.metadata().map_err(unread)?.len();
         let reader = BufReader::with_capacity(1 << 18, opened);

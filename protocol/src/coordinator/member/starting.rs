@@ -87,6 +87,7 @@ impl ClusterView<'_> {
             (Some(_), true) | (None, _) => return None,
         };
         let effect = MachineEffect::StoreSeat(self.ctrl.uid.clone(), self.seat_id);
-        Step::act_with(effect, Addition::Hold(hold), ReasonCode::Restarting, text)
+        let code = if is_current { ReasonCode::Restarting } else { ReasonCode::WithoutStores };
+        Step::act_with(effect, Addition::Hold(hold), code, text)
     }
 }

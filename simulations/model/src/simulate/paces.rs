@@ -49,12 +49,14 @@ fn rests_on_silence(change: &Change) -> bool {
     }
 }
 
-/// The boot rule starts and stops etcd by the machine's own record, if the stores do not answer.
+/// The boot rule starts, stops and holds back etcd by what the machine knows, if the stores do not answer.
 fn changes_something(effect: &Effect, why: Option<ReasonCode>) -> bool {
     match effect {
         Effect::Table(effect) => matches!(effect, TableEffect::Write(_)),
         Effect::ExchangeVotes(vote) => vote.is_some(),
-        Effect::Machine(MachineEffect::Start(_)) => why != Some(ReasonCode::WithoutStores),
+        Effect::Machine(MachineEffect::Start(_) | MachineEffect::StoreSeat(..)) => {
+            why != Some(ReasonCode::WithoutStores)
+        }
         Effect::Machine(MachineEffect::Stop) => why != Some(ReasonCode::Fenced),
         Effect::Machine(_) => true,
         Effect::Etcd(effect) => !matches!(effect, EtcdEffect::ListMembers | EtcdEffect::Ping(_)),
