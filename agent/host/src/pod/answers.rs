@@ -16,11 +16,13 @@ use std::{
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{UnixListener, UnixStream},
-    time::timeout,
+    time::{Instant, sleep, timeout},
 };
 
 /// How long the gate waits for an answer before it decides alone.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
+/// How often it tries to reach an agent that is not running yet.
+const POLL: Duration = Duration::from_millis(100);
 
 /// What the agent sends to each connection.
 #[derive(Serialize, Deserialize)]
@@ -56,10 +58,17 @@ pub async fn serve(
     }
 }
 
-/// `None`: no agent answers.
-pub(super) async fn ask(files: &GateFiles) -> Option<Answer> {
+/// `None`: no agent answers. One that is not running is waited for until `expected_by`.
+pub(super) async fn ask(files: &GateFiles, expected_by: Option<Instant>) -> Option<Answer> {
     let mut answer = Vec::new();
-    let read = async { UnixStream::connect(files.socket()).await?.read_to_end(&mut answer).await };
+    let read = async {
+        loop {
+            match UnixStream::connect(files.socket()).await {
+                Err(_) if Some(Instant::now()) < expected_by => sleep(POLL).await,
+                agent => return agent?.read_to_end(&mut answer).await,
+            }
+        }
+    };
     timeout(TIMEOUT, read).await.ok()?.ok()?;
     serde_json::from_slice(&answer).ok()
 }

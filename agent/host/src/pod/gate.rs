@@ -32,7 +32,7 @@ use std::{
 };
 use tokio::{
     signal::unix::{self, SignalKind},
-    time::sleep,
+    time::{Instant, sleep},
 };
 
 /// How often the gate looks for a permit, or tries a lock.
@@ -62,7 +62,8 @@ pub async fn run(files: GateFiles, instance: Instance, command: &[String]) -> io
         tracing::warn!(%why, "can't copy etcd's programs for the agent");
     }
     let (has_copied, was_refused) = (copied.is_ok(), Cell::new(false));
-    let gate = Gate { files, instance, etcd, data_dir, disk, has_copied, was_refused };
+    let began = Instant::now();
+    let gate = Gate { files, instance, etcd, data_dir, disk, has_copied, began, was_refused };
     gate.note("");
     gate.run(&mut signals).await
 }
@@ -74,6 +75,7 @@ struct Gate {
     data_dir: PathBuf,
     disk: Disk,
     has_copied: bool,
+    began: Instant,
     /// The agent may know more than the files show, so its refusal stands while it is away.
     was_refused: Cell<bool>,
 }
@@ -148,7 +150,9 @@ impl Gate {
             Ok(seen) => seen,
             Err(why) => return Ok(Err(why)),
         };
-        let agent_agrees = match answers::ask(&self.files).await {
+        // After a boot the kubelet may be quicker than the agent, which alone can ask the peers.
+        let expected_by = state.uid.as_ref().map(|_| self.began + answers::TIMEOUT);
+        let agent_agrees = match answers::ask(&self.files, expected_by).await {
             Some(answer) => {
                 let refusal = self.check_mount(answer.data_dir)?.or(answer.refusal);
                 self.was_refused.set(refusal.is_some());

@@ -15,7 +15,7 @@ use agent_host::{
 use agent_ports::{machine::Machine, service::Service};
 use protocol::{
     boot::StartDecision,
-    cluster::Instance,
+    cluster::{Instance, SeatId},
     observation::{AttemptId, Process},
 };
 use rustix::process::{Pid, Signal, kill_process};
@@ -236,6 +236,33 @@ async fn without_an_agent_a_member_starts_unless_it_is_fenced() {
     assert!(refused.0.contains("fenced"), "{refused}");
     member.start_container();
     assert!(member.held_back().contains("fenced"));
+    assert_eq!(member.service().state().await, Process::Stopped);
+}
+
+#[tokio::test]
+async fn what_the_agent_knows_counts_although_it_starts_late_or_not_at_all() {
+    let mut member = Managed::with_record().await;
+    member.service().start(&member.founding(false)).await.expect("founded");
+    retry_etcdctl(member.client(), &["put", "a", "b"]);
+    member.service().stop().await.expect("stopped");
+    member.gate = None;
+    let disk = member.dirs.disk();
+    disk.remember_opened(1).await.expect("recorded");
+    disk.hold(Some("its data has diverged")).await.expect("recorded");
+    member.start_container();
+    assert!(member.held_back().contains("start-held"));
+
+    member.gate = None;
+    disk.hold(None).await.expect("removed");
+    disk.remember_seat("uid", SeatId(0)).await.expect("recorded");
+    member.start_container();
+    assert_eq!(member.probe("/livez"), "200");
+    let (files, data) = (member.files(), member.dirs.data());
+    let agent = answers::serve(&files, &data, async || StartDecision::Pending("a peer".into()));
+    tokio::select! {
+        ended = agent => panic!("{ended:?}"),
+        why = wait_until("the gate refuses", async || files.refusal()) => assert_eq!(why, "a peer"),
+    }
     assert_eq!(member.service().state().await, Process::Stopped);
 }
 
