@@ -40,7 +40,7 @@ mod witness;
 use crate::{
     change::ACQUIRE,
     cluster::{Digest, Seat},
-    effect::{Effect, EtcdEffect, Lane, TableEffect},
+    effect::{Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
     event::{Event, Outcome},
     extension::{Addition, Input, Reading},
     mutant::{self, Mutant},
@@ -56,7 +56,11 @@ pub use alarms::RaisedAlarm;
 use alloc::{boxed::Box, string::String, vec::Vec};
 use cluster_view::{ClusterView, Step};
 pub use known::commands::CommandReply;
-use known::{commands::PendingCommands, lanes::Lanes, volatile_state::VolatileState};
+use known::{
+    commands::PendingCommands,
+    lanes::{BACKOFF_DOUBLINGS, LEARNER_DOUBLINGS, Lanes},
+    volatile_state::VolatileState,
+};
 pub use member::takeover::THE_CLOUD;
 pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
 use pacing::Periods;
@@ -163,8 +167,14 @@ impl Coordinator {
         if let (Outcome::Answering(answering), Some(checks)) = (&outcome, &mut self.checks) {
             checks.take_ping(asked, *answering);
         }
+        if let Effect::Machine(MachineEffect::Start(start)) = &effect {
+            let added = self.known.table.ctrl().and_then(|ctrl| ctrl.op.as_ref()?.added);
+            self.known.etcd.is_learner = added == Some(start.member.member_id);
+        }
         if let Some(failure) = outcome.failure() {
-            self.lanes.failed(lane, now, failure.kind, &self.policy.timers);
+            let is_learner = lane == Lane::Machine && self.known.etcd.is_learner;
+            let doublings = if is_learner { LEARNER_DOUBLINGS } else { BACKOFF_DOUBLINGS };
+            self.lanes.failed(lane, now, failure.kind, &self.policy.timers, doublings);
             self.known.failed(now, &effect, failure.clone());
         } else {
             self.lanes.succeeded(lane);

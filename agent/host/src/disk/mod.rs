@@ -211,6 +211,17 @@ impl Disk {
         read_once(&self.last_index, &dir, || log::last_index_in(&dir))
     }
 
+    /// Deletes what a learner leaves that has reached no peer: an empty database and no log. Its start is retried
+    /// every few seconds, and would fill `.requorum/old`. What can't be deleted is moved aside like a member.
+    fn delete_unused_database(&self) {
+        let member = self.paths.member();
+        let (snap, file) = (member.join("snap"), member.join("snap/db"));
+        if matches!(self.log.find(), Ok(None)) && bolt::is_unused(&file).unwrap_or(false) {
+            let deleted = durable::remove(&file).and_then(|()| fs::remove_dir(snap));
+            drop(deleted.and_then(|()| fs::remove_dir(member)));
+        }
+    }
+
     fn record_ran(&self, ran: &MemberHost) -> Result<(), MachineError> {
         let objection = || boot::why_not_recorded(&self.observe(), ran);
         let plan = Some(ran.plan.as_str()).filter(|plan| !plan.is_empty());
@@ -348,6 +359,7 @@ impl Machine for Disk {
 
     async fn move_aside(&self, inc: u64) -> Result<(), MachineError> {
         self.change(move |disk| {
+            disk.delete_unused_database();
             disk.paths.move_aside(inc)?;
             disk.paths.forget_swap() // last: after a crash before it, the rest is still moved
         })

@@ -320,6 +320,33 @@ async fn a_member_moved_aside_is_kept() {
     assert_eq!(dirs.content(".requorum/old/inc-4-2/member").as_deref(), Some("two"));
 }
 
+/// Each retry of a learner that reaches no peer would otherwise leave an old member.
+#[tokio::test]
+async fn a_database_without_a_log_is_deleted_only_if_it_was_never_used() {
+    let dirs = Dirs::new();
+    let (own, peer, client) = (common::free_url(), common::free_url(), common::free_url());
+    let mut etcd = common::tool("etcd");
+    etcd.args(["--name=a", "--initial-cluster-state=existing", "--data-dir"]).arg(dirs.data());
+    etcd.args(["--listen-peer-urls", &own, "--initial-advertise-peer-urls", &own]);
+    etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
+    let exited = etcd.arg(format!("--initial-cluster=a={own},b={peer}")).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&exited.stderr).contains("cannot fetch cluster info"));
+    dirs.disk().remember_ran(&ran(4)).await.expect("ran");
+    let data = dirs.disk().data().await;
+    assert_eq!((data.log, data.occupied), (LogState::Missing, true));
+    dirs.disk().move_aside(4).await.expect("deleted");
+    assert!(!dirs.disk().data().await.occupied && !dirs.data().join(".requorum/old").exists());
+
+    let mut cluster = common::Cluster::start(1, &[]);
+    cluster.members[0].put("key", "value");
+    cluster.members[0].save(&dirs.state().join("db"));
+    cluster.kill_all();
+    fs::create_dir_all(dirs.data().join("member/snap")).expect("made");
+    fs::rename(dirs.state().join("db"), dirs.data().join("member/snap/db")).expect("moved");
+    dirs.disk().move_aside(4).await.expect("moved");
+    assert!(dirs.data().join(".requorum/old/inc-4-1/member/snap/db").exists());
+}
+
 /// If a restore was given up in the middle and an operator then replaces the member, the new member must not
 /// wait for the rest of the swap.
 #[tokio::test]

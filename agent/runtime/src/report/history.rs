@@ -7,6 +7,7 @@ pub(crate) mod incidents;
 
 use super::node::DecisionDocument;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// The only format so far.
 pub const SCHEMA: &str = "requorum.history/1";
@@ -148,6 +149,15 @@ impl HistoryEvent {
     }
 }
 
+/// The first step that an earlier event of its incarnation already tells, as each retry of a learner does.
+fn first_repetition(events: &[HistoryEvent]) -> Option<usize> {
+    let mut told = BTreeSet::new();
+    events.iter().position(|it| {
+        matches!(it.kind, EventKind::Step | EventKind::Replacement)
+            && !told.insert((it.inc, &it.by, &it.text))
+    })
+}
+
 impl HistoryDocument {
     /// A history without events.
     pub fn new(now: u64) -> Self {
@@ -197,7 +207,7 @@ impl HistoryDocument {
         self.events.insert(self.events.len() - later, event);
     }
 
-    /// The stored form. Old events are dropped until it fits, first those that may flood.
+    /// The stored form. Old events are dropped until it fits: first repetitions, then those that may flood.
     pub(crate) fn encode(&mut self) -> Vec<u8> {
         loop {
             let bytes = serde_json::to_vec(self).unwrap_or_default();
@@ -207,7 +217,8 @@ impl HistoryDocument {
             }
             for _ in 0..if excess > 0 { excess } else { self.events.len().div_ceil(10) } {
                 let old = &self.events[..self.events.len().saturating_sub(RECENT)];
-                self.events.remove(old.iter().position(|it| it.kind.may_flood()).unwrap_or(0));
+                let flooding = || old.iter().position(|it| it.kind.may_flood());
+                self.events.remove(first_repetition(old).or_else(flooding).unwrap_or(0));
             }
         }
     }
@@ -293,6 +304,15 @@ pub(crate) mod tests {
         let mut history = history(&[Healthy, Command, Replacement]);
         history.add(HistoryEvent { at: 1030, ..event(Degraded, 0) });
         assert_eq!(kinds(&history.events), [Healthy, Command, Replacement, Degraded]);
+    }
+
+    #[test]
+    fn a_night_of_retried_learners_does_not_push_out_the_failover() {
+        let retries = [Replacement, Step].repeat(600);
+        let mut history = history(&[&[Attempt, Restored][..], &retries].concat());
+        history.events.iter_mut().for_each(|it| it.text = format!("{:?}", it.kind));
+        history.encode();
+        assert_eq!(kinds(&history.events[..4]), [Attempt, Restored, Replacement, Step]);
     }
 
     #[test]

@@ -12,6 +12,8 @@ use alloc::collections::BTreeMap;
 
 /// A lane waits one poll after a failure, and twice as long after each of this many more.
 pub(crate) const BACKOFF_DOUBLINGS: u32 = 4;
+/// The same for the starts of a learner. The cluster lacks a voter meanwhile, and a start disturbs nobody.
+pub(crate) const LEARNER_DOUBLINGS: u32 = 2;
 
 /// All lanes of one agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -50,10 +52,17 @@ impl Lanes {
         self.busy[lane as usize].take()
     }
 
-    /// Starts the lane's backoff after a failure.
-    pub(crate) fn failed(&mut self, lane: Lane, now: Moment, kind: FailureKind, timers: &Timers) {
+    /// Starts the lane's backoff after a failure. It doubles at most `doublings` times.
+    pub(crate) fn failed(
+        &mut self,
+        lane: Lane,
+        now: Moment,
+        kind: FailureKind,
+        timers: &Timers,
+        doublings: u32,
+    ) {
         let failures = self.failures.entry(lane).or_insert(0);
-        let rest = timers.poll.times(1 << (*failures).min(BACKOFF_DOUBLINGS));
+        let rest = timers.poll.times(1 << (*failures).min(doublings));
         *failures = failures.saturating_add(1);
         self.not_before.insert(lane, now + rest);
         if kind != FailureKind::Bad {

@@ -2,7 +2,9 @@
 
 use crate::{
     cluster::{ClusterId, MemberId},
-    coordinator::known::{operator_stops::OperatorStops, progress::Progress},
+    coordinator::known::{
+        lanes::LEARNER_DOUBLINGS, operator_stops::OperatorStops, progress::Progress,
+    },
     effect::ListedMember,
     limits::Timers,
     member_data::EtcdVerdict,
@@ -52,6 +54,8 @@ pub(crate) struct EtcdHistory {
     /// How often etcd was started since it last answered, and when it was started last.
     pub(crate) starts: u32,
     pub(crate) started_at: Option<Moment>,
+    /// Whether that start was a learner's.
+    pub(crate) is_learner: bool,
     /// Since when etcd runs without having answered.
     pub(crate) unanswered: Option<Moment>,
     /// When this machine's member last proved a quorum, and of which cluster.
@@ -96,9 +100,11 @@ impl EtcdHistory {
         self.pings = Some(Pings { answering, first: same.map_or(now, |it| it.first), last: now });
     }
 
-    /// Whether etcd must wait before its next start. If it keeps exiting, the backoff doubles, up to 32 polls.
+    /// Whether etcd must wait before its next start. If it keeps exiting, the backoff doubles, up to 32 polls
+    /// for a voter.
     pub(crate) fn waits_to_start(&self, now: Moment, timers: &Timers) -> bool {
-        let rest = timers.poll.times(1 << self.starts.min(5));
+        let doublings = if self.is_learner { LEARNER_DOUBLINGS } else { 5 };
+        let rest = timers.poll.times(1 << self.starts.min(doublings));
         let again_at = self.started_at.filter(|_| self.starts > 0).map(|started| started + rest);
         again_at.is_some_and(|moment| now < moment)
     }

@@ -38,7 +38,7 @@ impl ClusterView<'_> {
     }
 
     /// The seats whose member should be taken out or replaced. Voters come first, because a seat without a voter
-    /// does not count toward the quorum size, and its replacement may just have failed.
+    /// does not count toward the quorum size, and its replacement may just have failed. Such seats take turns.
     pub(crate) fn candidates(&self) -> impl Iterator<Item = Candidate> {
         let on = self.policy().mode != Mode::Off;
         let all = move || {
@@ -52,7 +52,15 @@ impl ClusterView<'_> {
             removed: Some(it.id),
             because: "it is away",
         });
-        away.chain(lost).chain(all().filter(|candidate| candidate.removed.is_none()))
+        let mut empty = Vec::from_iter(all().filter(|candidate| candidate.removed.is_none()));
+        empty.sort_by_key(|candidate| self.last_tried(candidate.seat_id));
+        away.chain(lost).chain(empty)
+    }
+
+    /// When a seat's last member of this incarnation was recorded.
+    fn last_tried(&self, seat_id: SeatId) -> Option<Moment> {
+        self.records.seat(seat_id).ran.as_ref().filter(|ran| ran.inc == self.ctrl.inc)?;
+        self.core.known.since.ran.get(&seat_id).map(|(_, since)| *since)
     }
 
     /// A seat that needs a new member: its agent has reported lost data for `timers.replace`, its machine was
@@ -105,7 +113,7 @@ impl ClusterView<'_> {
 
     /// Whether the member on record has failed for `timers.replace`. Failures from before it was recorded
     /// belong to another member.
-    pub(crate) fn has_failed_long(&self, seat_id: SeatId) -> bool {
+    fn has_failed_long(&self, seat_id: SeatId) -> bool {
         let failing = self.core.known.votes.failing_since(seat_id, self.now, self.timers());
         self.is_long_ago(seat_id, failing)
     }

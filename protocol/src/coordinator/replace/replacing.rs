@@ -25,17 +25,17 @@ pub(crate) const ATTESTED_STATE: &str = "this node still has the state of a mach
     stop its agent, move the contents of its state and data directories aside, and start the agent again";
 
 impl ClusterView<'_> {
-    /// Replaces a learner that can't be promoted: it lost its data, its machine is gone, or its
-    /// etcd does not stay up.
+    /// Replaces a learner that can't be promoted: it has no usable log, its machine is gone, or its etcd does not
+    /// stay up.
     fn begin_again(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let added = op.added?;
         self.records.seat(op.seat_id).ran.as_ref().filter(|ran| ran.member_id == added)?;
         let reports = |health| self.vote(op.seat_id).is_some_and(|vote| vote.health == health);
-        let long = || self.has_failed_long(op.seat_id);
         // A machine that votes for the seat and is not the attested one does not run this learner.
         let successor = self.vote(op.seat_id).is_some() && !self.is_attested_away(op.seat_id);
-        let because = if reports(Health::DataLost) && long() {
-            "the learner lost its data"
+        let because = if reports(Health::DataLost) && self.voted_since_its_start(op.seat_id) {
+            // Nothing is lost with a learner, and without a log it never starts again. So there is nothing to wait for.
+            "the learner has no usable log"
         } else if successor && self.records.is_attested(op.seat_id, self.ctrl.inc) {
             "the learner's machine is gone"
         } else if reports(Health::Stopped) && self.was_stopped_long(op.seat_id) {
@@ -52,6 +52,15 @@ impl ClusterView<'_> {
         }
         let text = alloc::format!("{because}; it is removed and another one added");
         self.write_operation(self.begun_again(op, added), text)
+    }
+
+    /// Whether a seat's last vote is about the member on record. One that arrives within a vote period of that record
+    /// may be about the member before.
+    fn voted_since_its_start(&self, seat_id: SeatId) -> bool {
+        let known = &self.core.known;
+        let recorded = known.since.ran.get(&seat_id).map(|(_, since)| self.now.since(*since));
+        let voted = known.votes.age(seat_id, self.now);
+        recorded.zip(voted).is_some_and(|(recorded, voted)| recorded >= voted + self.timers().vote)
     }
 
     /// Adds another learner if somebody removed this one by hand.

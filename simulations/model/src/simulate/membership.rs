@@ -121,6 +121,6 @@ impl Sim {
         let dir = self.machines[machine].dir();
         dir.aside.len()
             + dir.restored.len()
-            + usize::from(dir.member.is_some() || dir.database.is_some())
+            + usize::from(dir.member.is_some() || dir.used_database().is_some())
     }
 }

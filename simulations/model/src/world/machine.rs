@@ -52,6 +52,13 @@ pub struct Volume {
     pub aside: Vec<(u64, MemberState)>,
 }
 
+impl Volume {
+    /// The database without a log, unless it has never applied an entry.
+    pub(crate) fn used_database(&self) -> Option<&MemberState> {
+        self.database.as_ref().filter(|it| !it.log.is_empty())
+    }
+}
+
 /// How the names of local salvages begin in [`Volume::restored`].
 pub(super) const LOCAL: &str = "local/";
 
@@ -284,6 +291,13 @@ impl Machine {
         self.etcd = Some(EtcdProcess { quarantined: start.quarantined, role });
     }
 
+    /// etcd creates its database before it asks the peers for their members. If that fails, it exits without a log.
+    pub fn fail_to_join(&mut self) {
+        let founded = MemberState::founded(&self.peer_url, "", "");
+        let empty = MemberState { log: Default::default(), term: 0, commit: 0, ..founded };
+        self.dir_mut().database.get_or_insert(empty);
+    }
+
     /// A service manager runs the gate, and starts etcd a moment later while the agent does other things
     /// (A3). Returns whether the gate allows the start. It needs the lock table only to recognize an older
     /// copy of a disk, and for a cluster that was not adopted yet.
@@ -382,7 +396,7 @@ impl Machine {
 
     fn database(&self) -> Option<MemberDatabase> {
         let dir = self.dir();
-        let state = dir.database.as_ref().or_else(|| self.stopped().filter(|_| !dir.spoiled))?;
+        let state = dir.used_database().or_else(|| self.stopped().filter(|_| !dir.spoiled))?;
         let (term, index) = state.last();
         Some(MemberDatabase {
             members: state.peers().iter().map(|peer| peer.id).collect(),
@@ -414,7 +428,7 @@ impl Machine {
             attached: _,
             writable,
             log,
-            occupied: _,
+            occupied,
             size: _,
             last_index,
             database,
@@ -428,6 +442,7 @@ impl Machine {
         let member = dir.member.as_ref().map(|state| (state.cluster, state.id));
         *writable
             && log.owner() == member
+            && *occupied == (dir.member.is_some() || dir.database.is_some())
             && *last_index == self.last_index()
             && *database == self.database()
             && fs.as_ref() == Some(&dir.fs)
@@ -548,7 +563,7 @@ impl Machine {
         if data.swap.is_some() || data.incarnation.is_some_and(|it| it.inc > inc) {
             return dir.aside.iter().rfind(|(of, _)| *of == inc).map(|(_, old)| old);
         }
-        dir.database.as_ref().or(dir.member.as_ref())
+        dir.used_database().or(dir.member.as_ref())
     }
 
     /// Whether etcd's tools refuse a salvage with this addition.
@@ -601,7 +616,8 @@ impl Machine {
     fn move_aside(&mut self, inc: u64) {
         let dir = self.dir_mut();
         (dir.spoiled, dir.older, dir.swap, dir.incarnation) = (false, false, None, None);
-        let old = [dir.database.take(), dir.member.take()].into_iter().flatten().next();
+        let database = dir.database.take().filter(|it| !it.log.is_empty());
+        let old = [database, dir.member.take()].into_iter().flatten().next();
         dir.aside.extend(old.map(|old| (inc, old)));
     }
 }

@@ -159,7 +159,7 @@ impl World {
     /// What etcd answers to the machine's agent.
     pub(super) fn answer(&self, machine: usize, check_at: Option<u64>) -> ProbeResult {
         let here = &self.machines[machine];
-        match instant_raft::status(here, check_at) {
+        match instant_raft::status(here, check_at).filter(|_| !self.awaits_first_quorum(machine)) {
             Some(status) if here.login_refused.is_some() => ProbeResult::Refused {
                 why: "it asks for a user".to_owned(),
                 quorum: Some(status.leader.is_some()),

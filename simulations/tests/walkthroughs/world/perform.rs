@@ -278,14 +278,17 @@ impl World {
         if here.dir().spoiled || self.faults[machine].crashes {
             return Outcome::Ok; // it was started and has ended again
         }
-        let joining = instant_raft::joining(&self.machines, &here.peer_url);
-        let joins = start.join.as_ref().is_some_and(|join| join.existing);
-        if joins && joining.is_none() && held.is_none() {
-            return unavailable("no member of the cluster answers the one that joins");
-        }
-        let join = start.join.as_ref().filter(|_| joins && held.is_none());
-        if join.is_some_and(|join| !self.has_members(&join.initial_cluster)) {
-            return unavailable("error validating peerURLs: member count is unequal");
+        let joining = instant_raft::joining(self.side_of(machine), &here.peer_url);
+        let error = start.join.as_ref().filter(|it| it.existing && held.is_none()).and_then(|it| {
+            if joining.is_none() {
+                return Some("cannot fetch cluster info from peer urls");
+            }
+            (!self.has_members(&it.initial_cluster))
+                .then_some("error validating peerURLs: member count is unequal")
+        });
+        if let Some(error) = error {
+            self.machines[machine].fail_to_join();
+            return unavailable(error);
         }
         self.machines[machine].start(start, joining);
         Outcome::Ok

@@ -8,6 +8,7 @@ use protocol::{
     extension::Addition,
     witness,
 };
+use simulations::world::machine::Machine;
 
 impl World {
     /// Returns whether the command is one of these.
@@ -22,6 +23,19 @@ impl World {
             _ => return false,
         }
         true
+    }
+
+    /// The machines that this one reaches.
+    pub(super) fn side_of(&self, machine: usize) -> &[Machine] {
+        let (first, second) = self.machines.split_at(self.behind_link);
+        if machine < self.behind_link { first } else { second }
+    }
+
+    /// Whether the link keeps a restored member from its first quorum, before which etcd answers no client.
+    pub(super) fn awaits_first_quorum(&self, machine: usize) -> bool {
+        let here = &self.machines[machine];
+        let is_new = here.running().is_some_and(|(_, state)| state.is_new());
+        self.behind_link > 0 && is_new && here.leader().is_none()
     }
 
     fn write_witness(&mut self, verb: &str, words: &[&str]) {

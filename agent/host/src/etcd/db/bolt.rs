@@ -490,6 +490,14 @@ impl Database {
     }
 }
 
+/// Whether etcd has only created this database: it has no entry, no member and no key.
+pub(crate) fn is_unused(path: &Path) -> io::Result<bool> {
+    let database = Database::open(path)?;
+    Ok(database.last_entry()?.is_none_or(|last| last.index == 0)
+        && database.members()?.is_empty()
+        && database.revision()? == 1)
+}
+
 /// The members in a database, and the last log entry that it contains.
 pub(crate) fn read_member(path: &Path) -> io::Result<MemberDatabase> {
     let database = Database::open(path)?;
