@@ -43,9 +43,15 @@ impl AddedFields {
 
     /// The only seats that may fence in the open attempt, if it has named a half.
     pub fn named_half(&self, ctrl: &ClusterRecord) -> Option<&[SeatId]> {
+        self.half_of_attempt(ctrl).filter(|_| allows_failover(ctrl))
+    }
+
+    /// The seats on which the open attempt restores the cluster, if it has named a half. Unless it is a failover, the
+    /// others fence too.
+    pub(crate) fn half_of_attempt(&self, ctrl: &ClusterRecord) -> Option<&[SeatId]> {
         let half = self.witness.as_ref()?.half.as_ref()?;
         let is_open = ctrl.phase == Phase::Fencing && half.attempt == ctrl.attempt;
-        (is_open && !half.is_withdrawn && allows_failover(ctrl)).then_some(&half.seats)
+        (is_open && !half.is_withdrawn).then_some(&half.seats)
     }
 
     /// The addition for a write that may change the pace. That also writes the record's layout, which must stay raised.

@@ -285,13 +285,17 @@ impl ClusterView<'_> {
         if let Some(step) = self.conflicts_prevent_a_restore().or_else(|| self.rollback_waits()) {
             return Some(step);
         }
-        let text =
-            alloc::format!("begins restore attempt {}: {}", self.ctrl.attempt + 1, self.cause());
+        self.begin_attempt(ReasonCode::QuorumLost, self.cause())
+    }
+
+    /// The write that begins an attempt.
+    pub(crate) fn begin_attempt(&self, code: ReasonCode, cause: &str) -> Option<Step> {
+        let text = alloc::format!("begins restore attempt {}: {cause}", self.ctrl.attempt + 1);
         let (half, about_half) = self.name_half().unzip();
         Step::act_with(
             TableEffect::Write(change::start_fencing(self.ctrl)),
             half,
-            ReasonCode::QuorumLost,
+            code,
             text + &about_half.unwrap_or_default(),
         )
     }

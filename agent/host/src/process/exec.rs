@@ -171,15 +171,9 @@ impl Service for Exec {
             .quarantine_failed
             .load(Ordering::Relaxed)
             .then(|| self.inner.quarantine_error());
-        if let Some(found) = self.inner.config.conflict().or(conflict) {
+        let conflict = self.inner.config.conflict().or(conflict);
+        if let Some(found) = conflict.or_else(|| self.inner.etcd.absence()) {
             return Some(found);
-        }
-        let program = self.inner.config.etcd_dir.join("etcd");
-        if program.is_absolute() && program.try_exists().is_ok_and(|exists| !exists) {
-            return Some(format!(
-                "{} does not exist: install etcd, or set REQUORUM_ETCD_DIR",
-                program.display()
-            ));
         }
         self.inner.etcd.conflict(&self.inner.config.extra_args, "REQUORUM_ETCD_ARGS").await
     }

@@ -11,7 +11,7 @@ use crate::{
             flags::{self, DISCOVERY, Flag, flags},
             flags_as_file,
         },
-        tools::installed::InstalledEtcd,
+        tools::installed::{InstalledEtcd, is_absent},
     },
     process::{etcd_settings::variable, exec_config::ExecConfig},
 };
@@ -115,6 +115,10 @@ impl UnitCommand {
     /// Why the installed etcd could start no restored member, if the unit runs that program.
     pub(super) async fn refusal_of(&self, etcd: &InstalledEtcd, unit: &str) -> Option<String> {
         let (program, arguments) = self.program();
+        // The agent's sandbox may hide the unit's program, so the installed one must be missing too.
+        if let Some(absence) = etcd.absence().filter(|_| is_absent(program)) {
+            return Some(absence);
+        }
         // a script that is called `etcd` would start a container to print its version
         if self.container().is_some() || !etcd.is(program) {
             return None;
@@ -493,6 +497,15 @@ mod tests {
     fn conflict(line: &str, environment: &[&str], ran_with: &[&str]) -> Option<String> {
         let ran_with: Vec<String> = ran_with.iter().map(ToString::to_string).collect();
         unit(line, environment).conflict("etcd.service", &ExecConfig::example(), &ran_with)
+    }
+
+    #[tokio::test]
+    async fn a_program_that_has_vanished_is_a_conflict() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (etcd, program) = (InstalledEtcd::new(dir.path()), dir.path().join("etcd"));
+        let found = unit(&program.to_string_lossy(), &[]).refusal_of(&etcd, "etcd.service").await;
+        assert!(found.is_some_and(|it| it.contains("does not exist")));
+        assert_eq!(unit("/bin/sh|start", &[]).refusal_of(&etcd, "etcd.service").await, None);
     }
 
     /// Only then is the installed etcd asked for its version and its flags.

@@ -525,7 +525,8 @@ impl ClusterView<'_> {
         let refused_at = self.core.known.etcd.refused.filter(|_| self.ctrl.began_empty());
         let tried = refused_at
             .map_or_else(|| self.in_phase(), |at| self.in_phase().min(self.now.since(at)));
-        if tried < self.timers().restore.times(2) && !self.is_restored_half_gone() {
+        let is_hopeless = self.is_restored_half_gone() || self.is_restored_across_a_cut();
+        if tried < self.timers().restore.times(2) && !is_hopeless {
             return None;
         }
         self.attempt_again(ReasonCode::Verifying, trouble)

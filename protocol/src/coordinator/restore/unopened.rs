@@ -4,10 +4,9 @@
 //! members that have started, and chooses the snapshot as the first attempt did.
 
 use crate::{
-    change,
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, TableEffect},
+    effect::DataEffect,
     fence::{self, FenceStatus},
     plan::Plan,
     reason::{Reason, ReasonCode},
@@ -119,9 +118,7 @@ impl<'a> ClusterView<'a> {
 
     /// Begins an attempt against the unopened incarnation.
     pub(crate) fn attempt_again(&self, code: ReasonCode, trouble: &str) -> Option<Step> {
-        let text = format!("begins restore attempt {}: {trouble}", self.ctrl.attempt + 1);
-        self.paused()
-            .or_else(|| Step::act(TableEffect::Write(change::start_fencing(self.ctrl)), code, text))
+        self.paused().or_else(|| self.begin_attempt(code, trouble))
     }
 
     /// Keeps testing and listing snapshots while a question is open, because somebody may put the committed snapshot

@@ -28,10 +28,13 @@ impl<'a> ClusterView<'a> {
         self.added().witness.as_ref()
     }
 
+    /// Whether one half may be restored without the other.
+    fn may_name_half(&self) -> bool {
+        self.witness().is_some() && self.diverged_seats().next().is_none()
+    }
+
     fn may_fail_over(&self) -> bool {
-        self.witness().is_some()
-            && allows_failover(self.ctrl)
-            && self.diverged_seats().next().is_none()
+        self.may_name_half() && allows_failover(self.ctrl)
     }
 
     /// Sorts seats so that the first half is the preferred site.
@@ -42,7 +45,7 @@ impl<'a> ClusterView<'a> {
 
     /// The voters, if they have halves. A learner whose promotion may have succeeded counts.
     fn even_voters(&self) -> Option<Vec<SeatId>> {
-        let ctrl = Some(self.ctrl).filter(|_| self.may_fail_over())?;
+        let ctrl = Some(self.ctrl).filter(|_| self.may_name_half())?;
         let intent = ctrl.intent.as_ref().filter(|it| it.len() > ctrl.members.len());
         let voters = intent.unwrap_or(&ctrl.members).iter().map(|it| it.seat_id);
         let voters = self.preferred_first(voters.collect());
@@ -54,18 +57,28 @@ impl<'a> ClusterView<'a> {
         self.why_left_out(seat_id, None).is_none() && self.shortage_of(seat_id).is_none()
     }
 
-    /// Rule 1: the half that the open attempt has named, or that the next one would.
+    /// Rule 1: the half that fails over in the open attempt, or that would in the next one.
     pub(crate) fn winning_half(&self) -> Option<Vec<SeatId>> {
         if self.ctrl.phase == Phase::Fencing {
             return self.added().named_half(self.ctrl).map(Into::into);
         }
+        self.half_to_name().filter(|_| allows_failover(self.ctrl))
+    }
+
+    /// Rule 1: the half that the next attempt would name.
+    fn half_to_name(&self) -> Option<Vec<SeatId>> {
         let voters = self.even_voters().filter(|_| !WitnessMutant::NoHalfNamed.is_on())?;
         let reports = Vec::from_iter(voters.iter().filter_map(|id| self.health_of(*id)));
         let count = |health| reports.iter().filter(|it| **it == health).count();
         let size = voters.len() / 2;
-        // Members that are down get one restart first. A half that operators have stopped is theirs to start.
-        let is_broken =
-            self.ctrl.aborts > 0 && reports.len() > size && count(Health::StoppedByOperator) < size;
+        // Members that are down get one restart first, unless their agents report a conflict: no attempt begins on
+        // nodes with one. A half that operators have stopped is theirs to start.
+        let is_unfit = |id: &SeatId| {
+            self.conflict_of(*id).is_some() && self.health_of(*id) != Some(Health::NoQuorum)
+        };
+        let is_broken = (self.ctrl.aborts > 0 || voters.iter().any(is_unfit))
+            && reports.len() > size
+            && count(Health::StoppedByOperator) < size;
         if count(Health::NoQuorum) <= size && !is_broken {
             return None;
         }
@@ -78,13 +91,16 @@ impl<'a> ClusterView<'a> {
                 && self.health_of(*id) == Some(Health::NoQuorum)
                 && self.can_restore(*id)
         };
-        let able = voters.chunks(size).filter(|half| half.iter().all(is_able));
+        // If each site has lost members, the rest may be a half too.
+        let rest = Vec::from_iter(voters.iter().copied().filter(is_able));
+        let halves = voters.chunks(size).chain([&rest[..]]);
+        let able = halves.filter(|half| half.len() == size && half.iter().all(is_able));
         able.min_by_key(|half| failed.is_some_and(|it| it.seats == *half)).map(Into::into)
     }
 
     /// Whether half of the voters report that they have data but no quorum, and the others are silent.
     pub(crate) fn is_half_alone(&self) -> bool {
-        self.even_voters().is_some_and(|voters| {
+        self.even_voters().filter(|_| allows_failover(self.ctrl)).is_some_and(|voters| {
             let reports =
                 Vec::from_iter(voters.iter().filter_map(|id| Some((*id, self.health_of(*id)?))));
             reports.len() * 2 == voters.len()
@@ -96,7 +112,7 @@ impl<'a> ClusterView<'a> {
 
     /// What the write that begins an attempt adds to the record, and to its reason.
     pub(crate) fn name_half(&self) -> Option<(Addition, String)> {
-        let seats = self.winning_half()?;
+        let seats = self.half_to_name()?;
         let text =
             format!("; it will restore the cluster on {} alone", self.names(&seats).join(", "));
         let half = Some(NamedHalf { attempt: self.ctrl.attempt + 1, seats, is_withdrawn: false });
@@ -173,7 +189,8 @@ impl<'a> ClusterView<'a> {
         }
         let standing = fence::fence_status(self.ctrl, self.records);
         let is_coming = standing.missing.iter().any(|id| self.vote(*id).is_some());
-        self.is_failover() || (!standing.blocks && is_coming && self.is_half_alone())
+        let has_half = || self.winning_half().is_some() || self.is_half_alone();
+        self.is_failover() || (!standing.blocks && is_coming && has_half())
     }
 
     /// Rule 6: leaves the nodes that are away or may be behind a broken link out of a plan, if enough remain.
@@ -183,6 +200,9 @@ impl<'a> ClusterView<'a> {
         }
         let half = match self.is_failover() {
             true => Some(fence::fence_status(self.ctrl, self.records).intact),
+            false if self.ctrl.phase == Phase::Fencing => {
+                self.added().half_of_attempt(self.ctrl).map(Into::into)
+            }
             false => self.winning_half(),
         };
         let plan = self.ctrl.plan.as_ref().filter(|_| !self.ctrl.opened).map(|it| it.sha256);
@@ -236,6 +256,19 @@ impl<'a> ClusterView<'a> {
         let voting = self.ctrl.members.iter().filter(|it| self.vote(it.seat_id).is_some());
         self.is_half_silent_for(self.timers().lin.times(2))
             && voting.count() >= blocking(self.ctrl.members.len())
+    }
+
+    /// Whether more than half of the restored members have run for twice as long as a vote is fresh, and still report
+    /// no quorum. Then the link is cut, and one half can be restored without it.
+    pub(crate) fn is_restored_across_a_cut(&self) -> bool {
+        let is_cut_off = |id: SeatId| {
+            let started = self.core.known.since.ran.get(&id).map(|(_, since)| *since);
+            let since = self.failing_since(id).max(started);
+            self.health_of(id) == Some(Health::NoQuorum)
+                && since.is_some_and(|since| self.now.since(since) >= self.timers().lin.times(2))
+        };
+        let cut_off = self.ctrl.members.iter().filter(|it| is_cut_off(it.seat_id));
+        cut_off.count() * 2 > self.ctrl.members.len() && self.half_to_name().is_some()
     }
 
     /// For how long an attempt waits for fences. A rollback needs all, so it soon gives way to a failover.

@@ -55,6 +55,11 @@ impl FileStamp {
     }
 }
 
+/// Whether it is certain that a program does not exist. One without a directory is looked for on `PATH`.
+pub(crate) fn is_absent(program: &Path) -> bool {
+    program.is_absolute() && program.try_exists().is_ok_and(|exists| !exists)
+}
+
 impl InstalledEtcd {
     /// Asks nothing yet.
     pub(crate) fn new(dir: &Path) -> Self {
@@ -90,6 +95,14 @@ impl InstalledEtcd {
     pub(crate) fn is(&self, program: &Path) -> bool {
         let real = |path: &Path| path.canonicalize().ok();
         real(program).is_some_and(|found| Some(found) == real(&self.program))
+    }
+
+    /// The conflict if it is certain that the program does not exist, as after a failed upgrade of its package.
+    pub(crate) fn absence(&self) -> Option<String> {
+        is_absent(&self.program).then(|| {
+            let program = self.program.display();
+            format!("{program} does not exist: install etcd, or set REQUORUM_ETCD_DIR")
+        })
     }
 
     /// Why no restored member can start with these flags; `None` also if etcd does not answer. `place`: what sets
