@@ -395,9 +395,13 @@ impl PortFactory for RealPortFactory {
             && !settings.names_table
             && (copy.read().is_some() || memory.is_none_or(|memory| memory.ran.is_none()));
         let default = if needs_no_table { LockKind::S3 } else { LockKind::DynamoDb };
-        let table = Arc::new(DynamoTable::new(clients.dynamodb, &settings.table));
+        let table = Arc::new(DynamoTable::new(clients.dynamodb.clone(), &settings.table));
         let locks =
-            Locks::new(settings.lock.unwrap_or(default), table, store.clone(), &settings.prefix);
+            Locks::new(settings.lock.unwrap_or(default), table, store.clone(), &settings.prefix)
+                .reached_at(
+                    clients.place_of_bucket(&settings.bucket),
+                    clients.place_of_table(&settings.table),
+                );
         // a machine that belongs to no cluster may still have the copy of an earlier one
         let locks = if is_new { locks.with_unread_copy(copy) } else { locks.with_copy(copy) };
         Ok(Ports {

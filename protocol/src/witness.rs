@@ -4,6 +4,7 @@ use crate::{
     change,
     cluster::SeatId,
     extension::Addition,
+    lock::LockKind,
     pace::AgentPace,
     reason::{Reason, ReasonCode},
     registry::{
@@ -11,7 +12,16 @@ use crate::{
         added::{AddedFields, Field, Witness},
     },
 };
-use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    format,
+    string::String,
+    vec::Vec,
+};
+
+/// Why a node takes no part in witness mode, and what to do.
+pub(crate) const NOT_ATOMIC: &str = "with REQUORUM_LOCK_NOT_ATOMIC=allow both sites could go on alone in witness mode: \
+    move the lock table to an atomic store, remove that setting, and restart the agent";
 
 /// What a cluster in witness mode survives now. Members are identified by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +37,18 @@ pub struct WitnessSummary {
     pub away: Vec<String>,
     /// Whether a silent voter of three is taken out.
     pub shrinks: bool,
+}
+
+/// How an agent reaches the stores. Only one atomic lock table keeps both sites from going on alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct StoreAccess {
+    /// The endpoint and name of the bucket.
+    pub bucket: String,
+    /// The same for the table in DynamoDB, whether or not the cluster uses it.
+    pub table: String,
+    /// `REQUORUM_LOCK_NOT_ATOMIC=allow`.
+    pub allows_not_atomic: bool,
 }
 
 impl Witness {
@@ -103,6 +125,45 @@ pub fn turn_on(
     Err(Reason::new(ReasonCode::SettingsConflict, why))
 }
 
+/// Refuses `witness on` unless all agents use one atomic lock table. `own`: the command's settings. `reported`:
+/// what each seat's last vote says; agents up to 0.4.0 say nothing. `is_confirmed`: the operator says that all endpoints lead to the same stores.
+///
+/// # Errors
+/// Why the command is refused.
+pub fn check_stores(
+    ctrl: &ClusterRecord,
+    lock: LockKind,
+    own: &StoreAccess,
+    reported: &BTreeMap<SeatId, StoreAccess>,
+    is_confirmed: bool,
+) -> Result<(), Reason> {
+    let refuse = |why| Err(Reason::new(ReasonCode::SettingsConflict, why));
+    let seats = || ctrl.seats.iter().map(|seat| (&seat.name, reported.get(&seat.id)));
+    if own.allows_not_atomic {
+        return refuse(NOT_ATOMIC.into());
+    }
+    if let Some((name, _)) = seats().find(|(_, it)| it.is_some_and(|it| it.allows_not_atomic)) {
+        return refuse(format!("{name}: {NOT_ATOMIC}"));
+    }
+    let endpoints = |access: &StoreAccess| match lock {
+        LockKind::S3 => access.bucket.clone(),
+        LockKind::DynamoDb => format!("{} and {}", access.bucket, access.table),
+    };
+    let used = BTreeSet::from_iter(seats().map(|(_, it)| it.map(endpoints)));
+    if is_confirmed || (used.len() == 1 && !used.contains(&None)) {
+        return Ok(());
+    }
+    let lines = Vec::from_iter(seats().map(|(name, access)| match access {
+        Some(access) => format!("{name} uses {}", endpoints(access)),
+        None => format!("the agent of {name} is too old to report its endpoints and settings"),
+    }));
+    refuse(format!(
+        "{}. With a replica of a store at each site, a cut link would give two clusters. If all agents reach the \
+         same copy, and none has REQUORUM_LOCK_NOT_ATOMIC=allow, add --same-store",
+        lines.join("; ")
+    ))
+}
+
 /// The write of `witness off`.
 ///
 /// # Errors
@@ -135,4 +196,40 @@ pub(crate) fn switch(
         ));
     }
     Ok((change::operator_command(ctrl, ctrl.clone()), Addition::Field(Field::Witness(to).change())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_agents_must_use_one_atomic_store() {
+        let ctrl = ClusterRecord::new("uid".into(), crate::example::seats(&["a", "b"]));
+        let access = |bucket: &str, table: &str| StoreAccess {
+            bucket: bucket.into(),
+            table: table.into(),
+            allows_not_atomic: false,
+        };
+        let allowing = StoreAccess { allows_not_atomic: true, ..access("b", "t") };
+        let own = access("b", "t");
+        // The second agent, the lock, and whether that is accepted without and with a confirmation.
+        for (second, lock, expected) in [
+            (Some(access("b", "t")), LockKind::DynamoDb, [true, true]),
+            (Some(access("b", "unused")), LockKind::S3, [true, true]),
+            (Some(access("b", "replica")), LockKind::DynamoDb, [false, true]),
+            (Some(access("replica", "t")), LockKind::DynamoDb, [false, true]),
+            (Some(access("replica", "t")), LockKind::S3, [false, true]),
+            (None, LockKind::S3, [false, true]),
+            (Some(allowing.clone()), LockKind::S3, [false, false]),
+        ] {
+            let mut reported = BTreeMap::from([(SeatId(0), access("b", "t"))]);
+            reported.extend(second.map(|it| (SeatId(1), it)));
+            let accepted =
+                [false, true].map(|it| check_stores(&ctrl, lock, &own, &reported, it).is_ok());
+            assert_eq!(accepted, expected, "{lock:?} {reported:?}");
+        }
+        let silent = BTreeMap::new();
+        assert!(check_stores(&ctrl, LockKind::S3, &own, &silent, false).is_err());
+        assert!(check_stores(&ctrl, LockKind::S3, &allowing, &silent, true).is_err());
+    }
 }

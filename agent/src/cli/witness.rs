@@ -17,6 +17,9 @@ pub(super) enum WitnessVerb {
         /// Take one of three voters out if its machine is down for long, so that either of the others may fail next
         #[arg(long)]
         shrink: bool,
+        /// Confirm that the agents' different endpoints lead to the same copy of each store, and not to replicas
+        #[arg(long)]
+        same_store: bool,
     },
     /// Wait for an operator again if half of the nodes are silent
     Off,
@@ -27,15 +30,15 @@ pub(super) async fn run(context: &Context<'_>, verb: &WitnessVerb) -> Result<(),
     wake_agents(context, &executor).await?;
     let names;
     let (command, state) = match verb {
-        WitnessVerb::On { prefer, shrink } => {
+        WitnessVerb::On { prefer, shrink, same_store } => {
             let unique =
                 BTreeSet::from_iter(prefer.iter().map(|it| it.trim()).filter(|it| !it.is_empty()));
             names = Vec::from_iter(unique.into_iter().map(String::from));
             let flag = if *shrink { " with --shrink" } else { "" };
-            (
-                WitnessCommand::On(&names, *shrink),
-                format!("on{flag}, preferring {}", names.join(", ")),
-            )
+            let on = if *same_store { WitnessCommand::OnSameStore } else { WitnessCommand::On };
+            let confirmed =
+                if *same_store { ", on stores that are confirmed to be the same" } else { "" };
+            (on(&names, *shrink), format!("on{flag}, preferring {}{confirmed}", names.join(", ")))
         }
         WitnessVerb::Off => (WitnessCommand::Off, "off".into()),
     };

@@ -85,6 +85,7 @@ impl Coordinator {
             lanes,
             checks: None,
             survivor_first: false,
+            allows_not_atomic: false,
             counter: 0,
             observes: false,
         }
@@ -100,6 +101,13 @@ impl Coordinator {
     #[must_use]
     pub fn with_survivor_first(mut self, is_on: bool) -> Self {
         (self.survivor_first, self.known.local.has_file) = (is_on, is_on);
+        self
+    }
+
+    /// Sets whether this agent would use a bucket as the lock table although it is not atomic.
+    #[must_use]
+    pub const fn allowing_not_atomic(mut self, allows: bool) -> Self {
+        self.allows_not_atomic = allows;
         self
     }
 

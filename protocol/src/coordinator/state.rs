@@ -25,6 +25,8 @@ pub struct Coordinator {
     pub(crate) checks: Option<Box<Checks>>,
     /// `REQUORUM_RESTORE=survivor-first`.
     pub(crate) survivor_first: bool,
+    /// `REQUORUM_LOCK_NOT_ATOMIC=allow`.
+    pub(crate) allows_not_atomic: bool,
     pub(crate) counter: u64,
     /// This coordinator has no etcd member. It only reports the status and records operators' commands.
     pub(crate) observes: bool,

@@ -1,9 +1,9 @@
 //! The format of the field `checks` of a vote. Older agents ignore it and write none. One that can't be read counts as
 //! none, and leaves the vote valid.
 
+use super::vote_v1::{added_field, with_field};
 use crate::{
     checks::{CheckReport, FailedCheck, Fault, NodeKeys, RestoreTest, SavedSnapshot},
-    limits::VOTE_BYTES,
     time::Span,
     version::EtcdVersion,
 };
@@ -12,7 +12,6 @@ use alloc::{
     vec::Vec,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 
 const FIELD: &str = "checks";
 
@@ -67,7 +66,6 @@ struct FailureV1 {
 
 /// Adds a report to an encoded vote, unless that would make the vote too large to be read.
 pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
-    let Ok(mut fields) = serde_json::from_slice::<Map<String, Value>>(&vote) else { return vote };
     let report = report.clone();
     let snapshot =
         |SavedSnapshot { key, base, applied, taken }| SnapshotV1 { key, base, applied, taken };
@@ -95,14 +93,12 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         failed_test: report.failed_test.map(failure),
         rehearsed: report.rehearsed,
     };
-    fields.insert(FIELD.into(), super::row(&stored).into());
-    serde_json::to_vec(&fields).ok().filter(|both| both.len() <= VOTE_BYTES).unwrap_or(vote)
+    with_field(vote, FIELD, &stored)
 }
 
 /// The report in an encoded vote.
 pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
-    let mut fields: Map<String, Value> = serde_json::from_slice(vote).ok()?;
-    let stored: ChecksV1 = serde_json::from_value(fields.remove(FIELD)?).ok()?;
+    let stored: ChecksV1 = added_field(vote, FIELD)?;
     let snapshot =
         |SnapshotV1 { key, base, applied, taken }| SavedSnapshot { key, base, applied, taken };
     let failure = |FailureV1 { fault, base, since, why }| FailedCheck {
@@ -137,9 +133,11 @@ mod tests {
     use super::*;
     use crate::{
         cluster::SeatId,
+        limits::VOTE_BYTES,
         vote::Health,
         wire::{encode_vote, parse_vote},
     };
+    use serde_json::Value;
 
     const STORED: &str = r#"{"checks":{
         "regular":{"key":"inc/1/snap/a.json","base":"inc/1/data/a.pack","applied":9,"taken":70},

@@ -33,6 +33,7 @@ mod predecessor_v1;
 mod registry_v1;
 mod save_v1;
 mod slot_v1;
+mod stores_v1;
 mod table;
 mod vote_v1;
 
@@ -57,6 +58,7 @@ pub use save_v1::{encode_save, parse_save};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 pub use slot_v1::{encode_slot, parse_slot};
+pub use stores_v1::{parse_stores, with_stores};
 pub use table::{InMemoryTable, guard_holds};
 pub use vote_v1::{encode_vote, parse_vote};
 

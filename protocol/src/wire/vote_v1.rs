@@ -15,7 +15,8 @@ use crate::{
     vote::{Health, Vote},
 };
 use alloc::{format, string::String, vec::Vec};
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Map, Value};
 
 const VERSION: u64 = 1;
 
@@ -78,6 +79,19 @@ pub fn encode_vote(vote: &Vote) -> Vec<u8> {
         calm_ms: vote.calm.map(|poll| poll.0),
         allows_early: vote.allows_early,
     })
+}
+
+/// Adds a field to an encoded vote, unless that would make the vote too large to be read.
+pub(super) fn with_field(vote: Vec<u8>, name: &str, content: &impl Serialize) -> Vec<u8> {
+    let Ok(mut fields) = serde_json::from_slice::<Map<String, Value>>(&vote) else { return vote };
+    fields.insert(name.into(), super::row(content).into());
+    serde_json::to_vec(&fields).ok().filter(|both| both.len() <= VOTE_BYTES).unwrap_or(vote)
+}
+
+/// Reads a field that [`with_field`] has added.
+pub(super) fn added_field<T: DeserializeOwned>(vote: &[u8], name: &str) -> Option<T> {
+    let mut fields: Map<String, Value> = serde_json::from_slice(vote).ok()?;
+    serde_json::from_value(fields.remove(name)?).ok()
 }
 
 /// The beginning of a text that may be too long for a vote, because it quotes a user's setting or etcd's log.

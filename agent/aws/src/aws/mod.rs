@@ -117,6 +117,25 @@ pub struct AwsClients {
     pub has_only_s3: bool,
 }
 
+impl AwsClients {
+    /// Where the environment says that this bucket is. AWS has one bucket of a name, whatever the region.
+    pub fn place_of_bucket(&self, bucket: &str) -> String {
+        place(bucket, endpoint(&self.sdk, "S3").as_deref().unwrap_or("AWS"))
+    }
+
+    /// The same for a table in DynamoDB, of which each region may have one.
+    pub fn place_of_table(&self, table: &str) -> String {
+        let region = self.sdk.region().map_or("", Region::as_ref);
+        place(table, endpoint(&self.sdk, "DynamoDB").as_deref().unwrap_or(region))
+    }
+}
+
+/// Other nodes and operators read this, so it leaves out a password in the URL.
+fn place(name: &str, at: &str) -> String {
+    let at = at.rsplit_once('@').map_or(at, |(_, host)| host);
+    format!("{name} at {}", at.trim_end_matches('/'))
+}
+
 /// Why the clients can't be set up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoClients {

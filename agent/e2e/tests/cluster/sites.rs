@@ -122,6 +122,28 @@ async fn either_of_two_nodes_goes_on_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn witness_mode_needs_one_atomic_store() {
+    const ON: &str = "witness on --prefer etcd1";
+    let confirmed = &format!("{ON} --same-store");
+    let mut cluster = started(&options(2)).await;
+    let _links = cluster.link_to_bucket().await.expect("each node has its own endpoint");
+    cluster.ready().await.expect("the new agents have voted");
+    let names_both = async |it: &Cluster| {
+        let said = exits(&it.hosts[0], ON, 12).await;
+        (says(&said, "etcd2 uses") && says(&said, "add --same-store")).then_some(())
+    };
+    cluster.until("the endpoints are named", names_both).await.expect("in time");
+    until_prints(&cluster, confirmed, "witness mode is on").await;
+
+    cluster.hosts[1].kill_agent();
+    cluster.hosts[1].set("REQUORUM_LOCK_NOT_ATOMIC", "allow");
+    cluster.hosts[1].start_agent().expect("it starts");
+    until_prints(&cluster, "status", "both sites could go on alone").await;
+    let said = exits(&cluster.hosts[0], confirmed, 12).await;
+    assert!(says(&said, "etcd2: with REQUORUM_LOCK_NOT_ATOMIC=allow"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow"]
 async fn slow_either_of_two_nodes_goes_first() {
     let settings = &[("REQUORUM_RESTORE", "survivor-first")];

@@ -196,7 +196,7 @@ async fn an_undo_returns_to_the_source_if_the_survivor_was_restored_by_hand() {
 /// Leaves both nodes off. The first has gone first, and the second has all writes from before that.
 async fn failed_over() -> (Cluster, Vec<Link>) {
     let (mut cluster, links) = filled(2, &[FIRST, NO_SAVES, NO_TESTS], 8, 1).await;
-    until_prints(&cluster, "witness on --prefer etcd1", "witness mode is on").await;
+    until_prints(&cluster, "witness on --prefer etcd1 --same-store", "witness mode is on").await;
     cluster.until_any_site_may_fail().await.expect("in time");
     cluster.hosts[1].power_off().expect("it is off");
     until_prints(&cluster, "status", "new writes are on one disk").await;

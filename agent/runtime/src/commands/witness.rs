@@ -23,6 +23,8 @@ const TRIES: usize = 5;
 pub enum WitnessCommand<'a> {
     /// `witness on`, with the values of `--prefer` and `--shrink`.
     On(&'a [String], bool),
+    /// The same with `--same-store`.
+    OnSameStore(&'a [String], bool),
     /// `witness off`.
     Off,
     /// `away` on this node.
@@ -48,11 +50,17 @@ impl WitnessCommand<'_> {
             return Err(Problem::new(Code::Refused, text).next("requorum status"));
         };
         let decided = match self {
-            Self::On(prefer, shrinks) => {
+            Self::On(prefer, shrinks) | Self::OnSameStore(prefer, shrinks) => {
                 read_votes(executor, uid).await?;
+                let (reports, locks) = (executor.reports.lock(), &executor.ports.registry);
+                let (lock, own) = (locks.address(uid).kind, locks.access());
+                let is_confirmed = matches!(self, Self::OnSameStore(..));
                 // The agents that report checks are those that know witness mode.
-                let supports = |id| executor.reports.lock().read_checks.contains_key(&id);
-                witness::turn_on(ctrl, &added, prefer, shrinks, supports)
+                let supports = |id| reports.read_checks.contains_key(&id);
+                witness::turn_on(ctrl, &added, prefer, shrinks, supports).and_then(|write| {
+                    witness::check_stores(ctrl, lock, &own, &reports.read_stores, is_confirmed)
+                        .map(|()| write)
+                })
             }
             Self::Off => witness::turn_off(ctrl, &added),
             Self::Away(me) => away::request(ctrl, &records, &added, me),

@@ -18,7 +18,10 @@ use protocol::{
     registry::ObjectRef,
     time::Span,
     vote::Vote,
-    wire::{Keys, encode_plan, encode_vote, parse_checks, parse_plan, parse_vote, with_checks},
+    wire::{
+        Keys, encode_plan, encode_vote, parse_checks, parse_plan, parse_stores, parse_vote,
+        with_checks, with_stores,
+    },
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
@@ -56,7 +59,8 @@ impl Executor {
         let keys = self.keys(uid);
         if let Some(vote) = vote {
             let report = self.reports.lock().own.clone();
-            let bytes = checks.into_iter().fold(encode_vote(vote), with_checks);
+            let bytes = with_stores(encode_vote(vote), &self.ports.registry.access());
+            let bytes = checks.into_iter().fold(bytes, with_checks);
             let bytes = report.into_iter().fold(bytes, node::attach);
             self.publish(&keys.vote(vote.seat_id), bytes).await.map_err(store_failed)?;
         }
@@ -101,6 +105,8 @@ impl Executor {
         shared.read.extend(bytes.and_then(node::detach).map(|report| (seat_id, report)));
         shared.read_checks.remove(&seat_id);
         shared.read_checks.extend(bytes.and_then(parse_checks).map(|report| (seat_id, report)));
+        shared.read_stores.remove(&seat_id);
+        shared.read_stores.extend(bytes.and_then(parse_stores).map(|access| (seat_id, access)));
         parse_vote_of(seat_id, object.as_ref())
             .map_err(|why| VoteError::Invalid(format!("{key}: {why}")))
     }

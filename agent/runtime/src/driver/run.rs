@@ -88,8 +88,9 @@ impl Agent {
     /// An agent that has not observed anything yet.
     pub fn new(policy: Policy, identity: Identity, ports: Ports, config: NodeConfig) -> Self {
         let poll = policy.timers.poll;
-        let mut agent =
-            Self::with(Coordinator::new(policy, identity.clone()), poll, identity, ports, config);
+        let core = Coordinator::new(policy, identity.clone())
+            .allowing_not_atomic(ports.registry.allows_not_atomic);
+        let mut agent = Self::with(core, poll, identity, ports, config);
         agent.executor.records_table_state = true;
         agent
     }

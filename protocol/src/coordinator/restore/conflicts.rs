@@ -11,6 +11,7 @@ use crate::{
     reason::ReasonCode,
     registry::{RestoreRequest, RestoreSource},
     vote::{Health, Vote},
+    witness::NOT_ATOMIC,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
@@ -29,7 +30,10 @@ impl<'a> ClusterView<'a> {
     /// Why a restore can't use this node.
     pub(crate) fn my_conflict(&self) -> Option<Cow<'a, str>> {
         let observed = self.observation.conflict.as_deref().map(Cow::from);
-        observed.or_else(|| self.address_conflict().map(Cow::from))
+        // Two leaders could each commit a failover, but none restores the cluster on a node with a conflict.
+        let is_in_doubt = self.core.allows_not_atomic && self.records.is_one_object;
+        let lock = self.witness().filter(|_| is_in_doubt).map(|_| NOT_ATOMIC.into());
+        observed.or_else(|| self.address_conflict().map(Cow::from)).or(lock)
     }
 
     /// All nodes that a restore can't use, with their reasons, for a message.

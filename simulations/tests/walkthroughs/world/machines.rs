@@ -35,6 +35,8 @@ pub(super) struct Faults {
     /// None of its snapshots reaches the bucket.
     pub(super) mute: bool,
     pub(super) fails_seals: bool,
+    /// Its next agent has `REQUORUM_LOCK_NOT_ATOMIC=allow`, and finds the lock table in the bucket.
+    pub(super) allows_not_atomic: bool,
     /// Its etcd still reads a large database and does not answer.
     opening: bool,
     /// The names in its peer certificate, if it has one.

@@ -196,7 +196,8 @@ impl World {
             process,
             machine,
             core: Coordinator::new(self.policy_of(machine), me)
-                .with_survivor_first(self.survivor_first),
+                .with_survivor_first(self.survivor_first)
+                .allowing_not_atomic(self.faults[machine].allows_not_atomic),
             paused: false,
             held: Vec::new(),
             wake_at: self.now,

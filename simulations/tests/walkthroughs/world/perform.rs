@@ -198,6 +198,9 @@ impl World {
         if self.machines[machine].memory().reached() == TableState::default() {
             Arc::make_mut(&mut records).in_bucket = self.bucket.highest_state();
         }
+        if self.faults[machine].allows_not_atomic {
+            Arc::make_mut(&mut records).is_one_object = true;
+        }
         Outcome::Records(records)
     }
 

@@ -17,6 +17,10 @@ impl World {
             ("witness" | "away", _) => self.write_witness(verb, rest),
             ("cut-link", ["on"]) => self.behind_link = self.machines.len() / 2,
             ("cut-link", ["off"]) => self.behind_link = 0,
+            ("allow-not-atomic", [name]) => {
+                let machine = self.machine(name);
+                self.faults[machine].allows_not_atomic = true;
+            }
             ("seals", [how]) => {
                 self.faults.iter_mut().for_each(|it| it.fails_seals = *how == "fail")
             }

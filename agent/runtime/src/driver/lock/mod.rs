@@ -22,6 +22,7 @@ use protocol::{
         lock_move::{is_reserved, unless_closed},
         parse_cluster,
     },
+    witness::StoreAccess,
 };
 use std::{
     collections::BTreeMap,
@@ -38,6 +39,8 @@ pub struct Locks {
     pub(crate) not_atomic: String,
     /// Whether such a bucket is used all the same.
     pub(crate) allows_not_atomic: bool,
+    /// The endpoints of the bucket and of the table in DynamoDB.
+    endpoints: [String; 2],
     configured: LockKind,
     copy: Option<Arc<dyn ClusterCopy>>,
     known: Mutex<Known>,
@@ -70,6 +73,7 @@ impl Locks {
             cluster_json: Keys::cluster_json(prefix),
             not_atomic: Keys::probe(prefix, "not-atomic"),
             allows_not_atomic: false,
+            endpoints: Default::default(),
             configured,
             copy: None,
             known: Mutex::default(),
@@ -81,6 +85,20 @@ impl Locks {
     #[must_use]
     pub fn allowing_not_atomic(self, allows: bool) -> Self {
         Self { allows_not_atomic: allows, ..self }
+    }
+
+    /// The same, with the endpoints and names by which this node reaches the bucket and the table in DynamoDB.
+    #[must_use]
+    pub fn reached_at(self, bucket: String, table: String) -> Self {
+        Self { endpoints: [bucket, table], ..self }
+    }
+
+    /// What this node's agent tells `witness on` about the stores.
+    pub(crate) fn access(&self) -> StoreAccess {
+        let mut access = StoreAccess::default();
+        [access.bucket, access.table] = self.endpoints.clone();
+        access.allows_not_atomic = self.allows_not_atomic;
+        access
     }
 
     /// The same, with what this machine's copy of `cluster.json` says.
