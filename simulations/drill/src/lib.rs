@@ -14,6 +14,7 @@ pub mod timeline;
 pub mod recording;
 pub mod verdict;
 pub mod cluster;
+pub mod peer_link;
 pub mod report;
 pub mod picture;
 pub mod html;

@@ -1,16 +1,14 @@
 //! Witness mode under load: sites lose power, freeze, or lose the link between them. `make drill-sites` runs all cases.
 #![expect(clippy::print_stdout, reason = "`make drill-sites` shows what happens")]
 
-mod link;
-
 use crate::cluster::{bucket, etcd_dir, exits, program, put, until_prints};
 use agent_ports::object_store::ObjectStore as _;
-use link::Link;
 use protocol::lock::LockKind;
 use serde_json::Value;
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
+    peer_link::PeerLink,
     status::{self, Status, says},
     stores::PREFIX,
     trouble::Trouble,
@@ -236,7 +234,7 @@ async fn slow_two_sites_of_a_grown_cluster_lose_power_and_freeze() {
 #[ignore = "takes minutes"]
 async fn slow_the_preferred_node_wins_if_the_link_fails() {
     let mut cluster = started(&options(2)).await;
-    let link = Link::between(&mut cluster).await;
+    let link = PeerLink::between(&mut cluster).await.expect("it is laid");
     let mut sites = Sites::of(cluster).await;
     for winner in [1, 0] {
         let line = format!("witness on --prefer etcd{}", winner + 1);

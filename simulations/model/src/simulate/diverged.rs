@@ -164,7 +164,7 @@ impl Sim {
                 .dir()
                 .member
                 .as_ref()
-                .or_else(|| here.dir().database.as_ref())
+                .or_else(|| here.dir().used_database())
                 .is_some_and(is_saved)
     }
 

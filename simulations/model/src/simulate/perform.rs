@@ -363,11 +363,15 @@ impl Sim {
             let Some(join) = &start.join else { return unavailable("the data dir is empty") };
             let url = self.machines[machine].peer_url.clone();
             let state = if join.existing {
-                self.joined(&url)
+                self.joined(machine)
             } else {
                 Some(MemberState::founded(&url, &join.initial_cluster, &join.token))
             };
             let Some(state) = state else {
+                if self.seed.has_profile() {
+                    self.machines[machine].fail_to_join();
+                    self.sites.failed_joins += 1;
+                }
                 return unavailable("no running cluster lists this member");
             };
             if self.machines[machine].dir().database.is_some() {
@@ -398,9 +402,12 @@ impl Sim {
         Outcome::Ok
     }
 
-    /// The empty state of a member that the running cluster lists at `url`.
-    fn joined(&self, url: &str) -> Option<MemberState> {
-        let leaders = (0..self.machines.len()).filter(|at| {
+    /// The empty state of the member that the running cluster lists for this machine. In a profile the machine must
+    /// reach that cluster, as with real etcd.
+    fn joined(&self, machine: usize) -> Option<MemberState> {
+        let url = &self.machines[machine].peer_url;
+        let is_reached = |at: &usize| !self.seed.has_profile() || self.is_reachable(machine, *at);
+        let leaders = (0..self.machines.len()).filter(is_reached).filter(|at| {
             let running = self.machines[*at].running();
             running.is_some_and(|(etcd, _)| matches!(etcd.role, Role::Leader(_)))
         });

@@ -242,7 +242,7 @@ impl Sim {
             .dir()
             .member
             .as_ref()
-            .or_else(|| here.dir().database.as_ref())
+            .or_else(|| here.dir().used_database())
             .filter(|_| here.etcd.is_none())
         else {
             return unavailable("there is no stopped member to save");

@@ -11,6 +11,7 @@ use protocol::{
     observation::Identity,
     reason::Reason,
     registry::{Change, ClusterRecord},
+    time::Span,
     witness,
 };
 use std::collections::BTreeMap;
@@ -28,6 +29,8 @@ pub(super) struct Sites {
     pub(super) link_cut_until: u64,
     /// When each machine last lost power, which stands for its boot id.
     pub(super) power_cuts: BTreeMap<usize, u64>,
+    /// How often a learner has exited because no member answered it.
+    pub(super) failed_joins: u64,
     next_work: u64,
     /// The source that each etcd cluster was restored from, if it must have all of its writes.
     sources: BTreeMap<ClusterId, Digest>,
@@ -207,6 +210,9 @@ impl Sim {
                 return self.fail(format!("L13: no site serves clients: {}", self.reasons()));
             }
         }
+        if self.seed.has_profile() && self.options.members.is_multiple_of(2) {
+            self.cut_link_during_rejoin();
+        }
         let keys = self.served_keys().unwrap_or_default();
         let ended = self
             .history
@@ -217,6 +223,32 @@ impl Sim {
             ended.flat_map(|(_, it)| &it.acked).find(|it| !keys.contains(&it.1))
         {
             self.fail(format!("S31: outages alone have lost the write of revision {revision}"));
+        }
+    }
+
+    /// L13: while the link stays cut after a failover, the other site keeps trying to rejoin, and does so once the link
+    /// is back. The agents get a member failure period that outlasts this, because the quick one would hide a wait for it.
+    fn cut_link_during_rejoin(&mut self) {
+        self.policy.timers.replace = Span(10 * REJOINING * self.options.pace.stretch());
+        for machine in 0..self.machines.len() {
+            self.kill_agent(machine);
+            self.start_agent(machine);
+        }
+        if !self.comes_true(REJOINING, |sim| sim.may_lose_any_site(0)) {
+            return self.fail(format!("L13: a site stays indispensable: {}", self.reasons()));
+        }
+        self.say("", "!! the link is cut until further notice");
+        (self.sites.link_cut_until, self.history.last_fault_at) = (u64::MAX, self.now);
+        self.schedule_raft();
+        let tries = self.sites.failed_joins + self.rng.u64(2..6);
+        if !self.comes_true(2 * FAILOVER, |sim| sim.sites.failed_joins >= tries) {
+            return self.fail(format!("L13: a learner is not tried again: {}", self.reasons()));
+        }
+        self.say("", "-- the link is back");
+        (self.sites.link_cut_until, self.history.last_fault_at) = (0, self.now);
+        self.schedule_raft();
+        if !self.comes_true(REJOINING, |sim| sim.may_lose_any_site(0)) {
+            self.fail(format!("L13: a site does not rejoin: {}", self.reasons()));
         }
     }
 

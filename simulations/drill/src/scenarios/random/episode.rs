@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     host::{Host, Wipe},
+    peer_link::PeerLink,
     status::Status,
     trouble::Trouble,
     verdict::{self, Checks, LoadContent},
@@ -59,6 +60,9 @@ impl<'a> Player<'a> {
         for episode in &script.outages {
             player.lose_site(episode).await?;
         }
+        if let Some(episode) = &script.cut_link {
+            player.cut_link(episode).await?;
+        }
         player.test_protection().await
     }
 
@@ -82,6 +86,19 @@ impl<'a> Player<'a> {
             (serving != self.round.start.cluster).into(),
         );
         self.judge(content, serving)
+    }
+
+    /// L13: the other site rejoins once the link is back. The member failure period has its default meanwhile,
+    /// because the short one would hide a wait for it.
+    async fn cut_link(&mut self, episode: &Episode) -> Result<(), Trouble> {
+        const PERIOD: &str = "ETCDADM_MEMBER_FAILURE_PERIOD_LIMIT";
+        self.round.cluster.hosts.iter_mut().for_each(|host| host.set(PERIOD, "600"));
+        self.round.link = Some(PeerLink::between(&mut self.round.cluster).await?);
+        self.recover().await?;
+        self.lose_site(episode).await?;
+        // The next step restarts the agents.
+        self.round.cluster.hosts.iter_mut().for_each(|host| host.unset(PERIOD));
+        Ok(())
     }
 
     /// S30: once the checks have had their time, a cluster that counts as protected survives the loss of all disks.

@@ -47,6 +47,11 @@ impl Round {
                 return self.interfere(*at, &line).await;
             }
             Injection::Remove(_) => return Ok(()), // the name may be unknown by now
+            Injection::CutLink => {
+                self.link.iter().for_each(|link| link.set_up(false));
+                self.outages.insert(Outage::Link, end);
+                return Ok(());
+            }
             Injection::CutTable if stores.lock() == LockKind::DynamoDb => stores.tables.cut(true),
             Injection::CutTable | Injection::CutBucket => stores.cut_bucket(true),
             Injection::LoseAnswers(count) => self.lose_answers(*count),
@@ -84,6 +89,7 @@ impl Round {
                 Outage::Agent(at) if hosts[at].has_agent() => hosts[at].continue_agent()?,
                 Outage::Agent(at) => hosts[at].start_agent()?,
                 Outage::Etcd(at) => hosts[at].resume_etcd()?,
+                Outage::Link => self.link.iter().for_each(|link| link.set_up(true)),
                 Outage::Stores => {
                     self.cluster.stores.cut_bucket(false);
                     self.cluster.stores.tables.cut(false);

@@ -43,6 +43,8 @@ pub(super) enum Injection {
     Destroy(Machines),
     CutBucket,
     CutTable,
+    /// No member reaches another. The agents still reach the stores.
+    CutLink,
     /// Requests to both stores are applied, but not answered.
     LoseAnswers(u32),
     /// One call in so many gets 503.
@@ -143,6 +145,8 @@ pub(super) struct Script {
     pub(super) episodes: Vec<Episode>,
     /// The episodes of witness mode. They destroy no data, so no write may be lost.
     pub(super) outages: Vec<Episode>,
+    /// A link that stays cut beyond the failover, while the others try to rejoin. It needs halves.
+    pub(super) cut_link: Option<Episode>,
     pub(super) harm: Harm,
 }
 
@@ -171,7 +175,12 @@ impl Script {
         }
         let harm = dice.harm(seed.wrapping_add(round));
         let outages = (0..EPISODES).filter(|_| witness).map(|_| dice.site_outage()).collect();
-        Self { point, settings, max_loss, episodes, outages, harm }
+        let cut_link = (witness && members.is_multiple_of(2)).then(|| Episode {
+            before: Vec::new(),
+            first: (Injection::CutLink, dice.one_of(&[20, 30, 45])),
+            second: Vec::new(),
+        });
+        Self { point, settings, max_loss, episodes, outages, cut_link, harm }
     }
 }
 

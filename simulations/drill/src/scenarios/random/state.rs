@@ -8,6 +8,7 @@ use super::{
 use crate::{
     cluster::Cluster,
     host::Host,
+    peer_link::PeerLink,
     status::{self, Status},
     timeline::{Tell, TimelineEntry},
     trouble::Trouble,
@@ -29,6 +30,7 @@ pub(super) enum Outage {
     Agent(usize),
     Etcd(usize),
     Stores,
+    Link,
 }
 
 pub(super) struct Round {
@@ -36,6 +38,8 @@ pub(super) struct Round {
     /// An etcd of another cluster at this machine's address. It is dropped before the cluster's directory.
     pub(super) unrelated: Option<(usize, Host)>,
     pub(super) cluster: Cluster,
+    /// The link between the members, from the episode that cuts it on.
+    pub(super) link: Option<PeerLink>,
     pub(super) backups: Backups,
     pub(super) ledger: Ledger,
     /// The bucket answers some calls with "access denied".
@@ -75,6 +79,7 @@ impl Round {
             backups,
             ledger,
             unrelated: None,
+            link: None,
             is_denied: false,
             split: None,
             shared_revision: u64::MAX,
