@@ -1,7 +1,7 @@
 //! Witness mode under load: sites lose power, freeze, or lose the link between them. `make drill-sites` runs all cases.
 #![expect(clippy::print_stdout, reason = "`make drill-sites` shows what happens")]
 
-use crate::cluster::{bucket, etcd_dir, exits, program, put, until_prints};
+use crate::cluster::{bucket, etcd_dir, exits, program, put, run, until_prints};
 use agent_ports::object_store::ObjectStore as _;
 use protocol::lock::LockKind;
 use serde_json::Value;
@@ -125,10 +125,10 @@ async fn witness_mode_needs_one_atomic_store() {
     let confirmed = &format!("{ON} --same-store");
     let mut cluster = started(&options(2)).await;
     let _links = cluster.link_to_bucket().await.expect("each node has its own endpoint");
-    cluster.ready().await.expect("the new agents have voted");
+    // The last votes are those of the previous agents until the new ones have claimed their seats.
     let names_both = async |it: &Cluster| {
-        let said = exits(&it.hosts[0], ON, 12).await;
-        (says(&said, "etcd2 uses") && says(&said, "add --same-store")).then_some(())
+        let (code, said) = run(&it.hosts[0], &Vec::from_iter(ON.split(' '))).await;
+        (code == 12 && says(&said, "etcd2 uses") && says(&said, "add --same-store")).then_some(())
     };
     cluster.until("the endpoints are named", names_both).await.expect("in time");
     until_prints(&cluster, confirmed, "witness mode is on").await;
