@@ -11,7 +11,7 @@ import botocore.session
 from botocore import xform_name
 from moto.iam.access_control import IAMPolicy, PermissionResult
 
-from documents import AGENT, AGENT_PRUNE, OPERATOR, PLAIN, as_list, parsed, policy, real_names
+from documents import AGENT, AGENT_PREVIOUS, AGENT_PRUNE, OPERATOR, REBUILT, as_list, parsed, policy, real_names
 
 # The actions that each call needs (Service Authorization Reference; UploadPartCopy and TransactWriteItems: their
 # own pages).
@@ -39,7 +39,7 @@ NEEDED = {
 OPERATORS, BY_BOTH = {"delete_object", "describe_table", "create_table"}, {"describe_table"}
 
 SAMPLE, BELOW = "arn:aws:s3:::sample-bucket", "arn:aws:s3:::sample-bucket/clusters/one"
-OURS = f"{BELOW}/requorum"
+OURS, LOST = f"{BELOW}/requorum", f"{SAMPLE}/clusters/lost/requorum"
 TABLE = "arn:aws:dynamodb:eu-central-1:123456789012:table/requorum"
 ALLOWED = [
     (AGENT, "s3:GetObject", f"{OURS}/cluster.json"),
@@ -54,6 +54,10 @@ ALLOWED = [
     (OPERATOR, "dynamodb:CreateTable", TABLE),
     (AGENT_PRUNE, "s3:DeleteObject", f"{OURS}/u1/inc/3/snap/9-abc.json"),
     (AGENT_PRUNE, "s3:DeleteObject", f"{OURS}/u1/inc/3/data/s.pack"),
+    (AGENT_PREVIOUS, "s3:GetObject", f"{LOST}/cluster.json"),
+    (AGENT_PREVIOUS, "s3:GetObject", f"{SAMPLE}/clusters/lost/snapshot.db"),
+    (AGENT_PREVIOUS, "s3:PutObject", f"{LOST}/u0/rebuilt/sample-bucket/clusters/one"),
+    (AGENT_PREVIOUS, "s3:PutObject", f"{LOST}/u0/votes/0.json"),
 ]
 REFUSED = [
     (AGENT, "s3:GetObject", f"{SAMPLE}/clusters/other/requorum/cluster.json"),
@@ -63,6 +67,10 @@ REFUSED = [
     (AGENT, "dynamodb:UpdateItem", f"{TABLE}-other"),
     (AGENT, "dynamodb:DeleteItem", TABLE),
     (AGENT, "ec2:TerminateInstances", "*"),
+    (AGENT_PREVIOUS, "s3:GetObject", f"{SAMPLE}/clusters/other/requorum/cluster.json"),
+    (AGENT_PREVIOUS, "s3:PutObject", f"{LOST}/cluster.json"),
+    (AGENT_PREVIOUS, "s3:PutObject", f"{LOST}/u0/inc/3/data/s.pack"),
+    (AGENT_PREVIOUS, "s3:DeleteObject", f"{LOST}/u0/inc/3/data/s.pack"),
     (OPERATOR, "s3:DeleteObjectVersion", f"{OURS}/u1/inc/3/data/s.db"),
     (OPERATOR, "dynamodb:DeleteTable", TABLE),
 ] + [
@@ -122,7 +130,7 @@ def compared(path, needed, granted):
 
 def judged(texts):
     """What each policy says to single requests."""
-    names, problems = real_names(PLAIN), []
+    names, problems = real_names(REBUILT), []
     for wanted, requests in ((True, ALLOWED), (False, REFUSED)):
         for path, action, resource in requests:
             judge = IAMPolicy(json.dumps(policy(texts, path, names)))

@@ -15,7 +15,7 @@ from botocore.exceptions import BotoCoreError, ClientError
 from moto import mock_aws
 
 from documents import (
-    AGENT, AGENT_KMS, AGENT_PRUNE, BUCKET, OPERATOR, PLAIN, REGION, STACK, TRUST, WITH_KEY,
+    AGENT, AGENT_KMS, AGENT_PREVIOUS, AGENT_PRUNE, BUCKET, OPERATOR, PLAIN, REBUILT, REGION, STACK, TRUST, WITH_KEY,
     policy, real_names, resources,
 )
 
@@ -28,7 +28,7 @@ NAMES = "agent/aws/src/dynamodb/expressions.rs"
 
 def as_created(texts):
     problems = []
-    for settings in (PLAIN, WITH_KEY):
+    for settings in (PLAIN, WITH_KEY | {"PreviousPrefix": REBUILT["PreviousPrefix"]}):
         with mock_aws():
             try:
                 create(texts, settings)
@@ -86,6 +86,8 @@ def as_call(rule):
     """A lifecycle rule of CloudFormation as the API has it."""
     rule = dict(rule)
     called = {"ID": rule.pop("Id"), "Filter": {"Prefix": rule.pop("Prefix", "")}}
+    if "ObjectSizeGreaterThan" in rule:
+        called["Filter"] = {"And": called["Filter"] | {"ObjectSizeGreaterThan": int(rule.pop("ObjectSizeGreaterThan"))}}
     if "ExpiredObjectDeleteMarker" in rule:
         called["Expiration"] = {"ExpiredObjectDeleteMarker": rule.pop("ExpiredObjectDeleteMarker")}
     return called | rule
@@ -109,6 +111,8 @@ def wanted_facts(texts, settings):
     policies = {"NodePolicyArn": policy(texts, AGENT, names), "NodePrunePolicyArn": policy(texts, AGENT_PRUNE, names)}
     if key:
         policies["NodeKeyPolicyArn"] = policy(texts, AGENT_KMS, names)
+    if settings["PreviousPrefix"]:
+        policies["NodePreviousPolicyArn"] = policy(texts, AGENT_PREVIOUS, names)
     return {
         "the bucket's versioning": "Enabled",
         "the bucket's block of public access": {
@@ -119,9 +123,7 @@ def wanted_facts(texts, settings):
         "days until parts of an upload are aborted": 3,
         "days until noncurrent versions go": settings["NoncurrentDays"],
         "whether expired delete markers go": True,
-        "the scope of the bucket's lifecycle rules": [
-            {"Prefix": ""}, {"Prefix": ""}, {"Prefix": f"{settings['Prefix']}/snapshot.db"},
-        ],
+        "the scope of the bucket's lifecycle rules": ["", "", f"{settings['Prefix']}/snapshot.db"],
         "the bucket's policy": policy(texts, BUCKET, names),
         "the table's keys": [(hash_key, "HASH", "S"), (range_key, "RANGE", "S")],
         "the table's billing": "PAY_PER_REQUEST",
@@ -169,7 +171,7 @@ def bucket_facts(bucket):
         "days until parts of an upload are aborted": of_rules("AbortIncompleteMultipartUpload", "DaysAfterInitiation"),
         "days until noncurrent versions go": of_rules("NoncurrentVersionExpiration", "NoncurrentDays"),
         "whether expired delete markers go": of_rules("Expiration", "ExpiredObjectDeleteMarker"),
-        "the scope of the bucket's lifecycle rules": [rule["Filter"] for rule in rules],
+        "the scope of the bucket's lifecycle rules": [rule["Filter"].get("And", rule["Filter"])["Prefix"] for rule in rules],
         "the bucket's policy": json.loads(s3.get_bucket_policy(Bucket=bucket)["Policy"]),
     }
 

@@ -6,7 +6,7 @@ Reads the stack and the policies. `terraform` carries the result over to Terrafo
 from fnmatch import fnmatchcase
 from typing import Any
 
-from documents import AGENT_PRUNE, OPERATOR, PLAIN, STACK, WITH_KEY, as_list, parsed, resources
+from documents import AGENT_PRUNE, OPERATOR, STACK, VARIANTS, as_list, parsed, resources
 
 Json = dict[str, Any]
 
@@ -14,6 +14,8 @@ Json = dict[str, Any]
 HARMLESS = {
     "Id", "Status", "Prefix", "AbortIncompleteMultipartUpload", "NoncurrentVersionExpiration", "ExpiredObjectDeleteMarker",
 }
+# S3 refuses overlapping rules in its old format, which can't express this filter. No database is that small.
+NEW_FORMAT = ("ObjectSizeGreaterThan", "1")
 # Objects below the prefix whose noncurrent versions must last as long as the parameter says.
 LONG_LIVED = ("snapshot-0a1b.db", "requorum/cluster.json", "requorum/u1/lock.json", "requorum/u1/inc/3/data/snapshot.db")
 
@@ -24,7 +26,7 @@ def recoverable(texts: dict[str, str]) -> list[str]:
     for path in texts:
         if path.startswith("deploy/iam/"):
             problems += spares_versions(path, parsed(texts, path))
-    for settings in (PLAIN, WITH_KEY):
+    for settings in VARIANTS:
         made = {name: resource["Properties"] for name, resource in resources(texts, settings).items()}
         is_versioned = made["Bucket"].get("VersioningConfiguration") == {"Status": "Enabled"}
         for name, properties in made.items():
@@ -67,8 +69,11 @@ def expiries(rules: list[Json], settings: Json) -> list[str]:
     problems = [
         f"{STACK}: the rule {rule['Id']} has {name}, which may affect current objects; take it out"
         for rule in rules
-        for name in rule.keys() - HARMLESS
+        for name, value in rule.items()
+        if name not in HARMLESS and (name, value) != NEW_FORMAT
     ]
+    if not any(NEW_FORMAT in rule.items() for rule in rules):
+        problems.append(f"{STACK}: S3 may refuse the rules because they overlap; give one {': '.join(NEW_FORMAT)}")
     for name, wanted in ({"snapshot.db": 1} | dict.fromkeys(LONG_LIVED, settings["NoncurrentDays"])).items():
         days = noncurrent_days(rules, f"{settings['Prefix']}/{name}")
         if days != wanted:

@@ -16,6 +16,7 @@ AGENT, AGENT_KMS, OPERATOR, BUCKET, TRUST = (
     f"deploy/iam/{name}.json" for name in ("agent", "agent-kms", "operator", "bucket", "trust")
 )
 AGENT_PRUNE = "deploy/iam/agent-prune.json"
+AGENT_PREVIOUS = "deploy/iam/agent-previous.json"
 PERMISSIONS = "docs/reference/aws.md"
 PATTERNS = ("deploy/iam/*.json", STACK, "deploy/terraform/*.tf", PERMISSIONS, "agent/**/src/**/*.rs")
 
@@ -24,11 +25,14 @@ KEY = f"arn:aws:kms:{REGION}:{ACCOUNT}:key/0a1b2c3d"
 PLAIN = {
     "BucketName": "sample-bucket",
     "Prefix": "clusters/one",
+    "PreviousPrefix": "",
     "TableName": "requorum",
     "KmsKeyArn": "",
     "NoncurrentDays": 7,
 }
 WITH_KEY = PLAIN | {"KmsKeyArn": KEY, "NoncurrentDays": 30}
+REBUILT = PLAIN | {"PreviousPrefix": "clusters/lost"}
+VARIANTS = (PLAIN, WITH_KEY, REBUILT)
 NOTHING = object()
 
 
@@ -61,6 +65,7 @@ def placeholders(settings, bucket, table):
     return {
         "Bucket": bucket,
         "Prefix": settings["Prefix"],
+        "PreviousPrefix": settings["PreviousPrefix"],
         "Table": table,
         "Region": REGION,
         "Account": ACCOUNT,

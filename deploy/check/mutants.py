@@ -8,7 +8,9 @@ from typing import Callable, NamedTuple
 from calls import as_called
 from created import as_created
 from deletion import recoverable
-from documents import AGENT, AGENT_PRUNE, BUCKET, MAIN, OPERATOR, OUTPUTS, PERMISSIONS, STACK, VARIABLES, said
+from documents import (
+    AGENT, AGENT_PREVIOUS, AGENT_PRUNE, BUCKET, MAIN, OPERATOR, OUTPUTS, PERMISSIONS, STACK, VARIABLES, said,
+)
 from lint import linted
 from policies import as_in_stack, sound
 from terraform import as_in_terraform
@@ -48,7 +50,9 @@ MUTANTS = [
     Mutant(as_in_stack, STACK, "s3:AbortMultipartUpload]", "s3:DeleteObject]", "AgentPolicy"),
     Mutant(as_in_stack, STACK, ":s3:::${Bucket}/${Prefix}/*", ":s3:::${Bucket}/*", "AgentPolicy"),
     Mutant(as_in_stack, STACK, "kms:Decrypt", "kms:Encrypt", "AgentKeyPolicy"),
-    Mutant(as_in_stack, STACK, "    Condition: HasKey\n", "", "there is no key"),
+    Mutant(as_in_stack, STACK, "    Condition: HasKey\n", "", "KmsKeyArn is empty"),
+    Mutant(as_in_stack, STACK, "    Condition: HasPrevious\n", "", "PreviousPrefix is empty"),
+    Mutant(as_in_stack, STACK, "${PreviousPrefix}/*", "${Prefix}/*", "AgentPreviousPolicy"),
     Mutant(as_in_stack, STACK, 'aws:SecureTransport: "false"', 'aws:SecureTransport: "true"', "BucketPolicy"),
     Mutant(as_in_stack, STACK, "Service: ec2.amazonaws.com", 'AWS: "*"', "NodeRole"),
     Mutant(as_in_stack, OPERATOR, ', "dynamodb:DescribeTable"', "", "OperatorPolicy"),
@@ -60,6 +64,7 @@ MUTANTS = [
     Mutant(as_called, OPERATOR, "/*/inc/*/snap/*", "/*", "votes/0.json"),
     Mutant(as_called, AGENT_PRUNE, "/*/inc/*/snap/*", "/*", "lock.json"),
     Mutant(as_called, AGENT_PRUNE, "/inc/*/snap/*", "/inc/*", "plan/"),
+    Mutant(as_called, AGENT_PREVIOUS, "/*/rebuilt/*", "/*", "lost/requorum/cluster.json"),
     Mutant(as_in_stack, AGENT_PRUNE, "/data/*", "/data/*.db", "AgentPrunePolicy"),
     Mutant(recoverable, AGENT_PRUNE, "/data/*", "/data/*.db", "delete statement"),
     Mutant(recoverable, AGENT_PRUNE, '"s3:DeleteObject"', '"s3:DeleteObjectVersion"', "destroy versions"),
@@ -71,6 +76,7 @@ MUTANTS = [
     Mutant(recoverable, STACK, "${Prefix}/snapshot.db", "snapshot.db", "of snapshot.db"),
     Mutant(recoverable, STACK, "NoncurrentDays: 1\n", "NoncurrentDays: 2\n", "of snapshot.db"),
     Mutant(recoverable, STACK, "ExpiredObjectDeleteMarker: true", "ExpirationInDays: 90", "current objects"),
+    Mutant(recoverable, STACK, '            ObjectSizeGreaterThan: "1"\n', "", "overlap"),
     Mutant(as_created, STACK, "${Prefix}/snapshot.db", "${Prefix}/snapshot.", "scope"),
     Mutant(as_created, STACK, "Status: Enabled\n      Ownership", "Status: Suspended\n      Ownership", "versioning"),
     Mutant(as_created, STACK, "BlockPublicPolicy: true", "BlockPublicPolicy: false", "public access"),
@@ -109,7 +115,7 @@ MUTANTS = [
     Mutant(as_in_terraform, MAIN, "iam/agent.json", "iam/operator.json", "AgentPolicy"),
     Mutant(as_in_terraform, MAIN, '"" ? 0 : 1', '"" ? 1 : 0', "AgentKeyPolicy"),
     Mutant(as_in_terraform, MAIN, '? "AES256" : "aws:kms"', '? "aws:kms" : "aws:kms"', "SSEAlgorithm"),
-    Mutant(as_in_terraform, MAIN, "Prefix    = var.prefix", 'Prefix    = "x"', "AgentPolicy"),
+    Mutant(as_in_terraform, MAIN, "= var.prefix\n", '= "x"\n', "AgentPolicy"),
     Mutant(as_in_terraform, MAIN, "never planned or applied", "planned", "never applied"),
     Mutant(as_in_terraform, MAIN, "  lifecycle {", "  lifecycle = {{", "can't parse"),
     Mutant(as_in_terraform, MAIN, "${var.prefix}/snapshot.db", "${var.prefix}/snapshot", "Rules.2.Prefix"),
@@ -119,6 +125,8 @@ MUTANTS = [
     Mutant(as_in_terraform, VARIABLES, "default     = 7", "default     = 70", "noncurrent_days"),
     Mutant(as_in_terraform, OUTPUTS, 'output "lock_table"', 'output "table"', "lock_table"),
     Mutant(as_in_terraform, STACK, "    UpdateReplacePolicy: Retain\n", "", "UpdateReplacePolicy"),
+    Mutant(as_in_terraform, STACK, "DeletionPolicy: RetainExceptOnCreate", "DeletionPolicy: Retain", "DeletionPolicy"),
+    Mutant(as_in_terraform, MAIN, "= var.previous_prefix\n", "= var.prefix\n", "AgentPreviousPolicy"),
 ]
 
 

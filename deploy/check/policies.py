@@ -7,20 +7,23 @@ which `terraform` checks.
 import re
 
 from documents import (
-    AGENT, AGENT_KMS, AGENT_PRUNE, BUCKET, OPERATOR, PERMISSIONS, PLAIN, STACK, TRUST, WITH_KEY,
+    AGENT, AGENT_KMS, AGENT_PREVIOUS, AGENT_PRUNE, BUCKET, OPERATOR, PERMISSIONS, STACK, TRUST, VARIANTS,
     as_list, parsed, placeholders, policy, resources,
 )
 
-ALL = (AGENT, AGENT_KMS, AGENT_PRUNE, OPERATOR, BUCKET, TRUST)
+ALL = (AGENT, AGENT_KMS, AGENT_PREVIOUS, AGENT_PRUNE, OPERATOR, BUCKET, TRUST)
 # Where the stack has each of them.
 IN_STACK = {
     AGENT: ("AgentPolicy", "PolicyDocument"),
     AGENT_KMS: ("AgentKeyPolicy", "PolicyDocument"),
+    AGENT_PREVIOUS: ("AgentPreviousPolicy", "PolicyDocument"),
     AGENT_PRUNE: ("AgentPrunePolicy", "PolicyDocument"),
     OPERATOR: ("OperatorPolicy", "PolicyDocument"),
     BUCKET: ("BucketPolicy", "PolicyDocument"),
     TRUST: ("NodeRole", "AssumeRolePolicyDocument"),
 }
+# Those that the stack has only if this parameter is set.
+OPTIONAL = {AGENT_KMS: "KmsKeyArn", AGENT_PREVIOUS: "PreviousPrefix"}
 
 
 def sound(texts):
@@ -74,7 +77,7 @@ def listing(texts):
 def told(texts):
     """docs/reference/aws.md names all actions that are granted."""
     problems = []
-    for path in (AGENT, AGENT_KMS, AGENT_PRUNE, OPERATOR):
+    for path in (AGENT, AGENT_KMS, AGENT_PREVIOUS, AGENT_PRUNE, OPERATOR):
         for statement in parsed(texts, path)["Statement"]:
             for action in as_list(statement["Action"]):
                 if not re.search(rf"\b{action.split(':')[1]}\b", texts[PERMISSIONS]):
@@ -83,22 +86,17 @@ def told(texts):
 
 
 def as_in_stack(texts):
-    """The stack grants what the documents say, with a key of KMS and without."""
+    """The stack grants what the documents say, with each optional parameter and without."""
     problems = []
-    for settings in (PLAIN, WITH_KEY):
+    for settings in VARIANTS:
         made = resources(texts, settings)
         names = placeholders(settings, "@Bucket", "@Table")
         for path, (resource, attribute) in IN_STACK.items():
-            if path == AGENT_KMS and not settings["KmsKeyArn"]:
-                problems += absent(made, resource)
+            if path in OPTIONAL and not settings[OPTIONAL[path]]:
+                if resource in made:
+                    problems.append(f"{STACK}: {resource} is made although {OPTIONAL[path]} is empty; give it a condition")
                 continue
             granted = made.get(resource, {}).get("Properties", {}).get(attribute)
             if granted != policy(texts, path, names):
                 problems.append(f"{STACK}: {resource} does not grant what {path} says; make them equal")
     return sorted(set(problems))
-
-
-def absent(made, resource):
-    if resource in made:
-        return [f"{STACK}: {resource} is made although there is no key; give it `Condition: HasKey`"]
-    return []

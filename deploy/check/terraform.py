@@ -11,7 +11,7 @@ from hcl2.utils import SerializationOptions
 from lark.exceptions import LarkError
 
 from documents import (
-    MAIN, OUTPUTS, PLAIN, STACK, VARIABLES, WITH_KEY, placeholders, policy, resources, template,
+    MAIN, OUTPUTS, PLAIN, REBUILT, STACK, VARIABLES, WITH_KEY, placeholders, policy, resources, template,
 )
 
 OPTIONS = SerializationOptions(with_comments=False, explicit_blocks=False, strip_string_quotes=True)
@@ -79,6 +79,9 @@ COUNTERPARTS = {
     f"{IAM}_policy.node_key.description": "AgentKeyPolicy.Description",
     f"{IAM}_policy.node_key.policy": "AgentKeyPolicy.PolicyDocument",
     f"{IAM}_role_policy_attachment.node_key.role": "AgentKeyPolicy.Roles.0",
+    f"{IAM}_policy.node_previous.description": "AgentPreviousPolicy.Description",
+    f"{IAM}_policy.node_previous.policy": "AgentPreviousPolicy.PolicyDocument",
+    f"{IAM}_role_policy_attachment.node_previous.role": "AgentPreviousPolicy.Roles.0",
     f"{IAM}_policy.node_prune.description": "AgentPrunePolicy.Description",
     f"{IAM}_policy.node_prune.policy": "AgentPrunePolicy.PolicyDocument",
     f"{IAM}_role_policy_attachment.node_prune.role": "AgentPrunePolicy.Roles.0",
@@ -110,19 +113,28 @@ ONLY_TERRAFORM_WITH_KEY = ONLY_TERRAFORM | {
     f"{IAM}_policy.node_key.name_prefix": "requorum-agent-kms-",
     f"{IAM}_role_policy_attachment.node_key.policy_arn": "${aws_iam_policy.node_key[0].arn}",
 }
+ONLY_TERRAFORM_REBUILT = ONLY_TERRAFORM | {
+    f"{IAM}_policy.node_previous.name_prefix": "requorum-agent-previous-",
+    f"{IAM}_role_policy_attachment.node_previous.policy_arn": "${aws_iam_policy.node_previous[0].arn}",
+}
+# What a stack keeps when it is deleted, but not when its creation fails: the next try needs the names.
+KEPT = "RetainExceptOnCreate"
 ONLY_STACK = {
+    f"{STACK_RULES}.2.ObjectSizeGreaterThan": "1",
+    "Table.DependsOn.0": "Bucket",
+    "Table.DependsOn.1": "NodeRole",
     "Table.KeySchema.0.KeyType": "HASH",
     "Table.KeySchema.1.KeyType": "RANGE",
     "Bucket.UpdateReplacePolicy": "Retain",
     "Table.UpdateReplacePolicy": "Retain",
-    "BucketPolicy.DeletionPolicy": "Retain",
+    "BucketPolicy.DeletionPolicy": KEPT,
     "BucketPolicy.UpdateReplacePolicy": "Retain",
 }
 
 
 def as_in_terraform(texts):
     problems = said_at_its_head(texts) + parameters(texts) + outputs(texts)
-    for settings, own in ((PLAIN, ONLY_TERRAFORM), (WITH_KEY, ONLY_TERRAFORM_WITH_KEY)):
+    for settings, own in ((PLAIN, ONLY_TERRAFORM), (WITH_KEY, ONLY_TERRAFORM_WITH_KEY), (REBUILT, ONLY_TERRAFORM_REBUILT)):
         problems += differences(of_terraform(texts, settings), of_stack(texts, settings), own)
     return sorted(set(problems))
 
@@ -139,7 +151,7 @@ def differences(terraform, stack, own):
         if name is None:
             problems.append(f"{MAIN}: {path} has no counterpart in {STACK}; add it there and to deploy/check/terraform.py")
             continue
-        renamed[name] = "Retain" if path.endswith(".prevent_destroy") and value is True else value
+        renamed[name] = KEPT if path.endswith(".prevent_destroy") and value is True else value
     problems += [f"{MAIN}: {path} is missing; add it" for path in own.keys() - terraform.keys()]
     renamed |= ONLY_STACK
     for name in sorted(renamed.keys() | stack.keys()):

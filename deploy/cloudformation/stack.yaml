@@ -12,6 +12,11 @@ Parameters:
     Type: String
     Description: Where the nodes keep all their objects, as in s3://BUCKET/PREFIX, without slashes around it
     AllowedPattern: "[A-Za-z0-9_.=-]+(/[A-Za-z0-9_.=-]+)*"
+  PreviousPrefix:
+    Type: String
+    Description: The prefix of a lost cluster in this bucket, which the nodes may read to begin a new one; empty for none
+    Default: ""
+    AllowedPattern: "([A-Za-z0-9_.=-]+(/[A-Za-z0-9_.=-]+)*)?"
   TableName:
     Type: String
     Description: Name of the lock table to create (REQUORUM_TABLE)
@@ -30,12 +35,13 @@ Parameters:
 
 Conditions:
   HasKey: !Not [!Equals [!Ref KmsKeyArn, ""]]
+  HasPrevious: !Not [!Equals [!Ref PreviousPrefix, ""]]
 
 Resources:
   Bucket:
     Type: AWS::S3::Bucket
-    # with these two the last copy of a cluster does not go with its stack
-    DeletionPolicy: Retain
+    # with these two the last copy of a cluster does not go with its stack, but a failed creation frees the name
+    DeletionPolicy: RetainExceptOnCreate
     UpdateReplacePolicy: Retain
     Properties:
       BucketName: !Ref BucketName
@@ -73,12 +79,14 @@ Resources:
           - Id: replaced-snapshot-db
             Status: Enabled
             Prefix: !Sub ${Prefix}/snapshot.db
+            # S3 refuses overlapping rules in its old format, which can't express this filter
+            ObjectSizeGreaterThan: "1"
             NoncurrentVersionExpiration:
               NoncurrentDays: 1
 
   BucketPolicy:
     Type: AWS::S3::BucketPolicy
-    DeletionPolicy: Retain
+    DeletionPolicy: RetainExceptOnCreate
     UpdateReplacePolicy: Retain
     Properties:
       Bucket: !Ref Bucket
@@ -99,7 +107,9 @@ Resources:
   # Of one region, and it must stay so: writes to a global table are not linearizable.
   Table:
     Type: AWS::DynamoDB::Table
-    DeletionPolicy: Retain
+    # a rollback can't delete a protected table, so what is most likely to fail comes first
+    DependsOn: [Bucket, NodeRole]
+    DeletionPolicy: RetainExceptOnCreate
     UpdateReplacePolicy: Retain
     Properties:
       TableName: !Ref TableName
@@ -186,6 +196,35 @@ Resources:
               StringEquals:
                 kms:ViaService: !Sub s3.${AWS::Region}.amazonaws.com
 
+  AgentPreviousPolicy:
+    Type: AWS::IAM::ManagedPolicy
+    Condition: HasPrevious
+    Properties:
+      Description: What a node of Requorum may do with the objects of a lost cluster
+      Roles: [!Ref NodeRole]
+      PolicyDocument: # deploy/iam/agent-previous.json
+        Version: "2012-10-17"
+        Statement:
+          - Sid: ReadPreviousCluster
+            Effect: Allow
+            Action: s3:GetObject
+            Resource: !Sub arn:${AWS::Partition}:s3:::${Bucket}/${PreviousPrefix}/*
+          - Sid: ListPreviousCluster
+            Effect: Allow
+            Action: s3:ListBucket
+            Resource: !Sub arn:${AWS::Partition}:s3:::${Bucket}
+          - Sid: MarkPreviousClusterAsRebuilt
+            Effect: Allow
+            Action: s3:PutObject
+            Resource: !Sub arn:${AWS::Partition}:s3:::${Bucket}/${PreviousPrefix}/requorum/*/rebuilt/*
+          # The old nodes have this role too. By their votes `kube rebuild` notices that one of them still runs.
+          - Sid: LetSurvivorsOfPreviousClusterVote
+            Effect: Allow
+            Action: s3:PutObject
+            Resource:
+              - !Sub arn:${AWS::Partition}:s3:::${Bucket}/${PreviousPrefix}/requorum/*/votes/*
+              - !Sub arn:${AWS::Partition}:s3:::${Bucket}/${PreviousPrefix}/requorum/probe/*
+
   # Only for a versioned bucket, where deleting destroys no more than overwriting does.
   AgentPrunePolicy:
     Type: AWS::IAM::ManagedPolicy
@@ -243,6 +282,10 @@ Outputs:
     Condition: HasKey
     Description: To attach beside the node policy, if there is a KMS key
     Value: !Ref AgentKeyPolicy
+  NodePreviousPolicyArn:
+    Condition: HasPrevious
+    Description: To attach beside the node policy, if there is a previous prefix
+    Value: !Ref AgentPreviousPolicy
   NodePrunePolicyArn:
     Description: To attach beside the node policy, if the agents are to prune snapshots
     Value: !Ref AgentPrunePolicy

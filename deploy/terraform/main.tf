@@ -25,12 +25,13 @@ locals {
 
   # what stands in the policies of deploy/iam
   names = {
-    Bucket    = aws_s3_bucket.requorum.bucket
-    Prefix    = var.prefix
-    Table     = aws_dynamodb_table.requorum.name
-    Region    = data.aws_region.current.id
-    Account   = data.aws_caller_identity.current.account_id
-    KmsKeyArn = var.kms_key_arn
+    Bucket         = aws_s3_bucket.requorum.bucket
+    Prefix         = var.prefix
+    PreviousPrefix = var.previous_prefix
+    Table          = aws_dynamodb_table.requorum.name
+    Region         = data.aws_region.current.id
+    Account        = data.aws_caller_identity.current.account_id
+    KmsKeyArn      = var.kms_key_arn
   }
 }
 
@@ -188,6 +189,19 @@ resource "aws_iam_role_policy_attachment" "node_key" {
   count      = var.kms_key_arn == "" ? 0 : 1
   role       = aws_iam_role.node.name
   policy_arn = aws_iam_policy.node_key[0].arn
+}
+
+resource "aws_iam_policy" "node_previous" {
+  count       = var.previous_prefix == "" ? 0 : 1
+  name_prefix = "requorum-agent-previous-"
+  description = "What a node of Requorum may do with the objects of a lost cluster"
+  policy      = replace(templatefile("${path.module}/../iam/agent-previous.json", local.names), "arn:aws:", local.arn)
+}
+
+resource "aws_iam_role_policy_attachment" "node_previous" {
+  count      = var.previous_prefix == "" ? 0 : 1
+  role       = aws_iam_role.node.name
+  policy_arn = aws_iam_policy.node_previous[0].arn
 }
 
 # Only for a versioned bucket, where deleting destroys no more than overwriting does.

@@ -25,6 +25,11 @@ output "node_key_policy_arn" {
   value       = one(aws_iam_policy.node_key[*].arn)
 }
 
+output "node_previous_policy_arn" {
+  description = "To attach beside the node policy, if there is a previous prefix"
+  value       = one(aws_iam_policy.node_previous[*].arn)
+}
+
 output "node_prune_policy_arn" {
   description = "To attach beside the node policy, if the agents are to prune snapshots"
   value       = aws_iam_policy.node_prune.arn

@@ -15,6 +15,17 @@ variable "prefix" {
   }
 }
 
+variable "previous_prefix" {
+  description = "The prefix of a lost cluster in this bucket, which the nodes may read to begin a new one; empty for none"
+  type        = string
+  default     = ""
+
+  validation {
+    condition     = can(regex("^([A-Za-z0-9_.=-]+(/[A-Za-z0-9_.=-]+)*)?$", var.previous_prefix))
+    error_message = "The previous prefix must have no slash at its ends and no wildcard."
+  }
+}
+
 variable "table_name" {
   description = "Name of the lock table to create (REQUORUM_TABLE)"
   type        = string
