@@ -324,6 +324,10 @@ fn s3_uri(env: &Environment) -> Result<(String, String), Problem> {
     if bucket.is_empty() {
         return Err(wrong(key, &uri, "s3://bucket/prefix"));
     }
+    // A directory bucket lists only prefixes that end in a slash.
+    if bucket.ends_with("--x-s3") {
+        return Err(wrong(key, &uri, "a general purpose bucket, not a directory bucket"));
+    }
     Ok((bucket.to_owned(), prefix.trim_matches('/').to_owned()))
 }
 
@@ -366,6 +370,7 @@ mod tests {
             ("ETCD_NAME", "etcd9"),
             ("ETCD_INITIAL_CLUSTER", "etcd1=ftp://x"),
             ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "bucket/a"),
+            ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "s3://bucket--use1-az4--x-s3/a"),
             ("ETCD_INITIAL_CLUSTER", "etcd1=http://127.0.0.1:1,etcd0=http://127.0.0.1:1"),
             ("ETCD_DATA_DIR", "data"),
             ("ETCD_DATA_DIR", "/var/lib/../etcd"),

@@ -7,6 +7,7 @@ use std::{
     io::{self, BufRead, BufReader, Read as _, Write as _},
     net::TcpStream,
     sync::{Arc, Mutex},
+    time::Duration,
 };
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -17,6 +18,8 @@ pub struct Message {
     head: Vec<String>,
     /// The body.
     pub body: Vec<u8>,
+    /// The silence between the headers and the body.
+    pause: Duration,
 }
 
 impl Message {
@@ -24,7 +27,7 @@ impl Message {
     pub fn answer(status: u16, body: &str) -> Self {
         let head =
             vec![format!("HTTP/1.1 {status} Status"), format!("content-length: {}", body.len())];
-        Self { head, body: body.into() }
+        Self { head, body: body.into(), pause: Duration::ZERO }
     }
 
     /// An error response of S3.
@@ -69,14 +72,22 @@ impl Message {
         self
     }
 
+    /// The same, with a body that comes so long after the headers.
+    pub fn with_late_body(self, pause: Duration) -> Self {
+        Self { pause, ..self }
+    }
+
     fn read_head(from: &mut impl BufRead) -> Self {
         let head = from.lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
-        Self { head, body: Vec::new() }
+        Self { head, body: Vec::new(), pause: Duration::ZERO }
     }
 
     fn write(&self, mut to: &TcpStream) -> io::Result<()> {
         let head = self.head.join("\r\n") + "\r\nconnection: close\r\n\r\n";
-        to.write_all(&[head.as_bytes(), &self.body].concat())
+        to.set_nodelay(true)?;
+        to.write_all(head.as_bytes())?;
+        std::thread::sleep(self.pause);
+        to.write_all(&self.body)
     }
 
     fn send(&self, url: &str) -> io::Result<Self> {

@@ -94,6 +94,9 @@ impl Expressions {
             let uid = self.name(UID);
             return format!("(attribute_exists({uid}) {other} attribute_not_exists({uid}))");
         }
+        if let [only] = guards {
+            return self.condition(only); // DynamoDB refuses `((a AND b))`
+        }
         let parts: Vec<_> = guards.iter().map(|guard| self.condition(guard)).collect();
         format!("({})", parts.join(&format!(" {operator} ")))
     }
@@ -134,6 +137,15 @@ mod tests {
             "(#n0.#n1 = :v0 AND (attribute_not_exists(#n0) OR #n1 < :v1))"
         );
         assert_eq!(expressions.names()["#n1"], "epoch");
+    }
+
+    #[test]
+    fn no_pair_of_parentheses_is_directly_inside_another() {
+        let both = || Guard::All(vec![Guard::Absent("a"), Guard::Absent("b")]);
+        for inner in [both(), Guard::Any(vec![both()]), Guard::Any(Vec::new())] {
+            let text = Expressions::default().condition(&Guard::All(vec![inner]));
+            assert!(text.starts_with("(attribute_"), "{text}");
+        }
     }
 
     #[test]

@@ -9,8 +9,8 @@ use crate::{
     s3::{
         etags::is_same_etag,
         target::{
-            IN_FLIGHT, PART, TargetObject, UploadOutcome, WriteCondition, bulk, part_number,
-            part_result,
+            IN_FLIGHT, PART, TargetObject, UploadOutcome, WriteCondition, bulk_with_late_body,
+            part_number, part_result,
         },
     },
 };
@@ -132,7 +132,7 @@ impl TargetObject<'_> {
                 request.headers_mut().insert("content-length", "0");
             });
             // A small part has the timeouts of a small call: if the copy is slow, it can still be sent.
-            let call = if large { call.config_override(bulk()) } else { call };
+            let call = if large { call.config_override(bulk_with_late_body()) } else { call };
             let answer = call.send().await;
             let answer = answer.map_err(|error| match status_and_code(&error) {
                 (404, "NoSuchBucket" | "NoSuchUpload") => meaning(&error, &doing),

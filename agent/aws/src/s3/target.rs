@@ -10,7 +10,7 @@ use crate::{
 use agent_ports::object_store::StoreError;
 use aws_sdk_s3::{
     Client,
-    config::{Builder, RequestChecksumCalculation},
+    config::{Builder, RequestChecksumCalculation, StalledStreamProtectionConfig},
     types::{ChecksumAlgorithm, CompletedPart},
 };
 use aws_smithy_runtime::client::retries::classifiers::HttpStatusCodeClassifier;
@@ -101,6 +101,12 @@ pub struct TargetObject<'a> {
 /// Timeouts of a call that moves a part of a snapshot.
 pub fn bulk() -> Builder {
     Builder::new().timeout_config(aws::bulk())
+}
+
+/// The same for a call at which the store works between the headers of its answer and the body. The SDK would give up
+/// after 5 silent seconds.
+pub(super) fn bulk_with_late_body() -> Builder {
+    bulk().stalled_stream_protection(StalledStreamProtectionConfig::disabled())
 }
 
 /// Repeats a read that gets a 409. Ceph answers so if the object is replaced at that moment.

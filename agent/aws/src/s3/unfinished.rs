@@ -4,7 +4,7 @@
 
 use crate::{
     aws::errors::{meaning, status_and_code},
-    s3::target::{TargetObject, UploadOutcome, WriteCondition, bulk},
+    s3::target::{TargetObject, UploadOutcome, WriteCondition, bulk_with_late_body},
 };
 use agent_ports::object_store::StoreError;
 use aws_sdk_s3::{
@@ -117,7 +117,7 @@ impl OpenUpload {
             .set_if_none_match(condition.none_match())
             .set_if_match(condition.matches().map(ToOwned::to_owned));
         let doing = format!("completing the upload to s3://{}/{}", self.bucket, self.key);
-        let error = match call.customize().config_override(bulk()).send().await {
+        let error = match call.customize().config_override(bulk_with_late_body()).send().await {
             Ok(answer) => {
                 let etag = answer.e_tag;
                 let etag = etag.ok_or_else(|| StoreError::Bad(format!("{doing}: no ETag")))?;

@@ -366,3 +366,20 @@ async fn new_object_that_gets_a_404_is_not_absent() {
     other.front.answer_if(|it| it.is("GET", "list-type"), Message::answer(200, left_over));
     assert_eq!(other.store.get("gone", 9).await, Ok(None));
 }
+
+/// By default the SDK gives up on a body that is silent for 5 seconds.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_result_of_a_copy_may_come_long_after_its_headers() {
+    let copy_with_late = async |method: &'static str| {
+        let other = Other::start().await;
+        let etag = done(other.store.put_if_absent("large", vec![7; 9 << 20]).await);
+        other.front.answer(move |request, pass| {
+            let seconds = if request.is(method, "uploadId=") { 8 } else { 0 };
+            pass().with_late_body(std::time::Duration::from_secs(seconds))
+        });
+        other.store.copy(&ObjectVersion { key: "large".into(), etag }, "to", None).await
+    };
+    let copies = tokio::join!(copy_with_late("PUT"), copy_with_late("POST"));
+    let is_done = |copy: &Result<_, _>| matches!(copy, Ok(PutOutcome::Done { .. }));
+    assert!(is_done(&copies.0) && is_done(&copies.1), "{copies:?}");
+}
