@@ -21,7 +21,7 @@ pub struct HttpWebhook {
 impl Webhook for HttpWebhook {
     async fn post(&self, body: String) -> Result<u16, String> {
         // `AWS_CA_BUNDLE` is for the stores alone
-        let trusted = trust::trusted(None).map_err(|why| why.why)?;
+        let trusted = trust::of_machine();
         let mut request = HttpRequest::new(SdkBody::from(body));
         request.set_uri(self.url.as_str()).map_err(|why| why.to_string())?;
         request.headers_mut().insert("content-type", "application/json");

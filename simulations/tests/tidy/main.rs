@@ -11,11 +11,12 @@ use std::{
     path::{Path, PathBuf},
 };
 
-const CRATES: [&str; 11] = [
+const CRATES: [&str; 12] = [
     "protocol",
     "agent",
     "agent/ports",
     "agent/runtime",
+    "agent/tls",
     "agent/aws",
     "agent/host",
     "simulations/pace",

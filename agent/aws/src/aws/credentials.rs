@@ -18,19 +18,22 @@ use std::{
     path::PathBuf,
     time::{Duration, SystemTime},
 };
-use tokio::{sync::Mutex, task::JoinHandle};
+use tokio::{sync::Mutex, task::JoinHandle, time::Instant};
 
 /// Longest time of one lookup. A source may be a process that waits for an unreachable network.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long temporary credentials are used before they are looked up again. An instance has new ones at least
-/// that long before the old ones expire (EC2 user guide, "Retrieve security credentials from instance
-/// metadata").
+/// How long credentials are used before they are looked up again. An instance has new ones at least that long before the
+/// old ones expire (EC2 user guide, "Retrieve security credentials from instance metadata").
 const REUSE_MAX: Duration = Duration::from_secs(5 * 60);
+/// Temporary credentials are renewed this long before they expire.
+const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
+/// The shortest time from one lookup to the next one that a refusal causes. A missing permission is refused for ever.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(10);
 
-/// The SDK's default chain with two changes. A lookup goes on when the call that started it times out: tries
-/// are short, and a credential process or a login may take longer, so the next try waits for the same lookup.
-/// And each lookup reads the profiles again, which the chain does only once: keys in a file can be rotated
-/// without a restart of the agent.
+/// The SDK's default chain and cache with three changes. A lookup goes on when the call that started it times out: tries
+/// are short, and a credential process or a login may take longer, so the next try waits for the same lookup. Each
+/// lookup reads the profiles again, which the chain does only once. And a refusal causes a lookup. So keys in a file can
+/// be rotated without a restart of the agent.
 #[derive(Debug)]
 pub(crate) struct CredentialSource {
     sdk: SdkConfig,
@@ -40,9 +43,27 @@ pub(crate) struct CredentialSource {
 #[derive(Debug, Default)]
 struct LookupState {
     running: Option<JoinHandle<Result>>,
-    last: Option<Credentials>,
+    last: Option<Kept>,
     /// The warning that they can't be renewed was logged.
     warned: bool,
+}
+
+#[derive(Debug)]
+struct Kept {
+    credentials: Credentials,
+    /// The end of the last lookup, also if that failed.
+    since: Instant,
+}
+
+impl Kept {
+    /// The time limit holds for temporary credentials too, because this machine's clock may be hours behind.
+    fn is_fresh(&self) -> bool {
+        self.since.elapsed() < REUSE_MAX && self.lasts(EXPIRY_MARGIN)
+    }
+
+    fn lasts(&self, time: Duration) -> bool {
+        self.credentials.expiry().is_none_or(|end| end > SystemTime::now() + time)
+    }
 }
 
 impl CredentialSource {
@@ -50,19 +71,35 @@ impl CredentialSource {
         Self { sdk, state: Mutex::default() }
     }
 
+    /// Begins a lookup because a service has refused a request. No call waits for it: the source may be slow, and the
+    /// credentials good for all other requests.
+    pub(super) fn refused(&self) {
+        if let Ok(mut state) = self.state.try_lock()
+            && state.last.as_ref().is_some_and(|last| last.since.elapsed() >= REFUSAL_PAUSE)
+        {
+            state.running.get_or_insert_with(|| self.begin_lookup());
+        }
+    }
+
+    fn begin_lookup(&self) -> JoinHandle<Result> {
+        tokio::spawn(load_in_time(self.sdk.clone()))
+    }
+
     async fn look_up(&self) -> Result {
         let mut state = self.state.lock().await;
-        let lookup =
-            state.running.get_or_insert_with(|| tokio::spawn(load_in_time(self.sdk.clone())));
+        let has_result = state.running.as_ref().is_some_and(JoinHandle::is_finished);
+        if let Some(last) = state.last.as_ref().filter(|last| last.is_fresh() && !has_result) {
+            return Ok(last.credentials.clone());
+        }
+        let lookup = state.running.get_or_insert_with(|| self.begin_lookup());
         let found = lookup.await.unwrap_or_else(|ended| Err(CredentialsError::unhandled(ended)));
         state.running = None;
-        let now = SystemTime::now();
-        match (found, state.last.clone()) {
+        let credentials = match (found, state.last.take()) {
             (Ok(new), _) => {
-                *state = LookupState { last: Some(new.clone()), ..LookupState::default() };
-                Ok(limit_reuse(new, now))
+                state.warned = false;
+                new
             }
-            (Err(error), Some(last)) if last.expiry().is_none_or(|end| end > now) => {
+            (Err(error), Some(last)) if last.lasts(Duration::ZERO) => {
                 if !std::mem::replace(&mut state.warned, true) {
                     let cause = causes(&error);
                     tracing::warn!(
@@ -70,19 +107,13 @@ impl CredentialSource {
                         "the AWS credentials could not be renewed; the last ones stay in use"
                     );
                 }
-                Ok(limit_reuse(last, now))
+                last.credentials
             }
-            (Err(error), _) => Err(error),
-        }
+            (Err(error), _) => return Err(error),
+        };
+        state.last = Some(Kept { credentials: credentials.clone(), since: Instant::now() });
+        Ok(credentials)
     }
-}
-
-/// The SDK keeps credentials until they expire by this machine's clock, which may be hours behind.
-fn limit_reuse(mut credentials: Credentials, now: SystemTime) -> Credentials {
-    if let Some(end) = credentials.expiry_mut() {
-        *end = (*end).min(now + REUSE_MAX);
-    }
-    credentials
 }
 
 impl ProvideCredentials for CredentialSource {
@@ -226,49 +257,115 @@ pub(crate) fn chain<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, REUSE_MAX, SystemTime, limit_reuse};
-    use crate::aws::{AwsOverrides, clients};
-    use aws_credential_types::{Credentials, provider::ProvideCredentials as _};
-    use std::{path::Path, process::Command};
+    use super::{Duration, Instant, Kept, REUSE_MAX, SystemTime};
+    use crate::aws::{AwsOverrides, Transport, clients, ec2::Ec2};
+    use agent_ports::cloud::Cloud as _;
+    use aws_credential_types::Credentials;
+    use aws_smithy_runtime_api::client::{
+        http::{HttpConnector, HttpConnectorFuture, SharedHttpConnector, http_client_fn},
+        orchestrator::{HttpRequest, HttpResponse},
+    };
+    use protocol::cluster::Instance;
+    use std::{
+        path::Path,
+        process::Command,
+        sync::{Arc, Mutex},
+    };
+    use tokio::time::sleep;
 
     /// The variable by which the SDK finds the credentials file.
     const FILE: &str = "AWS_SHARED_CREDENTIALS_FILE";
     const THIS: &str = "aws::credentials::tests::rotated_keys_in_a_file_are_used";
 
-    #[test]
-    fn temporary_credentials_are_used_for_a_limited_time() {
-        let now = SystemTime::now();
-        let until = |end| limit_reuse(Credentials::new("a", "b", None, end, "test"), now).expiry();
-        let (soon, late) = (now + Duration::from_secs(9), now + 9 * REUSE_MAX);
-        assert_eq!((until(Some(soon)), until(Some(late))), (Some(soon), Some(now + REUSE_MAX)));
-        assert_eq!(until(None), None, "keys of a user do not expire");
+    #[tokio::test(start_paused = true)]
+    async fn credentials_are_used_for_a_limited_time() {
+        let kept = [Some(Duration::from_secs(9)), Some(9 * REUSE_MAX), None].map(|left| {
+            let end = left.map(|left| SystemTime::now() + left);
+            Kept {
+                credentials: Credentials::new("a", "b", None, end, "test"),
+                since: Instant::now(),
+            }
+        });
+        assert_eq!(kept.each_ref().map(Kept::is_fresh), [false, true, true]);
+        sleep(REUSE_MAX).await;
+        assert!(!kept.iter().any(Kept::is_fresh));
     }
 
-    #[test]
-    fn rotated_keys_in_a_file_are_used() {
+    #[tokio::test(start_paused = true)]
+    async fn rotated_keys_in_a_file_are_used() {
         let Some(file) =
             std::env::var_os(FILE).filter(|file| file.as_encoded_bytes().ends_with(b"anew"))
         else {
             let dir = tempfile::tempdir().expect("a scratch directory");
             let mut again = Command::new(std::env::current_exe().expect("this test"));
             again.args(["--exact", THIS]).env_clear().env(FILE, dir.path().join("anew"));
-            let stdout = again.output().expect("it runs").stdout;
-            return assert!(String::from_utf8_lossy(&stdout).contains("1 passed"), "{THIS}");
+            let out = again.env("AWS_EC2_METADATA_DISABLED", "true").output().expect("it runs");
+            let said = String::from_utf8_lossy(&out.stdout);
+            return assert!(said.contains("1 passed"), "{said}");
         };
-        let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-        runtime.block_on(use_each_key(Path::new(&file)));
+        use_each_key(Path::new(&file)).await;
+    }
+
+    /// Stands in for AWS. It notes the key of the last request, and gives each one this answer.
+    #[derive(Clone, Debug, Default)]
+    struct Service(Arc<Mutex<(String, u16, &'static str)>>);
+
+    impl HttpConnector for Service {
+        fn call(&self, request: HttpRequest) -> HttpConnectorFuture {
+            let signed = request.headers().get("authorization").expect("it is signed");
+            let (key, status, body) = &mut *self.0.lock().expect("no panic");
+            *key = signed.split(['=', '/']).nth(1).expect("a key").into();
+            let status = (*status).try_into().expect("a status");
+            HttpConnectorFuture::ready(Ok(HttpResponse::new(status, (*body).into())))
+        }
+    }
+
+    /// Whether `client` goes over to a new key in the file after this answer.
+    async fn reads_again(file: &Path, client: &str, status: u16, body: &'static str) -> bool {
+        let service = Service(Arc::new(Mutex::new((String::new(), status, body))));
+        let connector = SharedHttpConnector::new(service.clone());
+        let http = http_client_fn(move |_, _| connector.clone());
+        let settings = AwsOverrides {
+            region: Some("eu-central-1".into()),
+            transport: Some(Transport { http, time: Default::default() }),
+            ..AwsOverrides::default()
+        };
+        let aws = clients(&settings).await.expect("a region is set");
+        let used_after = async |key: &str| {
+            let text = format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = x\n");
+            std::fs::write(file, text).expect("written");
+            for _ in 0..2 {
+                match client {
+                    "S3" => drop(aws.s3.get_object().bucket("bucket").key("k").send().await),
+                    "DynamoDB" => drop(aws.dynamodb.query().table_name("table").send().await),
+                    _ => {
+                        let me = Instance("i-0123456789abcdef0".into());
+                        drop(Ec2::new(&aws.sdk, None).instance_states(&me, &[]).await);
+                    }
+                }
+                sleep(Duration::from_secs(1)).await;
+            }
+            service.0.lock().expect("no panic").0.clone()
+        };
+        assert_eq!(used_after("first").await, "first");
+        sleep(Duration::from_secs(10)).await;
+        let second = used_after("second").await;
+        assert_eq!(used_after("third").await, second, "not each refusal causes a lookup");
+        sleep(Duration::from_secs(15 * 60)).await;
+        assert_eq!(used_after("fourth").await, "fourth", "no key is used for ever");
+        second == "second"
     }
 
     async fn use_each_key(file: &Path) {
-        let settings =
-            AwsOverrides { region: Some("eu-central-1".into()), ..AwsOverrides::default() };
-        let source = clients(&settings).await.expect("a region is set").sdk.credentials_provider();
-        let source = source.expect("a source");
-        for key in ["first", "second"] {
-            let text = format!("[default]\naws_access_key_id = {key}\naws_secret_access_key = x\n");
-            std::fs::write(file, text).expect("written");
-            let found = source.provide_credentials().await.expect("credentials");
-            assert_eq!(found.access_key_id(), key);
+        for (client, status, body, is_refusal) in [
+            ("S3", 403, "<Error><Code>InvalidAccessKeyId</Code></Error>", true),
+            ("S3", 400, "<Error><Code>ExpiredToken</Code></Error>", true),
+            ("DynamoDB", 400, r#"{"__type":"a#UnrecognizedClientException"}"#, true),
+            ("EC2", 401, "<Response><Errors><Error><Code>AuthFailure</Code>", true),
+            ("S3", 404, "<Error><Code>NoSuchKey</Code></Error>", false),
+            ("DynamoDB", 400, r#"{"__type":"a#ConditionalCheckFailedException"}"#, false),
+        ] {
+            assert_eq!(reads_again(file, client, status, body).await, is_refusal, "{body}");
         }
     }
 }

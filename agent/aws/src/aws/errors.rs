@@ -56,6 +56,11 @@ const TEMPORARY: [&str; 14] = [
     "TransactionInProgressException",
 ];
 
+/// Whether the body of an error has a code by which the credentials are refused.
+pub(super) fn names_a_refusal(body: &str) -> bool {
+    FORBIDDEN.iter().chain(&EXPIRED).any(|code| body.contains(code))
+}
+
 /// The HTTP status and the error code of an answer; (0, "") if there was none.
 pub fn status_and_code<E: ProvideErrorMetadata>(error: &SdkError<E>) -> (u16, &str) {
     let SdkError::ServiceError(service) = error else {
@@ -169,7 +174,7 @@ fn of_dispatch(error: &(dyn Error + 'static), doing: &str) -> StoreError {
     credentials.map_or_else(
         || {
             let why = root(error);
-            let hint = if why.contains("certificate") {
+            let hint = if why.contains("certificate") && !why.contains("AWS_CA_BUNDLE") {
                 "; set AWS_CA_BUNDLE to the certificate authorities to trust"
             } else {
                 ""

@@ -13,18 +13,28 @@ pub mod ec2_answers;
 pub mod ec2;
 pub mod time;
 pub(crate) mod credentials;
+mod refusals;
 pub mod proxy;
+mod https;
 
-use crate::aws::{credentials::CredentialSource, proxy::Proxy, time::StoreTime, trust::BadBundle};
+use crate::aws::{
+    credentials::CredentialSource,
+    proxy::Proxy,
+    time::StoreTime,
+    trust::{BadBundle, Bundle},
+};
 use agent_ports::requests::RequestCounter;
-use aws_config::{BehaviorVersion, Region, SdkConfig};
-use aws_credential_types::{Credentials, provider::SharedCredentialsProvider};
+use aws_config::{BehaviorVersion, Region, SdkConfig, identity::IdentityCache};
+use aws_credential_types::{
+    Credentials,
+    provider::{ProvideCredentials, SharedCredentialsProvider},
+};
 use aws_smithy_types::{retry::RetryConfig, timeout::TimeoutConfig};
 use aws_types::{
     sdk_config::{SharedHttpClient, SharedTimeSource},
     service_config::ServiceConfigKey,
 };
-use std::{fmt, path::PathBuf, time::Duration};
+use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 /// Longest time of a small call, retries included.
 pub const OPERATION: Duration = Duration::from_secs(10);
@@ -167,10 +177,7 @@ pub async fn clients(settings: &AwsOverrides) -> Result<AwsClients, NoClients> {
         Some(Transport { http, time }) => {
             loader.http_client(http.clone()).time_source(time.clone())
         }
-        None => {
-            let trusted = trust::trusted(settings.ca_bundle.as_deref())?;
-            loader.http_client(proxy::http_client(trusted, settings.proxy.as_ref()))
-        }
+        None => loader.http_client(http_client(settings)?),
     };
     if let Some(region) = &settings.region {
         loader = loader.region(Region::new(region.clone()));
@@ -186,8 +193,7 @@ pub async fn clients(settings: &AwsOverrides) -> Result<AwsClients, NoClients> {
     }
     sdk = sdk.into_builder().region(Region::new(region)).build();
     if settings.credentials.is_none() {
-        let source = SharedCredentialsProvider::new(CredentialSource::new(sdk.clone()));
-        sdk = sdk.into_builder().credentials_provider(source).build();
+        sdk = with_credential_source(sdk);
     }
     let time = StoreTime::default();
     let (s3, dynamodb) = (s3(&sdk, settings, &time), dynamodb(&sdk, settings, &time));
@@ -197,6 +203,27 @@ pub async fn clients(settings: &AwsOverrides) -> Result<AwsClients, NoClients> {
         sdk.endpoint_url(),
     );
     Ok(AwsClients { s3, dynamodb, sdk, time, has_only_s3 })
+}
+
+fn http_client(settings: &AwsOverrides) -> Result<SharedHttpClient, BadBundle> {
+    let proxy = settings.proxy.as_ref();
+    let Some(file) = &settings.ca_bundle else {
+        return Ok(proxy::http_client(trust::of_machine(), proxy));
+    };
+    let plain = aws_smithy_http_client::Builder::new().build_http();
+    Ok(https::client(plain, Bundle::read(file)?, proxy.cloned(), CONNECT))
+}
+
+/// The source keeps the credentials itself: the SDK's cache can't be told that they were refused.
+fn with_credential_source(sdk: SdkConfig) -> SdkConfig {
+    let source = Arc::new(CredentialSource::new(sdk.clone()));
+    let http = sdk.http_client().map(|http| refusals::reporting(http, Arc::clone(&source)));
+    let mut builder =
+        sdk.into_builder().identity_cache(IdentityCache::no_cache()).credentials_provider(
+            SharedCredentialsProvider::from(source as Arc<dyn ProvideCredentials>),
+        );
+    builder.set_http_client(http);
+    builder.build()
 }
 
 /// `of_all` is `AWS_ENDPOINT_URL`. It holds for DynamoDB too, but most stores tell their users to set it for S3.

@@ -9,6 +9,8 @@ use aws_smithy_http_client::{
     tls::{Provider, TlsContext, rustls_provider::CryptoMode},
 };
 use aws_types::sdk_config::SharedHttpClient;
+use http::Uri;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use std::fmt;
 
 const TLS: Provider = Provider::Rustls(CryptoMode::Ring);
@@ -32,6 +34,11 @@ impl Proxy {
         proxy.config().map(|_| proxy)
     }
 
+    /// The proxy's URL and login, unless `to` is an exception. The SDK decides that with the same matcher.
+    pub(super) fn way_to(&self, to: &Uri) -> Option<Intercept> {
+        Matcher::builder().https(&self.url).no(&self.exceptions).build().intercept(to)
+    }
+
     fn config(&self) -> Option<ProxyConfig> {
         Some(ProxyConfig::https(self.url.as_str()).ok()?.no_proxy(&self.exceptions))
     }
@@ -51,7 +58,7 @@ impl fmt::Debug for Proxy {
     }
 }
 
-/// The HTTP client of all calls to AWS.
+/// The SDK's HTTP client.
 pub(super) fn http_client(trusted: TlsContext, proxy: Option<&Proxy>) -> SharedHttpClient {
     let Some(proxy) = proxy.and_then(Proxy::config) else {
         return Builder::new().tls_provider(TLS).tls_context(trusted).build_https();

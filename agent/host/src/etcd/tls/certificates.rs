@@ -2,13 +2,13 @@
 //! and each call has its own: a rotated certificate is used at once, and an unreadable one fails only that
 //! call.
 
-use super::{
-    verifier::{KEY_TYPES, Verifier},
-    x509::{CLIENT, X509},
-};
 use agent_ports::limits;
+use agent_tls::{
+    verifier::{self, KEY_TYPES, Verifier},
+    x509::X509,
+};
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, Error,
+    AlertDescription, Error,
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -35,14 +35,7 @@ pub struct Certificates {
 impl Certificates {
     /// Reads the files. An error names the file and the cause.
     pub(crate) async fn connector(&self) -> Result<TlsConnector, String> {
-        let provider = ring::default_provider();
-        let algorithms = provider.signature_verification_algorithms;
-        let verifier = Verifier { trusted: read_certificates(&self.ca).await?, algorithms };
-        let builder = ClientConfig::builder_with_provider(provider.into())
-            .with_safe_default_protocol_versions()
-            .map_err(|error| error.to_string())?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+        let builder = Verifier::like_etcdctl(read_certificates(&self.ca).await?).config()?;
         let mut config = match &self.own {
             Some((certificate, key)) => {
                 builder.with_client_cert_resolver(Arc::new(identity(certificate, key).await?))
@@ -56,7 +49,7 @@ impl Certificates {
     /// Adds the file and the cause to the error of a handshake. Its kind stays: it tells a refusal from silence.
     pub(crate) async fn explain(&self, error: io::Error) -> io::Error {
         let text = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(Error::InvalidCertificate(CertificateError::Other(why))) => {
+            Some(refusal) if let Some(why) = verifier::flaw(refusal) => {
                 format!(
                     "etcd's certificate (--cert-file) can't be verified with {}: {why}",
                     self.ca.display()
@@ -87,7 +80,7 @@ impl Certificates {
             return "no client certificate is set (ETCDCTL_CERT, ETCDCTL_KEY)".into();
         };
         let check = |chain: Vec<CertificateDer<'_>>| {
-            let checked = X509::parse(&chain[0]).and_then(|own| own.check(CLIENT, UnixTime::now()));
+            let checked = X509::parse(&chain[0]).and_then(|own| own.check_client(UnixTime::now()));
             checked.map_err(|why| format!("{}: {why}", file.display()))
         };
         read_certificates(file).await.and_then(check).err().unwrap_or_else(|| {

@@ -1,7 +1,7 @@
 //! Reads the certificates of etcd and of its agent: when they expire ([`CertificateFiles`]), and which hosts they name.
 
-use super::x509::X509;
 use agent_ports::{certificates::CertificateFiles, limits};
+use agent_tls::x509::X509;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 use std::path::{Path, PathBuf};
 

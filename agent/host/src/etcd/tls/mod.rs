@@ -1,6 +1,4 @@
-//! Reads and verifies certificates as etcd and etcdctl do.
+//! Reads the certificate files of etcd and of its clients.
 
 pub mod expiry;
-pub(crate) mod x509;
 pub(crate) mod certificates;
-pub(crate) mod verifier;

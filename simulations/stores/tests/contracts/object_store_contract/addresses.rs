@@ -1,7 +1,11 @@
 //! Where requests go and how they are signed: regions, partitions, keys for S3 alone, the bucket in the path or in
 //! the host name, and a proxy.
 
-use super::{BUCKET, Embedded, certificates::TlsStore, done, loopback};
+use super::{
+    BUCKET, Embedded,
+    certificates::{SELF_SIGNED, TlsStore},
+    done, loopback,
+};
 use agent_aws::{
     aws::{AwsOverrides, S3Access, S3Keys, Transport, clients, proxy::Proxy},
     dynamodb::DynamoTable,
@@ -92,9 +96,8 @@ async fn the_bucket_is_in_the_path_or_in_the_host_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs moto"]
 async fn only_https_goes_through_the_proxy_and_no_exception() {
-    let store = TlsStore::start().await;
+    let store = TlsStore::start(SELF_SIGNED).await;
     let address = store.settings.s3_endpoint.clone().expect("it has one").replace("https://", "");
     let relay = Relay::to_name(loopback(), address, true).await.expect("a port");
     let plain = Embedded::start().await;
@@ -111,4 +114,11 @@ async fn only_https_goes_through_the_proxy_and_no_exception() {
         assert!(!is_proxied(None, exceptions).await, "{exceptions}");
     }
     assert!(!is_proxied(Some(plain.server.url()), "").await);
+
+    // Without a bundle the SDK's own client connects, and gets as far as the certificate.
+    let (proxy, before) = (Proxy::new(&relay.address().to_string(), ""), relay.answered());
+    let settings = AwsOverrides { proxy, ca_bundle: None, ..store.settings.clone() };
+    let s3 = clients(&settings).await.expect("a region").s3;
+    S3Store::new(s3, BUCKET).get("k", 9).await.expect_err("it is not trusted");
+    assert!(relay.answered() > before);
 }

@@ -15,15 +15,15 @@ use x509_cert::{
         },
     },
     ext::pkix::{
-        BasicConstraints, CertificatePolicies, ExtendedKeyUsage, KeyUsage, PolicyConstraints,
-        SubjectAltName, name::GeneralName,
+        BasicConstraints, CertificatePolicies, ExtendedKeyUsage, KeyUsage, NameConstraints,
+        PolicyConstraints, SubjectAltName, name::GeneralName,
     },
 };
 
 /// An extended key usage, and openssl's name for it.
 type Purpose = (ObjectIdentifier, &'static str);
 pub(crate) const SERVER: Purpose = (oid::ID_KP_SERVER_AUTH, "serverAuth");
-pub(crate) const CLIENT: Purpose = (oid::ID_KP_CLIENT_AUTH, "clientAuth");
+const CLIENT: Purpose = (oid::ID_KP_CLIENT_AUTH, "clientAuth");
 
 const ANY_POLICY: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.32.0");
 
@@ -39,29 +39,30 @@ const KNOWN: [ObjectIdentifier; 7] = [
 ];
 
 /// A parsed certificate. Errors name its subject.
-pub(crate) struct X509(CertificateInner<Raw>);
+pub struct X509(CertificateInner<Raw>);
 
 impl X509 {
-    pub(crate) fn parse(der: &[u8]) -> Result<Self, String> {
+    /// The error says why it is no certificate.
+    pub fn parse(der: &[u8]) -> Result<Self, String> {
         CertificateInner::from_der(der)
             .map(Self)
             .map_err(|why| format!("invalid certificate: {why}"))
     }
 
     /// When it expires, in seconds since 1970.
-    pub(crate) fn not_after(&self) -> u64 {
+    pub fn not_after(&self) -> u64 {
         self.0.tbs_certificate.validity.not_after.to_unix_duration().as_secs()
     }
 
     /// The name that etcd takes for the client's user.
-    pub(crate) fn common_name(&self) -> Option<String> {
+    pub fn common_name(&self) -> Option<String> {
         let parts = self.0.tbs_certificate.subject.0.iter().flat_map(|part| part.0.as_slice());
         let name = parts.rev().find(|part| part.oid == rfc4519::COMMON_NAME)?;
         String::from_utf8(name.value.value().to_vec()).ok()
     }
 
     /// The host names and addresses that it is for. Go ignores the common name.
-    pub(crate) fn names(&self) -> Option<Vec<String>> {
+    pub fn names(&self) -> Option<Vec<String>> {
         let names = self.extension::<SubjectAltName>().ok()?.map(|all| all.0).unwrap_or_default();
         let text = |name: GeneralName| {
             if let GeneralName::DnsName(name) = name {
@@ -75,8 +76,14 @@ impl X509 {
         Some(names.into_iter().filter_map(text).collect())
     }
 
-    pub(crate) fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'static>> {
+    /// The key that it certifies.
+    pub fn public_key(&self) -> Option<SubjectPublicKeyInfoDer<'static>> {
         self.0.tbs_certificate.subject_public_key_info.to_der().ok().map(Into::into)
+    }
+
+    /// Checks the dates, usages and extensions of a client's certificate.
+    pub fn check_client(&self, now: UnixTime) -> Result<(), String> {
+        self.check(CLIENT, now)
     }
 
     /// Checks what every certificate of a chain needs.
@@ -95,11 +102,30 @@ impl X509 {
                 self.flaw(&format!("has the unsupported critical extension {}", found.extn_id))
             );
         }
+        self.check_name_constraints()?;
         let allows = |usage| [purpose, oid::ANY_EXTENDED_KEY_USAGE].contains(&usage);
         if self.extension::<ExtendedKeyUsage>()?.is_some_and(|all| !all.0.into_iter().any(allows)) {
             return Err(self.flaw(&format!("lacks {name} in its extendedKeyUsage")));
         }
         Ok(())
+    }
+
+    /// Critical name constraints must all be of the kinds that Go evaluates. webpki skips the others.
+    fn check_name_constraints(&self) -> Result<(), String> {
+        let mut extensions = self.0.tbs_certificate.extensions.iter().flatten();
+        if !extensions.any(|it| it.critical && it.extn_id == NameConstraints::OID) {
+            return Ok(());
+        }
+        let constraints = self.extension::<NameConstraints>().ok().flatten();
+        let lists = constraints.map(|it| [it.permitted_subtrees, it.excluded_subtrees]);
+        let is_known = |name: &GeneralName| {
+            use GeneralName::{DnsName, IpAddress, Rfc822Name, UniformResourceIdentifier};
+            matches!(name, DnsName(_) | IpAddress(_) | Rfc822Name(_) | UniformResourceIdentifier(_))
+        };
+        if lists.is_some_and(|it| it.iter().flatten().flatten().all(|it| is_known(&it.base))) {
+            return Ok(());
+        }
+        Err(self.flaw("has a critical name constraint that is no valid DNS, IP, email or URI"))
     }
 
     /// Checks a CA in a server's chain. `below`: the number of intermediate CAs below it.

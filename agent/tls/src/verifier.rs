@@ -1,4 +1,4 @@
-//! Verifies a member's certificate as etcdctl does ([SRC] Go crypto/x509 `Verify`).
+//! Verifies a server's certificate as etcdctl does ([SRC] Go crypto/x509 `Verify`), or as curl does.
 //!
 //! webpki builds the chain and checks signatures and names, but differs from Go in three ways. It refuses a server
 //! certificate with CA:TRUE, which `openssl req -x509` sets by default. It ignores the dates, usages and basic
@@ -6,26 +6,58 @@
 
 use super::x509::{SERVER, X509};
 use rustls::{
-    CertificateError, DigitallySignedStruct, Error, OtherError, SignatureScheme,
-    client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, Error, OtherError,
+    RootCertStore, SignatureScheme,
+    client::{
+        WantsClientCert, WebPkiServerVerifier,
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+    },
+    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use std::{cell::Cell, io, sync::Arc};
 use webpki::{EndEntityCert, KeyUsage, VerifiedPath, anchor_from_trusted_cert};
 
 /// What the cryptography library supports for all uses.
-pub(crate) const KEY_TYPES: &str =
+pub const KEY_TYPES: &str =
     "RSA with 2048, 3072 or 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
 
+/// Decides which servers a client trusts.
 #[derive(Debug)]
-pub(crate) struct Verifier {
+pub struct Verifier {
     /// The certificates in the CA file.
-    pub(crate) trusted: Vec<CertificateDer<'static>>,
-    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+    trusted: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
+    /// rustls' own verifier, if what that accepts is accepted too.
+    usual: Option<Arc<WebPkiServerVerifier>>,
+    /// A certificate that is in the file itself, and has no subjectAltName, is valid for its common name.
+    takes_common_name: bool,
 }
 
 impl Verifier {
+    /// For etcd. `trusted`: its authorities, or its own certificate.
+    pub fn like_etcdctl(trusted: Vec<CertificateDer<'static>>) -> Self {
+        let algorithms = ring::default_provider().signature_verification_algorithms;
+        Self { trusted, algorithms, usual: None, takes_common_name: false }
+    }
+
+    /// For a store. The error says why one of `trusted` can't be used.
+    pub fn like_curl(trusted: Vec<CertificateDer<'static>>) -> Result<Self, String> {
+        let (mut roots, provider) = (RootCertStore::empty(), ring::default_provider());
+        trusted.iter().try_for_each(|it| roots.add(it.clone())).map_err(|why| why.to_string())?;
+        let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.into());
+        let usual = Some(usual.build().map_err(|why| why.to_string())?);
+        Ok(Self { usual, takes_common_name: true, ..Self::like_etcdctl(trusted) })
+    }
+
+    /// The settings of a client with this verifier.
+    pub fn config(self) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, String> {
+        let builder = ClientConfig::builder_with_provider(ring::default_provider().into());
+        let builder =
+            builder.with_safe_default_protocol_versions().map_err(|why| why.to_string())?;
+        Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(self)))
+    }
+
     fn verify(
         &self,
         der: &CertificateDer<'_>,
@@ -36,9 +68,15 @@ impl Verifier {
         let fields = X509::parse(der)?;
         fields.check(SERVER, now)?;
         let leaf = EndEntityCert::try_from(der).map_err(|error| describe(&error))?;
-        leaf.verify_is_valid_for_subject_name(name)
-            .map_err(|_| format!("its subjectAltName does not include {}", name.to_str()))?;
-        if self.trusted.iter().any(|trusted| trusted == der) {
+        let is_trusted = self.trusted.iter().any(|trusted| trusted == der);
+        let has_common_name = is_trusted
+            && self.takes_common_name
+            && fields.names().is_some_and(|names| names.is_empty())
+            && fields.common_name().is_some_and(|it| it.eq_ignore_ascii_case(&name.to_str()));
+        if !has_common_name && leaf.verify_is_valid_for_subject_name(name).is_err() {
+            return Err(format!("its subjectAltName does not include {}", name.to_str()));
+        }
+        if is_trusted {
             return Ok(());
         }
         // One at a time: the file may have an expired and a renewed CA with the same name and key.
@@ -91,6 +129,12 @@ impl Verifier {
     }
 }
 
+/// What is wrong with the certificate, if a [`Verifier`] has ended a handshake with this error.
+pub fn flaw(error: &Error) -> Option<String> {
+    let Error::InvalidCertificate(CertificateError::Other(why)) = error else { return None };
+    Some(why.to_string())
+}
+
 /// Checks what webpki leaves out.
 fn check_chain<'a>(
     server: &X509,
@@ -135,9 +179,14 @@ impl ServerCertVerifier for Verifier {
         leaf: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        _ocsp: &[u8],
+        ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(usual) = &self.usual
+            && let Ok(verified) = usual.verify_server_cert(leaf, intermediates, name, ocsp, now)
+        {
+            return Ok(verified);
+        }
         self.verify(leaf, intermediates, name, now)
             .map_err(|why| CertificateError::Other(OtherError(Arc::new(io::Error::other(why)))))?;
         Ok(ServerCertVerified::assertion())
