@@ -3,7 +3,10 @@
 
 use crate::common;
 use agent_host::etcd::client::{EtcdClient, User};
-use agent_ports::etcd::{Etcd as _, MemberEndpoint};
+use agent_ports::{
+    etcd::{Etcd as _, MemberEndpoint},
+    keys::{KeySelection, KeyWrite},
+};
 use common::{Cluster, http_get, serves, wait_until};
 use etcd_client::{Client, ConnectOptions};
 use protocol::observation::{EtcdStatus, ProbeResult};
@@ -70,9 +73,12 @@ async fn a_password_permits_all_requests_and_is_checked_once() {
     assert_eq!(snapshot().await, head);
     // etcd gives no new token without a quorum. That must not look as if a quorum existed
     let answer = client_for("root", "secret").probe(&endpoint).await;
-    assert!(matches!(answer, ProbeResult::Refused { quorum: Some(false), .. }), "{answer:?}");
-    let error = client_for("root", "secret").keys(&endpoint).await.err().expect("it has no token");
-    assert!(error.0.contains("login of ETCDCTL_USER root was not completed"), "{error:?}");
+    let ProbeResult::Refused { why, quorum: Some(false) } = answer else { panic!("{answer:?}") };
+    let late = client_for("root", "secret");
+    let (keys, count) = tokio::join!(late.keys(&endpoint), late.live_keys(&endpoint, head));
+    for why in [why, keys.err().expect("it has no token").0, count.expect_err("no token").0] {
+        assert!(why.contains("login of ETCDCTL_USER root was not completed"), "{why}");
+    }
     assert!(root.keys(&endpoint).await.is_ok());
 }
 
@@ -96,6 +102,33 @@ async fn logged_in(flags: &[String]) -> (Cluster, MemberEndpoint, EtcdClient) {
     let (endpoint, root) = (member.endpoint(), client_for("root", "secret"));
     assert!(status(&root, &endpoint).await.expect("root may ask").linearizable);
     (cluster, endpoint, root)
+}
+
+/// A command keeps its connection while it waits for an operator's answer.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_open_connection_logs_in_again() {
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    for flags in [Vec::new(), vec![signed(dir.path(), "first")]] {
+        let (cluster, endpoint, root) = logged_in(&flags).await;
+        let url = &cluster.members[0].client;
+        // etcd forgets a simple token as at its expiry, and refuses a signed one as too old
+        let end_tokens = || {
+            for change in ["disable", "enable"] {
+                common::etcdctl_ok(url, &["--user=root:secret", "auth", change]);
+            }
+        };
+        let (keys, all) = (root.keys(&endpoint).await.expect("root may"), KeySelection::below(b""));
+        end_tokens();
+        assert_eq!(keys.revisions(&all).await.expect("read"), 1..=101);
+        end_tokens();
+        let write = KeyWrite { key: b"new".into(), value: b"1".into(), over: 0 };
+        assert!(keys.write(&[write]).await.expect("written"));
+        end_tokens();
+        assert_eq!(keys.changes(&all, 102..=102).await.expect("watched").len(), 1);
+        let before = passwords_seen(url);
+        keys.revisions(&all).await.expect("read");
+        assert_eq!(passwords_seen(url), before, "the new token is kept");
+    }
 }
 
 async fn snapshot_to(file: &Path, client: &EtcdClient, endpoint: &MemberEndpoint) {

@@ -2,6 +2,7 @@
 
 use super::{
     errors::{CallError, at, late},
+    token_channel::TokenChannel,
     user::{Session, User},
 };
 use crate::etcd::tls::certificates::Certificates;
@@ -71,11 +72,12 @@ impl EtcdClient {
             connected.map_err(|error| CallError::of(address, "connect", &error))
         };
         let channel = in_time(address, "connect", self.connect, connecting).await?;
-        // Without a user this makes no call, so it can't hang.
-        let client = match &self.session {
-            None => Client::from_channel(Channel::Tonic(channel), None).await,
-            Some(session) => session.client_with_token(address, channel, self.call).await,
+        let channel = match self.session.clone() {
+            None => Channel::Tonic(channel),
+            Some(session) => TokenChannel::open(session, address.clone(), channel, self.call).await,
         };
+        // This makes no call, so it can't hang.
+        let client = Client::from_channel(channel, None).await;
         client.map_err(|error| CallError::of(address, "connect", &error))
     }
 

@@ -98,7 +98,7 @@ pub(crate) async fn in_time<T, E: Error + 'static>(
     work: impl Future<Output = Result<T, E>>,
 ) -> Result<T, EtcdError> {
     match timeout(limit, work).await {
-        Ok(done) => done.map_err(|error| at(address, &format!("{what} failed"), &describe(&error))),
+        Ok(done) => done.map_err(|error| at(address, &format!("{what} failed"), &cause(&error))),
         Err(_) => Err(at(address, what, &late(limit))),
     }
 }

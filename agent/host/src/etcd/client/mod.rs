@@ -1,7 +1,7 @@
 //! One member's API, through the `etcd-client` crate.
 //!
 //! Each call opens a new connection, so that a member which was restarted a moment ago is noticed at once.
-//! Nothing is retried: the coordinator decides when to try again. Every answer has a deadline, and a late one
+//! Only a request with an expired token is repeated. Otherwise the coordinator decides when to try again. Every answer has a deadline, and a late one
 //! is an error, never a zero.
 //!
 //! There are two deadlines: `call` if a healthy member answers from memory, [`SLOW`] if it reads its whole
@@ -12,6 +12,7 @@ pub(crate) mod snapshot;
 pub(crate) mod user;
 pub(crate) mod errors;
 pub(crate) mod connection;
+mod token_channel;
 mod live_keys;
 mod stored_users;
 

@@ -1,4 +1,4 @@
-//! Logs in to etcd with a name and a password, and adds etcd's token to the client's requests.
+//! Logs in to etcd with a name and a password.
 //!
 //! A token costs etcd a bcrypt hash (60 ms of a processor) and a round through its quorum. So it is kept
 //! until etcd refuses it: after 5 minutes without use, a restart, a restore, or a change of users. If no new
@@ -13,7 +13,7 @@
 use super::errors::{NO_USER, OLD_TOKEN};
 use agent_ports::etcd::MemberEndpoint;
 use etcd_client::{Channel, Client, Error, GetOptions};
-use http::HeaderValue;
+use http::{HeaderValue, Request};
 use std::{
     fmt,
     sync::{Mutex, MutexGuard, PoisonError},
@@ -82,7 +82,17 @@ impl Session {
         }
     }
 
-    /// Fails if the client has no token that etcd requires. etcd itself would only say that the user name is empty.
+    /// Why there is no token, although etcd requires one.
+    pub(super) fn why_no_token(&self, address: &MemberEndpoint) -> String {
+        self.refusal(address).unwrap_or_else(|| {
+            format!(
+                "the login of ETCDCTL_USER {} was not completed: etcd has no quorum or is overloaded",
+                self.user.name
+            )
+        })
+    }
+
+    /// Fails if the client has no token that etcd requires.
     pub(super) async fn require_login(
         &self,
         address: &MemberEndpoint,
@@ -93,10 +103,7 @@ impl Session {
             return Err(why);
         }
         match timeout(limit, is_user_accepted(client)).await {
-            Ok(false) => Err(format!(
-                "the login of ETCDCTL_USER {} was not completed: etcd has no quorum or is overloaded",
-                self.user.name
-            )),
+            Ok(false) => Err(self.why_no_token(address)),
             Ok(true) | Err(_) => Ok(()),
         }
     }
@@ -105,48 +112,33 @@ impl Session {
         matches!(self.login(address), Login::AtLearner)
     }
 
-    /// Returns a client with a token, if there is one. `limit`: how long all of it may take; after that the
-    /// client has no token.
-    pub(crate) async fn client_with_token(
-        &self,
-        address: &MemberEndpoint,
-        channel: transport::Channel,
-        limit: Duration,
-    ) -> Result<Client, Error> {
-        let connecting = async {
-            if let Some(client) =
-                self.with_kept_token(address, &channel, limit / KEPT_TOKEN_SHARE).await?
-            {
-                return Ok(client);
-            }
-            let mut client = client_sending(channel.clone(), None).await?;
-            match self.new_token(address, &mut client).await {
-                Some(token) => client_sending(channel.clone(), Some(token)).await,
-                None => Ok(client),
-            }
-        };
-        let result = timeout(limit, connecting).await;
-        match result {
-            Ok(result) => result,
-            Err(_) => client_sending(channel, None).await,
-        }
-    }
-
-    /// A client with the kept token, unless etcd refuses it or does not answer. The token is kept until there
-    /// is another: a slow member may still accept it, and a member without a quorum issues no other.
-    async fn with_kept_token(
+    /// The kept token or a new one, if etcd requires one and there is one within `limit`.
+    pub(super) async fn token(
         &self,
         address: &MemberEndpoint,
         channel: &transport::Channel,
         limit: Duration,
-    ) -> Result<Option<Client>, Error> {
-        let token = match &self.login(address) {
-            Login::Token(token) => token.clone(),
-            Login::NotTried | Login::AtLearner | Login::Refused { .. } => return Ok(None),
+    ) -> Option<HeaderValue> {
+        let login = async {
+            match self.kept_token(address, channel, limit / KEPT_TOKEN_SHARE).await {
+                Some(token) => Some(token),
+                None => self.new_token(address, &mut client_sending(channel, None).await?).await,
+            }
         };
-        let mut client = client_sending(channel.clone(), Some(token)).await?;
-        let is_accepted = timeout(limit, is_user_accepted(&mut client)).await.unwrap_or(false);
-        Ok(is_accepted.then_some(client))
+        timeout(limit, login).await.ok()?
+    }
+
+    /// The kept token, unless etcd refuses it or does not answer. It is kept until there is another: a slow member may
+    /// still accept it, and a member without a quorum issues no other.
+    async fn kept_token(
+        &self,
+        address: &MemberEndpoint,
+        channel: &transport::Channel,
+        limit: Duration,
+    ) -> Option<HeaderValue> {
+        let Login::Token(token) = self.login(address) else { return None };
+        let mut client = client_sending(channel, Some(token.clone())).await?;
+        timeout(limit, is_user_accepted(&mut client)).await.ok()?.then_some(token)
     }
 
     /// A new token for `address`, if etcd requires one and issues one.
@@ -214,23 +206,25 @@ async fn is_user_accepted(client: &mut Client) -> bool {
     }
 }
 
-fn requires_token(status: &Status) -> bool {
+/// Whether etcd refuses a request for lack of a valid token.
+pub(super) fn requires_token(status: &Status) -> bool {
     let has = |text| status.message().contains(text);
     status.code() == Code::Unauthenticated || has(NO_USER) || has(OLD_TOKEN)
 }
 
-/// A client that sends the token with each request.
+/// A client that sends this token with each request.
 async fn client_sending(
-    channel: transport::Channel,
+    channel: &transport::Channel,
     token: Option<HeaderValue>,
-) -> Result<Client, Error> {
-    let Some(token) = token else {
-        return Client::from_channel(Channel::Tonic(channel), None).await;
-    };
-    let with_header =
-        channel.map_err(Into::into).map_request(move |mut request: http::Request<Body>| {
-            request.headers_mut().insert("token", token.clone());
-            request
-        });
-    Client::from_channel(Channel::Custom(BoxCloneSyncService::new(with_header)), None).await
+) -> Option<Client> {
+    let channel = channel.clone().map_err(Into::into);
+    let channel = channel.map_request(move |request| with_token(request, token.clone()));
+    Client::from_channel(Channel::Custom(BoxCloneSyncService::new(channel)), None).await.ok()
+}
+
+pub(super) fn with_token(mut request: Request<Body>, token: Option<HeaderValue>) -> Request<Body> {
+    if let Some(token) = token {
+        request.headers_mut().insert("token", token);
+    }
+    request
 }
