@@ -164,6 +164,8 @@ impl ScratchMember {
             .args(["--initial-cluster", &format!("{NAME}={PEER_URL}")])
             .env_clear()
             .envs([("HTTP_PROXY", NO_ROUTE), ("HTTPS_PROXY", NO_ROUTE)])
+            // From 3.6 on, etcd refuses data with more learners than this. 3.5 ignores the variable, but not the flag.
+            .env("ETCD_MAX_LEARNERS", "1000")
             .current_dir(&dir)
             .stdout(log.try_clone().map_err(failed)?)
             .stderr(Stdio::from(log));

@@ -1,11 +1,11 @@
 //! Tests a loss in the middle of a rolling upgrade: only the member with the newer etcd keeps its data, and the cluster
-//! is restored from it on nodes that still have the older one. Needs the versions that `.ci/tools-etcd` builds; without
+//! is restored from it on nodes that still have the older one. Also tests what only newer versions check. Needs the versions that `.ci/tools-etcd` builds; without
 //! `--ignored` the tests do not run.
 
 use super::common::{
     Cluster, Member, built,
     dirs::{Dirs, plan, verified_file},
-    etcd_dir, etcdctl_ok, http_get, retry_etcdctl, wait_for,
+    etcd_dir, etcdctl_ok, free_url, http_get, retry_etcdctl, wait_for,
 };
 use agent_host::{disk::swap::Swap, etcd::etcdutl::Etcdutl};
 use agent_ports::snapshots::Snapshots as _;
@@ -87,4 +87,24 @@ async fn an_upgrade_of_a_cluster_with_users_survives_a_loss() {
 async fn members_restored_by_etcdutl_3_5_and_3_6_agree_on_a_version() {
     let newer = built("3.6");
     lose_the_quorum_in_an_upgrade(etcd_dir(), newer, &[]).await;
+}
+
+/// From 3.6 on, etcd refuses to start with more learners than its flag allows.
+#[tokio::test]
+#[ignore = "needs etcd 3.6 and 3.7"]
+async fn a_member_of_a_cluster_with_two_learners_is_salvaged() {
+    let mut cluster = Cluster::begin_with(&[built("3.6")], "http", &["--max-learners=2"]);
+    let member = &cluster.members[0];
+    member.put("first", "1");
+    for name in ["a", "b"] {
+        let url = format!("--peer-urls={}", free_url());
+        retry_etcdctl(&member.client, &["member", "add", name, "--learner", &url]);
+    }
+    member.put("second", "2");
+    cluster.members[0].start(); // it has both learners in its database then
+    cluster.members[0].ready();
+    cluster.kill_all();
+    let tools = Etcdutl::new(built("3.6"), &cluster.members[0].dir);
+    let salvaged = tools.salvage(&tools.scratch().join("salvaged.db")).await;
+    salvaged.expect("salvaged");
 }
