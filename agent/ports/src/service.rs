@@ -36,6 +36,11 @@ pub trait Service: Send + Sync {
     async fn quota(&self) -> Option<u64> {
         None
     }
+    /// The storage quota in bytes that this node's settings give the next etcd. [`u64::MAX`] means none, `None` that no
+    /// such setting was found.
+    async fn configured_quota(&self) -> Option<u64> {
+        None
+    }
     /// A setting of this node with which no restored or new member could start, and how to change it.
     async fn conflict(&self) -> Option<String> {
         None

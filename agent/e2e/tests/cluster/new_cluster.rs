@@ -14,6 +14,7 @@ use protocol::{
 use sim_drill::{
     cluster::{Cluster, free_ips},
     host::Host,
+    status::says,
     stores::{BUCKET, Client, PREFIX},
     verdict,
     writer::connect,
@@ -174,6 +175,30 @@ async fn a_prefix_is_only_read_and_snapshots_without_data_are_skipped() {
     let mut after = store.list(PREFIX).await.expect("listed");
     after.retain(|key| !key.contains("/clone/"));
     assert_eq!(after, before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plan_says_that_a_snapshot_of_any_source_is_above_the_quota() {
+    let mut cluster = cluster::cluster().await;
+    put_and_save(&cluster.hosts[0], "saved").await;
+    cluster.hosts.iter_mut().for_each(|host| host.power_off().expect("it stops"));
+    let file = cluster.dir().join("etcd.db");
+    on_a_workstation(&cluster, &["snapshot", "get", "latest", text(&file)]);
+    assert!(Command::new("gzip").args(["-k", text(&file)]).status().expect("gzip").success());
+    let (packed, key) = (format!("{}.gz", text(&file)), format!("{PREFIX}/files/etcd.db.gz"));
+    let bytes = std::fs::read(&packed).expect("read");
+    bucket(&cluster).await.put_if_absent(&key, bytes).await.expect("stored");
+
+    let mut host = new_hosts(&cluster, "new", 1).remove(0);
+    host.set("ETCD_QUOTA_BACKEND_BYTES", "10000");
+    let in_bucket = [PREFIX, &key].map(|it| format!("s3://{BUCKET}/{it}"));
+    for source in [text(&file), &packed, &in_bucket[0], &in_bucket[1]] {
+        let (code, said) = begin(&host, source, &["--dry-run"]).await;
+        assert!(code == 0 && says(&said, "quota of 10.0 kB"), "{source}: {said}");
+    }
+    host.set("ETCD_QUOTA_BACKEND_BYTES", "10000000");
+    let (code, said) = begin(&host, &packed, &["--dry-run"]).await;
+    assert!(code == 0 && !said.contains("quota"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -26,6 +26,7 @@ use crate::{
     etcd::{config::flags, tools::installed::InstalledEtcd},
     process::{
         etcd_command::is_decided,
+        etcd_settings,
         exec_config::ExecConfig,
         member_process::{self, MemberPaths, MemberProcess},
         other_data_dir::DataDirNotes,
@@ -184,6 +185,11 @@ impl Service for Pod {
 
     async fn quota(&self) -> Option<u64> {
         self.observe().await.quota()
+    }
+
+    async fn configured_quota(&self) -> Option<u64> {
+        let manifest = self.0.pod.read().ok()??;
+        etcd_settings::quota(Some(manifest.setting(etcd_settings::QUOTA)?))
     }
 
     async fn conflict(&self) -> Option<String> {

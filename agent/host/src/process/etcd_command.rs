@@ -57,10 +57,20 @@ const METRICS_URLS: &str = "listen-metrics-urls";
 impl ExecConfig {
     /// The directory of the member's log, according to these settings.
     pub fn log_dir(&self) -> LogDir {
-        let flags = flags::flags(&self.extra_args);
-        let flag = flags.iter().rev().find(|flag| flag.name == WAL_DIR).and_then(|flag| flag.value);
-        let dir = flag.map(ToOwned::to_owned).or_else(|| self.variable(WAL_DIR));
+        let dir = self.setting(WAL_DIR);
         LogDir::new(&self.data_dir, dir.filter(|dir| !dir.is_empty()).as_deref().map(Path::new))
+    }
+
+    /// The quota that these settings name.
+    pub(crate) fn quota(&self) -> Option<u64> {
+        etcd_settings::quota(Some(&self.setting(etcd_settings::QUOTA)?))
+    }
+
+    /// The value of an additional flag, or else of its variable.
+    fn setting(&self, name: &str) -> Option<String> {
+        let flags = flags::flags(&self.extra_args);
+        let flag = flags.iter().rev().find(|flag| flag.name == name).and_then(|flag| flag.value);
+        flag.map(ToOwned::to_owned).or_else(|| self.variable(name))
     }
 
     /// The value that the node's variables set for a flag.

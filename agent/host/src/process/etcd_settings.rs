@@ -61,7 +61,7 @@ impl EtcdSettings<'_> {
     }
 
     pub(super) fn quota(&self) -> Option<u64> {
-        let configured = self.value("quota-backend-bytes");
+        let configured = self.value(QUOTA);
         if self.has_file() || (configured.is_none() && !self.is_complete()) {
             return None;
         }
@@ -94,6 +94,9 @@ impl EtcdSettings<'_> {
         self.environment?.iter().find_map(|pair| pair.strip_prefix(&name)).map(ToOwned::to_owned)
     }
 }
+
+/// The flag that sets the quota.
+pub(crate) const QUOTA: &str = "quota-backend-bytes";
 
 /// The quota in bytes that a value sets; `None`: it is no number. 0 is the default, and a negative number means no
 /// quota ([SRC] server/storage/quota.go `NewBackendQuota`).

@@ -190,6 +190,10 @@ impl Service for Exec {
         self.blocking(|inner| Ok(inner.observe())).await.ok()?.quota()
     }
 
+    async fn configured_quota(&self) -> Option<u64> {
+        self.inner.config.quota()
+    }
+
     async fn start(&self, start: &StartEtcd) -> Result<(), ServiceError> {
         if let Some(conflict) = self.conflict().await.filter(|_| is_decided(start)) {
             return Err(ServiceError(conflict));

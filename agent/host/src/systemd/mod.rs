@@ -398,6 +398,14 @@ impl Service for Systemd {
         self.observe().await.quota()
     }
 
+    async fn configured_quota(&self) -> Option<u64> {
+        let inner = &self.inner;
+        let command = inner.bus.command(inner.permits.member_file()).await.ok();
+        // with a configuration file, etcd ignores the unit's settings
+        let command = command.filter(|_| inner.config.etcd_file.is_none());
+        command.and_then(|command| command.quota()).or_else(|| inner.config.quota())
+    }
+
     async fn start(&self, start: &StartEtcd) -> Result<(), ServiceError> {
         if let Some(conflict) = self.conflict().await.filter(|_| is_decided(start)) {
             return Err(ServiceError(conflict));

@@ -13,7 +13,10 @@ use crate::{
         },
         tools::installed::{InstalledEtcd, is_absent},
     },
-    process::{etcd_settings::variable, exec_config::ExecConfig},
+    process::{
+        etcd_settings::{QUOTA, quota, variable},
+        exec_config::ExecConfig,
+    },
 };
 use agent_ports::limits;
 use std::{
@@ -314,6 +317,12 @@ impl UnitCommand {
     /// What it sets for etcd, by the names of the variables. A script may set anything, so it sets nothing here.
     pub(crate) fn settings(&self) -> Vec<(String, String)> {
         if self.is_script() { Vec::new() } else { self.shown_settings() }
+    }
+
+    /// The quota that its flags or variables name.
+    pub(super) fn quota(&self) -> Option<u64> {
+        let (_, value) = self.shown_settings().into_iter().find(|it| it.0 == variable(QUOTA))?;
+        quota(Some(&value))
     }
 
     /// Whether the unit sets this variable.
@@ -655,6 +664,13 @@ mod tests {
             assert!(found.contains("remove discovery"), "{line} {variable}: {found}");
         }
         assert_eq!(conflict("/usr/bin/etcd", &["ETCD_DISCOVERY_SRV=", members], &[]), None);
+    }
+
+    #[test]
+    fn the_quota_is_that_of_a_flag_or_a_variable() {
+        assert_eq!(unit("/usr/bin/etcd|--quota-backend-bytes|7", &[]).quota(), Some(7));
+        assert_eq!(unit("/usr/bin/etcd", &["ETCD_QUOTA_BACKEND_BYTES=8"]).quota(), Some(8));
+        assert_eq!(unit("/usr/bin/etcd", &[]).quota(), None);
     }
 
     #[test]

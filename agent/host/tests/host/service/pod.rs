@@ -424,3 +424,14 @@ fn removal_puts_the_manifest_back_as_it_was() {
     assert_eq!(read(), before);
     assert!(link.is_symlink());
 }
+
+#[tokio::test]
+async fn the_quota_of_a_pod_that_does_not_run_is_that_of_its_manifest() {
+    let member = Managed::ungated();
+    assert_eq!(member.service().configured_quota().await, None);
+    let file = &member.pod().manifest;
+    let text = fs::read_to_string(file).expect("a manifest");
+    let text = text.replacen(r#""--"#, r#""--quota-backend-bytes=7","--"#, 1);
+    fs::write(file, text).expect("written");
+    assert_eq!(member.service().configured_quota().await, Some(7));
+}

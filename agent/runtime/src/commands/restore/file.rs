@@ -32,7 +32,8 @@ pub(super) async fn import(executor: &Executor, path: &str) -> Result<ImportedFi
     })
 }
 
-/// Compares a file with etcd's quota. Returns a warning if it exceeds the default and the quota is unknown.
+/// Compares a file with etcd's quota. If no etcd runs here, it only warns: the setting can be raised before
+/// the start.
 ///
 /// # Errors
 /// The etcd that runs here has a lower quota.
@@ -41,13 +42,21 @@ pub(in crate::commands) async fn check_quota(
     file: &Path,
 ) -> Result<Option<String>, Problem> {
     let bytes = std::fs::metadata(file).map_or(0, |file| file.len());
-    let known = executor.ports.service.quota().await;
+    let service = &executor.ports.service;
+    let running = service.quota().await;
+    let known = if running.is_some() { running } else { service.configured_quota().await };
     let Some(quota) = fit::exceeded_quota(bytes, known) else { return Ok(None) };
     let (bytes, quota) = (size(bytes), size(quota));
     if known.is_none() {
         return Ok(Some(format!(
             "the database has {bytes}: unless etcd has a higher --quota-backend-bytes than the default of {quota}, it \
              will accept no writes"
+        )));
+    }
+    if running.is_none() {
+        return Ok(Some(format!(
+            "the database has {bytes}, and etcd will accept no writes above its quota of {quota}: raise \
+             --quota-backend-bytes on all nodes before etcd starts"
         )));
     }
     Err(Problem::new(Code::Refused, "the file does not fit, so nothing was changed")
