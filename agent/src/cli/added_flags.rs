@@ -47,6 +47,11 @@ impl AddedFlags {
         };
         F::from_arg_matches(verb).map_err(|error| Problem::new(Code::Usage, error.to_string()))
     }
+
+    /// Those that were added one level down, such as to the `iam` of `generate iam`.
+    pub(super) fn below_verb(&self) -> Self {
+        Self(self.0.as_ref().and_then(ArgMatches::subcommand).map(|(_, verb)| verb.clone()))
+    }
 }
 
 #[cfg(test)]

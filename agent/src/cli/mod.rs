@@ -25,6 +25,7 @@ pub mod lock;
 mod gate;
 mod doctor;
 pub mod interrupted;
+mod places;
 mod progress;
 pub mod history;
 pub mod keys;
@@ -89,6 +90,7 @@ const ADDED_FLAGS: &[added_flags::Addition] = &[
     ("restore", <restore::KeepFlag as clap::Args>::augment_args),
     ("restore", <wait::WaitFlags as clap::Args>::augment_args),
     ("snapshot", <snapshot::ForAgentFlag as clap::Args>::augment_args),
+    ("generate", generating::iam::PreviousFlag::add_to_iam),
     ("move-lock", <lock::DryRunFlag as clap::Args>::augment_args),
     ("repair-table", <repair_table::RepairFlags as clap::Args>::augment_args),
     ("join", <wait::WaitFlags as clap::Args>::augment_args),
@@ -304,7 +306,7 @@ pub enum Verb {
 impl Verb {
     /// Whether it works with the settings of the bucket alone.
     pub const fn only_reads_the_bucket(&self) -> bool {
-        matches!(self, Self::History(_))
+        matches!(self, Self::History(_) | Self::Generate(generating::Generate::Iam { .. }))
             || matches!(self, Self::Keys(verb) if verb.is_offline())
             || matches!(self, Self::Snapshot(verb) if !verb.writes())
     }
@@ -492,7 +494,7 @@ pub async fn run_with(
             render::settings(&rows, origin, context.output);
             Ok(())
         }
-        Verb::Generate(what) => generating::run(context, &what),
+        Verb::Generate(what) => generating::run(context, &what, added),
         Verb::CreateTable => lock::create_table(context).await,
         Verb::MoveLock { to } => lock::move_lock(context, to, added.get()?).await,
         Verb::RepairTable => repair_table::repair_table(context, added.get()?).await,

@@ -4,16 +4,26 @@ use super::super::Context;
 use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
+    ports::object_store::StoreError,
     report::{
         storage::{HOW_TO_PRUNE, PRUNED_FOR},
         units::{ago, duration},
     },
 };
 use agent_runtime::commands::catalog::SnapshotCatalog;
+use protocol::wire::Keys;
 
 /// It warns only after a week without pruning. Until then a timer may not have run yet, and the bill is small.
 pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Finding {
     let finding = |outcome, says: String| Finding::new("pruning", outcome, says);
+    if settings.prunes
+        && let Err(StoreError::Forbidden(why)) = try_to_delete(context, settings).await
+    {
+        let says = "REQUORUM_PRUNE is automatic, but this node may not delete snapshots";
+        let next = "allow s3:DeleteObject: docs/guides/set-up-aws.md#let-the-agents-prune";
+        return Finding { because: Some(why), ..finding(CheckOutcome::Failure, says.into()) }
+            .next(next);
+    }
     // other checks report it if there is no cluster or the stores fail
     let read = async {
         let SnapshotCatalog { executor, uid, .. } = context.catalog().await.ok()?;
@@ -37,4 +47,13 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Finding
             finding(CheckOutcome::Ok, says.into()).next(HOW_TO_PRUNE)
         }
     }
+}
+
+/// Deletes two objects that do not exist. The policy covers their keys, but they belong to no cluster.
+async fn try_to_delete(context: &Context<'_>, settings: &Settings) -> Result<(), StoreError> {
+    let Ok(ports) = context.factory.ports(settings).await else { return Ok(()) };
+    for key in ["inc/0/snap/none.json", "inc/0/data/none.db"] {
+        ports.store.delete(&Keys::probe(&settings.prefix, key)).await?;
+    }
+    Ok(())
 }

@@ -1,9 +1,12 @@
 //! Fills this node's bucket, table and key into the IAM policies of `deploy/iam`.
 
 use crate::{
+    cli::places::place,
     config::Settings,
     exit::{Code, Problem},
 };
+use clap::{Args, Command};
+use serde::{Deserialize, Serialize};
 
 /// Who gets the policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -16,6 +19,38 @@ pub enum Policy {
     Operator,
     /// Agents, as a second policy for REQUORUM_PRUNE=automatic; only if the bucket is versioned
     AgentPrune,
+}
+
+#[derive(Default, Args)]
+pub(in crate::cli) struct PreviousFlag {
+    /// Also allow beginning a new cluster from the one at s3://BUCKET/PREFIX
+    #[arg(long, value_name = "URI", value_parser = place)]
+    previous: Option<(String, String)>,
+}
+
+impl PreviousFlag {
+    pub(in crate::cli) fn add_to_iam(generate: Command) -> Command {
+        generate
+            .mut_subcommands(|it| if it.get_name() == "iam" { Self::augment_args(it) } else { it })
+    }
+
+    /// The policy `text` with the statements for the previous cluster, if there is one.
+    fn added_to(&self, text: String) -> serde_json::Result<String> {
+        let Some((bucket, prefix)) = &self.previous else { return Ok(text) };
+        let more = include_str!("../../../../deploy/iam/agent-previous.json")
+            .replace("${PreviousPrefix}/", format!("{prefix}/").trim_start_matches('/'))
+            .replace("${Bucket}", bucket);
+        let mut policy: Document = serde_json::from_str(&text)?;
+        policy.statement.extend(serde_json::from_str::<Document>(&more)?.statement);
+        Ok(serde_json::to_string_pretty(&policy)? + "\n")
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct Document {
+    version: String,
+    statement: Vec<serde_json::Value>,
 }
 
 /// The other partitions of AWS: how their regions begin, and their names. A policy's `amazonaws.com` is the same in all
@@ -38,6 +73,7 @@ pub(super) fn policy(
     which: Policy,
     settings: &Settings,
     key: Option<&str>,
+    previous: &PreviousFlag,
     region: &str,
     account: &str,
 ) -> Result<String, Problem> {
@@ -76,6 +112,10 @@ pub(super) fn policy(
         .replace("s3.${Region}", &format!("s3.{s3_region}"))
         .replace("${Region}", region)
         .replace("${Account}", account);
+    let text = previous.added_to(text).map_err(|why| {
+        Problem::new(Code::Usage, "a bucket or a prefix can't be written into a policy")
+            .because(why)
+    })?;
     let other = PARTITIONS.iter().find(|(begin, _)| region.starts_with(begin));
     Ok(match other {
         None => text,

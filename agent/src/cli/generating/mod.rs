@@ -6,7 +6,7 @@
 pub mod iam;
 mod units;
 
-use super::{Context, command};
+use super::{Context, added_flags::AddedFlags, command};
 use crate::{
     exit::{Code, Problem},
     render,
@@ -60,7 +60,11 @@ fn account(text: &str) -> Result<String, String> {
     if is_valid { Ok(number) } else { Err("it must have 12 digits".into()) }
 }
 
-pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem> {
+pub(super) fn run(
+    context: &Context<'_>,
+    what: &Generate,
+    added: &AddedFlags,
+) -> Result<(), Problem> {
     let failed =
         |why: std::io::Error| Problem::new(Code::Failed, "the files can't be written").because(why);
     let mut text = Vec::new();
@@ -85,7 +89,8 @@ pub(super) fn run(context: &Context<'_>, what: &Generate) -> Result<(), Problem>
             let configured =
                 context.values.get("REQUORUM_S3_SSE_KMS_KEY_ID").map(|key| key.value.as_str());
             let key = kms_key.as_deref().or(configured);
-            render::raw(&iam::policy(*policy, settings, key, region, account)?);
+            let previous = added.below_verb().get()?;
+            render::raw(&iam::policy(*policy, settings, key, &previous, region, account)?);
             return Ok(());
         }
         Generate::Units { into: Some(dir) } => return units::write(dir).map_err(failed),

@@ -3,6 +3,7 @@
 //! Each source must work for both stores, agents must renew temporary credentials, and errors must name what
 //! is missing. Needs the built program, and etcd in `REQUORUM_ETCD_DIR` (default `target/tools/etcd/bin`).
 
+mod previous;
 mod servers;
 
 use crate::cluster::{etcd_dir, program};
@@ -48,6 +49,11 @@ struct Stores {
 
 impl Stores {
     async fn start() -> Self {
+        Self::with(Vec::new()).await
+    }
+
+    /// With more access keys, and their roles.
+    async fn with(more: Vec<(&str, KeyRole)>) -> Self {
         let dir = tempfile::tempdir().expect("a scratch directory");
         let node = stores::roles().expect("policies").0.remove("node").expect("a node's role");
         let role = |key: &str| match key {
@@ -56,7 +62,8 @@ impl Stores {
             _ => node.clone(),
         };
         let named = LONG_TERM.iter().chain(&TEMPORARY).map(|key| ((*key).to_owned(), role(key)));
-        let roles = Roles(named.collect());
+        let roles =
+            Roles(named.chain(more.into_iter().map(|(key, role)| (key.into(), role))).collect());
         let all = roles.0.keys().map(String::as_str).chain(["owner"]);
         let all =
             all.map(|key| Credentials { access: key.into(), secret: format!("{key}-secret") });
@@ -96,6 +103,18 @@ impl Stores {
         all.map(|(name, value)| ((*name).to_owned(), value.clone())).collect()
     }
 
+    /// The only host of a cluster under the prefix of `who`.
+    fn host(&self, who: &str, credentials: &[(&str, String)]) -> Host {
+        let ip = free_ips(1).expect("a free address")[0];
+        let own = [
+            ("ETCD_INITIAL_CLUSTER", format!("etcd1=http://{ip}:2380")),
+            ("REQUORUM_ETCD_DIR", etcd_dir().display().to_string()),
+            ("REQUORUM_TIMERS", "quick".into()),
+        ];
+        let env = self.env(who, &[credentials, &own].concat());
+        Host::new("etcd1".into(), &ip.to_string(), self.home(who), program(), env).expect("a host")
+    }
+
     fn home(&self, who: &str) -> PathBuf {
         self.dir.path().join(who)
     }
@@ -103,6 +122,13 @@ impl Stores {
     fn refused(&self) -> Vec<String> {
         stores::refused(&self.roles)
     }
+}
+
+/// Returns the time at which a `save` has succeeded.
+async fn until_saved(host: &Host) -> SystemTime {
+    let saved = async || Ok(host.run(&["save"]).await?.status.success().then(SystemTime::now));
+    let saved = until("a snapshot is saved", TIMEOUT, saved).await;
+    saved.unwrap_or_else(|why| panic!("{why}: {}", host.log_tail()))
 }
 
 /// Lets the SDK use this instance metadata. All other commands run without any.
@@ -275,30 +301,52 @@ async fn agent_renews_temporary_credentials() {
     let stores = Stores::start().await;
     let brief = Duration::from_secs(12); // the SDK renews credentials 5 to 10 s before they expire
     let metadata = CredentialServer::start(move |call| servers::metadata(call, brief)).await;
-    let ip = free_ips(1).expect("a free address")[0];
-    let [at, on] = instance_metadata(&metadata);
-    let own = [
-        at,
-        on,
-        ("ETCD_INITIAL_CLUSTER", format!("etcd1=http://{ip}:2380")),
-        ("REQUORUM_ETCD_DIR", etcd_dir().display().to_string()),
-        ("REQUORUM_TIMERS", "quick".into()),
-    ];
-    let env = stores.env("agent", &own);
-    let host = Host::new("etcd1".into(), &ip.to_string(), stores.home("agent"), program(), env);
-    let mut host = host.expect("a host");
+    let mut host = stores.host("agent", &instance_metadata(&metadata));
     host.start_agent().expect("the agent starts");
-    let saved = async || {
-        let output = host.run(&["save"]).await?;
-        Ok(output.status.success().then(SystemTime::now))
-    };
-    let first = until("a snapshot is saved", TIMEOUT, saved).await;
-    let first = first.unwrap_or_else(|why| panic!("{why}: {}", host.log_tail()));
+    let first = until_saved(&host).await;
     let ended = async || Ok((SystemTime::now() > first + brief).then_some(()));
     until("the first credentials have expired", TIMEOUT, ended).await.expect("time passes");
     let output = host.run(&["save"]).await.expect("the program runs");
     assert!(output.status.success(), "{output:?}: {}", host.log_tail());
     assert_eq!(stores.refused(), Vec::<String>::new(), "a request had expired credentials");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn agent_reads_its_credentials_file_again_after_a_refusal() {
+    let stores = Stores::start().await;
+    let mut host = stores.host("agent", &[("AWS_REGION", "eu-central-1".into())]);
+    let set_key = |key: &str, token: String| {
+        let text = format!(
+            "[default]\naws_access_key_id={key}\naws_secret_access_key={key}-secret\naws_session_token={token}"
+        );
+        write(&stores.home("agent"), ".aws/credentials", &text);
+    };
+    // A file does not say when its key ends, so to the agent that is a revocation.
+    let revoked = SystemTime::now() + Duration::from_secs(15);
+    set_key("process", policy::token(revoked));
+    host.start_agent().expect("the agent starts");
+    until_saved(&host).await;
+    set_key("role", policy::token(revoked + HOUR));
+    let is_refused = async || Ok((!stores.refused().is_empty()).then_some(()));
+    until("the first key is refused", TIMEOUT, is_refused).await.expect("it ends");
+    until_saved(&host).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn doctor_tries_to_delete_if_the_agent_prunes() {
+    let pruning = stores::roles().expect("policies").0.remove("pruning-node").expect("a role");
+    let stores = Stores::with(vec![("pruning", pruning)]).await;
+    for (key, outcome) in [("environment", "failure"), ("pruning", "ok")] {
+        let mut env = stores.env(key, &access_keys(key));
+        // the policy allows that only directly below the prefix
+        env.insert("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI".into(), format!("s3://{BUCKET}/{PREFIX}"));
+        env.insert("REQUORUM_PRUNE".into(), "automatic".into());
+        let (_, doctor, _) = run(&env, &["doctor", "-o", "json"]).await;
+        let doctor: Value = serde_json::from_str(&doctor).expect("a document");
+        let mut findings = doctor["findings"].as_array().expect("findings").iter();
+        let finding = findings.find(|it| it["what"] == "pruning").expect("a finding");
+        assert_eq!(finding["outcome"], outcome, "{finding}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -8,7 +8,9 @@ use crate::{
         new_node::{self, NewNode, NodeFlags},
         versions::{Credentials, Versions},
     },
-    cli::{Context, agent::node_config, confirm::confirm, setup, waking::wake_agents},
+    cli::{
+        Context, agent::node_config, confirm::confirm, places::place, setup, waking::wake_agents,
+    },
     config::{self, Settings},
     driver::Executor,
     exit::{Code, Problem},
@@ -81,12 +83,6 @@ impl RebuildFlags {
             all.iter().filter_map(|(name, value)| Some(format!(" --{name} {}", value.as_ref()?)));
         format!("--from {}{}", self.source(), String::from_iter(given))
     }
-}
-
-fn place(text: &str) -> Result<(String, String), &'static str> {
-    let place = text.strip_prefix("s3://").ok_or("expected s3://BUCKET/PREFIX")?;
-    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-    Ok((bucket.into(), prefix.trim_matches('/').into()))
 }
 
 fn fingerprint(text: &str) -> Result<String, &'static str> {
