@@ -18,7 +18,7 @@ use crate::{
     registry::{
         Change, ClusterRecord, Guard, Lease, ObjectRef, Owner, Phase, Predecessor, Question,
         RecordChange, Records, Row, Salvage, Saver, Scalar, SeatRecord, UnattendedMember,
-        WaitingFor,
+        WaitingFor, added::Listing,
     },
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
@@ -404,6 +404,12 @@ pub(crate) fn survivor_first(seat_id: SeatId, records: &Records, owner: &Owner) 
 /// Carries the attribute `skipped_save` of a seat's owner.
 pub(crate) fn skipped_save(seat_id: SeatId, records: &Records, owner: &Owner) -> Change {
     Change { name: "skipped save", ..survivor_first(seat_id, records, owner) }
+}
+
+/// Carries the attribute `listed`, which was `read` before. A late copy of a machine's first write can't undo its exclusion.
+pub(crate) fn listing(seat_id: SeatId, records: &Records, read: Option<&Listing>) -> Change {
+    let guard = read.map_or(Guard::Absent("listed"), |it| text("listed.instance", &it.instance.0));
+    diverged::to_seat("listed", seat_id, records, guard)
 }
 
 /// Records another pace. Any agent may.

@@ -43,6 +43,8 @@ pub enum Reading {
     MemberAnswers,
     /// With `CommitEmptyEntry`: its [`Addition::Seal`] was committed too.
     Sealed,
+    /// With `ReadInstanceStates`: the account and region of the asking machine. The answer lists no machine outside them.
+    CloudScope(String),
 }
 
 /// What the agent must do in addition when it performs an effect.

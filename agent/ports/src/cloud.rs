@@ -24,4 +24,17 @@ pub trait Cloud: Send + Sync {
         this_machine: &Instance,
         machines: &[Instance],
     ) -> Result<Vec<(Instance, InstanceState)>, CloudError>;
+
+    /// The same, and a name for the account and region of `this_machine`, outside which the cloud lists no machine.
+    /// Without that name no unlisted machine counts as gone.
+    ///
+    /// # Errors
+    /// Why the states are unknown.
+    async fn instance_states_with_scope(
+        &self,
+        this_machine: &Instance,
+        machines: &[Instance],
+    ) -> Result<(Vec<(Instance, InstanceState)>, Option<String>), CloudError> {
+        Ok((self.instance_states(this_machine, machines).await?, None))
+    }
 }

@@ -89,6 +89,6 @@ pub enum CloudTrust {
     /// Only the answer that the machine is terminated.
     Terminated,
     /// Also that the cloud has not listed the machine for [`UNLISTED_FOR`](crate::limits::UNLISTED_FOR), if it has been
-    /// on record for [`UNLISTED_AFTER`](crate::limits::UNLISTED_AFTER).
+    /// on record for [`UNLISTED_AFTER`](crate::limits::UNLISTED_AFTER), and was listed in this machine's account and region.
     Unlisted,
 }

@@ -23,6 +23,7 @@ pub struct AddedFields {
     pub(crate) skipped_saves: BTreeMap<SeatId, SkippedSave>,
     pub(crate) origins: BTreeMap<SeatId, RecordedOrigin>,
     pub(crate) diverged: BTreeMap<SeatId, Diverged>,
+    pub(crate) listings: BTreeMap<SeatId, Listing>,
 }
 
 /// A new value for one added attribute of the row that a `Change` writes.
@@ -38,6 +39,15 @@ pub(crate) enum Field {
     SkippedSave(SkippedSave),
     Origin(RecordedOrigin),
     Diverged(Option<Diverged>),
+    Listing(Listing),
+}
+
+/// The attribute `listed` of a seat: the cloud has listed the machine that ran its member.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Listing {
+    pub(crate) instance: Instance,
+    /// The account and region in which it was listed. `None`: it has voted while it was not listed there.
+    pub(crate) scope: Option<String>,
 }
 
 /// The attribute `local` of the cluster record: a salvage whose upload was put off (`docs/protocol/survivor-first.md`).
@@ -200,6 +210,20 @@ impl AddedFields {
         let record = records.seat(seat_id);
         let is_current = diverged.inc == ctrl.inc && ctrl.seat(seat_id).is_some();
         (is_current && record.is_held_by(&diverged.instance, ctrl.inc)).then_some(diverged)
+    }
+
+    /// Why it proves nothing if the cloud does not list `machine` for an agent in the account and region `scope`.
+    pub fn why_not_gone_if_unlisted(
+        &self,
+        machine: &Instance,
+        scope: Option<&str>,
+    ) -> Option<&'static str> {
+        let listing = self.listings.values().find(|it| it.instance == *machine);
+        match listing.map(|it| it.scope.as_deref()) {
+            None => Some("its agent has not recorded that the cloud lists it"),
+            Some(None) => Some("it has voted while the cloud did not list it"),
+            Some(its) => (its != scope).then_some("it is in another account or region"),
+        }
     }
 
     /// The salvage on record that has yet to be uploaded.

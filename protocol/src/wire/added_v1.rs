@@ -1,5 +1,5 @@
 //! The format of the [`AddedFields`]: `confirmed`, `witness` and `local` in the row `ctrl`, the others in the rows of seats.
-//! Conditions use `diverged.id` and `diverged.v`, so their type and meaning never change.
+//! Conditions use `diverged.id`, `diverged.v` and `listed.instance`, so their type and meaning never change.
 
 use super::{
     WireError,
@@ -16,7 +16,7 @@ use crate::{
     registry::{
         Proposal, Row,
         added::{
-            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, LocalSalvage,
+            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, Listing, LocalSalvage,
             NamedHalf, OtherDataDir, RecordedOrigin, SkippedSave, Upload, Witness,
         },
     },
@@ -60,6 +60,7 @@ pub fn parse_added<'a>(
                 added.survivor_first.extend(nonce.map(|it| (id, Nonce(it))));
                 let skipped = at.get("skipped_save").optional(read_skipped_save)?;
                 added.skipped_saves.extend(skipped.map(|it| (id, it)));
+                added.listings.extend(at.get("listed").optional(read_listing)?.map(|it| (id, it)));
                 added.origins.extend(at.get("origin").optional(read_origin)?.map(|it| (id, it)));
                 added
                     .diverged
@@ -87,6 +88,9 @@ impl WireChange {
             Field::SurvivorFirst(it) => ("survivor_first", Some(json!({ "nonce": it.0 }))),
             Field::SkippedSave(it) => {
                 ("skipped_save", Some(json!({ "inc": it.inc, "revision": it.revision })))
+            }
+            Field::Listing(it) => {
+                ("listed", Some(json!({ "instance": it.instance.0, "scope": it.scope })))
             }
             Field::Origin(it) => ("origin", Some(origin(it))),
             Field::Diverged(it) => ("diverged", it.as_ref().map(diverged)),
@@ -191,6 +195,14 @@ fn read_local(node: &Node<'_>) -> Result<LocalSalvage, WireError> {
 fn read_skipped_save(node: &Node<'_>) -> Result<SkippedSave, WireError> {
     let at = node.map()?;
     Ok(SkippedSave { inc: at.get("inc").number()?, revision: at.get("revision").number()? })
+}
+
+fn read_listing(node: &Node<'_>) -> Result<Listing, WireError> {
+    let at = node.map()?;
+    Ok(Listing {
+        instance: Instance(at.get("instance").text()?),
+        scope: at.get("scope").optional(Node::text)?,
+    })
 }
 
 fn origin(it: &RecordedOrigin) -> Value {
@@ -317,6 +329,7 @@ mod tests {
             Field::Local(it) => expected.local = it,
             Field::SurvivorFirst(it) => expected.survivor_first.extend([(SeatId(1), it)]),
             Field::SkippedSave(it) => expected.skipped_saves.extend([(SeatId(1), it)]),
+            Field::Listing(it) => expected.listings.extend([(SeatId(1), it)]),
             Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
             Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
         }
@@ -367,6 +380,14 @@ mod tests {
             };
             check(&format!("local_{name}"), Field::Local(Some(it)));
         }
+    }
+
+    #[test]
+    fn listings_keep_their_stored_format() {
+        let it = Listing { instance: Instance("i-1".into()), scope: None };
+        check("listed_excluded", Field::Listing(it.clone()));
+        let scope = Some("123456789012/eu-central-1".into());
+        check("listed", Field::Listing(Listing { scope, ..it }));
     }
 
     #[test]

@@ -116,8 +116,8 @@ fn described(form: &str, instances: &Instances) -> (StatusCode, String) {
     };
     let items: String = asked.iter().map(item).collect();
     let body = format!(
-        "<DescribeInstancesResponse><reservationSet><item><instancesSet>{items}</instancesSet></item>\
-         </reservationSet></DescribeInstancesResponse>"
+        "<DescribeInstancesResponse><reservationSet><item><ownerId>123456789012</ownerId>\
+         <instancesSet>{items}</instancesSet></item></reservationSet></DescribeInstancesResponse>"
     );
     (StatusCode::OK, body)
 }

@@ -48,6 +48,7 @@ pub struct Ec2 {
     describe: Operation<String, Answer, ErrorMetadata>,
     /// Longest time of one [`Cloud::look`].
     limit: Duration,
+    region: Option<String>,
 }
 
 /// An answer whose body has not been read.
@@ -92,14 +93,14 @@ impl Ec2 {
             .serializer(request)
             .deserializer_impl(Unread)
             .build();
-        Self { describe, limit }
+        Self { describe, limit, region: sdk.region().map(ToString::to_string) }
     }
 
     async fn states_of(
         &self,
         me: &Instance,
         machines: &[Instance],
-    ) -> Result<Vec<(Instance, InstanceState)>, CloudError> {
+    ) -> Result<(Vec<(Instance, InstanceState)>, Option<String>), CloudError> {
         if !is_instance_id(&me.0) {
             return Err(cloud_error(format_args!(
                 "this machine's identity, {}, is not an EC2 instance id",
@@ -110,9 +111,9 @@ impl Ec2 {
         let mut known: BTreeSet<String> = known.map(|machine| machine.0.clone()).collect();
         // If EC2 does not know one of the ids it refuses the whole call: then the others are asked about
         // alone.
-        let states = loop {
-            match self.call(&known).await? {
-                CallResult::States(states) => break states,
+        let (states, account) = loop {
+            match self.call(me, &known).await? {
+                CallResult::States(states, account) => break (states, account),
                 CallResult::Unlisted(ids) if ids.contains(&me.0) || !ids.is_subset(&known) => {
                     return Err(cloud_error(format_args!(
                         "EC2 can't find {ids:?}; check the configured region"
@@ -140,11 +141,13 @@ impl Ec2 {
             None if is_instance_id(&machine.0) => InstanceState::Unlisted,
             None => InstanceState::Present, // not an EC2 id: nothing shows that it is gone
         };
-        Ok(machines.iter().map(|machine| (machine.clone(), instance_state(machine))).collect())
+        let states = machines.iter().map(|machine| (machine.clone(), instance_state(machine)));
+        let scope = account.zip(self.region.as_ref());
+        Ok((states.collect(), scope.map(|(account, region)| format!("{account}/{region}"))))
     }
 
     /// Sends one DescribeInstances.
-    async fn call(&self, ids: &BTreeSet<String>) -> Result<CallResult, CloudError> {
+    async fn call(&self, me: &Instance, ids: &BTreeSet<String>) -> Result<CallResult, CloudError> {
         let numbered = ids.iter().zip(1..).map(|(id, at)| format!("&InstanceId.{at}={id}"));
         let form = "Action=DescribeInstances&Version=2016-11-15".to_owned();
         let answer = self.describe.invoke(form + &numbered.collect::<String>()).await;
@@ -152,7 +155,8 @@ impl Ec2 {
             answer.map_err(|error| CloudError(errors::meaning(&error, DOING).to_string()))?;
         let body = read(answer.body).await?;
         if answer.status == 200 {
-            return ec2_answers::states(&body, ids).map(CallResult::States).map_err(cloud_error);
+            let states = ec2_answers::states(&body, ids).map_err(cloud_error)?;
+            return Ok(CallResult::States(states, ec2_answers::account_of(&body, &me.0)));
         }
         let refusal = ec2_answers::refusal(&body);
         let unknown_ids = ec2_answers::ids_in(&refusal.message);
@@ -166,8 +170,8 @@ impl Ec2 {
 
 /// The result of one call.
 enum CallResult {
-    /// The state of each instance that EC2 lists.
-    States(InstanceStates),
+    /// The state of each instance that EC2 lists, and the account of the asking machine.
+    States(InstanceStates, Option<String>),
     /// None, because EC2 does not know these.
     Unlisted(BTreeSet<String>),
 }
@@ -179,6 +183,14 @@ impl Cloud for Ec2 {
         me: &Instance,
         machines: &[Instance],
     ) -> Result<Vec<(Instance, InstanceState)>, CloudError> {
+        Ok(self.instance_states_with_scope(me, machines).await?.0)
+    }
+
+    async fn instance_states_with_scope(
+        &self,
+        me: &Instance,
+        machines: &[Instance],
+    ) -> Result<(Vec<(Instance, InstanceState)>, Option<String>), CloudError> {
         let observed = tokio::time::timeout(self.limit, self.states_of(me, machines)).await;
         observed.unwrap_or_else(|_| Err(cloud_error("timed out")))
     }

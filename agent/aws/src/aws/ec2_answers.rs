@@ -26,6 +26,8 @@ struct Items<T> {
 
 #[derive(Deserialize)]
 struct Reservation {
+    #[serde(rename = "ownerId")]
+    account: Option<String>,
     #[serde(rename = "instancesSet")]
     instances: Items<Machine>,
 }
@@ -93,6 +95,14 @@ pub fn states(body: &str, requested: &BTreeSet<String>) -> Result<InstanceStates
         states.insert(machine.id, machine.state.name);
     }
     Ok(states)
+}
+
+/// The account that owns the instance `id`, from an answer that [`states`] has accepted.
+pub(crate) fn account_of(body: &str, id: &str) -> Option<String> {
+    let described: Described = quick_xml::de::from_str(body).ok()?;
+    let mut reservations = described.reservations.items.into_iter();
+    let reservation = reservations.find(|one| one.instances.items.iter().any(|it| it.id == id))?;
+    reservation.account.filter(|account| !account.is_empty())
 }
 
 /// The code and message of an answer that reports an error.

@@ -4,6 +4,7 @@
 use crate::cluster;
 use sim_stores::{front, moto};
 mod protection;
+mod unlisted;
 
 use agent::adapters::aws::{AwsOverrides, clients};
 use aws_sdk_s3::types::{

@@ -13,7 +13,7 @@ use protocol::{
     checks::CheckInput,
     cluster::{Instance, SeatId},
     effect::{DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
-    event::Outcome,
+    event::{Failure, Outcome},
     extension::{Addition, Reading},
     registry::RecordChange,
 };
@@ -96,7 +96,7 @@ async fn dispatch(
     context: &EffectContext,
     effect: &Effect,
     addition: Option<&Addition>,
-) -> Result<(Outcome, Option<Reading>), protocol::event::Failure> {
+) -> Result<(Outcome, Option<Reading>), Failure> {
     let uid = uid_of(effect).or(context.uid.as_deref()).unwrap_or_default().to_owned();
     let snapshots = &executor.snapshots;
     // the advice is about the disk of etcd's data, and other effects write at most to the root disk
@@ -147,7 +147,7 @@ async fn dispatch(
             return Ok((Outcome::Answering(count), (count > 0).then_some(Reading::MemberAnswers)));
         }
         Effect::Etcd(effect) => executor.change_etcd(effect).await,
-        Effect::ReadInstanceStates(machines) => executor.ask_cloud(machines).await,
+        Effect::ReadInstanceStates(machines) => return executor.ask_cloud(machines).await,
     };
     Ok((outcome?, None))
 }
@@ -208,14 +208,18 @@ async fn move_data(
 }
 
 impl Executor {
-    async fn ask_cloud(&self, machines: &[Instance]) -> EffectResult {
+    async fn ask_cloud(
+        &self,
+        machines: &[Instance],
+    ) -> Result<(Outcome, Option<Reading>), Failure> {
         let Some(cloud) = &self.ports.cloud else {
             return Err(unavailable(
                 "no cloud API is known for this machine, so machines can't be looked up",
             ));
         };
-        let states = cloud.instance_states(&self.config.instance, machines).await;
-        states.map(Outcome::InstanceStates).map_err(unavailable)
+        let answer = cloud.instance_states_with_scope(&self.config.instance, machines).await;
+        let (states, scope) = answer.map_err(unavailable)?;
+        Ok((Outcome::InstanceStates(states), scope.map(Reading::CloudScope)))
     }
 }
 
@@ -228,7 +232,7 @@ fn uid_of(effect: &Effect) -> Option<&str> {
     }
 }
 
-fn seat(context: &EffectContext) -> Result<SeatId, protocol::event::Failure> {
+fn seat(context: &EffectContext) -> Result<SeatId, Failure> {
     context.seat_id.ok_or_else(|| unavailable("this agent has no seat in the cluster yet"))
 }
 

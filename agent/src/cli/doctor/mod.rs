@@ -10,6 +10,7 @@ mod node;
 mod pruning;
 mod running_agent;
 mod stores;
+mod unlisted;
 
 use super::Context;
 use crate::{
@@ -39,11 +40,12 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
 
 /// Makes all checks at the same time.
 async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
-    let (tools, unit, start, stores, pruning, etcd, recorded, listed, agent, bundle) = tokio::join!(
+    let (tools, unit, start, stores, unlisted, pruning, etcd, recorded, listed, agent, bundle) = tokio::join!(
         node::tools(context, settings),
         node::unit(context, settings),
         node::start(context, settings),
         stores::check(context, settings),
+        unlisted::check(context, settings),
         pruning::check(context, settings),
         node::etcd(context, settings),
         members::recorded(context, settings),
@@ -55,6 +57,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     findings.extend(node::disks(context, settings));
     findings.extend(node::sandbox(settings).await);
     findings.extend(stores);
+    findings.extend(unlisted);
     findings.extend([pruning, etcd]);
     findings.extend(recorded);
     findings.extend(listed);

@@ -13,7 +13,10 @@ use crate::{
     registry::Records,
     time::Moment,
 };
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+};
 
 /// The cloud's answers about the machines on record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -23,6 +26,10 @@ pub(crate) struct InstanceHistory {
     unlisted: BTreeMap<Instance, (Moment, Moment)>,
     /// Since when each machine is on record.
     recorded: BTreeMap<Instance, Moment>,
+    /// The machines that have voted while the cloud did not list them.
+    voted_unlisted: BTreeSet<Instance>,
+    /// The account and region of this machine, which all answers are limited to.
+    scope: Option<String>,
 }
 
 impl InstanceHistory {
@@ -49,8 +56,23 @@ impl InstanceHistory {
     }
 
     /// Records a vote from `machine`, which proves that it runs even if the cloud does not list it.
-    pub(crate) fn voted(&mut self, machine: &Instance) {
+    pub(crate) fn voted(&mut self, machine: &Instance, now: Moment) {
+        if self.unlisted_at(machine, now).is_some() {
+            self.voted_unlisted.insert(machine.clone());
+        }
         self.unlisted.remove(machine);
+    }
+
+    pub(crate) fn has_voted_unlisted(&self, machine: &Instance) -> bool {
+        self.voted_unlisted.contains(machine)
+    }
+
+    pub(crate) fn take_scope(&mut self, scope: String) {
+        self.scope = Some(scope);
+    }
+
+    pub(crate) fn scope(&self) -> Option<&str> {
+        self.scope.as_deref()
     }
 
     /// Takes the records, and forgets machines that are no longer in them.
@@ -64,6 +86,7 @@ impl InstanceHistory {
         let on_record: BTreeSet<&Instance> = machines.flatten().collect();
         self.recorded.retain(|machine, _| on_record.contains(machine));
         self.unlisted.retain(|machine, _| on_record.contains(machine));
+        self.voted_unlisted.retain(|machine| on_record.contains(machine));
         self.terminated.retain(|machine| on_record.contains(machine));
         for machine in on_record {
             self.recorded.entry(machine.clone()).or_insert(now);
@@ -79,7 +102,11 @@ impl InstanceHistory {
             .is_some_and(|(first, last)| last.since(first) >= UNLISTED_FOR);
         match cloud {
             CloudTrust::Off => false,
-            CloudTrust::Unlisted if known_long && unlisted_long => true,
+            CloudTrust::Unlisted
+                if known_long && unlisted_long && !self.has_voted_unlisted(machine) =>
+            {
+                true
+            }
             CloudTrust::Terminated | CloudTrust::Unlisted => self.terminated.contains(machine),
         }
     }
@@ -157,8 +184,10 @@ mod tests {
         let apart = asked(&[(long + 1, unlisted), (0, unlisted)]);
         assert!(!apart.is_gone(&machine, end, CloudTrust::Unlisted), "nobody asked in between");
         let mut voted = gone;
-        voted.voted(&machine);
-        assert!(!voted.is_gone(&machine, end, CloudTrust::Unlisted), "it has voted since");
+        voted.voted(&machine, at(long));
+        voted.take(at(long), &answer(unlisted));
+        voted.take(end, &answer(unlisted));
+        assert!(!voted.is_gone(&machine, end, CloudTrust::Unlisted), "it has voted while unlisted");
         let once = asked(&[(long, unlisted)]);
         assert!(
             !once.is_gone(&machine, end + Span(long), CloudTrust::Unlisted),

@@ -123,6 +123,7 @@ impl VolatileState {
                 let observed = self.machine.observation.as_ref();
                 self.has_seen_original |= observed.is_some_and(|(_, it)| it.process.is_stopped());
             }
+            Some(Reading::CloudScope(scope)) => self.instance_history.take_scope(scope),
             Some(Reading::OtherDataDir(dir)) => {
                 (self.provenance, self.rewind) = Default::default();
                 self.other_data_dir = Some(dir);
@@ -289,7 +290,7 @@ impl VolatileState {
         }
         self.votes.record_partial(asked, read, &failed, timers);
         for vote in read.iter().filter_map(|vote| self.votes.fresh(vote.seat_id, now, timers)) {
-            self.instance_history.voted(&vote.instance);
+            self.instance_history.voted(&vote.instance, now);
         }
         // A failed read must not withdraw a vote that shows the table to be outdated.
         let earlier = failed.iter().filter_map(|seat_id| self.votes.last(*seat_id));

@@ -10,5 +10,6 @@ pub(crate) mod running;
 mod starting;
 mod clones;
 pub(crate) mod takeover;
+mod listing;
 pub(crate) mod seat;
 pub(crate) mod operator_stops;

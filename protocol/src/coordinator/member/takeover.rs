@@ -48,7 +48,7 @@ impl ClusterView<'_> {
         seats.filter_map(|seat_id| Some((seat_id, self.recorded_host(seat_id)?)))
     }
 
-    /// Asks the cloud about machines that may be gone.
+    /// Asks the cloud about machines that may be gone, and records where it has listed those that run.
     pub(crate) fn ask_cloud(&self) -> Option<Step> {
         if self.owner().is_none() {
             let holder = self.mine.starter(self.ctrl.inc).filter(|it| !self.mine.is_gone(it));
@@ -58,6 +58,7 @@ impl ClusterView<'_> {
         self.ask_cloud_about(
             self.previous_host().into_iter().chain(silent).map(|ran| &ran.instance),
         )
+        .or_else(|| self.listing_part())
     }
 
     pub(crate) fn ask_cloud_about<'m>(
@@ -80,7 +81,14 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn is_terminated(&self, machine: &Instance) -> bool {
-        self.core.known.instance_history.is_gone(machine, self.now, self.policy().cloud)
+        self.is_gone_with(machine, self.policy().cloud)
+    }
+
+    fn is_gone_with(&self, machine: &Instance, trust: CloudTrust) -> bool {
+        let history = &self.core.known.instance_history;
+        let was_listed = self.added().why_not_gone_if_unlisted(machine, history.scope()).is_none();
+        let trust = if was_listed { trust } else { trust.min(CloudTrust::Terminated) };
+        history.is_gone(machine, self.now, trust)
     }
 
     /// Takes over the member of a terminated machine, or attests that machine, if this agent now owns its seat.
@@ -166,9 +174,8 @@ impl ClusterView<'_> {
             CloudTrust::Unlisted if self.quorum_is_proven() => CloudTrust::Terminated,
             trust @ (CloudTrust::Unlisted | CloudTrust::Terminated | CloudTrust::Off) => trust,
         };
-        let history = &self.core.known.instance_history;
         let (seat_id, ran) =
-            self.silent_hosts().find(|(_, ran)| history.is_gone(&ran.instance, self.now, trust))?;
+            self.silent_hosts().find(|(_, ran)| self.is_gone_with(&ran.instance, trust))?;
         self.attest_terminated(seat_id, ran)
     }
 

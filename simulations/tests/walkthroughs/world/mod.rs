@@ -14,6 +14,7 @@ mod manual;
 mod new_cluster;
 mod outlooks;
 mod perform;
+mod regions;
 pub(crate) mod script;
 mod mishaps;
 mod sites;
@@ -92,6 +93,8 @@ pub(crate) struct World {
     truncated_votes: BTreeSet<SeatId>,
     /// The machines that the cloud no longer lists.
     unlisted: BTreeSet<String>,
+    /// The regions of the machines that are not in the usual one.
+    regions: BTreeMap<String, String>,
     /// When each seat last voted.
     voted_at: BTreeMap<SeatId, u64>,
     policy: Policy,
@@ -148,6 +151,7 @@ impl World {
             overwritten_votes: BTreeSet::new(),
             truncated_votes: BTreeSet::new(),
             unlisted: BTreeSet::new(),
+            regions: BTreeMap::new(),
             voted_at: BTreeMap::new(),
             policy,
             s3_cut: false,
@@ -240,7 +244,8 @@ impl World {
             QueuedEvent::Wake => self.handle(index, Event::Tick),
             QueuedEvent::Perform { lane, asked, effect, reason } => {
                 let after = self.delay(&effect);
-                let outcome = self.perform(index, *effect, reason.as_ref());
+                let mut outcome = self.perform(index, *effect, reason.as_ref());
+                self.hide_other_regions(index, &mut outcome);
                 let reading = self.reading(index, lane, &outcome);
                 let process = self.agents[index].process;
                 self.push(
@@ -270,6 +275,9 @@ impl World {
         let Agent { core, machine, .. } = &self.agents[agent];
         match outcome {
             Outcome::Records(_) => Some(Reading::Fields(self.table.added(core.uid()?))),
+            Outcome::InstanceStates(_) => {
+                Some(Reading::CloudScope(self.region(&self.machines[*machine].instance).into()))
+            }
             Outcome::Ok if self.seals(agent, lane) => Some(Reading::Sealed),
             Outcome::Observed(seen) if self.reads_provenance => {
                 let here = &self.machines[*machine];

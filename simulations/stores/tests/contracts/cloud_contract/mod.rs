@@ -265,6 +265,9 @@ async fn moto_gives_the_same_states() {
     let here = ec2(&url, "eu-central-1", TIMEOUT).await;
     let wanted = [(gone.as_str(), Terminated), (there, Present), (GONE, Unlisted)];
     assert_eq!(query(&here, me, &[gone, there, GONE]).await, pairs(&wanted));
+    let (_, scope) =
+        here.instance_states_with_scope(&Instance(me.clone()), &[]).await.expect("listed");
+    assert_eq!(scope.as_deref(), Some("123456789012/eu-central-1"));
     let elsewhere = ec2(&url, "eu-west-1", TIMEOUT).await;
     let error = query(&elsewhere, me, &[gone]).await.expect_err("another region knows neither");
     assert!(error.to_string().contains("configured region"), "{error}");
