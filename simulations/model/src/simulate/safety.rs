@@ -16,8 +16,8 @@ use protocol::{
     manifest::Manifest,
     observation::{AttemptId, ContentCheck, LogSummary},
     registry::{
-        ApprovalReason, Change, ClusterRecord, Evidence, Fence, Phase, RecordChange, Records,
-        Stage, WaitingFor,
+        Approval, ApprovalReason, Change, ClusterRecord, Evidence, Fence, Phase, RecordChange,
+        Records, Stage, WaitingFor,
     },
 };
 use std::collections::BTreeSet;
@@ -369,8 +369,8 @@ impl Sim {
     }
 
     /// S13: every committed entry in a fenced voter's log is in the source, even if the member did not know
-    /// it to be committed. Of a learner's log, only what it knew to be committed counts. Excepted is data
-    /// that could not be saved, because its machine was silent for all of T_fence or an operator approved.
+    /// it to be committed. Of a learner's log, only what it knew to be committed counts. Excepted is a log
+    /// whose machine was silent for all of T_fence, or whose seat an operator's approval names.
     fn check_survivors(
         &mut self,
         old: &ClusterRecord,
@@ -385,14 +385,10 @@ impl Sim {
         let applied = taken.filter(|m| m.inc == old.inc).map(|m| m.applied).max().unwrap_or(0);
         let waited =
             self.now.saturating_sub(self.history.opened_at) >= self.options.pace.timers().fence.0;
-        let refused = records.seats.iter().filter_map(|(_, record)| record.salvage.as_ref());
-        let in_vain = refused.clone().any(|s| s.attempt == old.attempt && s.manifest.is_none());
-        let done_without = WaitingFor::Approval(ApprovalReason::Salvage);
-        let in_vain = in_vain
-            || old
-                .approved
-                .iter()
-                .any(|approval| approval.attempt == old.attempt && approval.parked == done_without);
+        let is_approved_without = |seat_id| {
+            let parked = WaitingFor::Approval(ApprovalReason::Salvage);
+            old.approved.contains(&Approval { attempt: old.attempt, parked, about: Some(seat_id) })
+        };
         let named = old.request.as_ref().is_some_and(|request| request.source.is_some());
         let keys = object.and_then(|pin| self.bucket.contents.get(&pin.sha256));
         let is_lost = |state: &MemberState, at: usize| {
@@ -418,18 +414,22 @@ impl Sim {
             let lost = voter
                 .and_then(|state| (1..=state.log.len()).find(|at| is_lost(state, *at)))
                 .map(|at| (machine.instance.clone(), at));
-            // a left database is saved only if that is possible
+            let (seat_id, record) =
+                records.seats.iter().find(|(_, record)| record.fence.as_ref() == Some(fence))?;
             let timers = self.options.pace.timers();
-            let given_up = if log.is_some() {
-                waited && self.history.was_silent(at, self.now, &timers)
-            } else {
-                waited
-            };
+            let given_up = is_approved_without(*seat_id)
+                || if log.is_some() {
+                    waited && self.history.was_silent(at, self.now, &timers)
+                } else {
+                    // a left database is saved only if that is possible
+                    let salvage = record.salvage.as_ref().filter(|it| it.attempt == old.attempt);
+                    waited || salvage.is_some_and(|it| it.manifest.is_none())
+                };
             (machine.on && !machine.frozen && !attested && !given_up).then_some((known, lost))
         };
         let held: Vec<_> = fences.iter().filter_map(|(id, fence)| held(id, fence)).collect();
         let known = held.iter().map(|(commit, _)| *commit).max().unwrap_or(0);
-        let excused = !old.opened || in_vain || named;
+        let excused = !old.opened || named;
         if let Some((machine, at)) = held.into_iter().find_map(|(_, lost)| lost)
             && !excused
         {
