@@ -141,6 +141,7 @@ impl Sim {
 
     pub(super) fn answer(&mut self, process: u64, lane: Lane, asked: Moment, answer: Answer) {
         let Some(index) = self.agent(process) else { return };
+        let Some(answer) = self.continue_seal(index, lane, asked, answer) else { return };
         let mut outcome = self.resolve(answer.result, answer.reading.as_ref());
         if let Outcome::Records(records) = &mut outcome {
             self.note_table_state(index, records);

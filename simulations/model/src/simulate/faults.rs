@@ -180,6 +180,9 @@ impl Sim {
             }
             Fault::EtcdKilled => {
                 let by_operator = duration % 2 == 0 && self.machines[machine].on;
+                if !by_operator {
+                    self.lose_commit_index(machine);
+                }
                 self.machines[machine].etcd = None;
                 if by_operator {
                     self.machines[machine].stopped_by_operator = true;
@@ -225,6 +228,7 @@ impl Sim {
         }
         self.kill_agent(machine);
         self.withheld.retain(|(at, _)| *at != machine);
+        self.lose_commit_index(machine);
         let here = &mut self.machines[machine];
         (here.on, here.frozen, here.start_allowed, here.etcd) = (false, false, false, None);
         here.stopped_by_operator = false; // a boot ends the operator's stop

@@ -144,6 +144,7 @@ impl Sim {
 
     /// The member on `machine` has appended to its log.
     pub(super) fn appended(&mut self, machine: usize) {
+        self.sync_log(machine);
         let Some((_, state)) = self.machines[machine].running() else { return };
         if self.branches.of(state).is_some() {
             return;

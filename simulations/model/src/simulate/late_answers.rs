@@ -10,6 +10,8 @@ use std::sync::Arc;
 pub(super) struct Answer {
     pub(super) result: Deferred,
     pub(super) reading: Option<Reading>,
+    /// The call is a seal, whose empty entry is proposed once its update is committed.
+    pub(super) lacks_empty_entry: bool,
     /// Whether the machine held diverged data when the call was carried out.
     pub(super) is_of_branch: bool,
 }

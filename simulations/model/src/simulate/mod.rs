@@ -16,6 +16,7 @@ pub mod options;
 mod planned;
 mod agents;
 mod raft;
+mod commit_index;
 mod perform;
 mod remote;
 mod late_answers;
@@ -165,6 +166,7 @@ pub struct Sim {
     branches: diverged::Branches,
     backups: checks::Backups,
     sites: sites::Sites,
+    syncs: commit_index::Syncs,
     local: survivor_first::LocalSalvages,
     /// The local salvages that were never uploaded.
     unsent: BTreeSet<Digest>,
@@ -239,6 +241,7 @@ impl Sim {
             branches: diverged::Branches::default(),
             backups: checks::Backups::default(),
             sites: sites::Sites::default(),
+            syncs: BTreeMap::new(),
             local: survivor_first::LocalSalvages::default(),
             unsent: BTreeSet::new(),
             started: BTreeMap::new(),

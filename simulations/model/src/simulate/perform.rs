@@ -58,7 +58,9 @@ impl Sim {
         };
         // No member list shows a seal, so its answer must be able to come after the commit.
         let after = after + if seals { 2 * self.options.latency.1 } else { 0 };
-        let answer = Answer { result, reading, is_of_branch: self.branch_at(machine).is_some() };
+        let (lacks_empty_entry, is_of_branch) =
+            (seals && self.seed.has_profile(), self.branch_at(machine).is_some());
+        let answer = Answer { result, reading, lacks_empty_entry, is_of_branch };
         self.check_cluster();
         self.schedule(
             after,
@@ -325,6 +327,10 @@ impl Sim {
                 return unavailable(why);
             }
             self.started.insert(self.machines[machine].dir().fs.clone(), ran.member_id);
+        }
+        // An etcd that does not end in time is killed.
+        if *effect == MachineEffect::Stop && self.seed.has_profile() && self.rng.bool() {
+            self.lose_commit_index(machine);
         }
         self.check_change(machine, effect);
         self.check_taken(machine, effect);

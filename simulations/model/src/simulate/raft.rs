@@ -108,7 +108,10 @@ impl Sim {
         let mine = self.machines[machine].running().map(|(_, state)| state);
         let learner = mine.is_none_or(|mine| !state.has_voter(mine.id));
         let settled = state.commit > 0 && state.log.term(state.commit) == state.term;
-        settled && !learner && self.has_quorum(leader)
+        // The read waits until this member has caught up, which matters once it can lose its commit index.
+        let lags = self.seed.has_profile()
+            && mine.is_some_and(|mine| mine.log.term(mine.commit) != state.term);
+        settled && !learner && !lags && self.has_quorum(leader)
     }
 
     /// The same for a member that has not diverged.

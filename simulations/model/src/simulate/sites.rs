@@ -1,17 +1,21 @@
 //! Witness mode: faults that strike a whole site or the link between the two, and the invariants S31 and L13.
 
-use super::{Fault, Planned, Sim, late_answers::Deferred};
+use super::{
+    Fault, Planned, ScheduledEvent, Sim,
+    late_answers::{Answer, Deferred},
+};
 use crate::world::{etcd::Entry, unavailable};
 use protocol::{
     away,
     cluster::{ClusterId, Digest, quorum},
     coordinator::Mode,
+    effect::{EtcdEffect, Lane},
     event::Outcome,
     extension::Addition,
     observation::Identity,
     reason::Reason,
     registry::{Change, ClusterRecord},
-    time::Span,
+    time::{Moment, Span},
     witness,
 };
 use std::collections::BTreeMap;
@@ -32,6 +36,8 @@ pub(super) struct Sites {
     /// How often a learner has exited because no member answered it.
     pub(super) failed_joins: u64,
     next_work: u64,
+    /// Seals have no empty entry, so that a test can show that L13 fails without it.
+    omits_empty_entry: bool,
     /// The source that each etcd cluster was restored from, if it must have all of its writes.
     sources: BTreeMap<ClusterId, Digest>,
 }
@@ -131,7 +137,7 @@ impl Sim {
         }
     }
 
-    /// Proposes the present members once more. The empty entry is left out: here a commit index is on disk at once.
+    /// Begins a seal: proposes the present members once more.
     pub(super) fn seal(&mut self, machine: usize) -> Deferred {
         let leader = self.live_leader(machine).filter(|_| self.is_linearizable(machine));
         let proposed = leader.and_then(|leader| {
@@ -143,6 +149,29 @@ impl Sim {
         });
         proposed
             .unwrap_or_else(|| Deferred::Ready(unavailable("etcd accepts no change of members")))
+    }
+
+    /// Proposes the empty entry of a seal whose update is committed, and puts the answer off. Returns any other answer.
+    pub(super) fn continue_seal(
+        &mut self,
+        agent: usize,
+        lane: Lane,
+        asked: Moment,
+        answer: Answer,
+    ) -> Option<Answer> {
+        let is_due = answer.lacks_empty_entry
+            && !self.sites.omits_empty_entry
+            && matches!(answer.result, Deferred::Proposed { cluster, index, term, .. }
+                if self.history.is_committed(cluster, index, term));
+        if !is_due {
+            return Some(answer);
+        }
+        let (process, machine) = (self.agents[agent].process, self.agents[agent].machine);
+        let result = self.call_etcd(process, machine, &EtcdEffect::CommitEmptyEntry);
+        let outcome = Box::new(Answer { result, lacks_empty_entry: false, ..answer });
+        let after = 2 * self.options.latency.1 + 1;
+        self.schedule(after, ScheduledEvent::Answer { process, lane, asked, outcome });
+        None
     }
 
     /// Notes a commit that is a failover, judged by its nodes or by the agents' own count.
@@ -297,5 +326,34 @@ impl Sim {
             let (etcd, state) = self.machines[at].running()?;
             (!etcd.quarantined).then(|| state.keys())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Options, Profile, Seed, Sim};
+    use protocol::coordinator::Mode;
+    use sim_pace::Pace;
+
+    #[test]
+    fn a_seal_needs_its_empty_entry() {
+        let broken = |number, omits_empty_entry| {
+            let profile = Some(Profile::Witness);
+            let drawn = Seed::new(number, profile).options(2, Pace::Quick, 0);
+            let options = Options { mode: Mode::Automatic, ..drawn };
+            let mut sim = Sim::in_profile(profile, options, false);
+            sim.sites.omits_empty_entry = omits_empty_entry;
+            sim.end_faults();
+            sim.wait_for_recovery().expect("the cluster is founded");
+            sim.backups.is_idle = true; // a later write would store the commit index too
+            sim.lose_sites();
+            sim.broken
+        };
+        // these have only outages, and no members that are away
+        let mut numbers = (3..240).step_by(6);
+        let found = numbers.find_map(|number| Some((number, broken(number, true)?)));
+        let (number, why) = found.expect("a half can't fail over");
+        assert!(why.starts_with("L13"), "{why}");
+        assert_eq!(broken(number, false), None);
     }
 }
