@@ -8,6 +8,7 @@ use crate::{
     cluster::{ClusterId, Instance, Member, MemberId, Seat, SeatId, blocking, quorum},
     extension::Addition,
     manifest::Manifest,
+    mutant::DivergenceMutant,
     observation::{EtcdStatus, MemberData, MemberHost},
     provenance::{LogSamples, Origin, Provenance},
     registry::{
@@ -210,11 +211,15 @@ impl<'a> SeatHistory<'a> {
             self.origin().map(|it| it.cluster_id).or(ended)
         };
         if expected.map_or(found.member_id == ran.member_id, |id| id == found.cluster_id) {
-            if self.has_other_log(ran, ran_here, data, found) {
+            if self.has_other_log(ran, ran_here, data, found)
+                && !DivergenceMutant::OtherLogIgnored.is_on()
+            {
                 return Some(Cause::OtherLog);
             }
-            let forced = self.is_forced(ran, found).then_some(Cause::Forced);
-            return forced.or_else(|| found.is_below_a_snapshot.then_some(Cause::OtherLog));
+            let is_forced = self.is_forced(ran, found) && !DivergenceMutant::ForcingIgnored.is_on();
+            return is_forced
+                .then_some(Cause::Forced)
+                .or_else(|| found.is_below_a_snapshot.then_some(Cause::OtherLog));
         }
         let awaits_first_start = data.incarnation.as_ref().is_some_and(|it| it.inc > ran.inc);
         if ran_here && awaits_first_start && found.last_forced() > 0 {

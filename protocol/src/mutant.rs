@@ -142,9 +142,29 @@ mutants! {
     GoesBackUnasked "goes-back-unasked" "the predecessor's data is restored without an approval",
 }
 
-/// The switches of a further kind of fault, whose numbers begin at `$first`.
+mutants! {
+    /// A fault in one rule for diverged data.
+    #[non_exhaustive]
+    DivergenceMutant:
+    OtherLogIgnored "other-log-ignored" "data with the recorded ids counts as the member's, whatever its log shows",
+    ForcingIgnored "forcing-ignored" "a member that was split off with --force-new-cluster has not diverged",
+    AnyForcedFollowed "any-forced-followed" "a forced member counts as the last survivor although others have data",
+    DivergedUnsaved "diverged-unsaved" "a replacement moves diverged data aside without a snapshot",
+}
+
+mutants! {
+    /// A fault in one rule of the checks of the backups.
+    #[non_exhaustive]
+    CheckMutant:
+    FailureIgnored "failure-ignored" "a failed check has no effect",
+    DamagedChainKept "damaged-chain-kept" "no new base is saved after a chain has failed a check",
+    SameContentSaved "same-content-saved" "a damaged snapshot of an idle cluster is replaced by the same file",
+}
+
+/// The switches of the further kinds of fault. The numbers of the first kind begin at `$first`.
 macro_rules! switches {
-    ($kind:ty, $first:expr) => {
+    ($first:expr;) => {};
+    ($first:expr; $kind:ty, $($rest:ty,)*) => {
         impl $kind {
             /// Switches this fault on for the whole process, until [`Mutant::switch`] is called.
             #[cfg(debug_assertions)]
@@ -162,11 +182,12 @@ macro_rules! switches {
                 false
             }
         }
+
+        switches!($first + <$kind>::ALL.len(); $($rest,)*);
     };
 }
 
-switches!(WitnessMutant, Mutant::ALL.len());
-switches!(SurvivorMutant, Mutant::ALL.len() + WitnessMutant::ALL.len());
+switches!(Mutant::ALL.len(); WitnessMutant, SurvivorMutant, DivergenceMutant, CheckMutant,);
 
 #[cfg(debug_assertions)]
 static ACTIVE: core::sync::atomic::AtomicUsize = core::sync::atomic::AtomicUsize::new(usize::MAX);

@@ -14,6 +14,7 @@ use crate::{
     },
     effect::{EtcdEffect, Lane},
     manifest::{Manifest, SnapshotTrigger},
+    mutant::CheckMutant,
     reason::ReasonCode,
     snapshot_checks, source,
     time::{Moment, Span},
@@ -120,7 +121,8 @@ impl Checks {
         let reports =
             view.ctrl.seats.iter().filter_map(|it| Some((it, self.report_of(view, it.id)?)));
         let all = reports.flat_map(|(seat, report)| report.failures().map(move |it| (seat, it)));
-        all.filter(|(seat, it)| view.vote(seat.id).is_some() || it.is_of(&self.targets(view)))
+        all.filter(|_| !CheckMutant::FailureIgnored.is_on())
+            .filter(|(seat, it)| view.vote(seat.id).is_some() || it.is_of(&self.targets(view)))
             .collect()
     }
 
@@ -254,6 +256,7 @@ impl Checks {
         let tries =
             if is_broken && view.report_doubtful_snapshot().is_some() { DOUBLINGS } else { count };
         let has_rested = began.is_none_or(|at| view.now.since(at) >= view.back_off(tries));
+        let is_broken = is_broken && !CheckMutant::DamagedChainKept.is_on();
         if is_broken && view.own_claim().is_some() && has_rested && !self.is_repairing(view) {
             self.repairs.total += 1;
             self.repairs.last = Some((view.now, count + 1));
@@ -354,7 +357,10 @@ impl<'a> ClusterView<'a> {
             || self.core.lanes.is_free(Lane::Etcd, self.now);
         let why =
             "commits an empty raft entry, so that the next snapshot differs from the damaged one";
-        (is_same && is_possible && self.is_backup_suspect())
-            .then(|| Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Saving, why))?
+        (is_same
+            && is_possible
+            && self.is_backup_suspect()
+            && !CheckMutant::SameContentSaved.is_on())
+        .then(|| Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Saving, why))?
     }
 }

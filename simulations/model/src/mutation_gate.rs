@@ -2,16 +2,16 @@
 //! [mutant](protocol::mutant) has to break an invariant that holds without it.
 //!
 //! The explorer's sub-models are tried first, then the simulator's seeds. Before both comes the place where
-//! the mutant was noticed last time, from `simulations/mutants.txt`. That only saves time.
+//! the mutant was noticed last time, from `simulations/model/mutants.txt`. That only saves time.
 
 use crate::{
     explore::{
         self,
         submodels::{self, SubModel},
     },
-    simulate::{Options, run},
+    simulate::{Options, Profile, Seed, run},
 };
-use protocol::mutant::{Mutant, WitnessMutant};
+use protocol::mutant::{CheckMutant, DivergenceMutant, Mutant, SurvivorMutant, WitnessMutant};
 use sim_pace::Pace;
 use std::panic::catch_unwind;
 
@@ -52,7 +52,7 @@ pub fn options(seed: u64) -> Options {
 /// Searches for an invariant that `mutant` breaks: where it was noticed last time, in every sub-model, and
 /// then in `seeds` seeds.
 pub fn attack(mutant: Mutant, seeds: u64) -> Option<MutantFound> {
-    if let Some(kill) = known(mutant).and_then(|layer| notices(mutant, layer)) {
+    if let Some(kill) = known(mutant.name()).and_then(|layer| notices(mutant, layer)) {
         return Some(kill);
     }
     let models = submodels::ALL.iter().filter(|sub| !sub.breaks).map(|sub| sub.name);
@@ -79,13 +79,48 @@ pub(crate) fn attack_in(sub: &SubModel, switch_on: impl FnOnce()) -> Option<Muta
     explored(sub).is_none().then_some(MutantFound { by: Layer::Explore(sub.name), after, broken })
 }
 
+/// Searches in the profile `default`: in the seed that noticed the mutant last time, and then in `seeds` seeds.
+pub(crate) fn attack_in_profile(name: &str, seeds: u64) -> Option<MutantFound> {
+    let broken = |number| {
+        let seed = Seed::new(number, Some(Profile::Default));
+        let options = seed.options(seed.seats(), Pace::Quick, MINUTES);
+        run::run_in(Some(Profile::Default), options, false).broken
+    };
+    let last = known(name).and_then(|layer| match layer {
+        Layer::Simulate(seed) => Some(seed),
+        Layer::Explore(_) => None,
+    });
+    last.into_iter().chain(0..seeds).zip(1..).find_map(|(seed, after)| {
+        switch_on(name)?;
+        let attacked = broken(seed);
+        Mutant::switch(None);
+        let found = MutantFound { by: Layer::Simulate(seed), after, broken: attacked? };
+        broken(seed).is_none().then_some(found)
+    })
+}
+
+/// Switches on the mutant of any kind that has this name. `None` if there is none.
+pub fn switch_on(name: &str) -> Option<()> {
+    macro_rules! of_kind {
+        ($kind:ty) => {
+            <$kind>::ALL.iter().find(|it| it.name() == name).map(|it| it.switch_on())
+        };
+    }
+    Mutant::named(name)
+        .map(|it| Mutant::switch(Some(it)))
+        .or_else(|| of_kind!(WitnessMutant))
+        .or_else(|| of_kind!(SurvivorMutant))
+        .or_else(|| of_kind!(DivergenceMutant))
+        .or_else(|| of_kind!(CheckMutant))
+}
+
 /// Where `mutants.txt` says that the mutant was noticed. A line is `NAME explore SUB-MODEL` or `NAME simulate
-/// SEED`.
-fn known(mutant: Mutant) -> Option<Layer> {
+/// SEED`, followed by `default` for a mutant that is tried in that profile.
+fn known(mutant: &str) -> Option<Layer> {
     let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     KNOWN.lines().map(words).find_map(|words| match words.as_slice() {
-        [name, "explore", model] if *name == mutant.name() => Some(Layer::Explore(model)),
-        [name, "simulate", seed] if *name == mutant.name() => {
+        [name, "explore", model] if *name == mutant => Some(Layer::Explore(model)),
+        [name, "simulate", seed] | [name, "simulate", seed, "default"] if *name == mutant => {
             Some(Layer::Simulate(seed.parse().ok()?))
         }
         _ => None,

@@ -9,6 +9,7 @@ use crate::{
     effect::{DataEffect, MachineEffect, TableEffect},
     extension::Addition,
     limits::FAILURES_OF_A_LEADER,
+    mutant::DivergenceMutant,
     observation::LogState,
     provenance::{Origin, Provenance},
     reason::ReasonCode,
@@ -206,7 +207,7 @@ impl<'a> ClusterView<'a> {
         self.is_being_replaced(self.seat_id).then_some(())?;
         // An undo needs the snapshot. Only data that etcd can't open will never have one.
         let is_unreadable = saved.is_some() && self.copies_are_refused();
-        if is_stored || is_unreadable {
+        if is_stored || is_unreadable || DivergenceMutant::DivergedUnsaved.is_on() {
             self.replacement_part()
         } else {
             self.save_diverged(diverged)

@@ -5,6 +5,7 @@ use crate::{
     cluster::{Member, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
     manifest::{Manifest, SnapshotTrigger},
+    mutant::DivergenceMutant,
     provenance::Provenance,
     registry::added::Cause,
     time::{Moment, Span},
@@ -14,6 +15,9 @@ use crate::{
 impl ClusterView<'_> {
     /// Whether all voters that this member forced out are lost, and no record, vote or snapshot shows later writes.
     pub(super) fn is_last_survivor(&self, found: &Provenance) -> bool {
+        if DivergenceMutant::AnyForcedFollowed.is_on() {
+            return true;
+        }
         let since = self.listing_needed_since(found, self.timers().lin);
         self.has_outlived_the_others(found)
             && self

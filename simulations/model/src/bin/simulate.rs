@@ -3,7 +3,7 @@
 #![expect(clippy::print_stdout, reason = "a program that prints what it found")]
 
 use clap::Parser;
-use protocol::{lock::LockKind, mutant::Mutant};
+use protocol::lock::LockKind;
 use sim_model::simulate::{Options, Profile, Seed, run, shrink::shrink_in};
 use sim_pace::Pace;
 use std::{
@@ -66,15 +66,9 @@ struct Arguments {
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    if let Some(name) = &arguments.mutant {
-        let Some(mutant) = Mutant::named(name) else {
-            println!("simulate: there is no mutant {name}; `explore --mutants` lists them");
-            return ExitCode::from(2);
-        };
-        if let Err(why) = switch_to(mutant) {
-            println!("simulate: {why}");
-            return ExitCode::from(2);
-        }
+    if let Some(Err(why)) = arguments.mutant.as_deref().map(switch_to) {
+        println!("simulate: {why}");
+        return ExitCode::from(2);
     }
     match arguments.seed {
         Some(seed) => run_one(&arguments, seed),
@@ -83,14 +77,14 @@ fn main() -> ExitCode {
 }
 
 #[cfg(debug_assertions)]
-fn switch_to(mutant: Mutant) -> Result<(), &'static str> {
-    Mutant::switch(Some(mutant));
-    Ok(())
+fn switch_to(mutant: &str) -> Result<(), String> {
+    sim_model::mutation_gate::switch_on(mutant)
+        .ok_or_else(|| format!("there is no mutant {mutant}; `explore --mutants` lists them"))
 }
 
 #[cfg(not(debug_assertions))]
-fn switch_to(_: Mutant) -> Result<(), &'static str> {
-    Err("a release build has no mutants; build without --release")
+fn switch_to(_: &str) -> Result<(), String> {
+    Err("a release build has no mutants; build without --release".into())
 }
 
 fn options(arguments: &Arguments, seed: u64) -> Options {

@@ -11,9 +11,11 @@ use super::{
     submodels::{self, SubModel},
     survivor_first,
 };
-use crate::mutation_gate::{Layer, MutantFound, attack, attack_in, attack_witness};
+use crate::mutation_gate::{
+    Layer, MutantFound, attack, attack_in, attack_in_profile, attack_witness,
+};
 use clap::Parser;
-use protocol::mutant::{Mutant, SurvivorMutant, WitnessMutant};
+use protocol::mutant::{CheckMutant, DivergenceMutant, Mutant, SurvivorMutant, WitnessMutant};
 use std::{
     process::ExitCode,
     sync::{
@@ -125,8 +127,12 @@ fn check_mutants(name: &str, seeds: u64) -> ExitCode {
     let of_survivor = of_survivor.map(|it| {
         (it.name(), it.what(), attack_in(survivor_first::model_for(*it), || it.switch_on()))
     });
+    let of_divergence = DivergenceMutant::ALL.iter().map(|it| (it.name(), it.what()));
+    let of_checks = CheckMutant::ALL.iter().map(|it| (it.name(), it.what()));
+    let in_profile = of_divergence.chain(of_checks).filter(|(name, _)| meant(name));
+    let in_profile = in_profile.map(|(name, what)| (name, what, attack_in_profile(name, seeds)));
     let (mut killed, mut survived) = (0, Vec::new());
-    for (name, what, found) in general.chain(of_witness).chain(of_survivor) {
+    for (name, what, found) in general.chain(of_witness).chain(of_survivor).chain(in_profile) {
         let Some(MutantFound { by, after, broken }) = found else {
             println!("{name:<26} SURVIVED: {what}");
             survived.push(name);
