@@ -383,6 +383,9 @@ impl<'a> SeatHistory<'a> {
     /// Whether other voters with the recorded ids but a different log have a quorum, or are needed for one. If the
     /// recorded member started, raft would overwrite one of the two histories.
     pub(crate) fn has_diverged_peers(self) -> bool {
+        if DivergenceMutant::DivergedPeersIgnored.is_on() {
+            return false;
+        }
         let others = || self.other_logs().filter(|(seat, _)| seat.id != self.seat_id);
         others().any(|(_, it)| {
             it.data.has_quorum || others().count() >= blocking(self.ctrl.members.len())

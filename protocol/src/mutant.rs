@@ -149,6 +149,7 @@ mutants! {
     OtherLogIgnored "other-log-ignored" "data with the recorded ids counts as the member's, whatever its log shows",
     ForcingIgnored "forcing-ignored" "a member that was split off with --force-new-cluster has not diverged",
     AnyForcedFollowed "any-forced-followed" "a forced member counts as the last survivor although others have data",
+    DivergedPeersIgnored "diverged-peers-ignored" "a recorded member starts beside a majority that holds another log",
     DivergedUnsaved "diverged-unsaved" "a replacement moves diverged data aside without a snapshot",
 }
 

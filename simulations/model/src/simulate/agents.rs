@@ -42,6 +42,8 @@ pub(super) struct Agent {
     pub(super) checks: Vec<Check>,
     pub(super) observed_quorum: bool,
     pub(super) observed_branch: bool,
+    /// The records that it last read showed [another log](Sim::faces_another_log).
+    pub(super) read_another_log: bool,
     /// Settings override what the agent decides for a start of etcd.
     pub(super) observed_conflict: bool,
     /// The highest fence marker on any volume that was mounted here, until the agent removed one.
@@ -93,6 +95,7 @@ impl Sim {
             checks: Vec::new(),
             observed_quorum: false,
             observed_branch: false,
+            read_another_log: false,
             observed_conflict: false,
             observed_marker: None,
             observed_empty: None,
@@ -152,7 +155,7 @@ impl Sim {
         let agent = &mut self.agents[index];
         if let Outcome::Records(records) = &outcome {
             (agent.read, agent.read_at) = (Some(Arc::clone(records)), self.now);
-            agent.read_asked = asked;
+            (agent.read_asked, agent.read_another_log) = (asked, answer.shows_another_log);
         }
         if let Outcome::Votes { read, .. } = &outcome {
             agent.votes.take(asked, read);

@@ -7,7 +7,7 @@ use crate::world::{
     machine::Machine,
 };
 use protocol::{
-    cluster::{ClusterId, Digest, MemberId, SeatId},
+    cluster::{ClusterId, Digest, MemberId, SeatId, blocking},
     divergence::{DIVERGED, node_source},
     registry::{Change, ClusterRecord, RecordChange, Records, added::AddedFields},
 };
@@ -139,6 +139,52 @@ impl Sim {
         let branch = self.branch_at(machine);
         let is_seen = self.branches.seen.get(&machine) == Some(&branch);
         branch.is_some() && !(is_seen && self.is_recorded_as_diverged(machine))
+    }
+
+    /// Whether the member on `machine` could have quorum only with voters that hold another log under the same ids, and the
+    /// lock table shows that. Real members would exchange entries, and raft would mix the two histories.
+    pub(super) fn faces_another_log(&self, machine: usize) -> bool {
+        let held = self.machines[machine].dir().member.as_ref();
+        let Some(state) = held.filter(|_| !self.branches.all.is_empty()) else { return false };
+        let records = self.records();
+        let ctrl = records.ctrl.as_ref().filter(|it| it.cluster_id == Some(state.cluster));
+        let Some(ctrl) = ctrl.filter(|_| self.branches.of(state).is_none()) else { return false };
+        let others = (0..self.machines.len()).filter(|at| {
+            let branch = self.branch_at(*at).map(|it| &self.branches.all[it]);
+            // A forced member accepts no messages from those that it has removed.
+            branch.is_some_and(|it| it.cluster == state.cluster && it.forced.is_none())
+                && ctrl.is_member(self.seat_of(*at))
+                && !self.hides_a_branch(*at)
+        });
+        others.count() >= blocking(ctrl.members.len())
+    }
+
+    /// `starter` starts the member on `machine`, after a read of the lock table that [showed](Self::faces_another_log) the
+    /// other log.
+    pub(super) fn check_start_beside_another_log(&mut self, machine: usize, starter: &str) {
+        if self.faces_another_log(machine) {
+            let name = &self.machines[machine].instance;
+            self.fail(format!(
+                "S29: the {starter} of {name} starts a member that would exchange entries with diverged ones"
+            ));
+        }
+    }
+
+    /// Runs the gate, and checks its answer if it must have read the lock table. Returns whether a start is queued.
+    pub(super) fn passes_gate(&mut self, machine: usize) -> bool {
+        let here = &self.machines[machine];
+        let reads = self.seed.has_profile()
+            && self.options.rates.refused == 0
+            && !(self.table_down
+                || self.bucket_down
+                || here.cut_from_table
+                || here.cut_from_bucket);
+        let is_new_start = !here.start_allowed;
+        let is_allowed = self.gate_allows_start(machine);
+        if reads && is_allowed && is_new_start {
+            self.check_start_beside_another_log(machine, "gate");
+        }
+        is_allowed
     }
 
     fn is_recorded_as_diverged(&self, machine: usize) -> bool {

@@ -192,7 +192,7 @@ impl Sim {
                 }
             }
             Fault::GateRaces => {
-                if self.gate_allows_start(machine) {
+                if self.passes_gate(machine) {
                     self.follow_up(duration % 500, FollowUp::StartAfterGate(machine));
                 }
             }
@@ -290,7 +290,7 @@ impl Sim {
     /// Until a cluster is adopted, no agent starts etcd. Its own unit does, if the gate allows it.
     pub(super) fn start_unadopted(&mut self, machine: usize) {
         let adopted = self.options.adopted.is_none() || self.present() > 0;
-        if !adopted && self.gate_allows_start(machine) {
+        if !adopted && self.passes_gate(machine) {
             self.follow_up(GATE, FollowUp::StartAfterGate(machine));
         }
     }
@@ -382,7 +382,7 @@ impl Sim {
             FollowUp::MountOwnVolume(machine, volume) => self.mount_own_volume(machine, *volume),
             FollowUp::StartEtcd(machine) => {
                 self.machines[machine].stopped_by_operator = false;
-                if self.gate_allows_start(machine) {
+                if self.passes_gate(machine) {
                     self.follow_up(GATE, FollowUp::StartAfterGate(machine));
                 }
             }

@@ -14,6 +14,8 @@ pub(super) struct Answer {
     pub(super) lacks_empty_entry: bool,
     /// Whether the machine held diverged data when the call was carried out.
     pub(super) is_of_branch: bool,
+    /// Whether it read records that showed [another log](Sim::faces_another_log).
+    pub(super) shows_another_log: bool,
 }
 
 /// The result of a call.

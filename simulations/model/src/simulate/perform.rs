@@ -60,7 +60,9 @@ impl Sim {
         let after = after + if seals { 2 * self.options.latency.1 } else { 0 };
         let (lacks_empty_entry, is_of_branch) =
             (seals && self.seed.has_profile(), self.branch_at(machine).is_some());
-        let answer = Answer { result, reading, lacks_empty_entry, is_of_branch };
+        let shows_another_log =
+            matches!(reading, Some(Reading::Fields(_))) && self.faces_another_log(machine);
+        let answer = Answer { result, reading, lacks_empty_entry, is_of_branch, shows_another_log };
         self.check_cluster();
         self.schedule(
             after,

@@ -235,6 +235,9 @@ impl Sim {
     /// S11: no agent starts an incarnation that was over when it last read the lock table. S14: none starts
     /// etcd in quarantine where settings let clients in anyway.
     fn check_start_request(&mut self, agent: usize, start: &StartEtcd) {
+        if self.agents[agent].read_another_log {
+            self.check_start_beside_another_log(self.agents[agent].machine, "agent");
+        }
         let agent = &self.agents[agent];
         let machine = &self.machines[agent.machine];
         if agent.observed_branch && agent.read.is_some() {
