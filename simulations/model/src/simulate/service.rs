@@ -141,6 +141,8 @@ impl Sim {
             machine.is_some_and(|it| it.volume.is_some() && self.was_mounted_long_ago(it));
         // a copied volume has the same member, but is not the one that it ran on
         let elsewhere = self.detached().filter(|volume| volume.fs == ran.fs);
+        // a damaged log is lost on any volume, and this one may have been unmounted since it was read
+        let elsewhere = elsewhere.filter(|volume| !(volume.spoiled && volume.database.is_some()));
         let members = elsewhere.filter_map(|volume| volume.member.as_ref());
         let kept = members.into_iter().any(|state| state.id == id) && !replaced;
         if fence.kind == Evidence::DataLost && fence.log.is_none() && kept {
