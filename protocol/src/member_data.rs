@@ -8,6 +8,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{DataIncarnation, LogState, MemberData, MemberHost, MemberProgress},
 };
+use alloc::{format, string::String};
 
 /// Whether etcd starts with this data, as far as this agent knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -58,7 +59,7 @@ pub enum DataState {
     /// The log belongs to another member.
     OtherMember,
     /// An older copy of the disk: the log ends before the index that was recorded for the member. It may also
-    /// be the log of an earlier member on the same volume.
+    /// be the log of an earlier member on the same volume, or a log that ends before its own database.
     OlderCopy,
     /// The log belongs to the member, and etcd refuses this data.
     Damaged,
@@ -129,6 +130,7 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
         LogState::Present { member_id, .. } if ends_too_early(data, *member_id, of.reached) => {
             DataState::OlderCopy
         }
+        LogState::Present { .. } if why_log_is_cut(data, of.ran).is_some() => DataState::OlderCopy,
         LogState::Present { .. } => match of.verdict {
             EtcdVerdict::Refused if mutant::is(Mutant::RefusedStarts) => DataState::Unproven,
             EtcdVerdict::Refused if is_only_copy => DataState::Damaged,
@@ -165,6 +167,15 @@ fn ends_too_early(data: &MemberData, member_id: MemberId, reached: Option<Member
     let is_of_member = |reached: &MemberProgress| reached.member_id == member_id;
     let reached = reached.filter(is_of_member).filter(|_| !mutant::is(Mutant::OlderCopyStarts));
     reached.zip(data.last_index).is_some_and(|(reached, last)| last < reached.index)
+}
+
+/// Describes the log of the member that `ran` here, if it ends before the last entry that its database has applied.
+/// etcd starts with such data, but may help to commit other entries at those indexes, and then does not apply them.
+pub(crate) fn why_log_is_cut(data: &MemberData, ran: Option<&MemberHost>) -> Option<String> {
+    let (last, applied) = (data.last_index?, data.database.as_ref()?.last.index);
+    (last < applied && data.log.owner()?.1 == ran?.member_id).then(|| {
+        format!("the log is cut short: it ends at index {last}, but the database has applied index {applied}")
+    })
 }
 
 /// Whether another volume is mounted in place of the recorded one, and that one is not attached to this

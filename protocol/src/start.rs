@@ -10,6 +10,7 @@ use crate::{
     divergence::{Diverged, OtherDataDir, SeatHistory, unless_elsewhere},
     effect::StartEtcd,
     extension::Addition,
+    member_data::why_log_is_cut,
     mutant::{self, Mutant},
     observation::{EtcdStatus, MemberData, PersistentState},
     provenance::{PeerCheck, Provenance},
@@ -145,7 +146,8 @@ pub fn decide(facts: &StartFacts<'_>) -> Verdict {
     if !matches!(decision, StartDecision::Start(_)) {
         return Verdict::Decided(decision);
     }
-    if let Some(why) = facts.why_withheld().or_else(|| facts.why_held()) {
+    let cut = why_log_is_cut(facts.data, facts.state.ran.as_ref());
+    if let Some(why) = cut.or_else(|| facts.why_withheld()).or_else(|| facts.why_held()) {
         return Verdict::Decided(StartDecision::Pending(why));
     }
     facts.unless_peers_object(decision)
@@ -315,7 +317,7 @@ impl<'a> StartFacts<'a> {
     }
 
     /// What was last known counts until the lock table is read again.
-    fn why_held(&self) -> Option<String> {
+    pub(crate) fn why_held(&self) -> Option<String> {
         let knows_better = match self.starter {
             Starter::Agent(_) => true,
             Starter::AgentWithoutStores => false,

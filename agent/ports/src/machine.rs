@@ -38,6 +38,13 @@ pub trait Machine: Send + Sync {
     async fn last_index(&self) -> Option<u64>;
     /// The database of a stopped member; `None` if there is none or it can't be read.
     async fn database(&self) -> Option<MemberDatabase>;
+    /// [`Self::data`] with the last index and the database, for a member that is stopped.
+    async fn stopped_data(&self) -> MemberData {
+        // The database first: if etcd is started meanwhile, the log must not seem to end before it.
+        let database = self.database().await;
+        let last_index = self.last_index().await;
+        MemberData { last_index, database, ..self.data().await }
+    }
     /// What the member's files show about their history; `None` if there is no readable log. `term`: the raft term of
     /// the running member. `--force-new-cluster` raises the term, so the log needs only one scan per term.
     async fn provenance(&self, _term: Option<u64>) -> Option<Provenance> {

@@ -214,8 +214,7 @@ async fn read_machine(
         .because(error)
         .next(format!("ls -l {}", settings.state_dir.display()))
     })?;
-    let data = MemberData { last_index: machine.last_index().await, ..machine.data().await };
-    Ok((data, state))
+    Ok((machine.stopped_data().await, state))
 }
 
 fn report_decision(

@@ -1,8 +1,8 @@
 //! Damages etcd's logs, and leaves the databases sound.
 
 use crate::cluster::{self, exits, get, put, until_prints};
-use sim_drill::{cluster::Cluster, host::Wipe, verdict::own_view};
-use std::process::Command;
+use sim_drill::{cluster::Cluster, host::Wipe, status::says, verdict::own_view};
+use std::{fs, process::Command};
 
 /// A cluster without agents whose databases have a write that no snapshot has.
 async fn stopped_after_a_write() -> Cluster {
@@ -38,12 +38,32 @@ async fn a_database_is_restored_if_all_logs_are_damaged() {
     until_prints(&cluster, "history", "the last writes may be lost").await;
 }
 
+/// etcd takes the cut for the end of the log, starts, and skips the next writes.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_is_restored_if_all_logs_end_before_it() {
+    let mut cluster = stopped_after_a_write().await;
+    for host in &cluster.hosts {
+        host.kill_etcd().expect("it ends");
+        let log = host.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
+        let bytes = fs::read(&log).expect("a log");
+        let at = bytes.windows(7).position(|it| it == b"unsaved").expect("the last write");
+        fs::write(log, &bytes[..at]).expect("it is cut");
+    }
+    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    cluster.healed(2).await.expect("it is restored");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+    until_prints(&cluster, "history", "the last writes may be lost").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_undo_reads_the_database_beside_a_damaged_or_missing_log() {
     let mut cluster = stopped_after_a_write().await;
-    let [damaged, missing, wiped] = &cluster.hosts[..] else { unreachable!("it has three") };
+    let [damaged, missing, truncated] = &cluster.hosts[..] else { unreachable!("it has three") };
     assert!(damaged.damage_log(50).expect("it is written"));
-    missing.wipe(Wipe::Log).and_then(|()| wiped.wipe(Wipe::Data)).expect("they are emptied");
+    missing.wipe(Wipe::Log).and_then(|()| truncated.kill_etcd()).expect("they are stopped");
+    let database =
+        fs::File::options().write(true).open(truncated.data_dir().join("member/snap/db"));
+    database.and_then(|file| file.set_len(2 * 4096)).expect("only its meta pages are left");
     for host in &mut cluster.hosts {
         host.set("REQUORUM_MODE", "off");
         host.start_agent().expect("it starts");
@@ -55,6 +75,8 @@ async fn an_undo_reads_the_database_beside_a_damaged_or_missing_log() {
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(get(&cluster.hosts[0]).await, "saved");
 
+    let (_, answer) = cluster::run(&cluster.hosts[2], &["restore", "--undo", "--dry-run"]).await;
+    assert!(says(&answer, "is not used") && says(&answer, "it is truncated"), "{answer}");
     let plan = exits(&cluster.hosts[1], "restore --undo --dry-run", 0).await;
     assert!(plan.contains("only the database in"), "{plan}");
     exits(&cluster.hosts[0], "restore --undo --because test --wait", 0).await;

@@ -219,7 +219,7 @@ impl Gate {
         let state = self.disk.memory().await;
         let state =
             state.map_err(|why| format!("this machine's stored state can't be read: {why}"))?;
-        Ok((self.disk.data().await, state))
+        Ok((self.disk.stopped_data().await, state))
     }
 
     /// Fails if the agent has another data directory, so that the next container mounts that one. If the last container

@@ -136,8 +136,7 @@ impl TestedDirectory {
         let fs = if self.elsewhere { "uuid:another" } else { &fs };
         let ran = member_host(1, self.id.unwrap_or(id), fs);
         disk.remember_ran(&ran).await.expect("it is recorded");
-        let mut data = disk.data().await;
-        data.last_index = disk.last_index().await;
+        let data = disk.stopped_data().await;
         let mut known = ExpectedData {
             ran: Some(&ran),
             member: Some(ran.member_id),
@@ -285,6 +284,20 @@ const ROWS: &[Row] = &[
         |origin, found| {
             fs::remove_dir_all(found.data()).expect("gone");
             copy(&origin.earlier, &found.data());
+        },
+        DataState::OlderCopy,
+    ),
+    (
+        "the log cut short, so that it ends before the database",
+        |origin, found| {
+            // as if the agent had recorded no later index
+            let log = found.logs().pop().expect("a log file");
+            let mut records = logs::records(&fs::read(&log).expect("a log"));
+            let last = || agent_host::wal::log::last_index(&found.data().join("member"));
+            while last().expect("a log") > Some(origin.reached) {
+                records.pop();
+                fs::write(&log, logs::file(&records)).expect("written");
+            }
         },
         DataState::OlderCopy,
     ),

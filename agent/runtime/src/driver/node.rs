@@ -52,11 +52,10 @@ impl Executor {
         // before the data, so that a member that is moved into the data directory meanwhile is seen in one of them
         let other_dir = self.ports.service.other_data_dir();
         let memory = self.ports.machine.memory().await?;
-        let mut data = self.ports.machine.data().await;
-        if process.is_stopped() {
-            data.last_index = self.ports.machine.last_index().await;
-            data.database = self.ports.machine.database().await;
-        }
+        let data = match process.is_stopped() {
+            true => self.ports.machine.stopped_data().await,
+            false => self.ports.machine.data().await,
+        };
         let conflict = self.ports.service.conflict().await;
         let etcd_error = match process {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,

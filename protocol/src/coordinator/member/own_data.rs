@@ -8,7 +8,7 @@ use crate::{
     change,
     coordinator::cluster_view::{ClusterView, Step},
     effect::{DataEffect, Effect, MachineEffect, TableEffect},
-    member_data::{DataState, EtcdVerdict, ExpectedData, classify},
+    member_data::{DataState, EtcdVerdict, ExpectedData, classify, why_log_is_cut},
     mutant::{self, Mutant},
     observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
@@ -107,7 +107,11 @@ impl ClusterView<'_> {
 
     /// Why etcd is not started although there is data.
     pub(crate) fn refuse_data(&self) -> Option<Step> {
+        let cut = why_log_is_cut(self.data(), self.mine.ran.as_ref());
         let text = match self.data_state() {
+            DataState::OlderCopy if let Some(why) = cut => {
+                alloc::format!("{why}; etcd is not started on it, and it counts as lost and is kept")
+            }
             DataState::OlderCopy if self.is_of_an_older_incarnation() => {
                 "the data dir is an older copy, from before the last restore; etcd is not started on it, \
                  because the cluster has continued without that data"

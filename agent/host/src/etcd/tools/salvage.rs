@@ -78,11 +78,14 @@ async fn salvage_as(
     let (log, copied) = (member.log.clone(), copy.path().join("member"));
     let wal = copied.join("wal");
     fs::create_dir_all(&wal).map_err(|why| failures::io_error(&wal.display(), &why))?;
-    let (salvaged, versions) = blocking(move || copy_committed(id, &log, &copied)).await?;
-    let data_name = "a copy of this member";
-    let mut etcd = ScratchMember::start(etcd_dir, &copy, copy.path(), data_name, &FLAGS)?;
-    etcd.answers().await?; // or requires a user: it has applied the log by then
-    etcd.close().await?;
+    let (salvaged, versions, is_cut) = blocking(move || copy_committed(id, &log, &copied)).await?;
+    // etcd can't be forced with a log that ends before the database, and would have nothing to apply.
+    if !is_cut {
+        let data_name = "a copy of this member";
+        let mut etcd = ScratchMember::start(etcd_dir, &copy, copy.path(), data_name, &FLAGS)?;
+        etcd.answers().await?; // or requires a user: it has applied the log by then
+        etcd.close().await?;
+    }
     let (database, file) = (copy.path().join("member/snap/db"), file.to_owned());
     let finished = blocking(move || {
         Database::open(&database)?.lower_versions(&versions)?;
@@ -93,17 +96,17 @@ async fn salvage_as(
 }
 
 /// Copies a log to the copy `member` of its database, and makes all entries committed. Also returns the versions in
-/// that database.
+/// that database, and whether the log ends before it.
 fn copy_committed(
     id: Option<MemberId>,
     log: &Path,
     member: &Path,
-) -> io::Result<(SalvagedData, Versions)> {
+) -> io::Result<(SalvagedData, Versions, bool)> {
     let read = |database: Database| Ok((database.last_entry()?, database.versions()?));
     // if the database can't be read, etcd reports what is wrong with it
     let (applied, versions) =
         Database::open(&member.join("snap/db")).and_then(read).unwrap_or_default();
-    let applied = applied.map_or(0, |entry| entry.index);
+    let (in_database, applied) = (applied, applied.map_or(0, |entry| entry.index));
     let owner = id.map(|member_id| log::head_in(log).map(|head| LogOwner { member_id, ..head }));
     let owner = owner.transpose()?;
     thin_copy::copy_as(owner, log, &member.join("wal"), applied)?;
@@ -113,7 +116,9 @@ fn copy_committed(
     if log.commit < log.last_index {
         rewrite::commit_all(&member.join("wal")).map_err(io::Error::other)?;
     }
-    Ok((SalvagedData { last: log.last_entry(), committed }, versions))
+    let later = in_database.filter(|it| it.index > log.last_index);
+    let last = later.unwrap_or_else(|| log.last_entry());
+    Ok((SalvagedData { last, committed }, versions, later.is_some()))
 }
 
 /// Writes a snapshot to `file` from the database of a member whose log is lost. `last`: the last log entry

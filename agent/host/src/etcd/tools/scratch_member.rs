@@ -274,8 +274,14 @@ fn exit_error(ended: ExitStatus, why: String) -> ScratchError {
 fn refusal(dir: &Path, data_name: &str) -> String {
     let log = fs::read(log_of(dir)).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
-    let grave =
-        [REMOVED, "\"level\":\"fatal\"", "\"level\":\"panic\"", "panic:", "\"level\":\"error\""];
+    let grave = [
+        REMOVED,
+        "\"level\":\"fatal\"",
+        "\"level\":\"panic\"",
+        "panic:",
+        "unexpected fault address", // the database is truncated
+        "\"level\":\"error\"",
+    ];
     let line = grave.iter().find_map(|mark| log.lines().rev().find(|line| line.contains(mark)));
     let line: String = line.unwrap_or("it printed no error").chars().take(500).collect();
     format!("etcd refuses {data_name}: {line}")
