@@ -168,6 +168,8 @@ impl VolatileState {
         match effect {
             MachineEffect::ReadLog if kind == FailureKind::Bad => {
                 self.fence.log = self.fence.marker.map(|marker| (marker.attempt, None));
+                // etcd reads its log only when it starts, so it may have been running with the damage.
+                self.machine.opened_data.take_if(|(_, verdict)| *verdict == EtcdVerdict::Started);
             }
             MachineEffect::Start(_) => {
                 // etcd may have run for a moment, unless the start was refused.
