@@ -179,8 +179,8 @@ impl PeerCheck {
     pub fn refusal(&self, peer: &Seat, answer: &EtcdStatus) -> Option<String> {
         if answer.cluster_id == self.cluster_id && Some(answer.member_id) == self.moved {
             return Some(format!(
-                "this member already runs at {}, so this node is a clone: give it its own \
-                 ETCDADM_CLUSTER_SNAPSHOTS_S3_URI",
+                "this member already runs at {}, so this node is a clone: see \
+                 docs/guides/change-members.md#clone-machines",
                 peer.client_url
             ));
         }

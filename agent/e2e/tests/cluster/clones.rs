@@ -23,7 +23,7 @@ async fn clones_of_running_machines_take_no_part() {
         clone.start_agent().expect("it starts");
     }
     for clone in &clones {
-        let text = format!("is a clone of {}", clone.name);
+        let text = format!("is a clone of the {}", clone.name);
         let names_it =
             async |_: &Cluster| says(&run(clone, &["status"]).await.1, &text).then_some(());
         cluster.until("status names the clone", names_it).await.expect(&text);

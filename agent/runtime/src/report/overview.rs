@@ -158,6 +158,9 @@ impl OverviewDocument {
                 .into()
         } else if why.code == ReasonCode::NoSeat {
             "until this node has a seat, its agent takes no snapshots and makes no repairs".into()
+        } else if why.code == ReasonCode::Foreign {
+            "until an operator acts, this node's agent takes no snapshots and makes no repairs"
+                .into()
         } else {
             "this node's agent keeps retrying; until it succeeds, it takes no snapshots and makes no repairs".into()
         };

@@ -17,6 +17,10 @@ use crate::{
 };
 use alloc::{format, vec};
 
+/// Another prefix is not enough: the copied files name the original's rows of the lock table, and its peers.
+const BEGIN_ANEW: &str =
+    "begin a separate cluster on the clones (docs/guides/change-members.md#clone-machines)";
+
 impl Coordinator {
     /// This node's seat, its own peer URL, and the other one at which its machine's id has claimed that seat.
     fn claimed_elsewhere(&self) -> Option<(&Seat, &str, &str)> {
@@ -41,9 +45,9 @@ impl Coordinator {
         self.known.has_seen_original.then_some(())?;
         let (Seat { name, .. }, url, original) = self.claimed_elsewhere()?;
         let text = format!(
-            "this node at {url} is a clone of {name}, which runs at {original} with the same machine id, so it takes \
-             no part and its etcd stays stopped: give it its own ETCDADM_CLUSTER_SNAPSHOTS_S3_URI. If it is to replace \
-             that machine, shut the other one down permanently, and restart this agent"
+            "this {name} at {url} is a clone of the {name} at {original}, which has the same machine id, so it takes \
+             no part and its etcd stays stopped. If it is to replace that machine, shut the other one down \
+             permanently, and restart this agent. Otherwise {BEGIN_ANEW}"
         );
         Some(Reason::new(ReasonCode::Foreign, text))
     }
@@ -86,6 +90,15 @@ impl ClusterView<'_> {
     /// has.
     pub(super) fn await_original(&self, is_silent: bool) -> Option<Step> {
         let (_, url, claimed) = self.core.claimed_elsewhere()?;
+        // The original's votes are under the cluster's prefix. That there are none under another one proves nothing.
+        if self.core.known.cluster.discovered == Some(None) {
+            let text = format!(
+                "this node has {url}, but its seat was claimed at {claimed}, and its prefix has no cluster.json, so it \
+                 takes no part. If it has moved, correct ETCDADM_CLUSTER_SNAPSHOTS_S3_URI or bring that object back. \
+                 If it is a clone, {BEGIN_ANEW}"
+            );
+            return Step::wait(ReasonCode::BucketLost, text);
+        }
         if is_silent && (self.possible_original().is_none() || self.has_pinged()) {
             return None;
         }

@@ -24,6 +24,8 @@ pub(super) struct Faults {
     pub(super) unmounted: Option<Volume>,
     /// The files of the log were deleted while etcd has them open. They are gone when etcd ends.
     log_deleted: bool,
+    /// Its agent finds nothing in the bucket.
+    pub(super) has_other_prefix: bool,
     /// etcd ends as soon as it is started.
     pub(super) broken: bool,
     /// etcd is started, and ends before it answers.
@@ -134,6 +136,7 @@ impl World {
                     self.end_etcd(machine);
                 }
             }
+            "other-prefix" => faults.has_other_prefix = true,
             "damage-log" => here.damage_log(),
             // the same files on another file system
             "copied-disk" => here.dir_mut().fs = format!("fs-copy-{}", here.name),

@@ -74,7 +74,15 @@ impl World {
         {
             return self.save_diverged(machine, inc, cluster_id);
         }
+        let has_other_prefix = self.faults[machine].has_other_prefix;
         match (&self.agents[agent].additions[&effect.lane()], &effect) {
+            (_, Effect::Table(TableEffect::Discover)) if has_other_prefix => {
+                return Outcome::Discovered(None);
+            }
+            (_, Effect::ExchangeVotes(_)) if has_other_prefix => {
+                let (read, unreadable, failed, ages) = Default::default();
+                return Outcome::Votes { read, unreadable, failed, ages };
+            }
             (Some(Addition::Hold(why)), _) => self.machines[machine].is_held = why.is_some(),
             (Some(Addition::Member(member)), Effect::Etcd(EtcdEffect::Ping(urls))) => {
                 let found = urls

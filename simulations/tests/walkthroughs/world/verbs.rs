@@ -42,6 +42,7 @@ const DISTURBANCES: &[&str] = &[
     "wipe",
     "delete-log",
     "damage-log",
+    "other-prefix",
     "new-disk",
     "copied-disk",
     "image",
@@ -84,9 +85,7 @@ impl World {
             }
             ("policy", _) => rest.iter().for_each(|setting| self.set_policy(setting)),
             ("cluster", names) => self.create_machines(names),
-            ("bootstrap", _) => {
-                (0..self.machines.len()).for_each(|machine| self.start_agent(machine))
-            }
+            ("bootstrap", _) => (0..self.machines.len()).for_each(|it| self.start_agent(it)),
             ("etcd-runs", names) => self.run_etcd_without_agents(names),
             ("pod-starts", [name, words @ ..]) => self.start_pod(name, words),
             ("unit-starts", [name]) => self.start_unit(name),
