@@ -793,9 +793,14 @@ async fn the_gate_remembers_diverged_data_while_nothing_answers() {
     let refusal = cluster::exits(&cluster.hosts[2], "reconfigure", 1).await;
     assert!(says(&refusal, "start-held"), "{refusal}");
     cluster::exits(&cluster.hosts[0], "reconfigure", 0).await;
+    cluster.hosts[2].start_agent().expect("it starts");
+    let names_it = async |it: &Cluster| {
+        says(&run(&it.hosts[2], &["status"]).await.1, "start-held").then_some(())
+    };
+    cluster.until("status names the hold", names_it).await.expect("it does");
 
     cluster.stores.tables.cut(false);
-    cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
+    cluster.hosts[..2].iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 1, "replace").await;
     cluster
         .until("the hold ends", async |_| (!hold.exists()).then_some(()))

@@ -25,7 +25,10 @@ pub(super) fn decide(facts: &StartFacts<'_>) -> Result<Option<Addition>, Reason>
             StartDecision::Pending(why)
             | StartDecision::Fenced(why)
             | StartDecision::Unknown(why) => {
-                Err(Reason::new(ReasonCode::Degraded, format!("etcd stays stopped, because {why}")))
+                // `status` leaves DEGRADED out while the cluster's state is unknown.
+                let is_held = facts.why_held().is_some();
+                let code = if is_held { ReasonCode::Foreign } else { ReasonCode::Degraded };
+                Err(Reason::new(code, format!("etcd stays stopped, because {why}")))
             }
         },
     }
