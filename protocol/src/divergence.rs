@@ -309,8 +309,10 @@ impl<'a> SeatHistory<'a> {
             }
             // Under its old id an empty member could help to elect one that lacks acknowledged writes.
             Origin::Pending => {
-                // An older copy of the disk may have a former learner that has received nothing.
-                let is_founded = data.is_on(&ran.fs) && data.last_index != Some(0);
+                // A learner that has received nothing may be on an older copy of the disk, or be missing from an older
+                // copy of the lock table.
+                let is_founded =
+                    data.is_on(&ran.fs) && data.last_index != Some(0) && !found.members.is_empty();
                 self.origin().is_some()
                     && (found.member_id == ran.member_id || is_founded)
                     && self.ctrl.op.as_ref().is_none_or(|op| op.added != Some(found.member_id))

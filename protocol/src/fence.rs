@@ -106,6 +106,8 @@ fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
         seats.iter().flat_map(|seat_id| members_at(ctrl, records, *seat_id)).collect()
     };
     let (intact_ids, possible_ids) = (ids(&intact), &ids(&intact) | &ids(&waited));
+    let mut restarted = logs_of(ctrl, records, &fences, &intact);
+    restarted.retain(|(ids, _)| !ids.iter().any(|id| is_taken_out(ctrl, *id)));
     let unfenced = |seat_id: &SeatId| fence_of(*seat_id).is_none();
     let may_run = |seat_id: &SeatId| unfenced(seat_id) && !was_never_started(ctrl, *seat_id);
     let may_live = configs_that_may_live(ctrl, configs, &fences, &intact_ids);
@@ -123,7 +125,7 @@ fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
         unread,
         blocks: !ctrl.members.is_empty() && open_configs.is_empty(),
         fenced: fences.iter().map(|(seat_id, fence)| (*seat_id, fence.kind)).collect(),
-        recoverable: restart_suffices(&closure, &logs_of(ctrl, records, &fences, &intact)),
+        recoverable: restart_suffices(&closure, &restarted),
         may_recover: may_live.iter().any(|config| is_quorum(config, &possible_ids)),
         intact,
         survivors,
@@ -131,6 +133,13 @@ fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
         unblocked_configs: open_configs,
     };
     (status, intact_block)
+}
+
+/// Whether `id` was taken out in witness mode, and is still among the previous voters. Its log counts, but its agent
+/// never starts it again, even if no log shows its removal as committed.
+pub fn is_taken_out(ctrl: &ClusterRecord, id: MemberId) -> bool {
+    let was_voter = ctrl.intent.iter().flatten().any(|it| it.id == id);
+    was_voter && ctrl.op.is_none() && ctrl.has_removed(id)
 }
 
 /// Whether `seat_id` denotes a voter without an agent that etcd listed as never started. Nobody can fence it, and it
