@@ -137,12 +137,16 @@ async fn the_writes_of_a_member_that_was_being_replaced_can_be_brought_back() {
     // A database without its log may have newer data than any snapshot.
     let last = said.split_whitespace().find(|it| it.contains("old/inc-4-")).expect("named");
     fs::remove_dir_all(format!("{last}/member/wal")).expect("deleted");
-    let said = exits(&cluster.hosts[2], "restore --undo --dry-run", 15).await;
-    let advised = format!("restore --rollback --from {last}/member/snap/db --dry-run");
-    assert!(says(&said, &advised) && says(&said, "on another node"), "{said}");
-    let said = exits(&cluster.hosts[2], &advised.replace("/snap/db", ""), 10).await;
+    let said = exits(&cluster.hosts[2], "restore --undo --dry-run", 12).await;
+    let is_read = format!("only the database in {last} is read");
+    assert!(says(&said, &is_read) && says(&said, "nothing to undo"), "{said}");
+    for source in ["", "/member/snap/db"] {
+        let line = format!("restore --rollback --from {last}{source} --dry-run");
+        exits(&cluster.hosts[2], &line, 0).await;
+    }
+    let line = format!("restore --rollback --from {last}/member --dry-run");
+    let said = exits(&cluster.hosts[2], &line, 10).await;
     assert!(says(&said, "not a complete old member"), "{said}");
-    exits(&cluster.hosts[2], &advised, 0).await;
 
     let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     etcd.put("large", vec![0; 1 << 20], None).await.expect("written");
