@@ -37,7 +37,11 @@ impl Bundle {
         let bad = |why: String| BadBundle { file: file.to_owned(), why };
         let text = limits::read_pem(file).map_err(|why| bad(why.to_string()))?;
         let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
-        let all = all.map_err(|why| bad(why.to_string()))?;
+        let all = all.map_err(|_| bad("a PEM block in it is cut off or damaged".into()))?;
+        if all.is_empty() && text.contains("BEGIN TRUSTED CERTIFICATE") {
+            let why = "it has OpenSSL's own format, TRUSTED CERTIFICATE; `openssl x509 -in FILE` prints it as plain PEM";
+            return Err(bad(why.into()));
+        }
         if all.is_empty() {
             return Err(bad("it contains no PEM certificate".into()));
         }
@@ -72,6 +76,11 @@ mod tests {
         let pem = |body: &str| {
             format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n")
         };
+        std::fs::write(&file, &pem("AAAA")[..40]).expect("written");
+        refused("cut off");
+        let trusted = pem("AAAA").replace("CERTIFICATE", "TRUSTED CERTIFICATE");
+        std::fs::write(&file, trusted).expect("written");
+        refused("openssl x509");
         std::fs::write(&file, pem("AAAA")).expect("written");
         assert!(Bundle::read(&file).is_err(), "no certificate in it");
         let own = rcgen::generate_simple_self_signed(vec!["store.internal".to_owned()]);

@@ -22,7 +22,8 @@ impl Coordinator {
         let spare = view.healthy_voters().saturating_sub(quorum(voters));
         Some(CheckSummary {
             tested: checks.own.tested.clone(),
-            due: checks.due(&view),
+            // The schedule is unknown until the votes were read, which does not mean that tests are off.
+            due: checks.due(&view).or_else(|| (checks.interval.0 > 0).then(|| checks.unix(now))),
             is_overdue: view.is_test_overdue(),
             failures: failures
                 .map(|(seat, it)| (seat.name.clone(), it.since, it.why.clone()))

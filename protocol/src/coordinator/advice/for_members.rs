@@ -83,9 +83,16 @@ impl ClusterView<'_> {
         let (Seat { name, peer_url, .. }, code) = (seat, ReasonCode::SeatsDiffer);
         let url = self.new_url(seat).filter(|_| self.quorum_is_proven())?;
         let voter = self.ctrl.members.iter().find(|voter| voter.seat_id == seat.id)?;
-        let text = format!(
+        let mut text = format!(
             "the peer URL of {name} changed from {peer_url} to {url}; if that is intended, tell etcd"
         );
+        if let Some(other) = self.ctrl.seats.iter().find(|it| it.peer_url == url) {
+            text += &format!(
+                ". It refuses that URL until {} has another one; if the nodes exchanged addresses, give one of them \
+                 an unused URL first",
+                other.name
+            );
+        }
         let words = ["member", "update", &voter.id.to_string(), &format!("--peer-urls={url}")];
         let update = self.etcdctl(code, text, &words);
         let text = format!("or give {name} its old peer URL again in ETCD_INITIAL_CLUSTER");

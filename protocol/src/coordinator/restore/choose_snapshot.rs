@@ -505,7 +505,7 @@ impl ClusterView<'_> {
         let because = self
             .describe_choice(loss)
             .into_iter()
-            .chain(self.describe_lost_logs())
+            .chain(self.describe_lost_logs().or_else(|| self.describe_lost_survivor(&source)))
             .chain(self.replaced_data_hint(loss))
             .fold(because, |text, more| text + "; " + &more);
         Plan {

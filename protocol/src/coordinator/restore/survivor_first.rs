@@ -203,6 +203,14 @@ impl<'a> ClusterView<'a> {
         ask(&why, &format!("bring back the disk of {name}{hint}"))
     }
 
+    /// For the plan, after that question was answered.
+    pub(super) fn describe_lost_survivor(&self, chosen: &RestoreSource) -> Option<String> {
+        let seat_id = self.lost_sole_voter(chosen).or_else(|| self.lost_last_state(chosen))?;
+        self.ctrl.named_source().is_none().then(|| {
+            format!("the last writes may be lost, because only {} had them", self.name(seat_id))
+        })
+    }
+
     /// The seat with which this incarnation began, if it was alone and `chosen` has none of the incarnation's writes.
     fn lost_sole_voter(&self, chosen: &RestoreSource) -> Option<SeatId> {
         let ctrl = self.ctrl;

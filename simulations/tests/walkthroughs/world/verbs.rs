@@ -414,6 +414,12 @@ impl World {
                 let lost = self.acked.iter().filter(|key| !keys.contains(key)).count() as u64;
                 assert_eq!(lost, number(count), "acknowledged writes lost");
             }
+            ["plan-says", words @ ..] => {
+                let records = self.records();
+                let pin = records.ctrl.as_ref().and_then(|ctrl| ctrl.plan.as_ref());
+                let because = &pin.and_then(|pin| self.bucket.plan(pin)).expect("a plan").because;
+                assert!(because.contains(&words.join(" ")), "{because}");
+            }
             ["holds", condition] => assert!(self.holds(condition), "{condition}"),
             ["fails", condition] => assert!(!self.holds(condition), "{condition}"),
             ["never", condition, "for", time] => {
