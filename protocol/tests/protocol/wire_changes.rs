@@ -208,7 +208,7 @@ fn the_paths_of_conditions_exist() {
 }
 
 /// `protocol/src/change.rs` can't use `wire`, so its conditions contain paths as texts. Each of them must be
-/// in the list.
+/// in the list, or be a text in one of the added attributes.
 #[test]
 fn the_conditions_in_change_rs_name_known_paths() {
     let prefixes = [
@@ -220,6 +220,8 @@ fn the_conditions_in_change_rs_name_known_paths() {
         ("Guard::Absent(\"", None),
     ];
     let source = include_str!("../../src/change.rs");
+    let added: Map<String, Value> =
+        serde_json::from_str(include_str!("../golden/added_v1.json")).expect("JSON");
     let mut seen = 0;
     for (prefix, kind) in prefixes {
         for (at, _) in source.match_indices(prefix) {
@@ -229,8 +231,13 @@ fn the_conditions_in_change_rs_name_known_paths() {
             let found = known
                 .filter(|(name, _)| *name == path)
                 .any(|(_, is)| kind.is_none_or(|kind| kind == *is));
+            let pointer = format!("/{}", path.replace('.', "/"));
+            let is_added = added
+                .values()
+                .filter_map(|row| row.pointer(&pointer))
+                .any(|it| kind.is_none_or(|kind| kind == Attribute::Text && it.is_string()));
             assert!(
-                found,
+                found || is_added,
                 "change.rs contains {prefix}{path}\"), which wire/names.rs does not list with this type"
             );
             seen += 1;

@@ -114,7 +114,9 @@ async fn an_open_connection_logs_in_again() {
         // etcd forgets a simple token as at its expiry, and refuses a signed one as too old
         let end_tokens = || {
             for change in ["disable", "enable"] {
-                common::etcdctl_ok(url, &["--user=root:secret", "auth", change]);
+                // The login counts as dialing, and checking a password is slow on a busy machine.
+                let words = ["--dial-timeout=20s", "--user=root:secret", "auth", change];
+                common::etcdctl_ok(url, &words);
             }
         };
         let (keys, all) = (root.keys(&endpoint).await.expect("root may"), KeySelection::below(b""));
