@@ -139,8 +139,9 @@ impl Verdict {
 
 /// Decides whether etcd may start.
 pub fn decide(facts: &StartFacts<'_>) -> Verdict {
-    let decision = unless_elsewhere(facts.by_this_machine(), facts.other_dir);
-    if let Some(diverged) = facts.diverged() {
+    let diverged = facts.diverged();
+    let decision = unless_elsewhere(facts.by_this_machine(diverged.is_some()), facts.other_dir);
+    if let Some(diverged) = diverged {
         return facts.decide_for_diverged(decision, diverged);
     }
     if !matches!(decision, StartDecision::Start(_)) {
@@ -228,12 +229,14 @@ impl<'a> StartFacts<'a> {
         }
     }
 
-    /// Applies the boot rule, and refuses an older copy of the disk.
-    fn by_this_machine(&self) -> StartDecision {
+    /// Applies the boot rule, and refuses an older copy of the disk. The recorded index says nothing about diverged data.
+    fn by_this_machine(&self, is_diverged: bool) -> StartDecision {
         let Self { me, data, state, .. } = *self;
         let unless_outdated = |decision| match self.table {
-            Table::Read(records, _) => boot::unless_outdated(decision, data, state, records),
-            Table::Unread | Table::NotFounded => decision,
+            Table::Read(records, _) if !is_diverged => {
+                boot::unless_outdated(decision, data, state, records)
+            }
+            Table::Read(..) | Table::Unread | Table::NotFounded => decision,
         };
         match self.starter {
             // The permit would undo these faults of the coordinator.

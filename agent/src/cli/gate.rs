@@ -137,9 +137,19 @@ async fn decide_once(
     });
     match (decide(context, settings, data, state, &stores).await, meaning) {
         // This start may have asked for a restore.
-        (StartDecision::Start(_), Some(meaning)) if state.seat_id.is_some() => meaning,
+        (StartDecision::Start(_), Some(meaning))
+            if state.seat_id.is_some() && !has_diverged(&stores, state).await =>
+        {
+            meaning
+        }
         (decision, _) => decision,
     }
+}
+
+/// The records that give a restart its meaning are not about diverged data.
+async fn has_diverged(stores: &Stores, state: &PersistentState) -> bool {
+    let (Stores::Read(executor, ..), Some(uid)) = (stores, &state.uid) else { return false };
+    executor.diverged_data(uid).await.is_ok_and(|found| found.is_some())
 }
 
 async fn decide(
