@@ -131,8 +131,9 @@ impl World {
             let readable = fence.kind == Evidence::Consent && fence.log.is_some();
             intact.extend(mine.filter(|_| readable && !attested));
         }
-        let is_intact = |id: &&MemberId| intact.iter().any(|member| member.id == **id);
-        let would_live = intact.iter().any(|member| {
+        let restarted = || intact.iter().filter(|it| !protocol::fence::is_taken_out(old, it.id));
+        let is_intact = |id: &&MemberId| restarted().any(|member| member.id == **id);
+        let would_live = restarted().any(|member| {
             let voters = &member.voters;
             voters.iter().filter(is_intact).count() >= quorum(voters.len())
         });
