@@ -7,6 +7,7 @@ use agent::adapters::{
     aws::{self, clients},
     s3::S3Store,
 };
+use etcd_client::{Error, GetResponse};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
     host::Host,
@@ -83,13 +84,18 @@ pub(crate) async fn put(host: &Host, value: &str) {
 
 /// Reads it.
 pub(crate) async fn get(host: &Host) -> String {
-    let found = connect_patiently(&host.client_url)
-        .await
-        .expect("etcd")
-        .get("key", None)
-        .await
-        .expect("read");
-    found.kvs()[0].value_str().expect("text").into()
+    read(host, "key").await.kvs()[0].value_str().expect("text").into()
+}
+
+/// Reads a key through this host's etcd. etcd fails a read that meets an election, as one soon after a restore may.
+pub(crate) async fn read(host: &Host, key: &str) -> GetResponse {
+    let mut etcd = connect_patiently(&host.client_url).await.expect("etcd");
+    loop {
+        match etcd.get(key, None).await {
+            Err(Error::GRpcStatus(it)) if it.message() == "etcdserver: leader changed" => {}
+            answer => return answer.expect("read"),
+        }
+    }
 }
 
 /// Repeats a command on the first host until it succeeds and prints `text`.

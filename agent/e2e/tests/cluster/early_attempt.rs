@@ -35,6 +35,5 @@ async fn two_lost_disks_begin_an_early_attempt() {
     let logs = String::from_iter(cluster.hosts.iter().map(Host::log));
     let begun = Vec::from_iter(logs.lines().filter(|it| it.contains("begins restore attempt 1")));
     assert!(begun.iter().any(|line| line.contains("waiting can't help")), "{begun:#?}");
-    let mut restored = connect_patiently(&cluster.hosts[1].client_url).await.expect("etcd answers");
-    assert_eq!(restored.get("last", None).await.expect("read").count(), 1);
+    assert_eq!(crate::cluster::read(&cluster.hosts[1], "last").await.count(), 1);
 }

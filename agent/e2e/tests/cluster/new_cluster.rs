@@ -75,7 +75,7 @@ async fn serve(cluster: &Cluster, hosts: &mut [Host]) -> (String, i64) {
 }
 
 async fn read(host: &Host) -> (String, i64) {
-    let found = connect(&host.client_url).await.expect("etcd").get(KEY, None).await.expect("read");
+    let found = cluster::read(host, KEY).await;
     let value = found.kvs()[0].value_str().expect("text").to_owned();
     (value, found.header().expect("a header").revision())
 }
