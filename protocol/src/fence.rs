@@ -137,7 +137,7 @@ fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
 
 /// Whether `id` was taken out in witness mode, and is still among the previous voters. Its log counts, but its agent
 /// never starts it again, even if no log shows its removal as committed.
-pub fn is_taken_out(ctrl: &ClusterRecord, id: MemberId) -> bool {
+fn is_taken_out(ctrl: &ClusterRecord, id: MemberId) -> bool {
     let was_voter = ctrl.intent.iter().flatten().any(|it| it.id == id);
     was_voter && ctrl.op.is_none() && ctrl.has_removed(id)
 }

@@ -16,8 +16,12 @@ pub mod machine;
 mod manual;
 pub mod stores;
 
-use protocol::event::{Failure, FailureKind, Outcome};
 pub use protocol::example::seats;
+use protocol::{
+    cluster::{Member, MemberId},
+    event::{Failure, FailureKind, Outcome},
+    registry::ClusterRecord,
+};
 
 /// The result of a call that got no answer, or that was refused for now.
 pub fn unavailable(text: &str) -> Outcome {
@@ -27,4 +31,14 @@ pub fn unavailable(text: &str) -> Outcome {
 /// The result of an effect whose data is damaged.
 pub fn bad(text: &str) -> Outcome {
     Outcome::Failed(Failure { kind: FailureKind::Bad, text: text.to_owned() })
+}
+
+/// The exception of S8: this member is among the previous voters, and no record would let an agent start it again.
+pub(crate) fn is_taken_out(ctrl: &ClusterRecord, id: MemberId) -> bool {
+    let lists = |voters: &[Member]| voters.iter().any(|it| it.id == id);
+    let is_settled = ctrl.op.is_none() && ctrl.drift.is_none();
+    is_settled
+        && ctrl.intent.as_deref().is_some_and(lists)
+        && !lists(&ctrl.members)
+        && ctrl.unattended.iter().all(|it| it.id != id)
 }
