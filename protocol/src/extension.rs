@@ -58,7 +58,7 @@ pub enum Addition {
     Diverged,
     /// With `SalvageCopy`: if the log is damaged or etcd refuses the data, save the database alone.
     DatabaseAsLastResort,
-    /// With `Start`: ask these peers first, and fail if the check refuses an answer.
+    /// With `Start`: ask these peers first. If the check refuses an answer, write that to `start::HOLD_FILE`, and fail.
     PeerCheck(Box<PeerCheck>),
     /// With `StoreSeat`: also write this reason to `start::HOLD_FILE`, or with `None` delete that file.
     Hold(Option<String>),

@@ -58,8 +58,8 @@ pub enum DataState {
     NewVolume,
     /// The log belongs to another member.
     OtherMember,
-    /// An older copy of the disk: the log ends before the index that was recorded for the member. It may also
-    /// be the log of an earlier member on the same volume, or a log that ends before its own database.
+    /// An older copy of the disk or of its log: the log ends before an index that the member has reached, as the
+    /// records or its database show. It may also be the log of an earlier member on the same volume.
     OlderCopy,
     /// The log belongs to the member, and etcd refuses this data.
     Damaged,

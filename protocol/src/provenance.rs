@@ -66,6 +66,31 @@ impl LogSamples {
     }
 }
 
+/// What was read of `start::HOLD_FILE`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Hold {
+    /// This machine keeps no such file.
+    NotKept,
+    /// There is none.
+    Absent,
+    /// Its text, or why it can't be read.
+    Because(String),
+}
+
+impl Hold {
+    /// The reason, if starts are held back.
+    pub fn reason(&self) -> Option<&str> {
+        if let Self::Because(why) = self { Some(why) } else { None }
+    }
+}
+
+impl From<Option<String>> for Hold {
+    fn from(why: Option<String>) -> Self {
+        why.map_or(Self::Absent, Self::Because)
+    }
+}
+
 /// The provenance of the data in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -90,8 +115,8 @@ pub struct Provenance {
     pub missing_dir: Option<String>,
     /// `incarnation.json` says that an agent has started a member with this id.
     pub was_started: bool,
-    /// Whether the state directory holds starts back (`start::HOLD_FILE`); `None` if the agent keeps no such file.
-    pub is_held: Option<bool>,
+    /// Whether the state directory holds starts of this data back.
+    pub hold: Hold,
     /// Samples of the log. They are complete only while etcd is stopped.
     pub samples: LogSamples,
     /// The applied index, if the member has just served a linearizable read.
@@ -114,7 +139,7 @@ impl Provenance {
             revision: 0,
             missing_dir: None,
             was_started: false,
-            is_held: None,
+            hold: Hold::NotKept,
             samples: LogSamples { entries: Vec::new(), commit: 0 },
             serves_at: None,
             is_below_a_snapshot: false,

@@ -12,13 +12,14 @@ use crate::{
     extension::Addition,
     member_data::why_log_is_cut,
     mutant::{self, Mutant},
-    observation::{EtcdStatus, MemberData, PersistentState},
+    observation::{EtcdStatus, LogState, MemberData, PersistentState},
     provenance::{PeerCheck, Provenance},
     registry::{Change, Records, added::AddedFields},
 };
 use alloc::{boxed::Box, format, string::String, vec::Vec};
 
-/// The file in the state directory that holds starts back while the lock table can't be read. It contains the reason.
+/// The file in the state directory that holds starts back, because the evidence against them may disappear. It contains
+/// the reason.
 pub const HOLD_FILE: &str = "start-held";
 
 /// Who is about to start etcd.
@@ -92,8 +93,8 @@ pub struct StartFacts<'a> {
     pub data: &'a MemberData,
     /// What its agent has stored.
     pub state: &'a PersistentState,
-    /// Whether [`HOLD_FILE`] exists.
-    pub is_held: bool,
+    /// The reason in [`HOLD_FILE`].
+    pub held_for: Option<&'a str>,
     /// What the data shows of its history.
     pub provenance: Option<&'a Provenance>,
     /// Another directory in which etcd has run here.
@@ -106,6 +107,8 @@ pub struct StartFacts<'a> {
     pub table: Table<'a>,
     /// The answers to [`Verdict::AskPeers`]; `None` until the peers were asked.
     pub answers: Option<&'a [PeerAnswer]>,
+    /// What [`restart`](crate::restart) has made of this start, if a restart may mean a restore.
+    pub restart: Option<&'a StartDecision>,
     /// The coordinator's own finding, which also knows of a last survivor.
     pub(crate) diverged: Option<&'a Diverged>,
     /// Whether the member has just had quorum, so that the peers need not be asked.
@@ -147,11 +150,20 @@ pub fn decide(facts: &StartFacts<'_>) -> Verdict {
     if !matches!(decision, StartDecision::Start(_)) {
         return Verdict::Decided(decision);
     }
-    let cut = why_log_is_cut(facts.data, facts.state.ran.as_ref());
+    let cut = why_log_is_cut(facts.data, facts.state.ran.as_ref()).map(|why| {
+        format!(
+            "{why}, so it counts as lost: the agents replace this member, or restore the cluster"
+        )
+    });
     if let Some(why) = cut.or_else(|| facts.why_withheld()).or_else(|| facts.why_held()) {
         return Verdict::Decided(StartDecision::Pending(why));
     }
-    facts.unless_peers_object(decision)
+    // This start may have asked for a restore.
+    match facts.restart.filter(|_| facts.state.seat_id.is_some()) {
+        None => facts.unless_peers_object(decision),
+        Some(allowed @ StartDecision::Start(_)) => facts.unless_peers_object(allowed.clone()),
+        Some(refused) => Verdict::Decided(refused.clone()),
+    }
 }
 
 /// The peer URL at which another agent with this machine's id has claimed `seat`, if this node is at `url`, which etcd
@@ -181,29 +193,33 @@ impl<'a> StartFacts<'a> {
             me,
             data,
             state,
-            is_held: false,
+            held_for: None,
             provenance: None,
             other_dir: None,
             name: "",
             configured: &[],
             table: Table::Unread,
             answers: None,
+            restart: None,
             diverged: None,
             had_quorum: false,
         }
     }
 
-    /// Whether the lock table was read, and is no older copy. Only then does [`Self::hold`] count.
-    pub fn has_table(&self) -> bool {
+    /// Whether the lock table was read, and is no older copy.
+    pub(crate) fn has_table(&self) -> bool {
         matches!(self.table, Table::Read(records, _) if records
             .ctrl
             .as_ref()
             .is_some_and(|ctrl| !ctrl.reached().is_behind(self.state.reached())))
     }
 
-    /// Why etcd must not start here while the lock table can't be read. [`HOLD_FILE`] keeps that.
+    /// What [`HOLD_FILE`] must keep of these facts: the lock table may not answer at the next start, and peers with
+    /// another history may have passed this member by then.
     pub fn hold(&self) -> Option<String> {
-        let Some(diverged) = self.diverged() else { return self.why_withheld() };
+        let Some(diverged) = self.diverged() else {
+            return self.why_withheld().or_else(|| self.peers_refusal(&self.peer_check()?));
+        };
         // Without the stores the peers may be unreachable too, so their silence proves nothing.
         let has_others = self.history()?.has_recorded_voter();
         has_others.then(|| format!("this node's data has diverged ({diverged})"))
@@ -319,20 +335,13 @@ impl<'a> StartFacts<'a> {
         ))
     }
 
-    /// What was last known counts until the lock table is read again.
+    /// A hold is about a log, and counts until an agent ends it.
     pub(crate) fn why_held(&self) -> Option<String> {
-        let knows_better = match self.starter {
-            Starter::Agent(_) => true,
-            Starter::AgentWithoutStores => false,
-            Starter::Gate { .. } => self.has_table(),
-            Starter::Pod { agent_agrees, .. } => agent_agrees,
-        };
-        (self.is_held && !knows_better).then(|| {
-            format!(
-                "this member was held back when the lock table was last read, and the file {HOLD_FILE} in the state \
-                 directory says why: let the agent reach the lock table, or delete that file if it is no longer true"
-            )
-        })
+        let why = self.held_for.filter(|_| self.data.log != LogState::Missing)?;
+        Some(format!(
+            "an earlier check holds this member back: {why}. Its agent ends the hold once the lock table and the other \
+             agents show no danger. To end it by hand, delete the file {HOLD_FILE} in the state directory"
+        ))
     }
 
     /// Peers without an agent are in no record, so they are asked.
@@ -349,12 +358,17 @@ impl<'a> StartFacts<'a> {
             return Verdict::Decided(start.refusal().unwrap_or(decision));
         }
         let Some(check) = self.peer_check() else { return Verdict::Decided(decision) };
-        let Some(answers) = self.answers else { return ask(&check.peers) };
-        let refusal = answers.iter().find_map(|answer| {
+        if self.answers.is_none() {
+            return ask(&check.peers);
+        }
+        Verdict::Decided(self.peers_refusal(&check).map_or(decision, StartDecision::Pending))
+    }
+
+    fn peers_refusal(&self, check: &PeerCheck) -> Option<String> {
+        self.answers?.iter().find_map(|answer| {
             let peer = check.peers.iter().find(|it| it.client_url == answer.client_url)?;
             check.refusal(peer, &answer.status)
-        });
-        Verdict::Decided(refusal.map_or(decision, StartDecision::Pending))
+        })
     }
 
     /// The comparison with the peers for a member that has a log. The agent makes it right before the start.

@@ -11,7 +11,7 @@ use protocol::{
     observation::{
         AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, TableState,
     },
-    provenance::Provenance,
+    provenance::{Hold, Provenance},
 };
 
 /// Why the disk could not be read or written.
@@ -63,10 +63,9 @@ pub trait Machine: Send + Sync {
     async fn remember_opened(&self, inc: u64) -> Result<(), MachineError>;
     /// Records this machine's cluster and seat.
     async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError>;
-    /// Whether starts are held back while the lock table can't be read; `true` if that can't be determined. `None` if
-    /// this machine keeps no such record.
-    async fn is_held(&self) -> Option<bool> {
-        None
+    /// Whether starts are held back. They are if that can't be determined.
+    async fn read_hold(&self) -> Hold {
+        Hold::NotKept
     }
     /// Holds starts back for this reason, or with `None` ends that.
     async fn hold(&self, _why: Option<&str>) -> Result<(), MachineError> {

@@ -46,7 +46,8 @@ pub(super) async fn report(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
     let (data, state) = read_machine(context, settings).await?;
     let stores = read_stores(context, settings, &state).await;
-    report_decision(decide(context, settings, &data, &state, &stores).await, Code::Failed, context)
+    let decision = decide(context, settings, &data, &state, &stores, None).await;
+    report_decision(decision, Code::Failed, context)
 }
 
 /// `reconfigure --gate`: decides about a start of etcd's unit and prepares etcd's arguments for it.
@@ -87,11 +88,11 @@ pub async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> Start
     };
     let with_stores = async {
         let stores = read_stores(context, &settings, &state).await;
-        decide(context, &settings, &data, &state, &stores).await
+        decide(context, &settings, &data, &state, &stores, None).await
     };
     let refusal_without = async {
         sleep(POD_PATIENCE).await;
-        match decide(context, &settings, &data, &state, &Stores::Unread).await {
+        match decide(context, &settings, &data, &state, &Stores::Unread, None).await {
             StartDecision::Start(_) | StartDecision::Unknown(_) => pending().await,
             no @ (StartDecision::Pending(_) | StartDecision::Fenced(_)) => no,
         }
@@ -127,7 +128,7 @@ async fn decide_once(
     state: &PersistentState,
 ) -> StartDecision {
     // Both at once, so that a lock table that does not answer is waited for only once.
-    let (stores, meaning) = tokio::join!(read_stores(context, settings, state), async {
+    let (stores, restart) = tokio::join!(read_stores(context, settings, state), async {
         match settings.restart_means {
             RestartMeans::Restore => {
                 Some(restarting::decide_start(context, settings, data, state).await)
@@ -135,21 +136,7 @@ async fn decide_once(
             RestartMeans::Resume => None,
         }
     });
-    match (decide(context, settings, data, state, &stores).await, meaning) {
-        // This start may have asked for a restore.
-        (StartDecision::Start(_), Some(meaning))
-            if state.seat_id.is_some() && !has_diverged(&stores, state).await =>
-        {
-            meaning
-        }
-        (decision, _) => decision,
-    }
-}
-
-/// The records that give a restart its meaning are not about diverged data.
-async fn has_diverged(stores: &Stores, state: &PersistentState) -> bool {
-    let (Stores::Read(executor, ..), Some(uid)) = (stores, &state.uid) else { return false };
-    executor.diverged_data(uid).await.is_ok_and(|found| found.is_some())
+    decide(context, settings, data, state, &stores, restart.as_ref()).await
 }
 
 async fn decide(
@@ -158,6 +145,7 @@ async fn decide(
     data: &MemberData,
     state: &PersistentState,
     stores: &Stores,
+    restart: Option<&StartDecision>,
 ) -> StartDecision {
     let joins = |(name, value): &(String, String)| {
         name == "ETCD_INITIAL_CLUSTER_STATE" && value == "existing"
@@ -171,7 +159,7 @@ async fn decide(
     };
     let mut facts = StartFacts::new(starter, &settings.instance, data, state);
     (facts.name, facts.configured) = (&settings.name, &settings.seats);
-    (facts.table, facts.other_dir) = (table, other_dir.as_ref());
+    (facts.table, facts.other_dir, facts.restart) = (table, other_dir.as_ref(), restart);
     decide_at_gate(facts, &*context.factory.machine(settings), &*context.etcd, executor).await
 }
 

@@ -679,6 +679,8 @@ async fn no_agent_or_gate_starts_a_member_beside_a_rebuilt_majority_with_its_ids
 
     let refusal = cluster::exits(&cluster.hosts[0], "reconfigure", 1).await;
     assert!(says(&refusal, "has quorum at raft index"), "{refusal}");
+    // The agent must find that by itself.
+    std::fs::remove_file(cluster.hosts[0].state_dir().join("start-held")).expect("the gate's hold");
     cluster.hosts[0].start_agent().expect("it starts");
     let refuses = async |it: &Cluster| {
         let (_, text) = run(&it.hosts[0], &["status"]).await;
@@ -686,6 +688,12 @@ async fn no_agent_or_gate_starts_a_member_beside_a_rebuilt_majority_with_its_ids
             .then_some(())
     };
     cluster.until("status shows the refused start", refuses).await.expect("it does");
+    // The answers of the peers no longer show another history.
+    for _ in 0..100 {
+        put(&cluster, 1, "/new").await;
+    }
+    let refusal = cluster::exits(&cluster.hosts[0], "reconfigure", 1).await;
+    assert!(says(&refusal, "holds this member back"), "{refusal}");
     cluster.hosts[1..].iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     choose(&cluster, 2, "--keep").await;
     cluster.healed(2).await.expect("it is restored");

@@ -34,7 +34,7 @@ use protocol::{
         AttemptId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState,
         TableState,
     },
-    provenance::Provenance,
+    provenance::{Hold, Provenance},
     start::HOLD_FILE,
 };
 use rustix::{
@@ -314,9 +314,15 @@ impl Machine for Disk {
         self.change(move |disk| disk.memory.remember_seat(&uid, seat_id)).await
     }
 
-    async fn is_held(&self) -> Option<bool> {
-        let found = self.on_disk(|disk| Ok(durable::exists(&disk.state_dir.join(HOLD_FILE)).ok()));
-        Some(found.await.ok().flatten().unwrap_or(true))
+    async fn read_hold(&self) -> Hold {
+        let read = self.on_disk(|disk| {
+            let path = disk.state_dir.join(HOLD_FILE);
+            durable::read(&path).map_err(|why| memory_file::failed(&path, &why))
+        });
+        let first_line = |bytes: Vec<u8>| {
+            String::from_utf8_lossy(&bytes).lines().next().unwrap_or("no reason is given").into()
+        };
+        read.await.map_or_else(|why| Some(why.to_string()), |it| it.map(first_line)).into()
     }
 
     async fn hold(&self, why: Option<&str>) -> Result<(), MachineError> {

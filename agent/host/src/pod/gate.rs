@@ -180,8 +180,9 @@ impl Gate {
         state: &PersistentState,
     ) -> Result<(), String> {
         let me = self.instance();
+        let hold = self.disk.read_hold().await;
         let mut facts = StartFacts::new(starter, &me, data, state);
-        facts.is_held = self.disk.is_held().await == Some(true);
+        facts.held_for = hold.reason();
         match start::decide(&facts).alone() {
             StartDecision::Start(_) => Ok(()),
             StartDecision::Pending(why)

@@ -245,8 +245,9 @@ impl PodInstaller {
             Ok(state) => {
                 let starter =
                     Starter::Pod { joins: false, ran_at_setup: true, agent_agrees: false };
+                let hold = disk.read_hold().await;
                 let mut facts = StartFacts::new(starter, instance, &data, &state);
-                facts.is_held = disk.is_held().await == Some(true);
+                facts.held_for = hold.reason();
                 start::decide(&facts).alone()
             }
             Err(why) => StartDecision::Unknown(why.to_string()),

@@ -4,30 +4,32 @@ use super::{executor::Executor, peers};
 use agent_ports::{etcd::Etcd, machine::Machine};
 use protocol::{
     boot::StartDecision,
-    observation::{LogState, MemberData},
+    observation::LogState,
     start::{self, StartFacts, Table, Verdict},
 };
 
 /// Decides about a start that no agent has asked for. Reads the data's provenance and the peers' answers, which `facts`
 /// lack. `stores` writes to the lock table, if that was read.
 pub async fn decide_at_gate(
-    mut facts: StartFacts<'_>,
+    facts: StartFacts<'_>,
     machine: &dyn Machine,
     etcd: &dyn Etcd,
     stores: Option<&Executor>,
 ) -> StartDecision {
-    let data = MemberData { database: machine.database().await, ..facts.data.clone() };
     let provenance = machine.provenance(None).await;
-    facts.is_held = machine.is_held().await == Some(true);
+    let hold = machine.read_hold().await;
+    let answers;
     let mut facts: StartFacts<'_> = facts; // for a shorter lifetime
-    (facts.data, facts.provenance) = (&data, provenance.as_ref());
-    keep_hold(&facts, machine).await;
+    (facts.provenance, facts.held_for) = (provenance.as_ref(), hold.reason());
     let mut verdict = start::decide(&facts);
     if let Verdict::AskPeers(urls) = verdict {
-        let answers = peers::ask(etcd, urls, data.log == LogState::Missing).await;
-        let mut answered = facts;
-        answered.answers = Some(&answers);
-        verdict = start::decide(&answered);
+        answers = peers::ask(etcd, urls, facts.data.log == LogState::Missing).await;
+        facts.answers = Some(&answers);
+        verdict = start::decide(&facts);
+    }
+    // No agent may be running, so a gate leaves what it has found for the next one. Only an agent ends a hold.
+    if let Some(why) = facts.hold().filter(|_| facts.held_for.is_none()) {
+        hold_starts(machine, &why).await;
     }
     if let (Verdict::RecordFirst(why, write), Table::Read(records, _)) = (&verdict, facts.table)
         && let Some((stores, ctrl)) = stores.zip(records.ctrl.as_ref())
@@ -43,12 +45,9 @@ pub async fn decide_at_gate(
     verdict.alone()
 }
 
-/// No agent may be running, so a gate leaves what it has read for the next one. Only an agent ends a hold: it also
-/// knows of data that can't be read now.
-async fn keep_hold(facts: &StartFacts<'_>, machine: &dyn Machine) {
-    if let Some(why) = facts.hold().filter(|_| !facts.is_held)
-        && let Err(error) = machine.hold(Some(&why)).await
-    {
-        tracing::warn!(%error, "could not record that etcd must not start without the lock table");
+/// A failure is only logged: the decision about the present start does not depend on it.
+pub(super) async fn hold_starts(machine: &dyn Machine, why: &str) {
+    if let Err(error) = machine.hold(Some(why)).await {
+        tracing::warn!(%error, "could not record that etcd must not start");
     }
 }

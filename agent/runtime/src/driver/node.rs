@@ -61,12 +61,12 @@ impl Executor {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,
         };
-        let is_held = self.ports.machine.is_held().await;
+        let hold = self.ports.machine.read_hold().await;
         let missing_dir = other_dir.as_ref().and_then(|it| it.missing_path()).map(String::from);
         let reading = match other_dir.filter(|_| missing_dir.is_none()) {
             Some(dir) => Some(Reading::OtherDataDir(dir)),
             None => self.provenance(&etcd).await.map(|mut found| {
-                (found.missing_dir, found.is_held) = (missing_dir, is_held);
+                (found.missing_dir, found.hold) = (missing_dir, hold);
                 Reading::Provenance(found.into())
             }),
         };

@@ -160,6 +160,7 @@ async fn change_machine(
     if let Some(Addition::PeerCheck(check)) = addition
         && let Some(refusal) = peers::check_start(&*executor.ports.etcd, check).await
     {
+        super::gate::hold_starts(&*executor.ports.machine, &refusal).await;
         return Err(unavailable(refusal));
     }
     if let Some(Addition::Hold(why)) = addition {

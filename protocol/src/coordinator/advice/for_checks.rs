@@ -22,7 +22,7 @@ impl Coordinator {
         let spare = view.healthy_voters().saturating_sub(quorum(voters));
         Some(CheckSummary {
             tested: checks.own.tested.clone(),
-            // The schedule is unknown until the votes were read, which does not mean that tests are off.
+            // No test is known until the votes were read, so one is due. `None` would mean that tests are off.
             due: checks.due(&view).or_else(|| (checks.interval.0 > 0).then(|| checks.unix(now))),
             is_overdue: view.is_test_overdue(),
             failures: failures

@@ -1,8 +1,9 @@
-//! Puts the agent's own starts to [`start::decide`], and keeps on disk what a gate without the stores must know
+//! Puts the agent's own starts to [`start::decide`], and keeps on disk what later starts must know
 //! (docs/protocol/starting-etcd.md#who-decides).
 
 use crate::{
     boot::StartDecision,
+    cluster::{SeatId, quorum},
     coordinator::{
         cluster_view::{ClusterView, Step},
         state::Coordinator,
@@ -10,9 +11,11 @@ use crate::{
     effect::{MachineEffect, StartEtcd},
     extension::Addition,
     observation::{MemberData, PersistentState},
+    provenance::Hold,
     reason::{Reason, ReasonCode},
     start::{self, StartFacts, Starter, Table, Verdict},
     time::Moment,
+    vote::Health,
 };
 use alloc::format;
 
@@ -25,7 +28,7 @@ pub(super) fn decide(facts: &StartFacts<'_>) -> Result<Option<Addition>, Reason>
             StartDecision::Pending(why)
             | StartDecision::Fenced(why)
             | StartDecision::Unknown(why) => {
-                // `status` leaves DEGRADED out while the cluster's state is unknown.
+                // Each cause of a hold is another history or a clone.
                 let is_held = facts.why_held().is_some();
                 let code = if is_held { ReasonCode::Foreign } else { ReasonCode::Degraded };
                 Err(Reason::new(code, format!("etcd stays stopped, because {why}")))
@@ -47,7 +50,7 @@ impl Coordinator {
         let provenance = known.provenance.as_deref();
         let records = known.table.records.as_ref();
         StartFacts {
-            is_held: provenance.is_some_and(|it| it.is_held == Some(true)),
+            held_for: provenance.and_then(|it| it.hold.reason()),
             provenance,
             other_dir: known.other_data_dir.as_ref(),
             name: &self.me.name,
@@ -76,21 +79,42 @@ impl ClusterView<'_> {
 
     /// Writes or deletes [`start::HOLD_FILE`]. A view that is not `is_current` only writes it.
     pub(crate) fn keep_hold(&self, is_current: bool) -> Option<Step> {
-        let is_held = self.core.known.provenance.as_ref()?.is_held?;
+        let found = &self.core.known.provenance.as_ref()?.hold;
         let facts = self.start_facts(Starter::AgentWithoutStores);
         if facts.state.seat_id != Some(self.seat_id) || !facts.has_table() {
             return None;
         }
         let hold = facts.hold();
-        let text = match (&hold, is_held) {
-            (Some(_), false) => "records on disk that etcd must not start without the lock table",
-            (None, true) if is_current => {
-                "records on disk that etcd may start without the lock table"
+        let text = match (&hold, found) {
+            (Some(_), Hold::Absent) => "records on disk that etcd must not start",
+            (None, Hold::Because(_)) if is_current && self.may_end_hold() => {
+                "records on disk that etcd may start again"
             }
-            (Some(_), true) | (None, _) => return None,
+            (_, Hold::NotKept | Hold::Absent | Hold::Because(_)) => return None,
         };
         let effect = MachineEffect::StoreSeat(self.ctrl.uid.clone(), self.seat_id);
         let code = if is_current { ReasonCode::Restarting } else { ReasonCode::WithoutStores };
         Step::act_with(effect, Addition::Hold(hold), code, text)
+    }
+
+    /// The lock table shows nothing of peers without an agent. So a quorum must vouch for the recorded history, or all
+    /// other voters be accounted for. An agent with diverged data votes `unknown`.
+    fn may_end_hold(&self) -> bool {
+        use Health::{DataLost, Healthy, NoQuorum, Stopped, StoppedByOperator};
+        let health = |id| self.vote(id).filter(|it| it.inc == self.ctrl.inc).map(|it| it.health);
+        let vouches = |id: &SeatId| {
+            *id == self.seat_id
+                || matches!(health(*id), Some(Healthy | NoQuorum | Stopped | StoppedByOperator))
+        };
+        let is_gone =
+            |id| health(id) == Some(DataLost) || self.records.is_attested(id, self.ctrl.inc);
+        let voters = || self.ctrl.members.iter().map(|it| it.seat_id);
+        // It was held as a possible clone, and must be able to take part in a failover.
+        let has_moved = self.ctrl.seat(self.seat_id).is_some_and(|it| self.new_url(it).is_some());
+        has_moved
+            || self.diverged.is_some() // and so have all others
+            || self.quorum_is_proven()
+            || voters().filter(vouches).count() >= quorum(self.ctrl.members.len())
+            || voters().all(|id| vouches(&id) || is_gone(id))
     }
 }

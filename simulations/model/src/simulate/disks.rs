@@ -44,6 +44,7 @@ impl Sim {
             Fault::RootLost => {
                 self.power_cut(machine, duration);
                 self.machines[machine].root = PersistentState::default();
+                self.machines[machine].held_for = None;
             }
             Fault::Unmounted => {
                 let volume = self.machines[machine].volume.take();

@@ -45,7 +45,9 @@ impl Sim {
                 if let Some(Reading::Provenance(found)) = &mut reading {
                     let found = Arc::make_mut(found);
                     found.was_started = self.started.get(&here.dir().fs) == Some(&found.member_id);
-                    found.is_held = self.seed.has_profile().then_some(here.is_held);
+                    if self.seed.has_profile() {
+                        found.hold = here.held_for.clone().into();
+                    }
                 }
                 reading
             }
@@ -145,13 +147,16 @@ impl Sim {
             Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
             Effect::Machine(MachineEffect::Start(start)) => match self.ask_peers(machine, addition)
             {
-                Some(refusal) => unavailable(&refusal),
+                Some(refusal) => {
+                    self.machines[machine].held_for = Some(refusal.clone());
+                    unavailable(&refusal)
+                }
                 None => self.start_etcd(machine, &start),
             },
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
             Effect::Machine(effect) => {
                 if let Some(Addition::Hold(why)) = addition {
-                    self.machines[machine].is_held = why.is_some();
+                    self.machines[machine].held_for = why;
                 }
                 self.change_machine(machine, &effect)
             }
@@ -299,8 +304,8 @@ impl Sim {
         };
         let here = &self.machines[machine];
         let node = (&here.instance, &here.policy(&self.policy).seats[..]);
-        let (verdict, is_held) = here.gate(Starter::Gate { joins: false }, node, table, ask);
-        self.machines[machine].is_held = is_held;
+        let (verdict, held_for) = here.gate(Starter::Gate { joins: false }, node, table, ask);
+        self.machines[machine].held_for = held_for;
         self.machines[machine].allow_start(&verdict.alone())
     }
 

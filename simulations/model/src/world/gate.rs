@@ -9,7 +9,7 @@ use protocol::{
 };
 
 impl Machine {
-    /// The verdict of the gate, which runs as `me` with these settings, and whether it leaves `start::HOLD_FILE`. `ask`:
+    /// The verdict of the gate, which runs as `me` with these settings, and what it leaves in `start::HOLD_FILE`. `ask`:
     /// the answer at a client URL.
     pub fn gate(
         &self,
@@ -17,23 +17,25 @@ impl Machine {
         (me, configured): (&Instance, &[Seat]),
         table: Table<'_>,
         ask: impl Fn(String) -> Option<PeerAnswer>,
-    ) -> (Verdict, bool) {
+    ) -> (Verdict, Option<String>) {
         let (data, memory) = (self.data(), self.memory());
         let reading = self.provenance(&ProbeResult::NoAnswer);
+        let answers;
         let mut facts = StartFacts::new(starter, me, &data, &memory);
-        facts.is_held = self.is_held;
+        facts.held_for = self.held_for.as_deref();
         if matches!(starter, Starter::Gate { .. }) {
             (facts.name, facts.configured, facts.table) = (&self.name, configured, table);
             if let Some(Reading::Provenance(found)) = &reading {
                 facts.provenance = Some(found);
             }
         }
-        let is_held = self.is_held || facts.hold().is_some();
-        let verdict = start::decide(&facts);
-        let Verdict::AskPeers(urls) = verdict else { return (verdict, is_held) };
-        let answers = Vec::from_iter(urls.into_iter().filter_map(ask));
-        facts.answers = Some(&answers);
-        (start::decide(&facts), is_held)
+        let mut verdict = start::decide(&facts);
+        if let Verdict::AskPeers(urls) = verdict {
+            answers = Vec::from_iter(urls.into_iter().filter_map(ask));
+            facts.answers = Some(&answers);
+            verdict = start::decide(&facts);
+        }
+        (verdict, self.held_for.clone().or_else(|| facts.hold()))
     }
 
     /// Whether its member has this client URL.

@@ -141,8 +141,8 @@ pub struct Machine {
     pub at_quota: bool,
     /// Whether settings override how the agent starts etcd, so that clients always reach it.
     pub overridden: bool,
-    /// Whether the root disk has `start::HOLD_FILE`.
-    pub is_held: bool,
+    /// The text of `start::HOLD_FILE` on the root disk.
+    pub held_for: Option<String>,
     /// Its clock.
     pub clock: Clock,
     /// The last observation of the disks. It is used again while nothing changes.
@@ -187,7 +187,7 @@ impl Machine {
             login_refused: None,
             at_quota: false,
             overridden: false,
-            is_held: false,
+            held_for: None,
             clock,
             last_observed: None,
         }

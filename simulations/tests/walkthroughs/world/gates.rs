@@ -4,6 +4,7 @@ use super::World;
 use protocol::{
     boot::StartDecision,
     observation::PersistentState,
+    provenance::PeerCheck,
     registry::WriteOutcome,
     start::{PeerAnswer, Starter, Table, Verdict},
 };
@@ -66,9 +67,9 @@ impl World {
             (true, Some(_)) => Table::Read(&records, &added),
         };
         let node = (&self.identity(at, 0).instance, &self.policy_of(at).seats[..]);
-        let (verdict, is_held) =
+        let (verdict, held_for) =
             self.machines[at].gate(starter, node, table, |url| self.ask_peer(at, url));
-        self.machines[at].is_held = is_held;
+        self.machines[at].held_for = held_for;
         let Verdict::RecordFirst(why, write) = verdict else { return verdict.alone() };
         let (uid, tag) = (self.uid(), self.table.tag());
         let written = self.table.write_with(&uid, &write.0, Some(&write.1), &tag);
@@ -84,6 +85,14 @@ impl World {
             .filter(is_near)
             .filter(runs)
             .find(|at| self.machines[*at].is_at(client_url))
+    }
+
+    /// Why an agent must not start its member, if a peer's answer shows that.
+    pub(super) fn check_peers(&self, from: usize, check: &PeerCheck) -> Option<String> {
+        check.peers.iter().find_map(|peer| {
+            let at = self.peer_at(from, &peer.client_url)?;
+            check.refusal(peer, self.answer(at, None).status()?)
+        })
     }
 
     fn ask_peer(&self, from: usize, client_url: String) -> Option<PeerAnswer> {
@@ -104,7 +113,7 @@ impl World {
         let here = &mut self.machines[at];
         for file in files {
             match *file {
-                "state" => here.root = PersistentState::default(),
+                "state" => (here.root, here.held_for) = (PersistentState::default(), None),
                 "marker" => here.dir_mut().fence_marker = None,
                 "incarnation" => here.dir_mut().incarnation = None,
                 _ => panic!("no such file: {file}"),

@@ -283,7 +283,7 @@ impl World {
                 let here = &self.machines[*machine];
                 let mut reading = here.provenance(&seen.etcd);
                 if let Some(Reading::Provenance(found)) = &mut reading {
-                    Arc::make_mut(found).is_held = Some(here.is_held);
+                    Arc::make_mut(found).hold = here.held_for.clone().into();
                 }
                 reading
             }

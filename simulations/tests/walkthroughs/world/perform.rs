@@ -83,7 +83,13 @@ impl World {
                 let (read, unreadable, failed, ages) = Default::default();
                 return Outcome::Votes { read, unreadable, failed, ages };
             }
-            (Some(Addition::Hold(why)), _) => self.machines[machine].is_held = why.is_some(),
+            (Some(Addition::Hold(why)), _) => self.machines[machine].held_for = why.clone(),
+            (Some(Addition::PeerCheck(check)), _) => {
+                if let Some(refusal) = self.check_peers(machine, check) {
+                    self.machines[machine].held_for = Some(refusal.clone());
+                    return unavailable(&refusal);
+                }
+            }
             (Some(Addition::Member(member)), Effect::Etcd(EtcdEffect::Ping(urls))) => {
                 let found = urls
                     .iter()

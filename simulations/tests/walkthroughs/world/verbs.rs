@@ -277,6 +277,7 @@ impl World {
                 ("root", "lost") => {
                     let machine = at.expect("a machine of that name");
                     self.machines[machine].root = PersistentState::default();
+                    self.machines[machine].held_for = None;
                 }
                 ("earlier-cluster", what) => {
                     let machine = at.expect("a machine of that name");
@@ -287,6 +288,7 @@ impl World {
                     // on the root disk
                     let machine = at.expect("a machine of that name");
                     self.machines[machine].root = PersistentState::default();
+                    self.machines[machine].held_for = None;
                     self.machines[machine].dir_mut().fence_marker = None;
                 }
                 _ => panic!("no such setting: {setting}"),
@@ -366,7 +368,7 @@ impl World {
                 self.table.added(&self.uid()).diverged(&records, seat_id).is_some()
             }
             Some(("runs", name)) => self.machines[self.machine(name)].etcd.is_some(),
-            Some(("held", name)) => self.machines[self.machine(name)].is_held,
+            Some(("held", name)) => self.machines[self.machine(name)].held_for.is_some(),
             Some(("retired", name)) => self.machines[self.machine(name)].root.retired > 0,
             Some(("attested", name)) => record(name).attest.is_some(),
             Some(("serving", count)) => self.serves() >= number(count) as usize,
