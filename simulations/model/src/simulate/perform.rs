@@ -304,7 +304,8 @@ impl Sim {
         };
         let here = &self.machines[machine];
         let node = (&here.instance, &here.policy(&self.policy).seats[..]);
-        let (verdict, held_for) = here.gate(Starter::Gate { joins: false }, node, table, ask);
+        let (verdict, held_for) =
+            here.gate((Starter::Gate { joins: false }, None), node, table, ask);
         self.machines[machine].held_for = held_for;
         self.machines[machine].allow_start(&verdict.alone())
     }

@@ -2,6 +2,7 @@
 
 use super::machine::Machine;
 use protocol::{
+    boot::StartDecision,
     cluster::{Instance, Seat},
     extension::Reading,
     observation::ProbeResult,
@@ -13,7 +14,7 @@ impl Machine {
     /// the answer at a client URL.
     pub fn gate(
         &self,
-        starter: Starter<'_>,
+        (starter, restart): (Starter<'_>, Option<&StartDecision>),
         (me, configured): (&Instance, &[Seat]),
         table: Table<'_>,
         ask: impl Fn(String) -> Option<PeerAnswer>,
@@ -22,7 +23,7 @@ impl Machine {
         let reading = self.provenance(&ProbeResult::NoAnswer);
         let answers;
         let mut facts = StartFacts::new(starter, me, &data, &memory);
-        facts.held_for = self.held_for.as_deref();
+        (facts.held_for, facts.restart) = (self.held_for.as_deref(), restart);
         if matches!(starter, Starter::Gate { .. }) {
             (facts.name, facts.configured, facts.table) = (&self.name, configured, table);
             if let Some(Reading::Provenance(found)) = &reading {

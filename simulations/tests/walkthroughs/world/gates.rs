@@ -60,6 +60,16 @@ impl World {
         starter: Starter<'_>,
         reads_table: bool,
     ) -> StartDecision {
+        self.ask_gate_about(at, (starter, None), reads_table)
+    }
+
+    /// `start`: who asks, and what a restart means.
+    pub(super) fn ask_gate_about(
+        &mut self,
+        at: usize,
+        start: (Starter<'_>, Option<&StartDecision>),
+        reads_table: bool,
+    ) -> StartDecision {
         let (records, added) = (self.records(), self.table.added(&self.uid()));
         let table = match (reads_table, &records.ctrl) {
             (false, _) => Table::Unread,
@@ -68,7 +78,7 @@ impl World {
         };
         let node = (&self.identity(at, 0).instance, &self.policy_of(at).seats[..]);
         let (verdict, held_for) =
-            self.machines[at].gate(starter, node, table, |url| self.ask_peer(at, url));
+            self.machines[at].gate(start, node, table, |url| self.ask_peer(at, url));
         self.machines[at].held_for = held_for;
         let Verdict::RecordFirst(why, write) = verdict else { return verdict.alone() };
         let (uid, tag) = (self.uid(), self.table.tag());

@@ -191,6 +191,8 @@ impl World {
                 StartOutcome::WriteFirst(change) => drop(self.write_table(&self.uid(), &change)),
             }
         };
+        let start = (Starter::Gate { joins: false }, Some(&decision));
+        let decision = self.ask_gate_about(machine, start, true);
         self.print(&me.name, &format!("{decision:?}"));
         if let Some(over) = restart::operator_stop_change(&me, &self.records(), false) {
             assert_eq!(self.write_table(&self.uid(), &over), WriteOutcome::Applied);
