@@ -457,6 +457,7 @@ impl Sim {
         let is_left = |it: &MemberState| it.cluster == state.cluster && state.has_removed(it.id);
         for dir in self.machines.iter_mut().map(Machine::dir_mut).filter(|dir| dir.spoiled) {
             dir.member.take_if(|it| is_left(it));
+            dir.spoiled = dir.member.is_some() || dir.database.is_some();
         }
     }
 }
