@@ -407,7 +407,8 @@ impl Sim {
                 let attest = record.attest.as_ref().filter(|attest| attest.inc == old.inc);
                 attest.is_some_and(|attest| attest.instance == fence.instance)
             });
-            let held = machine.dir().member.as_ref().or_else(|| machine.dir().used_database());
+            // of a member with a damaged log only the database counts
+            let held = machine.dir().used_database().or_else(|| machine.dir().member.as_ref());
             // another volume may be mounted by now
             let voter = held.filter(|state| {
                 state.id == *id && state.is_voter() && self.branches.of(state).is_none()
