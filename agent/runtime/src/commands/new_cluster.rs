@@ -217,7 +217,11 @@ impl<'a> Founder<'a> {
             catalog.find_for_new_cluster(self.request.snapshot.as_deref()).await?;
         (self.notices)(&format!("using {}", manifest.key()));
         let file = catalog.download(&manifest).await?;
-        Ok(Source { highest, warnings, ..import(file.verified.path()).await? })
+        let next = "run `requorum save` in that cluster, or name another snapshot with --snapshot";
+        let source = import(file.verified.path()).await.map_err(|problem| {
+            if problem.code == Code::NoSnapshot { problem.next(next) } else { problem }
+        })?;
+        Ok(Source { highest, warnings, ..source })
     }
 
     /// Stores all that the agents need. Returns this host's uid, and that of the host that was first.

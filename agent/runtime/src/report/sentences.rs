@@ -188,7 +188,7 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         }
         NextStep::AwaitLate(names) => {
             let condition = format!("or as soon as they know the data of {}", listed(names));
-            timed("await-late", "continue the restore", &condition)
+            timed("await-late", "stop waiting for more data", &condition)
         }
         NextStep::Commit => plain("commit", "choose and test the snapshot, then restore it"),
         NextStep::FinishRestore if status.opened => plain(

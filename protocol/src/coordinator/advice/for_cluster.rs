@@ -327,7 +327,11 @@ impl ClusterView<'_> {
         words: &[&str],
     ) -> Option<OperatorAction> {
         let seat = self.healthy_seat()?;
-        let argv = [&["etcdctl"], words, &["--endpoints", &seat.client_url]].concat();
+        // The seat keeps its old URLs while etcd does not know that the node has moved.
+        let owner =
+            self.records.seat(seat.id).owner.as_ref().filter(|_| self.new_url(seat).is_some());
+        let url = owner.and_then(|it| it.client_url.as_ref()).unwrap_or(&seat.client_url);
+        let argv = [&["etcdctl"], words, &["--endpoints", url]].concat();
         Some(OperatorAction::new(code, text, &argv).on(&seat.name))
     }
 }

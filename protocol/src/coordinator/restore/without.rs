@@ -161,13 +161,11 @@ impl ClusterView<'_> {
             };
             return text.into();
         };
-        let is_lost = |it: &Seat| self.vote(it.id).is_some_and(|it| it.health == Health::DataLost);
-        // A vote does not show whether a lost member's database is left.
-        let may_be_less = loss > 0 && self.new_seats(None).iter().any(is_lost);
+        // A vote is some seconds old, and does not show whether a lost member's database is left.
         format!(
             "Writes up to revision {revision} are kept; later ones that reached only those machines are lost (by the last votes, {}{})",
             loss_text(loss),
-            if may_be_less { ", unless a remaining node still has its database" } else { "" }
+            if loss > 0 { ", unless a remaining node has more than it reported" } else { "" }
         )
     }
 }

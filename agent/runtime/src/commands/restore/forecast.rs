@@ -74,6 +74,8 @@ impl RestorePlan {
         if !is_named {
             obstacles.extend(newer_doubtful(catalog, &source.name, salvages).await?);
         }
+        let is_in_dispute =
+            salvages && obstacles.iter().any(|it| it.code == ReasonCode::DoubtfulSnapshot);
         let diverged = diverged_data(current);
         let set_aside = diverged.iter().map(|(name, data)| data.fate(name)).chain(unused.iter().map(|(name, _)| {
             format!("the restore does not use the data of {name}, which was attested to be gone or is not a member")
@@ -91,9 +93,11 @@ impl RestorePlan {
         Ok(RestoreForecast {
             age,
             revisions_lost: if salvages { Some(0) } else { behind }
-                .filter(|_| diverged.is_empty() && !is_missing),
+                .filter(|_| diverged.is_empty() && !is_missing && !is_in_dispute),
             loses: if is_missing {
                 "unknown, because this snapshot can't be restored".into()
+            } else if is_in_dispute {
+                "unknown, because a member has wrong data".into()
             } else {
                 loses(source.revision, known, age, salvages.then_some(&survivors))
             },
