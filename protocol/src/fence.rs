@@ -265,7 +265,7 @@ pub fn may_supply_data(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId)
 
 /// F1: the fence record of `seat_id`, if it is of the present incarnation and attempt. One with a misread log
 /// does not count, because configurations are missing in it.
-fn fence_of_attempt<'a>(
+pub(crate) fn fence_of_attempt<'a>(
     ctrl: &ClusterRecord,
     records: &'a Records,
     seat_id: SeatId,

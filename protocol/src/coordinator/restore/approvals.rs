@@ -103,6 +103,7 @@ impl ClusterView<'_> {
         // The revisions of a doubtful snapshot need not be comparable.
         let loss = match (reason, loss) {
             (ApprovalReason::Doubt, 0) => "any writes that it lacks are lost".into(),
+            (_, 0) if let Some(unknown) = self.describe_damaged_data() => unknown,
             _ => loss_text(loss),
         };
         let text = format!("{why}; revision {revision} is restored, and {loss}");
@@ -249,10 +250,12 @@ impl ClusterView<'_> {
             && self.ctrl.members.iter().any(|it| self.unreadable_vote(it.seat_id).is_some())
         {
             (ApprovalReason::Loss, "a vote can't be read, so the loss may exceed REQUORUM_MAX_LOSS")
-        } else if self.policy().max_loss.is_some() && self.lost_database().is_some() {
+        } else if self.policy().max_loss.is_some()
+            && (self.lost_database().is_some() || self.gives_up_a_log())
+        {
             (
                 ApprovalReason::Loss,
-                "a database with newer data can't be saved, so the loss may exceed REQUORUM_MAX_LOSS",
+                "a damaged member may have newer data that can't be saved, so the loss may exceed REQUORUM_MAX_LOSS",
             )
         } else {
             return None;

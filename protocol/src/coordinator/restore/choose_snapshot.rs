@@ -439,6 +439,8 @@ impl ClusterView<'_> {
                     loss
                 ))
             );
+            let unknown = self.describe_unknown_loss(&plan.source);
+            let text = unknown.into_iter().fold(text, |text, more| text + "; " + &more);
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
             let commit = change::unless_diverged_since(commit, self.ctrl, self.added());
             return Step::act_with(
@@ -474,6 +476,16 @@ impl ClusterView<'_> {
         alloc::format!("; passed over, since they could not be restored: {}", keys.join(", "))
     }
 
+    /// Why more may be lost than the revisions show.
+    fn describe_unknown_loss(&self, source: &RestoreSource) -> Option<String> {
+        let parked = WaitingFor::Approval(ApprovalReason::Doubt);
+        let mut approved = self.ctrl.approved.iter().filter(|it| it.attempt == self.ctrl.attempt);
+        let doubt = "writes may be lost that only another member or snapshot had";
+        (approved.any(|it| it.parked == parked).then(|| doubt.into()))
+            .or_else(|| self.describe_damaged_data())
+            .or_else(|| self.describe_lost_survivor(source))
+    }
+
     /// No restore takes the data of a removed member by itself, because it may have been replaced for being wrong.
     fn replaced_data_hint(&self, loss: u64) -> Option<String> {
         let seat = crate::old_members::replaced_seat(self.ctrl)?;
@@ -505,7 +517,7 @@ impl ClusterView<'_> {
         let because = self
             .describe_choice(loss)
             .into_iter()
-            .chain(self.describe_lost_logs().or_else(|| self.describe_lost_survivor(&source)))
+            .chain(self.describe_unknown_loss(&source))
             .chain(self.replaced_data_hint(loss))
             .fold(because, |text, more| text + "; " + &more);
         Plan {

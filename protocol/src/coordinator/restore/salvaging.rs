@@ -23,7 +23,7 @@ use crate::{
     mutant::{self, Mutant, WitnessMutant},
     observation::LogSummary,
     reason::{Reason, ReasonCode},
-    registry::{ApprovalReason, Phase, RestoreSource, Salvage, Survivor, WaitingFor},
+    registry::{ApprovalReason, Evidence, Phase, RestoreSource, Salvage, Survivor, WaitingFor},
     source,
     time::Moment,
     vote::Vote,
@@ -318,18 +318,41 @@ impl ClusterView<'_> {
         held.is_none().then_some(seat_id)
     }
 
-    /// Says that writes may be lost which no vote has reported, because at best a database is left of these members.
-    pub(super) fn describe_lost_logs(&self) -> Option<String> {
+    /// The members of which only the log or only the database is usable, unless intact ones have all acknowledged writes.
+    fn with_half_their_data(&self) -> Vec<&str> {
         let standing = fence::fence_status(self.ctrl, self.records);
-        let is_covered = fence::is_intact_half(self.ctrl, self.records) || standing.recoverable;
-        let seats = self.ctrl.seats.iter().filter(|it| self.has_only_database(it.id));
-        let names = Vec::from_iter(seats.map(|it| it.name.as_str()));
-        (!names.is_empty() && !is_covered && self.ctrl.named_source().is_none()).then(|| {
+        // The members of a restore that has not opened have only what its source had.
+        let is_covered = self.ctrl.opened
+            && (fence::is_intact_half(self.ctrl, self.records) || standing.recoverable);
+        if is_covered || self.ctrl.named_source().is_some() {
+            return Vec::new();
+        }
+        let seats = self.ctrl.seats.iter();
+        let seats = seats.filter(|it| self.has_only_database(it.id) || self.has_only_log(it.id));
+        seats.map(|it| it.name.as_str()).collect()
+    }
+
+    /// Says that writes may be lost which no vote has reported.
+    pub(super) fn describe_damaged_data(&self) -> Option<String> {
+        let names = self.with_half_their_data().join(", ");
+        (!names.is_empty()).then(|| {
             alloc::format!(
-                "the last writes may be lost, because no usable log is left on {}",
-                names.join(", ")
+                "the last writes may be lost, because the log or the database is unusable on {names}"
             )
         })
+    }
+
+    /// Whether a log that can't be restored may have writes that no intact member has.
+    pub(super) fn gives_up_a_log(&self) -> bool {
+        self.ctrl.seats.iter().any(|it| self.has_only_log(it.id))
+            && !self.with_half_their_data().is_empty()
+    }
+
+    /// Whether the seat's fence has a log, which etcd can't apply to the database.
+    fn has_only_log(&self, seat_id: SeatId) -> bool {
+        let fence = fence::fence_of_attempt(self.ctrl, self.records, seat_id);
+        self.ctrl.opened
+            && fence.is_some_and(|it| it.kind == Evidence::DataLost && it.log.is_some())
     }
 
     fn has_only_database(&self, seat_id: SeatId) -> bool {
