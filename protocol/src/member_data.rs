@@ -174,7 +174,7 @@ fn ends_too_early(data: &MemberData, member_id: MemberId, reached: Option<Member
 pub(crate) fn why_log_is_cut(data: &MemberData, ran: Option<&MemberHost>) -> Option<String> {
     let (last, applied) = (data.last_index?, data.database.as_ref()?.last.index);
     (last < applied && data.log.owner()?.1 == ran?.member_id).then(|| {
-        format!("the log is cut short: it ends at index {last}, but the database has applied index {applied}")
+        format!("the log is cut short or has a gap: it ends at index {last}, but the database has applied index {applied}")
     })
 }
 

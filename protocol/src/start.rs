@@ -91,6 +91,8 @@ pub struct StartFacts<'a> {
     pub me: &'a Instance,
     /// What its data dir holds.
     pub data: &'a MemberData,
+    /// Damage in its log. etcd might cut the log there, and start without writes that it has acknowledged.
+    pub log_damage: Option<&'a str>,
     /// What its agent has stored.
     pub state: &'a PersistentState,
     /// The reason in [`HOLD_FILE`].
@@ -150,9 +152,10 @@ pub fn decide(facts: &StartFacts<'_>) -> Verdict {
     if !matches!(decision, StartDecision::Start(_)) {
         return Verdict::Decided(decision);
     }
-    let cut = why_log_is_cut(facts.data, facts.state.ran.as_ref()).map(|why| {
+    let damage = facts.log_damage.map(|why| format!("the log is unusable ({why})"));
+    let cut = damage.or_else(|| why_log_is_cut(facts.data, facts.state.ran.as_ref())).map(|why| {
         format!(
-            "{why}, so it counts as lost: the agents replace this member, or restore the cluster"
+            "{why}, so the data counts as lost: the agents replace this member, or restore the cluster"
         )
     });
     if let Some(why) = cut.or_else(|| facts.why_withheld()).or_else(|| facts.why_held()) {
@@ -192,6 +195,7 @@ impl<'a> StartFacts<'a> {
             starter,
             me,
             data,
+            log_damage: None,
             state,
             held_for: None,
             provenance: None,

@@ -38,6 +38,10 @@ pub trait Machine: Send + Sync {
     async fn last_index(&self) -> Option<u64>;
     /// The database of a stopped member; `None` if there is none or it can't be read.
     async fn database(&self) -> Option<MemberDatabase>;
+    /// Describes damage in a stopped member's log that no power cut can have caused.
+    async fn log_damage(&self) -> Option<String> {
+        None
+    }
     /// [`Self::data`] with the last index and the database, for a member that is stopped.
     async fn stopped_data(&self) -> MemberData {
         // The database first: if etcd is started meanwhile, the log must not seem to end before it.

@@ -41,12 +41,21 @@ enum Stores {
     Read(Box<Executor>, Arc<Records>, Arc<AddedFields>),
 }
 
+/// Why a start is decided.
+#[derive(Clone, Copy)]
+enum Occasion<'a> {
+    /// An operator only asks.
+    Question,
+    /// etcd is about to start. It has what a restart means, if that may be a restore.
+    Start(Option<&'a StartDecision>),
+}
+
 /// `reconfigure`: reports whether etcd may start.
 pub(super) async fn report(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
     let (data, state) = read_machine(context, settings).await?;
     let stores = read_stores(context, settings, &state).await;
-    let decision = decide(context, settings, &data, &state, &stores, None).await;
+    let decision = decide(context, settings, &data, &state, &stores, Occasion::Question).await;
     report_decision(decision, Code::Failed, context)
 }
 
@@ -88,11 +97,13 @@ pub async fn decide_for_pod(context: &Context<'_>, settings: &Settings) -> Start
     };
     let with_stores = async {
         let stores = read_stores(context, &settings, &state).await;
-        decide(context, &settings, &data, &state, &stores, None).await
+        decide(context, &settings, &data, &state, &stores, Occasion::Start(None)).await
     };
     let refusal_without = async {
         sleep(POD_PATIENCE).await;
-        match decide(context, &settings, &data, &state, &Stores::Unread, None).await {
+        match decide(context, &settings, &data, &state, &Stores::Unread, Occasion::Start(None))
+            .await
+        {
             StartDecision::Start(_) | StartDecision::Unknown(_) => pending().await,
             no @ (StartDecision::Pending(_) | StartDecision::Fenced(_)) => no,
         }
@@ -136,7 +147,7 @@ async fn decide_once(
             RestartMeans::Resume => None,
         }
     });
-    decide(context, settings, data, state, &stores, restart.as_ref()).await
+    decide(context, settings, data, state, &stores, Occasion::Start(restart.as_ref())).await
 }
 
 async fn decide(
@@ -145,7 +156,7 @@ async fn decide(
     data: &MemberData,
     state: &PersistentState,
     stores: &Stores,
-    restart: Option<&StartDecision>,
+    occasion: Occasion<'_>,
 ) -> StartDecision {
     let joins = |(name, value): &(String, String)| {
         name == "ETCD_INITIAL_CLUSTER_STATE" && value == "existing"
@@ -157,10 +168,15 @@ async fn decide(
         Stores::NotFounded => (Table::NotFounded, None),
         Stores::Read(executor, records, added) => (Table::Read(records, added), Some(&**executor)),
     };
+    let (restart, may_hold) = match occasion {
+        Occasion::Question => (None, false),
+        Occasion::Start(restart) => (restart, true),
+    };
     let mut facts = StartFacts::new(starter, &settings.instance, data, state);
     (facts.name, facts.configured) = (&settings.name, &settings.seats);
     (facts.table, facts.other_dir, facts.restart) = (table, other_dir.as_ref(), restart);
-    decide_at_gate(facts, &*context.factory.machine(settings), &*context.etcd, executor).await
+    decide_at_gate(facts, &*context.factory.machine(settings), &*context.etcd, executor, may_hold)
+        .await
 }
 
 /// `reconfigure --stopped`: records for the agent whether an operator stopped etcd's unit.

@@ -344,6 +344,7 @@ impl Coordinator {
         steps.extend(view.overdue_upload());
         steps.extend(view.member_part());
         steps.extend(view.keep_hold(true));
+        steps.extend(view.examine_unreadable_log());
         steps.extend(view.ask_for_original());
         steps.extend(view.pace_part());
         steps.extend(view.ask_cloud());

@@ -1,8 +1,13 @@
 //! Damages etcd's logs, and leaves the databases sound.
 
 use crate::cluster::{self, exits, get, put, until_prints};
-use sim_drill::{cluster::Cluster, host::Wipe, status::says, verdict::own_view};
-use std::{fs, process::Command};
+use sim_drill::{
+    cluster::Cluster,
+    host::{Host, Wipe},
+    status::says,
+    verdict::own_view,
+};
+use std::{fs, path::PathBuf, process::Command};
 
 /// A cluster without agents whose databases have a write that no snapshot has.
 async fn stopped_after_a_write() -> Cluster {
@@ -38,21 +43,42 @@ async fn a_database_is_restored_if_all_logs_are_damaged() {
     until_prints(&cluster, "history", "the last writes may be lost").await;
 }
 
-/// etcd takes the cut for the end of the log, starts, and skips the next writes.
+/// etcd takes each of these for the end of the log, starts, and skips the next writes.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_database_is_restored_if_all_logs_end_before_it() {
+async fn a_database_is_restored_if_etcd_would_cut_all_logs() {
+    let harms: [fn(&mut Vec<u8>, usize); 3] = [
+        |log, frame| log.truncate(frame + 20),
+        |log, frame| log[frame / 512 * 512..][..512].fill(0),
+        |log, frame| log[frame + 2] = 1, // 64 KiB more
+    ];
     let mut cluster = stopped_after_a_write().await;
-    for host in &cluster.hosts {
+    for (host, harm) in cluster.hosts.iter().zip(harms) {
         host.kill_etcd().expect("it ends");
-        let log = host.data_dir().join("member/wal/0000000000000000-0000000000000000.wal");
-        let bytes = fs::read(&log).expect("a log");
-        let at = bytes.windows(7).position(|it| it == b"unsaved").expect("the last write");
-        fs::write(log, &bytes[..at]).expect("it is cut");
+        let mut bytes = fs::read(first_log(host)).expect("a log");
+        let frame = frame_of_last_write(&bytes);
+        harm(&mut bytes, frame);
+        fs::write(first_log(host), bytes).expect("it is written");
+        exits(host, "reconfigure", 1).await;
     }
     cluster.hosts.iter_mut().for_each(|host| host.start_agent().expect("it starts"));
     cluster.healed(2).await.expect("it is restored");
     assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
     until_prints(&cluster, "history", "the last writes may be lost").await;
+}
+
+fn first_log(host: &Host) -> PathBuf {
+    host.data_dir().join("member/wal/0000000000000000-0000000000000000.wal")
+}
+
+/// The offset of that record's length field.
+fn frame_of_last_write(log: &[u8]) -> usize {
+    let used = &log[..1 << 20];
+    let byte = used.windows(7).rposition(|it| it == b"unsaved").expect("the last write");
+    let after = |at: &usize| {
+        let length = u32::from_le_bytes(log[*at..][..4].try_into().expect("four bytes"));
+        Some(at + 8 + (length as usize).next_multiple_of(8))
+    };
+    std::iter::successors(Some(0), after).take_while(|at| *at <= byte).last().expect("a frame")
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,4 +107,23 @@ async fn an_undo_reads_the_database_beside_a_damaged_or_missing_log() {
     assert!(plan.contains("only the database in"), "{plan}");
     exits(&cluster.hosts[0], "restore --undo --because test --wait", 0).await;
     assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_with_a_damaged_log_is_replaced() {
+    let mut cluster = cluster::cluster().await;
+    // The second is in the header, which names the member.
+    for (victim, at) in [(1, frame_of_last_write as fn(&[u8]) -> usize), (2, |_| 16)] {
+        put(&cluster.hosts[victim], "unsaved").await;
+        let host = &mut cluster.hosts[victim];
+        host.power_off().expect("it ends");
+        let mut bytes = fs::read(first_log(host)).expect("a log");
+        let length = at(&bytes);
+        bytes[length + 2] = 1; // 64 KiB more
+        fs::write(first_log(host), bytes).expect("it is written");
+        host.start_agent().expect("it starts");
+        until_prints(&cluster, "history", &format!("replaces {}", cluster.hosts[victim].name))
+            .await;
+        cluster.healed(1).await.expect("nothing is restored");
+    }
 }

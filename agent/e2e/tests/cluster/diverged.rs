@@ -679,8 +679,7 @@ async fn no_agent_or_gate_starts_a_member_beside_a_rebuilt_majority_with_its_ids
 
     let refusal = cluster::exits(&cluster.hosts[0], "reconfigure", 1).await;
     assert!(says(&refusal, "has quorum at raft index"), "{refusal}");
-    // The agent must find that by itself.
-    std::fs::remove_file(cluster.hosts[0].state_dir().join("start-held")).expect("the gate's hold");
+    assert!(!cluster.hosts[0].state_dir().join("start-held").exists(), "the command only looks");
     cluster.hosts[0].start_agent().expect("it starts");
     let refuses = async |it: &Cluster| {
         let (_, text) = run(&it.hosts[0], &["status"]).await;

@@ -269,6 +269,14 @@ impl Machine for Disk {
         self.on_disk(|disk| Ok(disk.read_last_index().ok().flatten())).await.ok().flatten()
     }
 
+    async fn log_damage(&self) -> Option<String> {
+        let read = self.on_disk(|disk| {
+            let dir = disk.log_dir().ok().filter(|_| disk.read_last_index().is_err());
+            Ok(dir.and_then(|dir| wal::damage(&dir)))
+        });
+        read.await.ok().flatten()
+    }
+
     async fn database(&self) -> Option<MemberDatabase> {
         self.on_disk(|disk| Ok(bolt::read_member(&disk.paths.member().join("snap/db")).ok()))
             .await
@@ -320,7 +328,9 @@ impl Machine for Disk {
             durable::read(&path).map_err(|why| memory_file::failed(&path, &why))
         });
         let first_line = |bytes: Vec<u8>| {
-            String::from_utf8_lossy(&bytes).lines().next().unwrap_or("no reason is given").into()
+            let text = String::from_utf8_lossy(&bytes);
+            let line = text.lines().next().unwrap_or("no reason is given");
+            line.chars().filter(|it| !it.is_control()).take(500).collect()
         };
         read.await.map_or_else(|why| Some(why.to_string()), |it| it.map(first_line)).into()
     }

@@ -180,9 +180,9 @@ impl Gate {
         state: &PersistentState,
     ) -> Result<(), String> {
         let me = self.instance();
-        let hold = self.disk.read_hold().await;
+        let (hold, damage) = (self.disk.read_hold().await, self.disk.log_damage().await);
         let mut facts = StartFacts::new(starter, &me, data, state);
-        facts.held_for = hold.reason();
+        (facts.held_for, facts.log_damage) = (hold.reason(), damage.as_deref());
         match start::decide(&facts).alone() {
             StartDecision::Start(_) => Ok(()),
             StartDecision::Pending(why)

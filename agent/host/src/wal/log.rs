@@ -135,7 +135,7 @@ pub(crate) fn summary_in(dir: &Path, snap: &Path) -> Result<LogSummary, WalError
     })
 }
 
-/// Index of the last entry in a stopped member's log, read from its last file alone. `None`:
+/// Index of the last entry that etcd would keep of a stopped member's log, read from its last file alone. `None`:
 /// `etcdutl snapshot restore` has just made the log. Then its indexes begin anew, whatever the member had
 /// before.
 ///
@@ -147,12 +147,11 @@ pub fn last_index(member: &Path) -> Result<Option<u64>, WalError> {
 
 /// The same for the log in `dir`.
 pub(crate) fn last_index_in(dir: &Path) -> Result<Option<u64>, WalError> {
-    let mut files = wal::files(dir)?;
-    let file = files.split_off(files.len() - 1);
+    let files = wal::files(dir)?;
     // the file's name gives the index of the next entry
-    let mut last = file.first().map_or(0, |file| file.index.saturating_sub(1));
+    let mut last = files.last().map_or(0, |file| file.index.saturating_sub(1));
     let (mut received, mut state) = (0, HardState::default());
-    wal::read(&file, |kind, data| {
+    wal::read_last_file(&files, |kind, data| {
         match kind {
             WalRecordKind::Entry => {
                 last = WalEntry::parse(data).map_err(|why| malformed("entry", why))?.at.index

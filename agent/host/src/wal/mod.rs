@@ -183,6 +183,41 @@ pub(super) fn read(
 /// As [`read`], and names the file of each record.
 pub(super) fn read_by_file<'a>(
     files: &'a [WalFile],
+    visit: impl FnMut(&'a WalFile, WalRecordKind, &[u8]) -> Result<Flow, WalError>,
+) -> Result<u32, WalError> {
+    read_until(files, End::Torn, visit)
+}
+
+/// Reads the last of `files` as far as etcd would keep it.
+pub(super) fn read_last_file(
+    files: &[WalFile],
+    mut visit: impl FnMut(WalRecordKind, &[u8]) -> Result<Flow, WalError>,
+) -> Result<u32, WalError> {
+    let last = &files[files.len().saturating_sub(1)..];
+    read_until(last, End::Gap, |_, kind, data| visit(kind, data))
+}
+
+/// Describes damage in the last file of the log in `dir` that no power cut can have caused. etcd takes much of it, such
+/// as a wrong length, for a torn record: it cuts the log there, and starts.
+pub(crate) fn damage(dir: &Path) -> Option<String> {
+    match read_last_file(&files(dir).ok()?, |_, _| Ok(Flow::Continue)) {
+        Err(WalError::Damaged(why)) => Some(why),
+        Ok(_) | Err(WalError::Unread(_)) => None,
+    }
+}
+
+/// What may end a log besides its last record.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    /// A torn record, after which nothing was written.
+    Torn,
+    /// Also one with data behind it. Either a power cut has left only the later sectors of a write, or a block is lost.
+    Gap,
+}
+
+fn read_until<'a>(
+    files: &'a [WalFile],
+    end: End,
     mut visit: impl FnMut(&'a WalFile, WalRecordKind, &[u8]) -> Result<Flow, WalError>,
 ) -> Result<u32, WalError> {
     let mut crc = 0;
@@ -200,7 +235,7 @@ pub(super) fn read_by_file<'a>(
                 {
                     return Ok(crc);
                 }
-            } else if frames.is_torn(&body)? {
+            } else if frames.is_torn(&body) && (end == End::Gap || frames.rest_is_zero()?) {
                 break;
             } else {
                 let why = if record.is_some() { "checksum mismatch" } else { "it can't be parsed" };
@@ -342,16 +377,16 @@ impl<'a> Frames<'a> {
         Ok(())
     }
 
-    /// Whether a bad record was left by a write that a kill or a power loss interrupted. Then it is the last
-    /// thing in the log's last file, it is cut by the file's end or has a sector of zeros in it
+    /// Whether a bad record was left by a write that a kill or a power loss interrupted. Then it is in
+    /// the log's last file, it is cut by the file's end or has a sector of zeros in it
     /// ([SRC] decoder.go isTornEntry), and its beginning is that of a record of exactly this length. Without
     /// the last condition, a flipped bit in a length would pass for the end of the log.
-    fn is_torn(&mut self, body: &[u8]) -> Result<bool, WalError> {
+    fn is_torn(&self, body: &[u8]) -> bool {
         let misses = self.is_cut || self.sectors(body).any(is_zero);
         let written =
             self.sectors(body).take_while(|sector| !is_zero(sector)).map(<[u8]>::len).sum();
         let begins = can_begin_record(&body[..written], self.stated_length);
-        Ok(self.is_last && misses && begins && self.rest_is_zero()?)
+        self.is_last && misses && begins
     }
 
     /// The body, split where the disk's sectors end.

@@ -213,6 +213,7 @@ const ROWS: &[Row] = &[
             let log = found.logs().pop().expect("a log file");
             // the length of a record of 2 KiB, of which only the first sector reached the disk
             let mut torn = 2048_u64.to_le_bytes().to_vec();
+            torn.extend([0x08, 2, 0x10, 1, 0x1a, 0xf9, 0x0f]); // type, checksum, 2041 bytes of data
             torn.resize(100, 0x08);
             overwrite(&log, used(&log).next_multiple_of(8), &torn);
         },
@@ -250,6 +251,33 @@ const ROWS: &[Row] = &[
             overwrite(&log, used(&log) / 2, &[0x5a; 512]);
         },
         DataState::Damaged,
+    ),
+    (
+        "a record with a wrong length, at which etcd would cut the log",
+        |_, found| {
+            let log = found.logs().pop().expect("a log file");
+            let mut records = logs::records(&fs::read(&log).expect("a log"));
+            records.truncate(records.len() - 3);
+            overwrite(&log, logs::file(&records).len() as u64 + 2, &[0x01]);
+        },
+        DataState::Damaged,
+    ),
+    (
+        "a block of zeros in the middle of the log",
+        |origin, found| {
+            // after the index that the agent has recorded
+            let log = found.logs().pop().expect("a log file");
+            let bytes = fs::read(&log).expect("a log");
+            let last = || agent_host::wal::log::last_index(&found.data().join("member"));
+            let mut blocks = (1..used(&log) / 512 - 1).map(|it| it * 512);
+            let is_late = blocks.any(|at| {
+                overwrite(&log, 0, &bytes[..logs::used(&bytes)]);
+                overwrite(&log, at, &[0; 512]);
+                last().is_ok_and(|it| it > Some(origin.reached))
+            });
+            assert!(is_late, "the log is read up to the gap");
+        },
+        DataState::OlderCopy,
     ),
     (
         "all log files deleted, the database left",

@@ -42,6 +42,8 @@ impl Executor {
         let starter = Starter::Gate { joins: false };
         let mut facts = StartFacts::new(starter, &self.config.instance, data, state);
         (facts.name, facts.table) = (&self.config.name, Table::Read(&records, &added));
-        Ok(Some(decide_at_gate(facts, &*self.ports.machine, &*self.ports.etcd, Some(self)).await))
+        Ok(Some(
+            decide_at_gate(facts, &*self.ports.machine, &*self.ports.etcd, Some(self), true).await,
+        ))
     }
 }

@@ -9,18 +9,21 @@ use protocol::{
 };
 
 /// Decides about a start that no agent has asked for. Reads the data's provenance and the peers' answers, which `facts`
-/// lack. `stores` writes to the lock table, if that was read.
+/// lack. `stores` writes to the lock table, if that was read. `may_hold`: `false` if an operator only asks, perhaps with
+/// other settings than the node's.
 pub async fn decide_at_gate(
     facts: StartFacts<'_>,
     machine: &dyn Machine,
     etcd: &dyn Etcd,
     stores: Option<&Executor>,
+    may_hold: bool,
 ) -> StartDecision {
     let provenance = machine.provenance(None).await;
-    let hold = machine.read_hold().await;
+    let (hold, damage) = (machine.read_hold().await, machine.log_damage().await);
     let answers;
     let mut facts: StartFacts<'_> = facts; // for a shorter lifetime
     (facts.provenance, facts.held_for) = (provenance.as_ref(), hold.reason());
+    facts.log_damage = damage.as_deref();
     let mut verdict = start::decide(&facts);
     if let Verdict::AskPeers(urls) = verdict {
         answers = peers::ask(etcd, urls, facts.data.log == LogState::Missing).await;
@@ -28,7 +31,7 @@ pub async fn decide_at_gate(
         verdict = start::decide(&facts);
     }
     // No agent may be running, so a gate leaves what it has found for the next one. Only an agent ends a hold.
-    if let Some(why) = facts.hold().filter(|_| facts.held_for.is_none()) {
+    if let Some(why) = facts.hold().filter(|_| may_hold && facts.held_for.is_none()) {
         hold_starts(machine, &why).await;
     }
     if let (Verdict::RecordFirst(why, write), Table::Read(records, _)) = (&verdict, facts.table)

@@ -154,16 +154,18 @@ impl Executor {
         Ok(Outcome::Ok)
     }
 
-    /// Checks again whether a new member may start on an empty data directory: the data volume may have been
-    /// unmounted since the coordinator decided. Under systemd the gate checks the same; without systemd there
-    /// is no gate.
+    /// Checks what the coordinator can't know: the log may be damaged, and the volume of a new member may have been
+    /// unmounted since it decided. Without systemd there is no gate that would.
     async fn check_start_allowed(&self, start: &StartEtcd) -> Result<(), Failure> {
-        if start.join.is_none() {
+        let machine = &self.ports.machine;
+        let damage = machine.log_damage().await;
+        if start.join.is_none() && damage.is_none() {
             return Ok(());
         }
-        let machine = &self.ports.machine;
         let (data, memory) = (machine.data().await, machine.memory().await?);
-        let facts = StartFacts::new(Starter::Agent(start), &self.config.instance, &data, &memory);
+        let mut facts =
+            StartFacts::new(Starter::Agent(start), &self.config.instance, &data, &memory);
+        facts.log_damage = damage.as_deref();
         match start::decide(&facts).alone() {
             StartDecision::Start(_) => Ok(()),
             StartDecision::Pending(text)

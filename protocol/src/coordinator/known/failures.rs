@@ -3,6 +3,7 @@
 
 use crate::{
     cluster::Digest,
+    coordinator::known::machine::STARTS_IN_VAIN,
     coordinator::known::volatile_state::{VolatileState, is_final_snapshot},
     effect::{DataEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
     event::{Failure, FailureKind},
@@ -171,7 +172,12 @@ impl VolatileState {
                 // etcd reads its log only when it starts, so it may have been running with the damage.
                 self.machine.opened_data.take_if(|(_, verdict)| *verdict == EtcdVerdict::Started);
             }
-            MachineEffect::Start(_) => {
+            MachineEffect::Start(start) => {
+                // Only its log keeps the agent from starting a member that has one, so that is examined next.
+                if kind == FailureKind::Bad && start.join.is_none() {
+                    self.etcd.starts = self.etcd.starts.max(STARTS_IN_VAIN);
+                    self.machine.opened_data.take_if(|(_, it)| *it == EtcdVerdict::Started);
+                }
                 // etcd may have run for a moment, unless the start was refused.
                 self.etcd.unstarted.take_if(|_| kind != FailureKind::Bad);
                 self.machine.mark_changed(now);

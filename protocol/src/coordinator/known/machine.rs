@@ -13,6 +13,9 @@ use crate::{
 };
 use alloc::{string::String, vec::Vec};
 
+/// How many starts of etcd may fail before its data is examined.
+pub(crate) const STARTS_IN_VAIN: u32 = 2;
+
 /// This machine and its data dir as they were last observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct MachineHistory {

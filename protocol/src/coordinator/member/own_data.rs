@@ -6,16 +6,16 @@
 
 use crate::{
     change,
-    coordinator::cluster_view::{ClusterView, Step},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        known::machine::STARTS_IN_VAIN,
+    },
     effect::{DataEffect, Effect, MachineEffect, TableEffect},
     member_data::{DataState, EtcdVerdict, ExpectedData, classify, why_log_is_cut},
     mutant::{self, Mutant},
     observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
 };
-
-/// How many starts of etcd may fail before its data is examined.
-const STARTS_IN_VAIN: u32 = 2;
 
 impl ClusterView<'_> {
     /// Whether etcd opened the data that is in place.
@@ -98,6 +98,12 @@ impl ClusterView<'_> {
                 "tests a copy of the data, to see whether etcd can open it",
             ),
         ))
+    }
+
+    /// Examines a log that can't be read. No start is tried with it, so none fails.
+    pub(crate) fn examine_unreadable_log(&self) -> Option<Step> {
+        let is_unreadable = matches!(self.data().log, LogState::Unreadable(_));
+        self.examine_data().filter(|_| is_unreadable && self.ran_here())
     }
 
     /// Whether etcd was started several times without ever answering.

@@ -237,7 +237,9 @@ impl Sim {
             self.changed(change, &before, &after);
             self.check_survivor_first(&before, &after, &added);
             self.check_new_fence(change, &before, &after);
-            if let Some(old) = before.ctrl.as_ref().filter(|_| added.has_witness()) {
+            // The repair of an older table raises the incarnation too.
+            let may_fail_over = added.has_witness() && change.name != "repair";
+            if let Some(old) = before.ctrl.as_ref().filter(|_| may_fail_over) {
                 self.note_failover(old, addition.is_some());
             }
         }
@@ -368,6 +370,9 @@ impl Sim {
         {
             self.history.count("a disk changed under a start");
             return bad(&why);
+        }
+        if self.machines[machine].has_damaged_log() {
+            return bad("the log is unusable");
         }
         if self.machines[machine].dir().spoiled {
             return Outcome::Ok; // etcd started, and ended at once

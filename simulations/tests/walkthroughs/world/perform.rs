@@ -292,6 +292,9 @@ impl World {
         if self.faults[machine].broken {
             return unavailable("etcd ends at once");
         }
+        if here.has_damaged_log() {
+            return bad("the log is unusable");
+        }
         if here.dir().spoiled || self.faults[machine].crashes {
             return Outcome::Ok; // it was started and has ended again
         }

@@ -6,13 +6,18 @@
 //! etcd has many messages for damaged data, and they change with each version. So if etcd exits on the copy, the
 //! same program is started on an empty directory on the same disk. If that works, the data was the cause. This
 //! proves damage only if the same minor version wrote the data: another version may refuse intact data.
+//!
+//! A log with [damage](wal::damage) is refused without a try, because etcd may cut it short and start.
 
 use super::{
     failures::{blocking, reported_version},
     salvage::StoppedMember,
     scratch_member::{ScratchDir, ScratchError, ScratchMember, clear},
 };
-use crate::etcd::db::bolt::{Database, minor_version};
+use crate::{
+    etcd::db::bolt::{Database, minor_version},
+    wal,
+};
 use agent_ports::snapshots::SnapshotError;
 use std::path::Path;
 
@@ -32,6 +37,10 @@ pub(crate) async fn check_starts(
     member: &StoppedMember,
     scratch: &Path,
 ) -> Result<(), SnapshotError> {
+    let log = member.log.clone();
+    if let Some(why) = blocking(move || Ok(wal::damage(&log))).await? {
+        return Err(SnapshotError::Bad(why));
+    }
     let leftovers = scratch.to_owned();
     blocking(move || clear(&leftovers, PREFIX)).await?;
     let copy = ScratchDir::make(scratch, PREFIX)?;
