@@ -77,6 +77,8 @@ pub(crate) struct EtcdHistory {
     pub(crate) disarmed: Option<Moment>,
     /// When this agent last committed an empty entry.
     pub(crate) empty_entry: Option<Moment>,
+    /// The voters that etcd had listed before that entry.
+    pub(crate) voters_before_entry: Vec<MemberId>,
     /// When the last seal that succeeded began.
     pub(crate) sealed: Option<Moment>,
     pub(crate) pings: Option<Pings>,

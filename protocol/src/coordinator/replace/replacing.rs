@@ -345,7 +345,14 @@ impl ClusterView<'_> {
     }
 
     fn promote(&self, op: &Operation, at_seat: Option<&ListedMember>) -> Option<Step> {
-        if at_seat.is_some_and(|member| !member.learner) {
+        if let Some(voter) = at_seat.filter(|member| !member.learner) {
+            // Fences that block an even number of voters need not block those before. So these stay on record until a
+            // quorum has synced the commit index of the promotion, which etcd does only with the next entry.
+            let is_even = self.ctrl.intent.as_ref().is_some_and(|it| it.len().is_multiple_of(2));
+            if is_even && !self.core.known.etcd.voters_before_entry.contains(&voter.id) {
+                let text = "commits an empty raft entry, so that no restart forgets the promotion";
+                return Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Replacing, text);
+            }
             let mut members = self.ctrl.intent.clone().unwrap_or_default();
             if mutant::is(Mutant::PromoteUnintended) {
                 let id = op.added.unwrap_or(MemberId(0));
