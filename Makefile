@@ -165,17 +165,12 @@ test-processes: test-processes-short
 test-seeds:
 	$(IDLE) target/proof/simulate --seeds 100
 	$(IDLE) target/proof/simulate --seeds 40 --production --members 3
-	$(IDLE) target/proof/simulate --seeds 1 --from 928753126754 --production
 	$(IDLE) target/proof/simulate --seeds 100 --from 1000000000 --manual-work
 	for profile in $(PROFILES); do \
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 60 --from $(NEW_SEEDS) && \
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 12 --from $$(($(NEW_SEEDS) + 60)) --lock s3 && \
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 2 --from $$(($(NEW_SEEDS) + 72)) --production || exit 1; \
 	done
-	for seed in 17990000000654 17990000001202 18200000000178; do $(IDLE) target/proof/simulate --profile witness --seeds 1 --from $$seed || exit 1; done
-	$(IDLE) target/proof/simulate --profile default --seeds 1 --from 18200000000783
-	$(IDLE) target/proof/simulate --profile witness --seeds 1 --from 18300000001384 --lock s3
-	for seed in 25495 1000608286 1000711330 1000757173 1000758459 1000760492 1000771937 1000772205 1000772342 1000774040 1000776987 1000801574 1000815208 1000850361 2000000000888 2000000005130 2000000005153 2000000006779 2000000010593 2000000014660 2000000015774 2000000015971 2000000016037 2000000016082 2000000024980 2000000028383 2000000043200 2000000046435 2000000050610 2000000050672 2000000057442 2000000064814 2000000088966 1500000000283 1500000012406 1500000016310 1500000026851 1500000401108 1500000415828 3000000000121 3000000000122 3000000000236 3000000001300 3000000011557 3000000011618 3000000015140 3000000015149 3000000022880 3000000028212 3000000028460 3000000033046 3000000033700 3000000043844 3000000043872 3000000054646 3000000200928 3000000704866 3000000731918 3000000732542; do $(IDLE) target/proof/simulate --seeds 1 --from $$seed || exit 1; done
 
 test-explorer: test-seeds
 	$(IDLE) target/proof/explore --members 3

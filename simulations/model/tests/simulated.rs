@@ -1,6 +1,8 @@
 //! **simulated** — what the simulator promises: a seed is one story, seeds that failed once hold for ever,
 //! and what it says it reaches it does reach.
 
+use clap::ValueEnum as _;
+use protocol::lock::LockKind;
 use sim_model::{
     mutation_gate,
     simulate::{Options, Profile, Seed, run, shrink::shrink},
@@ -56,13 +58,23 @@ fn a_profile_selects_its_mode_with_any_seed() {
 fn seeds_that_failed_once_hold() {
     let mut played = 0;
     for line in SEEDS.lines().filter(|line| !line.starts_with('#')) {
-        let mut words = line.splitn(4, ' ');
+        let mut words = line.split(' ');
         let mut number = || words.next().and_then(|word| word.parse::<u64>().ok());
         let (Some(seed), Some(members), Some(minutes)) = (number(), number(), number()) else {
             panic!("{line}: SEED MEMBERS MINUTES and a sentence");
         };
+        let (mut profile, mut pace, mut lock) = (None, Pace::Quick, LockKind::DynamoDb);
+        for flag in words.take_while(|word| word.starts_with("--")) {
+            match flag.split_once('=').unwrap_or((flag, "")) {
+                ("--profile", name) => profile = Some(Profile::from_str(name, false).expect(line)),
+                ("--production", "") => pace = Pace::Production,
+                ("--lock", "s3") => lock = LockKind::S3,
+                _ => panic!("{line}: there is no flag {flag}"),
+            }
+        }
         let members = usize::try_from(members).expect("a handful");
-        let verdict = run::run(Options::drawn(seed, members, Pace::Quick, minutes), false);
+        let options = Options { lock, ..Seed::new(seed, profile).options(members, pace, minutes) };
+        let verdict = run::run_in(profile, options, false);
         assert_eq!(verdict.broken, None, "{line}");
         played += 1;
     }
