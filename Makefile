@@ -12,7 +12,13 @@ drill: tools
 
 # Lists the targets.
 help:
-	@awk '/^# /{ if (!text) text = substr($$0, 3); next } /^[a-z-]+:/ && text { sub(/:.*/, ""); sub(/\. .*/, ".", text); printf "%-16s %s\n", $$0, text } { text = "" }' Makefile
+	@$(TARGETS) | grep -E '^($(FIRST)) '
+	@echo
+	@$(TARGETS) | grep -Ev '^($(FIRST)) '
+
+# Each target that has a comment, with its first sentence. Those that a newcomer needs come first.
+TARGETS = awk '/^\# /{ if (!text) text = substr($$0, 3); next } /^[a-z-]+:/ && text { sub(/:.*/, ""); sub(/\. .*/, ".", text); printf "%-19s %s\n", $$0, text } { text = "" }' Makefile
+FIRST = drill|check|test|build|install|package
 
 # Shows that two nodes or two sites survive the loss of either. Needs no root.
 drill-sites: build
@@ -88,7 +94,7 @@ check: tools
 # Runs the lints, the tests and the main drills. Needs no root, Go or Python.
 test: test-build
 	cargo fmt --all --check
-	$(MAKE) --jobs=2 --output-sync=line test-code test-drills
+	$(MAKE) --jobs=2 test-code test-drills
 
 # Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go, Python and micromamba.
 test-system: test-build
@@ -143,7 +149,7 @@ test-scripts:
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m ruff check --no-cache .ci/api
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m mypy --strict --cache-dir /dev/null .ci/api
 	$(IDLE) .ci/tools-shellcheck
-	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/tools-*
+	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/run .ci/drill-hosts .ci/tools-*
 
 test-processes-short:
 	target/debug/drill snapshots
