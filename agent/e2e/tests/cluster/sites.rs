@@ -3,6 +3,7 @@
 
 use crate::cluster::{bucket, etcd_dir, exits, program, put, run, until_prints};
 use agent_ports::object_store::ObjectStore as _;
+use etcd_client::PutOptions;
 use protocol::lock::LockKind;
 use serde_json::Value;
 use sim_drill::{
@@ -99,6 +100,33 @@ impl Sites {
     }
 }
 
+/// A lock whose holder never renews its lease.
+struct HeldLock {
+    lease: i64,
+    revision: i64,
+}
+
+impl HeldLock {
+    const TTL: i64 = 600;
+
+    async fn take(host: &Host) -> Self {
+        let mut etcd = verdict::connect_patiently(&host.client_url).await.expect("etcd");
+        let lease = etcd.lease_grant(Self::TTL, None).await.expect("granted").id();
+        let put = etcd.put("lock", "", Some(PutOptions::new().with_lease(lease))).await;
+        Self { lease, revision: put.expect("written").header().expect("a header").revision() }
+    }
+
+    /// docs/guides/two-sites.md#what-clients-notice
+    async fn check(&self, host: &Host) {
+        let found = crate::cluster::read(host, "lock").await;
+        let key = &found.kvs()[0];
+        assert_eq!((key.lease(), key.create_revision()), (self.lease, self.revision));
+        let mut etcd = verdict::connect_patiently(&host.client_url).await.expect("etcd");
+        let lease = etcd.lease_time_to_live(self.lease, None).await.expect("it answers");
+        assert_eq!(lease.granted_ttl(), Self::TTL);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn either_of_two_nodes_goes_on_alone() {
     let mut sites = Sites::of(started(&options(2)).await).await;
@@ -107,7 +135,9 @@ async fn either_of_two_nodes_goes_on_alone() {
             exits(&sites.cluster.hosts[0], &format!("witness on --prefer {names}"), 12).await;
         assert!(says(&said, why), "{said}");
     }
+    let lock = HeldLock::take(&sites.cluster.hosts[1]).await;
     sites.lose(1).await;
+    lock.check(&sites.cluster.hosts[0]).await;
     until_prints(&sites.cluster, "status", "the loss of etcd2, but not of etcd1").await;
     until_prints(&sites.cluster, "metrics", r#"requorum_site_may_fail{site="etcd1"} 0"#).await;
     sites.bring_back(1).await;
