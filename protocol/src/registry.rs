@@ -341,7 +341,7 @@ pub struct Fence {
     pub attempt: u64,
     /// The evidence.
     pub kind: Evidence,
-    /// The machine that wrote it, or that it is about.
+    /// The fenced machine.
     pub instance: Instance,
     /// The member's log after the stop, if `kind` is `Consent` and the log can be read. If the data has been
     /// lost since, this is what an earlier attempt read.

@@ -91,7 +91,7 @@ impl Bundle {
         serde_json::to_string(self).map_err(|why| why.to_string())
     }
 
-    pub(super) fn seal(
+    pub(super) fn encrypt(
         &self,
         (uid, name): (&str, &str),
         key: &[u8],
@@ -107,21 +107,21 @@ impl Bundle {
         };
         let encryptor = age::Encryptor::with_recipients(recipients.iter().map(|it| it as _))
             .map_err(|why| why.to_string())?;
-        let sealed = encryptor.wrap_output(Vec::new()).and_then(|mut writer| {
+        let encrypted = encryptor.wrap_output(Vec::new()).and_then(|mut writer| {
             writer.write_all(&serde_json::to_vec(&envelope)?)?;
             writer.finish()
         });
-        sealed.map_err(|why| why.to_string())
+        encrypted.map_err(|why| why.to_string())
     }
 
     /// `trusted`: the fingerprints of the keys that may have signed it.
     pub(super) fn open(
-        sealed: &[u8],
+        encrypted: &[u8],
         (uid, name): (&str, &str),
         identities: &[Identity],
         trusted: &[String],
     ) -> Result<Self, Rejection> {
-        let decryptor = age::Decryptor::new_buffered(sealed).map_err(|_| Rejection::Damaged)?;
+        let decryptor = age::Decryptor::new_buffered(encrypted).map_err(|_| Rejection::Damaged)?;
         let plain = decryptor
             .decrypt(identities.iter().map(|it| it as _))
             .map_err(|_| Rejection::OtherIdentity)?;
@@ -199,16 +199,16 @@ mod tests {
         let (own, other, name) = ([Identity::generate()], [Identity::generate()], ("uid", "cp1/1"));
         let bundle =
             Bundle { files: [("/ca.key".into(), Base64(key.clone()))].into(), ..Bundle::default() };
-        assert!(bundle.seal(name, &key, &[]).is_err());
-        let [sealed, forged] = [key, other_key]
-            .map(|key| bundle.seal(name, &key, &[own[0].to_public()]).expect("sealed"));
-        assert!(Bundle::open(&sealed, name, &own, &trusted) == Ok(bundle));
+        assert!(bundle.encrypt(name, &key, &[]).is_err());
+        let [encrypted, forged] = [key, other_key]
+            .map(|key| bundle.encrypt(name, &key, &[own[0].to_public()]).expect("encrypted"));
+        assert!(Bundle::open(&encrypted, name, &own, &trusted) == Ok(bundle));
         for (bytes, name, identities, why) in [
-            (&sealed[..], name, &other, Rejection::OtherIdentity),
+            (&encrypted[..], name, &other, Rejection::OtherIdentity),
             (&forged, name, &own, Rejection::OtherSigner),
-            (&sealed, ("uid", "cp1/2"), &own, Rejection::OtherSigner),
-            (&sealed, ("other", "cp1/1"), &own, Rejection::OtherSigner),
-            (&sealed[..sealed.len() - 1], name, &own, Rejection::Damaged),
+            (&encrypted, ("uid", "cp1/2"), &own, Rejection::OtherSigner),
+            (&encrypted, ("other", "cp1/1"), &own, Rejection::OtherSigner),
+            (&encrypted[..encrypted.len() - 1], name, &own, Rejection::Damaged),
         ] {
             assert_eq!(Bundle::open(bytes, name, identities, &trusted).err(), Some(why));
         }

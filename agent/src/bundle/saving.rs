@@ -135,11 +135,11 @@ impl BundleSaver {
         if !last.ends_with(&ending) {
             let time = executor.ports.clock.unix().max(time.saturating_add(1));
             let name = format!("{}/{time}{ending}", executor.config.name);
-            let sealed = bundle.seal((&uid, &name), &key, &recipients)?;
+            let encrypted = bundle.encrypt((&uid, &name), &key, &recipients)?;
             let put = executor
                 .ports
                 .store
-                .put_if_absent(&(executor.keys(&uid).under(FOLDER) + &name), sealed)
+                .put_if_absent(&(executor.keys(&uid).under(FOLDER) + &name), encrypted)
                 .await;
             if put.map_err(|why| why.to_string())? == PutOutcome::Conflict {
                 return Err(format!("the bundle {name} exists already"));

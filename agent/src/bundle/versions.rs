@@ -105,12 +105,13 @@ impl Versions {
         let (identities, mut all, mut newer) =
             (identities(&credentials.identity), Vec::new(), None);
         while let Some((saved, name, object)) = objects.next().await {
-            let sealed = match object {
+            let encrypted = match object {
                 Ok(Some(object)) => object.bytes,
                 Ok(None) | Err(StoreError::Bad(_)) => Vec::new(),
                 Err(why) => return Err(store_problem("the bucket", &why)),
             };
-            match Bundle::open(&sealed, (&catalog.uid, &name), &identities, &credentials.trusted) {
+            match Bundle::open(&encrypted, (&catalog.uid, &name), &identities, &credentials.trusted)
+            {
                 Ok(bundle) => all.push(Version { name, saved, bundle }),
                 Err(why) => newer = newer.max(all.is_empty().then_some(why)),
             }

@@ -286,7 +286,7 @@ pub(super) fn node_config_with_keys(settings: &Settings) -> Result<NodeConfig, P
     let node_config = node_config(settings);
     let Some(file) = &settings.snapshot_keys.identity_file else { return Ok(node_config) };
     let proven = node_config.snapshot_keys.clone().with_identity_file(file);
-    let seal = proven.map_err(|why| {
+    let snapshot_keys = proven.map_err(|why| {
         let file = file.display();
         let text = format!(
             "REQUORUM_SNAPSHOT_IDENTITY_FILE {file} can't decrypt the snapshots of this node"
@@ -296,7 +296,7 @@ pub(super) fn node_config_with_keys(settings: &Settings) -> Result<NodeConfig, P
                      REQUORUM_SNAPSHOT_RECIPIENTS");
         Problem::new(Code::Usage, text).because(why).next(recipient)
     })?;
-    Ok(NodeConfig { snapshot_keys: seal, ..node_config })
+    Ok(NodeConfig { snapshot_keys, ..node_config })
 }
 
 /// The configuration of this node without the keys that decrypt snapshots.

@@ -161,7 +161,7 @@ mod tests {
             (encrypted.recipients.len(), &encrypted.recipients[0]),
             (2, &identity.to_public())
         );
-        let before = keys(&set(&[(with, "/etc/key")])).expect("for what was sealed before");
+        let before = keys(&set(&[(with, "/etc/key")])).expect("for what was encrypted before");
         assert!(before.recipients.is_empty());
         for (pairs, named) in [
             (vec![(to, one.as_str())], with),

@@ -149,7 +149,7 @@ pub fn parse_pack_index(trailer: &PackTrailer, bytes: &[u8]) -> Result<Pack, Wir
         )));
     }
     if !is_lean(bytes) {
-        let text = "the pack's index holds more lists and maps than a pack has runs";
+        let text = "the snapshot's index is damaged: it has too many entries";
         return Err(WireError(text.into()));
     }
     parse_file("pack", (bytes, bytes.len()), VERSION..=VERSION, |at| {

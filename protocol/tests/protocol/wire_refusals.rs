@@ -335,7 +335,7 @@ fn a_file_that_is_too_long_is_refused_before_it_is_parsed() {
         assert_eq!(padded(2000), Ok(subject.full.clone()), "{}: unknown fields", subject.name);
         let refused = padded(2 << 20).expect_err(subject.name);
         let why =
-            if subject.name == "pack" { "more lists and maps" } else { "more than the limit of" };
+            if subject.name == "pack" { "too many entries" } else { "more than the limit of" };
         assert!(refused.contains(why), "{refused}");
     }
 }

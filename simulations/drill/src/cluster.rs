@@ -147,7 +147,7 @@ impl Cluster {
         let ips = free_ips(options.members)?;
         let mut shared = shared_env(options, &stores, &ips);
         if options.sealed {
-            shared.extend(sealed_env(dir.path())?);
+            shared.extend(encryption_env(dir.path())?);
         }
         let mut hosts = Vec::new();
         for (index, ip) in ips.iter().enumerate() {
@@ -450,7 +450,7 @@ fn shared_env(
 }
 
 /// The settings for encrypted snapshots, and a file with the key.
-fn sealed_env(dir: &Path) -> Result<[(String, String); 2], Trouble> {
+fn encryption_env(dir: &Path) -> Result<[(String, String); 2], Trouble> {
     let identity = Identity::generate();
     let file = dir.join("identity.age");
     std::fs::write(&file, identity.to_string().expose_secret())

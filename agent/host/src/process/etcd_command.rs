@@ -80,8 +80,7 @@ impl ExecConfig {
         configured.map(|(_, value)| value.clone())
     }
 
-    /// Whether this start is part of a restore, in which the agents compare the members: one in quarantine, the next
-    /// one, or the first one of a prepared member.
+    /// Whether this start is quarantined, ends a quarantine, or first runs prepared data. The agents compare such members.
     pub(crate) fn is_in_restore(&self, start: &StartEtcd) -> bool {
         let is_prepared = || {
             let belongs = SwapPaths::new(&self.data_dir, self.log_dir()).belongs().ok().flatten();

@@ -49,7 +49,7 @@ async fn an_agent_replaces_any_object_at_the_key_of_its_vote() {
 #[tokio::test]
 async fn an_agent_replaces_an_unreadable_object_at_the_key_of_its_vote() {
     let fakes = FakePorts::new(1);
-    fakes.put(vote_key(0), b"sealed".to_vec());
+    fakes.put(vote_key(0), b"encrypted".to_vec());
     fakes.make_unreadable(vote_key(0));
     let exchanged = fakes.executor().exchange_votes(UID, Some(&vote(0)), None).await;
     assert!(exchanged.is_ok(), "{exchanged:?}");

@@ -1,5 +1,5 @@
-//! Writes what [`protocol::restart`] demands for an operator's stop or start, and repeats that until there is a
-//! decision. If a write got no answer, reading the records again shows whether it was applied.
+//! Records an operator's stop or start as [`protocol::restart`] decides, and retries until the outcome is known.
+//! If a write got no answer, reading the records again shows whether it was applied.
 
 use crate::driver::{executor::Executor, perform};
 use protocol::{

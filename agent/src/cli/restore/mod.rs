@@ -249,7 +249,7 @@ async fn restore_without(
             break;
         }
         render::notice(&shown, context.output);
-        confirm("can these machines never boot again?", "nothing was changed", context.output)
+        confirm("are these machines permanently destroyed?", "nothing was changed", context.output)
             .await?;
         confirmed = Some(shown);
     }

@@ -87,7 +87,10 @@ impl ClusterView<'_> {
             return Some((format!("the membership change of {name} (stage {stage})"), since));
         }
         if self.is_at_rest() && self.quorum_is_proven() && self.await_seal().is_some() {
-            return Some(("the seal of the voters, before which no node rejoins,".into(), since));
+            return Some((
+                "making the voters ready for a failover, before which no node rejoins,".into(),
+                since,
+            ));
         }
         if let (NextStep::Replace(name), _) = self.next() {
             let seat_id = ctrl.seat_named(&name)?.id;

@@ -116,7 +116,7 @@ impl ClusterView<'_> {
         let cut = why_log_is_cut(self.data(), self.mine.ran.as_ref());
         let text = match self.data_state() {
             DataState::OlderCopy if let Some(why) = cut => {
-                alloc::format!("{why}; etcd is not started on it, and it counts as lost and is kept")
+                alloc::format!("{why}; the data is unusable, and its files are kept")
             }
             DataState::OlderCopy if self.is_of_an_older_incarnation() => {
                 "the data dir is an older copy, from before the last restore; etcd is not started on it, \
@@ -131,12 +131,12 @@ impl ClusterView<'_> {
                 self.mine.reached.map_or(0, |reached| reached.index)
             ),
             DataState::Damaged => {
-                "etcd refuses this data, and a copy of it too; it counts as lost and is kept".into()
+                "etcd can open neither this data nor a copy of it; it is unusable, and its files are kept".into()
             }
             DataState::VolumeAway if self.held().is_some() && self.is_of_an_older_incarnation() => {
                 alloc::format!(
-                    "the last restore put the member on another file system, and this one holds older data or \
-                     another cluster's: mount the volume used for that restore. If it is gone, mount an empty one, \
+                    "the wrong volume is mounted: mount the one that the last restore used. \
+                     If it is gone, mount an empty one, \
                      or while the cluster has quorum run `requorum replace {}`",
                     self.core.me.name
                 )
@@ -193,7 +193,7 @@ impl ClusterView<'_> {
         Step::act(
             MachineEffect::StoreRan(ran.clone()),
             ReasonCode::AllWell,
-            "records the incarnation of its data on the volume",
+            "notes on the volume which incarnation this data belongs to",
         )
     }
 }

@@ -241,7 +241,7 @@ impl ClusterView<'_> {
         let (reason, why) = if self.is_failover()
             && !self.reaches(proposal.revision, self.core.known.votes.highest_revision())
         {
-            (ApprovalReason::Loss, "a member has reported writes that the logs of this half lack")
+            (ApprovalReason::Loss, "a member has reported writes that the logs of this site lack")
         } else if self.policy().mode != Mode::Automatic && !is_requested {
             (ApprovalReason::Ask, "REQUORUM_MODE requires approval")
         } else if self.policy().max_loss.is_some_and(|limit| proposal.loss > limit) {

@@ -133,7 +133,7 @@ impl ClusterView<'_> {
         }
         if !empty && !ready {
             let known = &self.core.known;
-            // Once clients are served, the plan stays, and the other members have all that the snapshot had.
+            // After the opening, a replacement can copy the data from the peers.
             let is_unreadable = known.plans.unable.contains(&digest) && known.shortage().is_none();
             let text = if is_unreadable && self.ctrl.phase == Phase::Healing {
                 alloc::format!(

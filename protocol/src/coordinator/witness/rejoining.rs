@@ -44,12 +44,15 @@ impl ClusterView<'_> {
         let is_due =
             ctrl.op.is_none() && ctrl.drift.is_none() && ctrl.members.len().is_multiple_of(2);
         ctrl.intent.as_ref().filter(|_| is_due)?;
-        Step::wait(ReasonCode::Replacing, "waits until the last removal is sealed")
+        Step::wait(
+            ReasonCode::Replacing,
+            "waits until the remaining voters are ready for a failover",
+        )
     }
 
     /// The same for a command. The code `Pace` tells the caller to retry it.
     pub(crate) fn refuse_before_seal(&self) -> Option<Reason> {
-        let text = "the last removal is not sealed yet: run this again in a moment";
+        let text = "the voters are not ready for a failover yet after the last removal: run this again in a moment";
         self.await_seal().map(|_| Reason::new(ReasonCode::Pace, text))
     }
 

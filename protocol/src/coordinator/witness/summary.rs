@@ -102,7 +102,7 @@ impl ClusterView<'_> {
             (self.report_doubtful_snapshot().is_some(), "the latest snapshot is doubtful"),
             (
                 self.ctrl.members.len().is_multiple_of(2) && !self.is_sealed(),
-                "the voters are not sealed yet",
+                "the agents are still making the voters ready for a failover",
             ),
         ];
         obstacles.into_iter().find(|(holds, _)| *holds).map(|(_, why)| why.into())

@@ -24,7 +24,7 @@ mod saved;
 mod prepared;
 pub mod random;
 mod slow_pace;
-mod sealed;
+mod encrypted;
 mod store_down;
 mod strangers;
 mod too_old;

@@ -5,12 +5,11 @@
 //! operator.
 
 use super::{
-    Snapshots, damage,
+    Snapshots, damage, encrypted,
     saved::{
         BALLAST, BALLAST_PREFIX, LINKS, Line, end_of_a_chain, listed, load_ballast, lose_all_disks,
         newest_of, rehearse,
     },
-    sealed,
 };
 use crate::{
     host::Wipe,
@@ -34,7 +33,7 @@ pub(super) async fn run(test: &mut TestCluster, what: Snapshots) -> Result<(), T
     test.load(LOAD).await?;
     match what {
         Snapshots::Chain => chain(test).await,
-        Snapshots::Sealed => sealed::run(test).await,
+        Snapshots::Sealed => encrypted::run(test).await,
         Snapshots::Damaged => damaged(test).await,
         Snapshots::Doubtful => doubtful(test).await,
         Snapshots::GoneBackTo => gone_back_to(test).await,

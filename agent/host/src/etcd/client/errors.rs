@@ -66,7 +66,7 @@ fn describe(error: &(dyn Error + 'static)) -> String {
     chain(status_in(error).and_then(Error::source).unwrap_or(error))
 }
 
-/// Whether etcd refuses the user. It has read the request then.
+/// Whether etcd received the request and denied the user.
 pub(crate) fn is_denied(status: &Status) -> bool {
     let is_in_message = |text: &&str| status.message().contains(*text);
     matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated)

@@ -115,33 +115,33 @@ impl Encryption {
 
 impl Key {
     fn decrypt(&self, key: &[u8], value: &[u8]) -> Option<Vec<u8>> {
-        let sealed = value.strip_prefix(self.prefix.as_bytes())?;
+        let encrypted = value.strip_prefix(self.prefix.as_bytes())?;
         let plain = match (&*self.provider, self.secret.len()) {
             ("secretbox", _) => {
-                let (nonce, rest) = sealed.split_at_checked(24)?;
+                let (nonce, rest) = encrypted.split_at_checked(24)?;
                 XSalsa20Poly1305::new_from_slice(&self.secret)
                     .ok()?
                     .decrypt(nonce.into(), rest)
                     .ok()
             }
-            (_, 16) => self.decrypt_aes::<Aes128>(key, sealed),
-            (_, 24) => self.decrypt_aes::<Aes192>(key, sealed),
-            _ => self.decrypt_aes::<Aes256>(key, sealed),
+            (_, 16) => self.decrypt_aes::<Aes128>(key, encrypted),
+            (_, 24) => self.decrypt_aes::<Aes192>(key, encrypted),
+            _ => self.decrypt_aes::<Aes256>(key, encrypted),
         };
         // CBC has no checksum, so a wrong key may give any bytes.
         plain.filter(|it| !Object::parse(it).kind.is_empty())
     }
 
-    fn decrypt_aes<Aes>(&self, key: &[u8], sealed: &[u8]) -> Option<Vec<u8>>
+    fn decrypt_aes<Aes>(&self, key: &[u8], encrypted: &[u8]) -> Option<Vec<u8>>
     where
         Aes: BlockCipher<BlockSize = U16> + BlockEncrypt + BlockDecrypt + KeyInit,
     {
         if self.provider == "aescbc" {
-            let (iv, rest) = sealed.split_at_checked(16)?;
+            let (iv, rest) = encrypted.split_at_checked(16)?;
             let cipher = cbc::Decryptor::<Aes>::new_from_slices(&self.secret, iv).ok()?;
             return cipher.decrypt_padded_vec_mut::<Pkcs7>(rest).ok();
         }
-        let (nonce, msg) = sealed.split_at_checked(12)?;
+        let (nonce, msg) = encrypted.split_at_checked(12)?;
         let cipher = AesGcm::<Aes, U12>::new_from_slice(&self.secret).ok()?;
         cipher.decrypt(nonce.into(), Payload { msg, aad: key }).ok()
     }

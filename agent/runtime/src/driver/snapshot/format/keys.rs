@@ -147,9 +147,9 @@ impl SnapshotKeys {
         let text = |error: std::io::Error| error.to_string();
         let mut writer = self.encrypting_writer(Vec::new())?;
         writer.write_all(PROBE).map_err(text)?;
-        let sealed = writer.finish().map_err(text)?;
+        let encrypted = writer.finish().map_err(text)?;
         let mut reader =
-            self.decrypting_reader(sealed.as_slice()).map_err(|error| match error {
+            self.decrypting_reader(encrypted.as_slice()).map_err(|error| match error {
                 SnapshotDecryptError::NoKey => {
                     "none of its identities can decrypt data encrypted for the configured recipients"
                         .into()
@@ -173,14 +173,15 @@ impl SnapshotKeys {
         encryptor.wrap_output(out).map_err(|error| error.to_string())
     }
 
-    /// A reader that decrypts with one of the identities. `sealed` must be able to buffer [`HEADER_MAX`]
+    /// A reader that decrypts with one of the identities. `encrypted` must be able to buffer [`HEADER_MAX`]
     /// bytes.
     pub(crate) fn decrypting_reader<R: BufRead>(
         &self,
-        mut sealed: R,
+        mut encrypted: R,
     ) -> Result<StreamReader<R>, SnapshotDecryptError> {
-        let head =
-            sealed.fill_buf().map_err(|error| SnapshotDecryptError::Damaged(error.to_string()))?;
+        let head = encrypted
+            .fill_buf()
+            .map_err(|error| SnapshotDecryptError::Damaged(error.to_string()))?;
         let head = &head[..head.len().min(HEADER_MAX)];
         if !head.windows(HEADER_ENDS.len()).any(|bytes| bytes == HEADER_ENDS) {
             return Err(SnapshotDecryptError::Damaged("invalid encryption header".into()));
@@ -192,7 +193,7 @@ impl SnapshotKeys {
             };
         let identities = self.identities();
         let identities = identities.iter().map(|identity| identity as &dyn age::Identity);
-        Decryptor::new_buffered(sealed)
+        Decryptor::new_buffered(encrypted)
             .map_err(decrypt_error)?
             .decrypt(identities)
             .map_err(decrypt_error)

@@ -228,15 +228,15 @@ fn bytes_after_the_blocks_are_refused() {
         );
         let mut writer = keys.encrypting_writer(Vec::new()).expect("a key");
         writer.write_all(&longer).expect("it encrypts");
-        let sealed = writer.finish().expect("it ends");
+        let encrypted = writer.finish().expect("it ends");
         let told = Pack {
             stored: BlockEncoding::SealedZstd,
-            stored_sha256: Digest::of(&sealed),
+            stored_sha256: Digest::of(&encrypted),
             ..pack.clone()
         };
-        assert!(why_damaged(&told, &sealed, &keys).contains("after the last block"));
+        assert!(why_damaged(&told, &encrypted, &keys).contains("after the last block"));
         assert!(
-            why_damaged(&told, &[sealed.as_slice(), b"x"].concat(), &keys)
+            why_damaged(&told, &[encrypted.as_slice(), b"x"].concat(), &keys)
                 .contains("decoding failed")
         );
     }

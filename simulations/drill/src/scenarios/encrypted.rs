@@ -15,7 +15,7 @@ use crate::{
 use agent_ports::object_store::ObjectStore;
 
 /// The beginning of a stream that was encrypted with age.
-const SEAL: &[u8] = b"age-encryption.org/v1";
+const AGE_HEADER: &[u8] = b"age-encryption.org/v1";
 
 pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
     let end = end_of_a_chain(test).await?;
@@ -38,9 +38,9 @@ async fn nothing_is_readable(test: &mut TestCluster) -> Result<(), Trouble> {
         };
         let is_data = key.contains("/data/");
         data += usize::from(is_data);
-        let is_sealed = object.bytes.starts_with(SEAL);
+        let is_encrypted = object.bytes.starts_with(AGE_HEADER);
         let tells = object.bytes.windows(BALLAST_PREFIX.len());
-        if (is_data && !is_sealed)
+        if (is_data && !is_encrypted)
             || tells.into_iter().any(|seen| seen == BALLAST_PREFIX.as_bytes())
         {
             readable.push(key);
