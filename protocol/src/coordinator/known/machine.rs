@@ -11,7 +11,7 @@ use crate::{
     observation::{AttemptId, LogState, LogSummary, MemberHost, NodeObservation},
     time::Moment,
 };
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 
 /// How many starts of etcd may fail before its data is examined.
 pub(crate) const STARTS_IN_VAIN: u32 = 2;
@@ -78,7 +78,7 @@ pub(crate) struct EtcdHistory {
     /// When this agent last committed an empty entry.
     pub(crate) empty_entry: Option<Moment>,
     /// The voters that etcd had listed before that entry.
-    pub(crate) voters_before_entry: Vec<MemberId>,
+    pub(crate) voters_before_entry: BTreeSet<MemberId>,
     /// When the last seal that succeeded began.
     pub(crate) sealed: Option<Moment>,
     pub(crate) pings: Option<Pings>,
@@ -93,6 +93,16 @@ pub(crate) struct Pings {
 }
 
 impl EtcdHistory {
+    pub(crate) fn listed_voters(&self) -> BTreeSet<MemberId> {
+        let listed = self.listed.iter().flat_map(|(_, members)| members);
+        listed.filter(|it| !it.learner).map(|it| it.id).collect()
+    }
+
+    pub(crate) fn take_empty_entry(&mut self, now: Moment) {
+        // Lists use the same lane, so this one is from before the entry.
+        (self.voters_before_entry, self.empty_entry) = (self.listed_voters(), Some(now));
+    }
+
     pub(crate) fn take_ping(
         &mut self,
         now: Moment,

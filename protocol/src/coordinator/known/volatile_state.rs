@@ -267,11 +267,7 @@ impl VolatileState {
                 self.has_restored(now, plan, &done)
             }
             (Effect::Etcd(EtcdEffect::CommitEmptyEntry), Outcome::Ok) => {
-                // Lists use the same lane, so this one is from before the entry.
-                let listed = self.etcd.listed.iter().flat_map(|(_, members)| members);
-                self.etcd.voters_before_entry =
-                    listed.filter(|it| !it.learner).map(|it| it.id).collect();
-                self.etcd.empty_entry = Some(now);
+                self.etcd.take_empty_entry(now);
             }
             (Effect::Etcd(effect), Outcome::Ok | Outcome::LearnerAdded(_)) => {
                 self.etcd_changed(now);

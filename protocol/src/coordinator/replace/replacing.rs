@@ -253,6 +253,11 @@ impl ClusterView<'_> {
                 "removes the old member from etcd",
             );
         }
+        // A sole voter that forgot the removal would wait for a member that nobody starts.
+        let is_alone = self.core.known.etcd.listed_voters().len() == 1;
+        if let Some(step) = self.sync_voters().filter(|_| is_alone && op.removed.is_some()) {
+            return Some(step);
+        }
         if op.stage == Stage::Leaving {
             return self.finish_removal(op, listed);
         }
@@ -344,14 +349,23 @@ impl ClusterView<'_> {
         self.write_operation(after, "the learner is running and may be promoted")
     }
 
+    /// Commits an entry after a change of the voters. Only then does etcd sync the commit index of that change, which a
+    /// member could otherwise forget in a crash.
+    fn sync_voters(&self) -> Option<Step> {
+        let (etcd, since) = (&self.core.known.etcd, self.core.known.since.version);
+        let is_synced = etcd.voters_before_entry == etcd.listed_voters()
+            && etcd.empty_entry >= since.map(|(_, at)| at);
+        let text = "commits an empty raft entry, so that no restart forgets the new voters";
+        (!is_synced)
+            .then(|| Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Replacing, text))?
+    }
+
     fn promote(&self, op: &Operation, at_seat: Option<&ListedMember>) -> Option<Step> {
-        if let Some(voter) = at_seat.filter(|member| !member.learner) {
-            // Fences that block an even number of voters need not block those before. So these stay on record until a
-            // quorum has synced the commit index of the promotion, which etcd does only with the next entry.
+        if at_seat.is_some_and(|member| !member.learner) {
+            // Fences that block an even number of voters need not block those before.
             let is_even = self.ctrl.intent.as_ref().is_some_and(|it| it.len().is_multiple_of(2));
-            if is_even && !self.core.known.etcd.voters_before_entry.contains(&voter.id) {
-                let text = "commits an empty raft entry, so that no restart forgets the promotion";
-                return Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Replacing, text);
+            if let Some(step) = self.sync_voters().filter(|_| is_even) {
+                return Some(step);
             }
             let mut members = self.ctrl.intent.clone().unwrap_or_default();
             if mutant::is(Mutant::PromoteUnintended) {
