@@ -143,7 +143,11 @@ impl Checks {
                 return;
             }
             CheckResult::Failed(fault, key, why) => {
-                *tries = Tries { ended: Some(now), failed: tries.failed.saturating_add(1) };
+                // The pause that an outage of the bucket has built up would delay the test of the repair by an hour.
+                let was_unable = recorded.as_ref().is_some_and(|it| it.fault == Fault::Unable);
+                let is_new = check.is_test() && was_unable && fault != Fault::Unable;
+                let failed = if is_new { 1 } else { tries.failed.saturating_add(1) };
+                *tries = Tries { ended: Some(now), failed };
                 // A look may have met a passing error of the store, or used a report that is out of date.
                 if !check.is_look() || tries.failed > 1 {
                     let target = check.targets.iter().find(|it| Some(&it.key) == key.as_ref());
@@ -232,8 +236,8 @@ fn short(mut text: String) -> String {
 mod tests {
     use super::*;
 
-    /// The failure that is left after tests of one snapshot with these results.
-    fn left_after(mut checks: Checks, results: &[CheckResult]) -> Option<Fault> {
+    /// The state after tests of one snapshot with these results.
+    fn after(mut checks: Checks, results: &[CheckResult]) -> Checks {
         let target = SavedSnapshot { key: "key".into(), base: "base".into(), applied: 1, taken: 1 };
         let check = Check {
             number: 1,
@@ -245,7 +249,11 @@ mod tests {
         for result in results {
             checks.take_result(Moment(1), &ran, result.clone(), "a");
         }
-        checks.own.failed_test.map(|it| it.fault)
+        checks
+    }
+
+    fn left_after(checks: Checks, results: &[CheckResult]) -> Option<Fault> {
+        after(checks, results).own.failed_test.map(|it| it.fault)
     }
 
     fn failed(fault: Fault) -> CheckResult {
@@ -263,6 +271,17 @@ mod tests {
         let mut checks = Checks { has_inherited: true, ..Checks::default() };
         checks.take_failure_by_hand(1, "an error".into());
         assert_eq!(left_after(checks, &[failed(Fault::Unable)]), Some(Fault::Unconfirmed));
+    }
+
+    #[test]
+    fn tests_that_could_not_be_made_do_not_delay_the_test_of_a_repair() {
+        let counted = |faults: &[Fault]| {
+            let results = Vec::from_iter(faults.iter().copied().map(failed));
+            after(Checks::default(), &results).tests.failed
+        };
+        assert_eq!(counted(&[Fault::Unable, Fault::Unable, Fault::Unable]), 3);
+        assert_eq!(counted(&[Fault::Unable, Fault::Unable, Fault::Damaged]), 1);
+        assert_eq!(counted(&[Fault::Damaged, Fault::Unable, Fault::Damaged]), 3);
     }
 
     #[test]
