@@ -107,7 +107,7 @@ fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
     };
     let (intact_ids, possible_ids) = (ids(&intact), &ids(&intact) | &ids(&waited));
     let mut restarted = logs_of(ctrl, records, &fences, &intact);
-    restarted.retain(|(ids, _)| !ids.iter().any(|id| is_taken_out(ctrl, *id)));
+    restarted.retain(|(ids, _)| !ids.iter().any(|id| is_removed(ctrl, *id)));
     let unfenced = |seat_id: &SeatId| fence_of(*seat_id).is_none();
     let may_run = |seat_id: &SeatId| unfenced(seat_id) && !was_never_started(ctrl, *seat_id);
     let may_live = configs_that_may_live(ctrl, configs, &fences, &intact_ids);
@@ -135,11 +135,13 @@ fn evaluate(ctrl: &ClusterRecord, records: &Records) -> (FenceStatus, bool) {
     (status, intact_block)
 }
 
-/// Whether `id` was taken out in witness mode, and is still among the previous voters. Its log counts, but its agent
-/// never starts it again, even if no log shows its removal as committed.
-fn is_taken_out(ctrl: &ClusterRecord, id: MemberId) -> bool {
-    let was_voter = ctrl.intent.iter().flatten().any(|it| it.id == id);
-    was_voter && ctrl.op.is_none() && ctrl.has_removed(id)
+/// Whether etcd has confirmed the removal of `id`, for a replacement or in witness mode. Its log counts, but it never
+/// runs again, even if no log shows its removal as committed.
+fn is_removed(ctrl: &ClusterRecord, id: MemberId) -> bool {
+    match &ctrl.op {
+        Some(op) => op.removed == Some(id) && ctrl.members.iter().all(|it| it.id != id),
+        None => ctrl.intent.iter().flatten().any(|it| it.id == id) && ctrl.has_removed(id),
+    }
 }
 
 /// Whether `seat_id` denotes a voter without an agent that etcd listed as never started. Nobody can fence it, and it

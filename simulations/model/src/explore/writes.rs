@@ -131,7 +131,7 @@ impl World {
             let readable = fence.kind == Evidence::Consent && fence.log.is_some();
             intact.extend(mine.filter(|_| readable && !attested));
         }
-        let restarted = || intact.iter().filter(|it| !crate::world::is_taken_out(old, it.id));
+        let restarted = || intact.iter().filter(|it| !crate::world::is_removed(old, it.id));
         let is_intact = |id: &&MemberId| restarted().any(|member| member.id == **id);
         let would_live = restarted().any(|member| {
             let voters = &member.voters;

@@ -331,7 +331,7 @@ impl Sim {
                 fence.kind == Evidence::Consent && fence.log.is_some() && !attested(id)
             })
             .map(|(id, _)| *id)
-            .filter(|id| !crate::world::is_taken_out(old, *id))
+            .filter(|id| !crate::world::is_removed(old, *id))
             .collect();
         let theirs = fences.iter().filter(|(id, _)| intact.contains(id));
         let over = |id: &MemberId, log: &LogSummary| {

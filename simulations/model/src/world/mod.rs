@@ -33,12 +33,13 @@ pub fn bad(text: &str) -> Outcome {
     Outcome::Failed(Failure { kind: FailureKind::Bad, text: text.to_owned() })
 }
 
-/// The exception of S8: this member is among the previous voters, and no record would let an agent start it again.
-pub(crate) fn is_taken_out(ctrl: &ClusterRecord, id: MemberId) -> bool {
+/// The exception of S8: this member is being replaced or among the previous voters, and no longer a recorded voter.
+pub(crate) fn is_removed(ctrl: &ClusterRecord, id: MemberId) -> bool {
     let lists = |voters: &[Member]| voters.iter().any(|it| it.id == id);
-    let is_settled = ctrl.op.is_none() && ctrl.drift.is_none();
-    is_settled
+    let is_replaced = ctrl.op.as_ref().is_some_and(|op| op.removed == Some(id));
+    let is_taken_out = ctrl.op.is_none()
+        && ctrl.drift.is_none()
         && ctrl.intent.as_deref().is_some_and(lists)
-        && !lists(&ctrl.members)
-        && ctrl.unattended.iter().all(|it| it.id != id)
+        && ctrl.unattended.iter().all(|it| it.id != id);
+    (is_replaced || is_taken_out) && !lists(&ctrl.members)
 }
