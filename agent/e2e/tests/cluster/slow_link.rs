@@ -270,5 +270,9 @@ async fn a_dry_run_sees_an_attestation_during_its_download() {
         links[1].set_megabits(Link::FAST);
     };
     let (said, ()) = tokio::join!(exits(&cluster.hosts[1], "restore --dry-run", 0), attest);
-    assert!(says(&said, "does not use the data of etcd3"), "{said}");
+    assert!(says(&said, "no write that is on etcd2:"), "{said}");
+    // The download may have kept this node from reading the new vote of etcd3.
+    let fates =
+        ["does not use the data of etcd3", "etcd3 is left out: its machine was declared gone"];
+    assert!(fates.iter().any(|it| says(&said, it)), "{said}");
 }
