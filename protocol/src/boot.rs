@@ -12,7 +12,7 @@ use crate::{
     change,
     cluster::{Instance, Seat, SeatId},
     effect::StartEtcd,
-    member_data::{DataState, ExpectedData, classify},
+    member_data::{DataCondition, ExpectedData, examine},
     mutant::{self, Mutant},
     observation::{LogState, MemberData, MemberHost, MemberProgress, PersistentState},
     registry::{Change, ClusterRecord, Phase, Records, SeatRecord, Stage},
@@ -160,7 +160,9 @@ pub fn unless_outdated(
 ) -> StartDecision {
     let reached = state.seat_id.and_then(|seat_id| records.seat(seat_id).reached);
     let of = ExpectedData { ran: state.ran.as_ref(), reached, ..ExpectedData::default() };
-    if !matches!(decision, StartDecision::Start(_)) || classify(data, &of) != DataState::OlderCopy {
+    if !matches!(decision, StartDecision::Start(_))
+        || examine(data, &of) != DataCondition::OlderCopy
+    {
         return decision;
     }
     StartDecision::Pending(format!(

@@ -58,4 +58,5 @@ pub mod fit;
 pub mod past_keys;
 pub mod coordinator;
 pub mod wire;
+mod compat;
 pub mod example;

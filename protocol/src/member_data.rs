@@ -3,6 +3,7 @@
 //! Votes, fences, replacements and starts all use this answer. `docs/reference/data-directory.md` has a table of all
 //! cases.
 
+pub use crate::compat::{DataState, classify};
 use crate::{
     cluster::{ClusterId, MemberId},
     mutant::{self, Mutant},
@@ -42,7 +43,8 @@ pub struct ExpectedData<'a> {
 
 /// The state of a data directory relative to its expected member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum DataState {
+#[non_exhaustive]
+pub enum DataCondition {
     /// There is no log, because a restored member is being put in place.
     Swapping,
     /// The directory's content can't be determined.
@@ -58,9 +60,11 @@ pub enum DataState {
     NewVolume,
     /// The log belongs to another member.
     OtherMember,
-    /// An older copy of the disk or of its log: the log ends before an index that the member has reached, as the
-    /// records or its database show. It may also be the log of an earlier member on the same volume.
+    /// An older copy of the disk: the log ends before the index that was recorded for the member. It may also
+    /// be the log of an earlier member on the same volume.
     OlderCopy,
+    /// The log is cut short or has a gap, so that it ends before the last entry that the database has applied.
+    CutLog,
     /// The log belongs to the member, and etcd refuses this data.
     Damaged,
     /// The log belongs to the member, and it is unknown whether etcd starts with this data.
@@ -69,12 +73,12 @@ pub enum DataState {
     Intact,
 }
 
-impl DataState {
+impl DataCondition {
     /// Whether the member's data is lost, or useless. It is never started again: the member is replaced, or
     /// counts as lost in a restore.
     pub const fn is_lost(self) -> bool {
         match self {
-            Self::NoLog | Self::NewVolume | Self::OlderCopy | Self::Damaged => true,
+            Self::NoLog | Self::NewVolume | Self::OlderCopy | Self::CutLog | Self::Damaged => true,
             Self::Swapping
             | Self::Unreadable
             | Self::ReadOnly
@@ -92,23 +96,23 @@ impl DataState {
 }
 
 /// Classifies `data` relative to its expected member.
-pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
+pub fn examine(data: &MemberData, of: &ExpectedData<'_>) -> DataCondition {
     let recorded = of.ran.map(|ran| ran.fs.as_str());
     let on_its_volume = recorded.is_some_and(|fs| data.is_on(fs));
     let is_new_volume = is_replaced(data, recorded) && is_long(of);
     let is_only_copy = recorded.is_none() || on_its_volume || is_new_volume;
     match &data.log {
-        LogState::Missing if data.swap.is_some() => DataState::Swapping,
-        LogState::Missing if !data.writable => DataState::ReadOnly,
-        LogState::Missing if on_its_volume => DataState::NoLog,
-        LogState::Missing if is_new_volume => DataState::NewVolume,
-        LogState::Missing => DataState::VolumeAway,
+        LogState::Missing if data.swap.is_some() => DataCondition::Swapping,
+        LogState::Missing if !data.writable => DataCondition::ReadOnly,
+        LogState::Missing if on_its_volume => DataCondition::NoLog,
+        LogState::Missing if is_new_volume => DataCondition::NewVolume,
+        LogState::Missing => DataCondition::VolumeAway,
         LogState::Unreadable(_) if on_its_volume && of.verdict == EtcdVerdict::Refused => {
-            DataState::Damaged
+            DataCondition::Damaged
         }
-        LogState::Unreadable(_) => DataState::Unreadable,
+        LogState::Unreadable(_) => DataCondition::Unreadable,
         LogState::Present { .. } if on_its_volume && is_of_earlier_incarnation(data, of.ran) => {
-            DataState::OlderCopy
+            DataCondition::OlderCopy
         }
         // A restore put the member on another volume. Never classify this data as lost: it may belong to another
         // cluster, and would then be moved aside.
@@ -116,7 +120,7 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
             if is_of_earlier_incarnation(data, of.ran)
                 && of.cluster.is_some_and(|present| present != *cluster_id) =>
         {
-            DataState::VolumeAway
+            DataCondition::VolumeAway
         }
         LogState::Present { cluster_id, member_id }
             if of.member.is_some_and(|id| id != *member_id) =>
@@ -125,19 +129,19 @@ pub fn classify(data: &MemberData, of: &ExpectedData<'_>) -> DataState {
             let older = of.cluster == Some(*cluster_id)
                 && on_its_volume
                 && of.member.is_some_and(|id| ends_too_early(data, id, of.reached));
-            if older { DataState::OlderCopy } else { DataState::OtherMember }
+            if older { DataCondition::OlderCopy } else { DataCondition::OtherMember }
         }
         LogState::Present { member_id, .. } if ends_too_early(data, *member_id, of.reached) => {
-            DataState::OlderCopy
+            DataCondition::OlderCopy
         }
-        LogState::Present { .. } if why_log_is_cut(data, of.ran).is_some() => DataState::OlderCopy,
+        LogState::Present { .. } if why_log_is_cut(data, of.ran).is_some() => DataCondition::CutLog,
         LogState::Present { .. } => match of.verdict {
-            EtcdVerdict::Refused if mutant::is(Mutant::RefusedStarts) => DataState::Unproven,
-            EtcdVerdict::Refused if is_only_copy => DataState::Damaged,
+            EtcdVerdict::Refused if mutant::is(Mutant::RefusedStarts) => DataCondition::Unproven,
+            EtcdVerdict::Refused if is_only_copy => DataCondition::Damaged,
             // a copy of the member's volume is mounted, and the original may be intact
-            EtcdVerdict::Refused => DataState::VolumeAway,
-            EtcdVerdict::NotKnown => DataState::Unproven,
-            EtcdVerdict::Started => DataState::Intact,
+            EtcdVerdict::Refused => DataCondition::VolumeAway,
+            EtcdVerdict::NotKnown => DataCondition::Unproven,
+            EtcdVerdict::Started => DataCondition::Intact,
         },
     }
 }
@@ -206,9 +210,9 @@ mod tests {
             ..MemberData::empty(Some("uuid:1b2c".into()))
         };
         let state =
-            |fs| classify(&data, &ExpectedData { ran: Some(&ran(fs)), ..ExpectedData::default() });
-        assert_eq!([state("uuid:1b2c"), state("fsid:07")], [DataState::NoLog; 2]);
-        assert_eq!([state("uuid:07"), state("fsid:08")], [DataState::VolumeAway; 2]);
+            |fs| examine(&data, &ExpectedData { ran: Some(&ran(fs)), ..ExpectedData::default() });
+        assert_eq!([state("uuid:1b2c"), state("fsid:07")], [DataCondition::NoLog; 2]);
+        assert_eq!([state("uuid:07"), state("fsid:08")], [DataCondition::VolumeAway; 2]);
     }
 
     /// The disk was restored from a copy that is older than the replacement of the member.
@@ -238,11 +242,11 @@ mod tests {
                 reached,
                 ..ExpectedData::default()
             };
-            classify(&data, &of)
+            examine(&data, &of)
         };
-        assert_eq!(state("fs", 5), DataState::OlderCopy);
-        assert_eq!(state("fs", 12), DataState::OtherMember, "it was put there by hand later");
-        assert_eq!(state("another", 5), DataState::OtherMember, "the wrong volume is mounted");
+        assert_eq!(state("fs", 5), DataCondition::OlderCopy);
+        assert_eq!(state("fs", 12), DataCondition::OtherMember, "it was put there by hand later");
+        assert_eq!(state("another", 5), DataCondition::OtherMember, "the wrong volume is mounted");
     }
 
     /// A damaged copy of the member's volume is mounted. Nothing is known of its own volume.
@@ -270,11 +274,11 @@ mod tests {
                 unchanged_for_long,
                 ..ExpectedData::default()
             };
-            classify(&data, &of)
+            examine(&data, &of)
         };
-        assert_eq!(state("own", false), DataState::Damaged);
-        assert_eq!(state("copy", false), DataState::VolumeAway);
-        assert_eq!(state("copy", true), DataState::Damaged);
+        assert_eq!(state("own", false), DataCondition::Damaged);
+        assert_eq!(state("copy", false), DataCondition::VolumeAway);
+        assert_eq!(state("copy", true), DataCondition::Damaged);
     }
 
     /// A restore was interrupted right after it had put its member in place. The log of that member begins
@@ -290,7 +294,7 @@ mod tests {
         };
         let reached = Some(MemberProgress { member_id: MemberId(1), index: 9 });
         let of = ExpectedData { reached, ..ExpectedData::default() };
-        assert_eq!(classify(&data(1), &of), DataState::OlderCopy);
-        assert_eq!(classify(&data(2), &of), DataState::Unproven);
+        assert_eq!(examine(&data(1), &of), DataCondition::OlderCopy);
+        assert_eq!(examine(&data(2), &of), DataCondition::Unproven);
     }
 }

@@ -7,7 +7,7 @@ use crate::{
     effect::Effect,
     extension::Addition,
     limits::Timers,
-    member_data::DataState,
+    member_data::DataCondition,
     mutant::{self, Mutant},
     observation::{
         AttemptId, EtcdStatus, LogState, MemberData, NodeObservation, ProbeResult, Process,
@@ -148,7 +148,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let LogState::Present { cluster_id, member_id } = self.data().log else { return None };
-        if self.data_state() == DataState::OlderCopy {
+        if matches!(self.data_condition(), DataCondition::OlderCopy | DataCondition::CutLog) {
             return None;
         }
         let cluster = self.ctrl.cluster_id?;

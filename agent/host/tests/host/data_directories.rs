@@ -21,7 +21,7 @@ use common::{
 };
 use protocol::{
     cluster::MemberId,
-    member_data::{DataState, EtcdVerdict, ExpectedData, classify},
+    member_data::{DataCondition, EtcdVerdict, ExpectedData, examine},
     observation::{LogState, MemberProgress},
 };
 use std::{
@@ -128,7 +128,7 @@ impl TestedDirectory {
 
     /// Classifies the directory by what the agent collects and by what etcd does with a copy. Also returns
     /// etcd's error.
-    async fn state(&self, id: MemberId, reached: u64) -> (DataState, String) {
+    async fn state(&self, id: MemberId, reached: u64) -> (DataCondition, String) {
         let state_dir = self.root.path().join("state");
         let log = LogDir::new(&self.data(), self.wal_dir.as_deref());
         let disk = Disk::new("m0", self.data(), &state_dir).with_log_dir(log.clone());
@@ -143,9 +143,9 @@ impl TestedDirectory {
             reached: Some(MemberProgress { member_id: ran.member_id, index: reached }),
             ..ExpectedData::default()
         };
-        let before = classify(&data, &known);
+        let before = examine(&data, &known);
         let mut because = String::new();
-        if matches!(before, DataState::Unproven | DataState::Unreadable)
+        if matches!(before, DataCondition::Unproven | DataCondition::Unreadable)
             && data.log != LogState::Missing
         {
             let tools = Etcdutl::new(etcd_dir(), self.data()).with_log_dir(log);
@@ -161,7 +161,7 @@ impl TestedDirectory {
                 }
             };
         }
-        (classify(&data, &known), because)
+        (examine(&data, &known), because)
     }
 }
 
@@ -186,7 +186,7 @@ fn raise_cluster_version(found: &TestedDirectory) {
 }
 
 /// A row of the table: its name in the document, how the state is made, and the expected result.
-type Row = (&'static str, fn(&Origin, &mut TestedDirectory), DataState);
+type Row = (&'static str, fn(&Origin, &mut TestedDirectory), DataCondition);
 
 fn cut(path: &Path, length: u64) {
     File::options().write(true).open(path).expect("a file").set_len(length).expect("cut");
@@ -206,7 +206,7 @@ fn overwrite(path: &Path, at: u64, with: &[u8]) {
 }
 
 const ROWS: &[Row] = &[
-    ("stopped or killed", |_, _| {}, DataState::Intact),
+    ("stopped or killed", |_, _| {}, DataCondition::Intact),
     (
         "power cut in a write: the last record is torn",
         |_, found| {
@@ -217,7 +217,7 @@ const ROWS: &[Row] = &[
             torn.resize(100, 0x08);
             overwrite(&log, used(&log).next_multiple_of(8), &torn);
         },
-        DataState::Intact,
+        DataCondition::Intact,
     ),
     (
         "an empty log file, preallocated for the next records",
@@ -225,7 +225,7 @@ const ROWS: &[Row] = &[
             let log = found.data().join("member/wal/0.tmp");
             File::create(log).expect("a file").set_len(64 << 20).expect("preallocated");
         },
-        DataState::Intact,
+        DataCondition::Intact,
     ),
     (
         "an empty log file behind the others, as a power cut may leave it",
@@ -233,7 +233,7 @@ const ROWS: &[Row] = &[
             let next = format!("{:016x}-{:016x}.wal", found.logs().len(), origin.last + 1);
             File::create(found.data().join("member/wal").join(next)).expect("a file");
         },
-        DataState::Intact,
+        DataCondition::Intact,
     ),
     (
         "owned by another user, and etcd runs as root",
@@ -242,7 +242,7 @@ const ROWS: &[Row] = &[
                 run(Command::new("chown").args(["-R", "65534"]).arg(found.data()));
             }
         },
-        DataState::Intact,
+        DataCondition::Intact,
     ),
     (
         "a damaged block in the middle of the log",
@@ -250,7 +250,7 @@ const ROWS: &[Row] = &[
             let log = found.logs().pop().expect("a log file");
             overwrite(&log, used(&log) / 2, &[0x5a; 512]);
         },
-        DataState::Damaged,
+        DataCondition::Damaged,
     ),
     (
         "a record with a wrong length, at which etcd would cut the log",
@@ -260,7 +260,7 @@ const ROWS: &[Row] = &[
             records.truncate(records.len() - 3);
             overwrite(&log, logs::file(&records).len() as u64 + 2, &[0x01]);
         },
-        DataState::Damaged,
+        DataCondition::Damaged,
     ),
     (
         "a block of zeros in the middle of the log",
@@ -277,14 +277,14 @@ const ROWS: &[Row] = &[
             });
             assert!(is_late, "the log is read up to the gap");
         },
-        DataState::OlderCopy,
+        DataCondition::CutLog,
     ),
     (
         "all log files deleted, the database left",
         |_, found| found.logs().iter().for_each(|log| fs::remove_file(log).expect("deleted")),
-        DataState::NoLog,
+        DataCondition::NoLog,
     ),
-    ("the database truncated", |_, found| cut(&found.database(), 8192), DataState::Damaged),
+    ("the database truncated", |_, found| cut(&found.database(), 8192), DataCondition::Damaged),
     (
         "the database overwritten in places",
         |_, found| {
@@ -292,7 +292,7 @@ const ROWS: &[Row] = &[
                 overwrite(&found.database(), page * 4096, &[0xa5; 4096]);
             }
         },
-        DataState::Damaged,
+        DataCondition::Damaged,
     ),
     (
         "a `.snap` file whose database is missing",
@@ -300,12 +300,12 @@ const ROWS: &[Row] = &[
             assert!(!found.snaps().is_empty(), "etcd has made a snapshot");
             fs::remove_file(found.database()).expect("deleted");
         },
-        DataState::Damaged,
+        DataCondition::Damaged,
     ),
     (
         "a newer minor version of etcd ran with it than the one installed",
         |_, found| raise_cluster_version(found),
-        DataState::Unproven,
+        DataCondition::Unproven,
     ),
     (
         "an older copy of the same disk",
@@ -313,7 +313,7 @@ const ROWS: &[Row] = &[
             fs::remove_dir_all(found.data()).expect("gone");
             copy(&origin.earlier, &found.data());
         },
-        DataState::OlderCopy,
+        DataCondition::OlderCopy,
     ),
     (
         "the log cut short, so that it ends before the database",
@@ -327,7 +327,7 @@ const ROWS: &[Row] = &[
                 fs::write(&log, logs::file(&records)).expect("written");
             }
         },
-        DataState::OlderCopy,
+        DataCondition::CutLog,
     ),
     (
         "empty, on the member's volume (`lost+found` does not count)",
@@ -336,7 +336,7 @@ const ROWS: &[Row] = &[
             fs::create_dir(found.data().join("lost+found"))
                 .expect("a directory as mkfs creates it");
         },
-        DataState::NoLog,
+        DataCondition::NoLog,
     ),
     (
         "empty, and the member's volume is not mounted",
@@ -344,7 +344,7 @@ const ROWS: &[Row] = &[
             fs::remove_dir_all(found.data().join("member")).expect("gone");
             found.elsewhere = true;
         },
-        DataState::VolumeAway,
+        DataCondition::VolumeAway,
     ),
     (
         "another member's data",
@@ -352,7 +352,7 @@ const ROWS: &[Row] = &[
             fs::remove_dir_all(found.data()).expect("gone");
             copy(&origin.cluster.members[1].dir, &found.data());
         },
-        DataState::OtherMember,
+        DataCondition::OtherMember,
     ),
     (
         "another cluster's data",
@@ -362,7 +362,7 @@ const ROWS: &[Row] = &[
             fs::remove_dir_all(found.data()).expect("gone");
             copy(&other.members[0].dir, &found.data());
         },
-        DataState::OtherMember,
+        DataCondition::OtherMember,
     ),
     (
         "restored by `etcdutl` and never started",
@@ -372,22 +372,26 @@ const ROWS: &[Row] = &[
             let head = agent_host::wal::log::head(&found.data().join("member"));
             found.id = Some(head.expect("a log").member_id);
         },
-        DataState::Intact,
+        DataCondition::Intact,
     ),
     (
         "its log is where `--wal-dir` says",
         |_, found| found.wal_dir = Some(found.move_log()),
-        DataState::Intact,
+        DataCondition::Intact,
     ),
     (
         "its log is behind a link",
         |_, found| {
             symlink(found.move_log(), found.data().join("member/wal")).expect("linked");
         },
-        DataState::Intact,
+        DataCondition::Intact,
     ),
-    ("a learner's", |origin, found| use_data_of(found, &origin.learner), DataState::Intact),
-    ("a removed member's", |origin, found| use_data_of(found, &origin.removed), DataState::Intact),
+    ("a learner's", |origin, found| use_data_of(found, &origin.learner), DataCondition::Intact),
+    (
+        "a removed member's",
+        |origin, found| use_data_of(found, &origin.removed),
+        DataCondition::Intact,
+    ),
 ];
 
 /// Uses the data of another member of the origin, and takes that member as the recorded one.
@@ -439,7 +443,7 @@ async fn a_log_without_its_first_files_is_complete() {
     let logs = found.logs();
     assert!(logs.len() > 1, "{logs:?}");
     fs::remove_file(&logs[0]).expect("deleted");
-    assert_eq!(found.state(id, 100).await, (DataState::Intact, String::new()));
+    assert_eq!(found.state(id, 100).await, (DataCondition::Intact, String::new()));
     let row =
         "| the first log files purged, their entries being in a snapshot | Intact | yes | no |";
     assert!(DOCUMENT.contains(row), "docs/reference/data-directory.md lacks: {row}");
@@ -511,8 +515,8 @@ async fn a_read_only_volume_proves_nothing() {
     let _mounted = Mount::new(&["-t", "tmpfs", "-o", "ro", "none"], &volume);
     let data = Disk::new("m0", &volume, root.path().join("state")).data().await;
     let ran = member_host(1, MemberId(1), data.fs.as_deref().unwrap_or_default());
-    let state = classify(&data, &ExpectedData { ran: Some(&ran), ..ExpectedData::default() });
-    assert_eq!(state, DataState::ReadOnly, "{data:?}");
+    let state = examine(&data, &ExpectedData { ran: Some(&ran), ..ExpectedData::default() });
+    assert_eq!(state, DataCondition::ReadOnly, "{data:?}");
     let row = "| empty, and the volume takes no files | ReadOnly | no | no |";
     assert!(DOCUMENT.contains(row), "docs/reference/data-directory.md lacks: {row}");
 }

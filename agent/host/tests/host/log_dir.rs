@@ -20,7 +20,7 @@ use common::{
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, Seat, SeatId},
     effect::{ExpectedMember, Join, StartEtcd},
-    member_data::{DataState, ExpectedData, classify},
+    member_data::{DataCondition, ExpectedData, examine},
     observation::{DataIncarnation, LogState, MemberHost},
     plan::Plan,
 };
@@ -214,11 +214,11 @@ async fn a_log_without_its_data_volume_is_not_started() {
     member.disk().remember_ran(&ran).await.expect("recorded");
     let data = member.disk().data().await;
     let state = |ran: &MemberHost| {
-        classify(&data, &ExpectedData { ran: Some(ran), ..ExpectedData::default() })
+        examine(&data, &ExpectedData { ran: Some(ran), ..ExpectedData::default() })
     };
-    assert_eq!(state(&ran), DataState::VolumeAway);
+    assert_eq!(state(&ran), DataCondition::VolumeAway);
     let fs = data.fs.clone().expect("the file system's id");
-    assert_eq!(state(&MemberHost { fs, ..ran }), DataState::NoLog);
+    assert_eq!(state(&MemberHost { fs, ..ran }), DataCondition::NoLog);
 }
 
 /// If the link was deleted with the member, the log's disk does not count as unmounted.

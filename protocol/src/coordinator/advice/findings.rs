@@ -4,7 +4,7 @@
 use crate::{
     coordinator::{cluster_view::ClusterView, state::Coordinator},
     effect::{DataEffect, Effect},
-    member_data::DataState,
+    member_data::DataCondition,
     observation::LogState,
     reason::{Reason, ReasonCode},
     registry::Phase,
@@ -79,7 +79,9 @@ impl ClusterView<'_> {
             "its write-ahead log was deleted or moved while etcd was running"
         } else if is_unable && self.nobody_ran() && known.shortage().is_none() {
             "it missed the restore and cannot read the plan or its snapshot"
-        } else if self.ran_here() && self.is_stopped() && self.data_state() == DataState::Unreadable
+        } else if self.ran_here()
+            && self.is_stopped()
+            && self.data_condition() == DataCondition::Unreadable
         {
             if let LogState::Unreadable(why) = &self.data().log {
                 let text = format!("{} must be repaired or replaced: {why}", self.core.me.name);

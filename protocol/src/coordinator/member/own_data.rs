@@ -2,7 +2,7 @@
 //! (docs/protocol/fences.md#when-data-counts-as-lost).
 //!
 //! In: the observation of this machine, the seat's record, and whether etcd opened the data. Out: a
-//! [`DataState`], and the steps that find it out.
+//! [`DataCondition`], and the steps that find it out.
 
 use crate::{
     change,
@@ -11,7 +11,7 @@ use crate::{
         known::machine::STARTS_IN_VAIN,
     },
     effect::{DataEffect, Effect, MachineEffect, TableEffect},
-    member_data::{DataState, EtcdVerdict, ExpectedData, classify, why_log_is_cut},
+    member_data::{DataCondition, EtcdVerdict, ExpectedData, examine, why_log_is_cut},
     mutant::{self, Mutant},
     observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
@@ -26,12 +26,12 @@ impl ClusterView<'_> {
     }
 
     /// The state of this machine's data dir.
-    pub(crate) fn data_state(&self) -> DataState {
+    pub(crate) fn data_condition(&self) -> DataCondition {
         // During a replacement of this seat, or after a manual membership change, a different member id may be valid.
         let changes = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
         let settled = self.ran_here() && !changes && self.ctrl.drift.is_none();
         let ran = self.mine.ran.as_ref();
-        classify(
+        examine(
             self.data(),
             &ExpectedData {
                 ran,
@@ -54,8 +54,8 @@ impl ClusterView<'_> {
 
     /// Whether the member's data is lost. Returns `false` when in doubt.
     pub(crate) fn data_is_lost(&self) -> bool {
-        let state = self.data_state();
-        let away = state == DataState::VolumeAway && mutant::is(Mutant::UnmountedIsLost);
+        let state = self.data_condition();
+        let away = state == DataCondition::VolumeAway && mutant::is(Mutant::UnmountedIsLost);
         (state.is_lost() || away) && !self.never_started()
     }
 
@@ -67,7 +67,7 @@ impl ClusterView<'_> {
         let ran = remembered.or_else(|| self.mine.ran.as_ref().filter(mine));
         let elsewhere = ran.is_some_and(|ran| !self.data().is_on(&ran.fs));
         let empty = self.data().log == LogState::Missing;
-        elsewhere && empty && self.data_state() != DataState::NewVolume
+        elsewhere && empty && self.data_condition() != DataCondition::NewVolume
     }
 
     /// Whether etcd runs although its log was deleted. Then only the process has the data.
@@ -79,7 +79,8 @@ impl ClusterView<'_> {
     /// Tests etcd on a copy of the data if it fails to start on the original. Only this test distinguishes damaged data
     /// from a full disk or a port in use. etcd is not started on the data meanwhile.
     pub(crate) fn examine_data(&self) -> Option<Step> {
-        let unknown = matches!(self.data_state(), DataState::Unproven | DataState::Unreadable);
+        let unknown =
+            matches!(self.data_condition(), DataCondition::Unproven | DataCondition::Unreadable);
         if !unknown || self.opened() != EtcdVerdict::NotKnown {
             return None;
         }
@@ -113,27 +114,27 @@ impl ClusterView<'_> {
 
     /// Why etcd is not started although there is data.
     pub(crate) fn refuse_data(&self) -> Option<Step> {
-        let cut = why_log_is_cut(self.data(), self.mine.ran.as_ref());
-        let text = match self.data_state() {
-            DataState::OlderCopy if let Some(why) = cut => {
+        let text = match self.data_condition() {
+            DataCondition::CutLog => {
+                let why = why_log_is_cut(self.data(), self.mine.ran.as_ref())?;
                 alloc::format!("{why}; the data is unusable, and its files are kept")
             }
-            DataState::OlderCopy if self.is_of_an_older_incarnation() => {
+            DataCondition::OlderCopy if self.is_of_an_older_incarnation() => {
                 "the data dir is an older copy, from before the last restore; etcd is not started on it, \
                  because the cluster has continued without that data"
                     .into()
             }
-            DataState::OlderCopy => alloc::format!(
+            DataCondition::OlderCopy => alloc::format!(
                 "the data dir is an older copy: its log ends at index {}, but this member had \
                  reached index {} before; etcd is not started on it, because entries that it \
                  acknowledged are missing",
                 self.data().last_index.unwrap_or(0),
                 self.mine.reached.map_or(0, |reached| reached.index)
             ),
-            DataState::Damaged => {
+            DataCondition::Damaged => {
                 "etcd can open neither this data nor a copy of it; it is unusable, and its files are kept".into()
             }
-            DataState::VolumeAway if self.held().is_some() && self.is_of_an_older_incarnation() => {
+            DataCondition::VolumeAway if self.held().is_some() && self.is_of_an_older_incarnation() => {
                 alloc::format!(
                     "the wrong volume is mounted: mount the one that the last restore used. \
                      If it is gone, mount an empty one, \
@@ -141,20 +142,20 @@ impl ClusterView<'_> {
                     self.core.me.name
                 )
             }
-            DataState::VolumeAway if self.held().is_some() => {
+            DataCondition::VolumeAway if self.held().is_some() => {
                 "etcd refuses this data, which is not on the volume that the member ran on: mount that \
                  volume. If it stays detached for too long, the member's data counts as lost"
                     .into()
             }
-            DataState::Swapping
-            | DataState::Unreadable
-            | DataState::ReadOnly
-            | DataState::NoLog
-            | DataState::VolumeAway
-            | DataState::NewVolume
-            | DataState::OtherMember
-            | DataState::Unproven
-            | DataState::Intact => return None,
+            DataCondition::Swapping
+            | DataCondition::Unreadable
+            | DataCondition::ReadOnly
+            | DataCondition::NoLog
+            | DataCondition::VolumeAway
+            | DataCondition::NewVolume
+            | DataCondition::OtherMember
+            | DataCondition::Unproven
+            | DataCondition::Intact => return None,
         };
         Step::wait(ReasonCode::DataLost, text)
     }

@@ -4,7 +4,7 @@
 use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     limits::{REVISION_MAX, time_to_start},
-    member_data::DataState,
+    member_data::DataCondition,
     mutant::{self, Mutant},
     observation::{LogState, Process},
     reason::ReasonCode,
@@ -131,20 +131,28 @@ impl ClusterView<'_> {
         if self.never_started() && self.data().log == LogState::Missing {
             return Health::Stopped;
         }
-        match self.data_state() {
-            DataState::Unproven | DataState::Intact if self.data_inc() != Some(self.ctrl.inc) => {
+        match self.data_condition() {
+            DataCondition::Unproven | DataCondition::Intact
+                if self.data_inc() != Some(self.ctrl.inc) =>
+            {
                 Health::Unknown
             }
-            DataState::Unproven | DataState::Intact if self.is_kept_down() => {
+            DataCondition::Unproven | DataCondition::Intact if self.is_kept_down() => {
                 Health::StoppedByOperator
             }
-            DataState::Unproven | DataState::Intact if self.log_is_refused() => Health::Unknown,
-            DataState::Unproven | DataState::Intact => Health::Stopped,
-            DataState::NoLog | DataState::NewVolume | DataState::OlderCopy | DataState::Damaged => {
-                Health::DataLost
+            DataCondition::Unproven | DataCondition::Intact if self.log_is_refused() => {
+                Health::Unknown
             }
-            DataState::VolumeAway | DataState::ReadOnly => Health::Unmounted,
-            DataState::Swapping | DataState::Unreadable | DataState::OtherMember => Health::Unknown,
+            DataCondition::Unproven | DataCondition::Intact => Health::Stopped,
+            DataCondition::NoLog
+            | DataCondition::NewVolume
+            | DataCondition::OlderCopy
+            | DataCondition::CutLog
+            | DataCondition::Damaged => Health::DataLost,
+            DataCondition::VolumeAway | DataCondition::ReadOnly => Health::Unmounted,
+            DataCondition::Swapping | DataCondition::Unreadable | DataCondition::OtherMember => {
+                Health::Unknown
+            }
         }
     }
 }

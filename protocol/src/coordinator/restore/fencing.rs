@@ -20,7 +20,7 @@ use crate::{
     fence::{self, FenceStatus},
     limits::REFUSALS,
     manifest::SnapshotTrigger,
-    member_data::DataState,
+    member_data::DataCondition,
     mutant::{self, Mutant},
     observation::{AttemptId, EntryId, LogState, LogSummary},
     reason::{Reason, ReasonCode},
@@ -236,7 +236,7 @@ impl ClusterView<'_> {
             let text = "fences its seat: etcd is stopped, its data has diverged";
             return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
-        let damaged = self.data_state() == DataState::Damaged;
+        let damaged = self.data_condition() == DataCondition::Damaged;
         if self.data_is_lost() && !damaged {
             let fence = Fence {
                 database: self.left_database(),
@@ -283,7 +283,7 @@ impl ClusterView<'_> {
             return Step::act(TableEffect::Write(change), ReasonCode::Fencing, text);
         }
         // What etcd refuses on another volume is not the member's data. The configurations in its log still count.
-        let is_copy = self.data_state() == DataState::VolumeAway;
+        let is_copy = self.data_condition() == DataCondition::VolumeAway;
         let (log, refused) = if is_copy { (None, log) } else { (log, None) };
         let text = match &log {
             Some(log) => alloc::format!(

@@ -19,7 +19,7 @@ use crate::{
     fence::{self, FenceStatus},
     limits::FAILURES_OF_A_LEADER,
     manifest::{Manifest, SnapshotTrigger},
-    member_data::DataState,
+    member_data::DataCondition,
     mutant::{self, Mutant, WitnessMutant},
     observation::LogSummary,
     reason::{Reason, ReasonCode},
@@ -77,7 +77,10 @@ impl ClusterView<'_> {
         let tried = !database || self.in_phase() >= self.timers().fence;
         // The disk may have been put back to an older copy since the fence was written.
         let is_shorter = self.data().last_index.is_some_and(|last| last < log.last_index);
-        let is_other = matches!(self.data_state(), DataState::OlderCopy | DataState::OtherMember);
+        let is_other = matches!(
+            self.data_condition(),
+            DataCondition::OlderCopy | DataCondition::CutLog | DataCondition::OtherMember
+        );
         // After a commit the data dir may hold a restored member, so only a salvage that ends before the fenced log
         // does shows that the old data was replaced.
         let is_replaced = if self.ctrl.opened {
