@@ -79,6 +79,19 @@ impl ClusterView<'_> {
         )
     }
 
+    /// What the leader waits for, in a turn whose step is the renewal of its lease.
+    pub(crate) fn wait_beside_renewal(&self) -> Option<Step> {
+        let (watch, me) = (&self.core.known.watch, &self.core.me.nonce);
+        watch.to_renew(self.now, self.ctrl, me, self.timers())?;
+        let leads = self.owner().is_some() && self.ctrl.pace == AgentPace::Fast;
+        match (leads && self.needs_leader()).then(|| self.lead())?? {
+            Step::Wait(why) => Some(Step::Wait(why)),
+            Step::Do(_, why) | Step::DoWith(_, _, why) => {
+                why.code.needs_operator().then_some(Step::Wait(why))
+            }
+        }
+    }
+
     /// The epoch of the lease on record.
     pub(crate) fn epoch(&self) -> u64 {
         self.ctrl.lease.as_ref().map_or(0, |lease| lease.epoch)

@@ -350,6 +350,7 @@ impl Coordinator {
         steps.extend(view.ask_cloud());
         steps.extend(view.attest_silent());
         steps.extend(view.leader_part());
+        steps.extend(view.wait_beside_renewal());
         steps.extend(view.record_stop());
         steps.extend(view.record_volume());
         steps.extend(view.record_origin());

@@ -396,7 +396,7 @@ impl Sim {
         let stretch = self.options.pace.stretch();
         let until = self.now + PATIENCE * stretch;
         while self.now < until && self.broken.is_none() {
-            // At a fixed period the operator could always look while the leader renews its lease, and reports nothing else.
+            // At a fixed period the operator would always look at the same point of the agents' cycles.
             let haste = if self.seed.has_profile() { self.rng.u64(..1000) } else { 0 };
             let next = self.now + CHECK_INTERVAL * stretch - haste;
             while self.step(next) {}

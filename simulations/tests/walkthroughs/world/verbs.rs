@@ -103,6 +103,7 @@ impl World {
             ("preview", [kind]) => self.show_preview(kind),
             ("records", []) => self.show_records(),
             ("explain", [name]) => self.explain(&self.leader_or(name)),
+            ("keeps-reporting", [name, code, span]) => self.keeps_reporting(name, code, span),
             ("expect", what) => self.expect(what),
             ("slow-data", [span]) => self.data_delay = seconds(span).0 / 2,
             ("slow-looks", [span]) => self.look_delay = seconds(span).0 / 2,
@@ -477,6 +478,17 @@ impl World {
         for note in notes {
             self.lines.push(format!("{name} {}: {}", note.code.name(), note.text));
         }
+    }
+
+    /// Fails if a turn of this agent lacks the reason. Blind turns do not count, because no agent reports them.
+    fn keeps_reporting(&mut self, name: &str, code: &str, span: &str) {
+        let machine = self.machine(name);
+        let lacks = |world: &Self| {
+            let agents = world.agents.iter().filter(|agent| agent.machine == machine);
+            let mut codes = agents.flat_map(|agent| &agent.notes).map(|note| note.code);
+            !codes.any(|it| it.name() == code || it == ReasonCode::Blind)
+        };
+        assert!(!self.run(seconds(span), lacks), "{name} lacks {code} at {} ms", self.now);
     }
 
     /// Sends an operator's command to the first agent that runs. `at=NAME` chooses another.
