@@ -421,6 +421,11 @@ impl PortFactory for RealPortFactory {
         Some(Arc::new(etcd_client(Some(settings), false)))
     }
 
+    fn peer_certificate(&self, settings: &Settings) -> Option<Result<(), String>> {
+        let config = settings.exec_config();
+        agent::adapters::etcd::peer::verify(&config.environment, &config.peer_url)
+    }
+
     fn other_data_dir(&self, settings: &Settings) -> Option<OtherDataDir> {
         settings.owner.kind().service(settings.exec_config()).other_data_dir()
     }

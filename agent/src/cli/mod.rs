@@ -376,6 +376,10 @@ pub trait PortFactory: Send + Sync {
     fn etcd(&self, _settings: &Settings) -> Option<Arc<dyn Etcd>> {
         None
     }
+    /// Whether the other members would accept etcd's peer certificate; `None` if there is none to check.
+    fn peer_certificate(&self, _settings: &Settings) -> Option<Result<(), String>> {
+        None
+    }
     /// Another data directory in which this node's etcd has run. No store is asked.
     fn other_data_dir(&self, _settings: &Settings) -> Option<OtherDataDir> {
         None

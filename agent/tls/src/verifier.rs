@@ -58,7 +58,8 @@ impl Verifier {
         Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(self)))
     }
 
-    fn verify(
+    /// Why a client would refuse a server with this certificate and these intermediates.
+    pub fn verify(
         &self,
         der: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],

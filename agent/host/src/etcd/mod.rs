@@ -10,5 +10,5 @@ pub(crate) mod config;
 pub(crate) mod last_error;
 
 pub use config::{flags, flags_as_file};
-pub use tls::expiry;
+pub use tls::{expiry, peer};
 pub use tools::{etcdutl, old_members};

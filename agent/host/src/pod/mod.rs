@@ -214,7 +214,7 @@ impl Service for Pod {
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
-        crate::etcd::expiry::peer_names(&self.0.config.environment)
+        crate::etcd::peer::peer_names(&self.0.config.environment)
     }
 
     async fn versions(&self) -> InstalledVersions {

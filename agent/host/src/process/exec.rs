@@ -162,7 +162,7 @@ impl Service for Exec {
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
-        crate::etcd::expiry::peer_names(&self.inner.config.environment)
+        crate::etcd::peer::peer_names(&self.inner.config.environment)
     }
 
     async fn conflict(&self) -> Option<String> {

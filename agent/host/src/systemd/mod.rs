@@ -354,7 +354,7 @@ impl Service for Systemd {
     }
 
     fn peer_names(&self) -> Option<Vec<String>> {
-        crate::etcd::expiry::peer_names(&self.inner.config.environment)
+        crate::etcd::peer::peer_names(&self.inner.config.environment)
     }
 
     async fn conflict(&self) -> Option<String> {

@@ -54,6 +54,7 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
         bundle::check(context, settings),
     );
     let mut findings = vec![settings_finding(context, settings), tools, unit, start];
+    findings.extend(node::peer_certificate(context, settings));
     findings.extend(node::disks(context, settings));
     findings.extend(node::sandbox(settings).await);
     findings.extend(stores);

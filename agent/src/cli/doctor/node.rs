@@ -61,6 +61,21 @@ pub(super) async fn start(context: &Context<'_>, settings: &Settings) -> Finding
     }
 }
 
+/// A flaw is only a warning, because the other members may trust other authorities than this one.
+pub(super) fn peer_certificate(context: &Context<'_>, settings: &Settings) -> Option<Finding> {
+    Some(match context.factory.peer_certificate(settings)? {
+        Ok(()) => {
+            let says = "etcd's peer certificate is valid for its peer URL and its trusted CA";
+            Finding::new("peer tls", CheckOutcome::Ok, says)
+        }
+        Err(why) => {
+            let says = format!("the other members may refuse this one, also in a restore: {why}");
+            Finding::new("peer tls", CheckOutcome::Warning, says)
+                .next("correct etcd's --peer-cert-file or --peer-trusted-ca-file")
+        }
+    })
+}
+
 /// Checks the data directory, the free space for a restore, and the state directory.
 pub(super) fn disks(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     match context.factory.disks(settings) {

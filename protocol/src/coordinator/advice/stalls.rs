@@ -27,10 +27,16 @@ impl ClusterView<'_> {
         let stalled = self.current_operation().filter(|(_, since)| self.now.since(*since) >= limit);
         let Some((operation, _)) = stalled else { return Vec::new() };
         let errors = self.about_seats(|id| self.last_error(self.ctrl.seat(id)?, reports));
+        let no_error = if matches!(self.ctrl.phase, Phase::Starting | Phase::Verifying) {
+            "no etcd has reported an error, so check the links between the members, and their certificates with \
+             `requorum doctor`"
+        } else {
+            "no etcd has reported an error"
+        };
         let text = format!(
             "{operation} has made no progress for over {} s; {}",
             limit.0 / 1000,
-            errors.as_deref().unwrap_or("no etcd has reported an error")
+            errors.as_deref().unwrap_or(no_error)
         );
         let explain = OperatorAction::new(ReasonCode::Retrying, text, &["requorum", "explain"]);
         let awaits_learner = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Removed);

@@ -1,9 +1,9 @@
-//! Reads the certificates of etcd and of its agent: when they expire ([`CertificateFiles`]), and which hosts they name.
+//! Reads the certificates of etcd and of its agent, to tell when they expire.
 
 use agent_ports::{certificates::CertificateFiles, limits};
 use agent_tls::x509::X509;
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Files in PEM.
 #[derive(Clone, Debug, Default)]
@@ -12,13 +12,6 @@ pub struct PemFiles {
     pub chains: Vec<PathBuf>,
     /// Each has authorities, of which one is enough: it expires with the last of them.
     pub authorities: Vec<PathBuf>,
-}
-
-/// The names in the peer certificate of an etcd with these variables.
-pub(crate) fn peer_names(environment: &[(String, String)]) -> Option<Vec<String>> {
-    let (_, file) = environment.iter().find(|(name, _)| name == "ETCD_PEER_CERT_FILE")?;
-    let text = limits::read_pem(Path::new(file)).ok()?;
-    X509::parse(&CertificateDer::from_pem_slice(text.as_bytes()).ok()?).ok()?.names()
 }
 
 impl CertificateFiles for PemFiles {

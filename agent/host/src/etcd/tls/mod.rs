@@ -1,4 +1,5 @@
 //! Reads the certificate files of etcd and of its clients.
 
 pub mod expiry;
+pub mod peer;
 pub(crate) mod certificates;

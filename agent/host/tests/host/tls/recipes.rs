@@ -4,7 +4,7 @@ use super::{
     common::{Cluster, run, serves, tool, wait_for},
     etcd,
 };
-use agent_host::etcd::{client::Certificates, expiry::PemFiles};
+use agent_host::etcd::{client::Certificates, expiry::PemFiles, peer};
 use agent_ports::{certificates::CertificateFiles as _, etcd::Etcd as _};
 use protocol::observation::ProbeResult;
 use std::{path::Path, process::Command};
@@ -243,4 +243,26 @@ fn the_expiry_of_a_version_1_certificate_is_known() {
     shell(dir.path(), "ed ca; sign ca ca");
     let files = PemFiles { chains: vec![dir.path().join("ca.pem")], authorities: Vec::new() };
     assert_eq!(files.expiries().len(), 1);
+}
+
+#[test]
+fn a_peer_certificate_that_other_members_would_refuse_is_named() {
+    let dir = tempfile::tempdir().expect("a directory");
+    shell(dir.path(), USUAL);
+    let environment = [("CERT", "server.pem"), ("TRUSTED_CA", "ca.pem")].map(|(name, file)| {
+        (format!("ETCD_PEER_{name}_FILE"), dir.path().join(file).display().to_string())
+    });
+    for (recipe, cause) in [
+        ("true", None),
+        ("through $CA", None),
+        ("sign server clients $SAN", Some("not signed by a CA in that file")),
+        ("sign server ca subjectAltName=IP:127.0.0.2", Some("does not include 127.0.0.1")),
+        ("rm server.pem", Some("server.pem")),
+    ] {
+        shell(dir.path(), recipe);
+        let flaw = peer::verify(&environment, "https://127.0.0.1:2380").expect("checked").err();
+        assert_eq!(flaw.is_some(), cause.is_some(), "{recipe}: {flaw:?}");
+        assert!(flaw.iter().zip(cause).all(|(flaw, cause)| flaw.contains(cause)), "{flaw:?}");
+    }
+    assert_eq!(peer::verify(&environment, "http://127.0.0.1:2380"), None);
 }

@@ -1,0 +1,39 @@
+//! Checks etcd's peer certificate as the other members would.
+
+use agent_ports::limits;
+use agent_tls::{verifier::Verifier, x509::X509};
+use protocol::url::MemberUrl;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _};
+use std::path::Path;
+
+const CERTIFICATE: &str = "ETCD_PEER_CERT_FILE";
+const AUTHORITIES: &str = "ETCD_PEER_TRUSTED_CA_FILE";
+
+/// The names in the peer certificate of an etcd with these variables.
+pub(crate) fn peer_names(environment: &[(String, String)]) -> Option<Vec<String>> {
+    X509::parse(&read(file(environment, CERTIFICATE)?).ok()?[0]).ok()?.names()
+}
+
+/// Whether a member that trusts the same authorities as this one would accept it at `peer_url`. `None` if the variables
+/// name no certificate or no authorities for it.
+pub fn verify(environment: &[(String, String)], peer_url: &str) -> Option<Result<(), String>> {
+    let url = Some(MemberUrl::new(peer_url)).filter(|url| url.is_secure())?;
+    let (own, trusted) = (file(environment, CERTIFICATE)?, file(environment, AUTHORITIES)?);
+    let name = url.ip().map(ServerName::from).or_else(|| url.name().try_into().ok())?;
+    Some(read(own).and_then(|chain| {
+        Verifier::like_etcdctl(read(trusted)?)
+            .verify(&chain[0], &chain[1..], &name, UnixTime::now())
+            .map_err(|why| format!("{own} can't be verified with {trusted}: {why}"))
+    }))
+}
+
+fn file<'a>(environment: &'a [(String, String)], variable: &str) -> Option<&'a str> {
+    environment.iter().find(|(name, _)| name == variable).map(|(_, file)| &**file)
+}
+
+/// The certificates in a file: at least one.
+fn read(file: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    let text = limits::read_pem(Path::new(file)).map_err(|why| format!("{file}: {why}"))?;
+    let all = Vec::from_iter(CertificateDer::pem_slice_iter(text.as_bytes()).flatten());
+    if all.is_empty() { Err(format!("{file} contains no PEM certificate")) } else { Ok(all) }
+}
