@@ -228,8 +228,10 @@ pub struct RestoreTest {
 pub struct CheckSummary {
     /// The last test that passed.
     pub tested: Option<RestoreTest>,
-    /// When the next test is due; `None` if tests are off on this node.
+    /// When the next test is due; `None` if tests are off on this node, or if that time is unknown.
     pub due: Option<u64>,
+    /// Tests are on, but the votes, which tell of the last one, have not been read.
+    pub is_due_unknown: bool,
     /// It has been due for so long that the cluster does not count as protected.
     pub is_overdue: bool,
     /// The failures that are not cleared, each with its member, its time and its error.

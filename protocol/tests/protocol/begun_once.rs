@@ -32,7 +32,7 @@ fn ran(member_id: u64) -> MemberHost {
 }
 
 /// The agent of seat a, before it has read anything.
-fn new_agent(bootstrap: bool) -> Coordinator {
+pub(crate) fn new_agent(bootstrap: bool) -> Coordinator {
     let policy = Policy::new(HASTY, seats(&["a", "b", "c"]), bootstrap);
     let (instance, nonce) = (Instance("a1".into()), Nonce("a1-1".into()));
     let me = Identity { instance, nonce, name: "a".into(), boot_id: "b1".into(), location: None };
@@ -59,7 +59,7 @@ fn agent() -> Coordinator {
 
 /// The state of its machine: `memory` is the member that the root disk records, and `data` the one in the
 /// data dir.
-fn look(process: Process, memory: Option<u64>, data: Option<u64>) -> NodeObservation {
+pub(crate) fn look(process: Process, memory: Option<u64>, data: Option<u64>) -> NodeObservation {
     let log = data.map_or(LogState::Missing, |id| LogState::Present {
         cluster_id: CLUSTER,
         member_id: MemberId(id),
@@ -88,7 +88,7 @@ fn look(process: Process, memory: Option<u64>, data: Option<u64>) -> NodeObserva
     }
 }
 
-fn records(ctrl: ClusterRecord, ran: Option<MemberHost>) -> Outcome {
+pub(crate) fn records(ctrl: ClusterRecord, ran: Option<MemberHost>) -> Outcome {
     let (instance, nonce) = (Instance("a1".into()), Nonce("a1-1".into()));
     let owner = Owner { instance, nonce, rvn: String::new(), location: None, client_url: None };
     let mine = SeatRecord { gen_: 1, owner: Some(owner), ran, ..SeatRecord::default() };
@@ -97,7 +97,7 @@ fn records(ctrl: ClusterRecord, ran: Option<MemberHost>) -> Outcome {
     )
 }
 
-fn members(seats: &[u8]) -> Vec<Member> {
+pub(crate) fn members(seats: &[u8]) -> Vec<Member> {
     let member =
         |seat_id: &u8| Member { seat_id: SeatId(*seat_id), id: MemberId(u64::from(*seat_id) + 1) };
     seats.iter().map(member).collect()

@@ -7,6 +7,7 @@ mod records;
 
 mod adopting;
 mod begun_once;
+mod check_summary;
 mod cut_logs;
 mod divergence;
 mod lock_move;

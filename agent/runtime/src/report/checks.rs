@@ -14,8 +14,10 @@ use serde::{Deserialize, Serialize};
 pub struct ChecksDocument {
     /// The last test that an agent passed, or null.
     pub tested: Option<TestDocument>,
-    /// When the next is due; null if tests are off on this node.
+    /// When the next is due; null if tests are off on this node, or if that time is unknown.
     pub due: Option<u64>,
+    /// Tests are on, but the votes, which tell of the last one, have not been read.
+    pub due_unknown: bool,
     /// It has been due for so long that the cluster does not count as protected.
     pub overdue: bool,
     /// The failed checks that no later one has cleared.
@@ -68,6 +70,7 @@ impl From<CheckSummary> for ChecksDocument {
                 only_verified: it.only_verified,
             }),
             due: summary.due,
+            due_unknown: summary.is_due_unknown,
             overdue: summary.is_overdue,
             failures: summary.failures.into_iter().map(failure).collect(),
             voters: summary.voters,
@@ -80,6 +83,9 @@ impl From<CheckSummary> for ChecksDocument {
 impl ChecksDocument {
     /// When a restore was last tested, where, and how long that took.
     pub fn tested_sentence(&self, now: u64) -> String {
+        if self.due_unknown {
+            return "not known until this agent has read the votes".into();
+        }
         let next = match self.due {
             None => "tests are off on this node (REQUORUM_REHEARSAL_INTERVAL)".into(),
             Some(_) if self.overdue => "the next test is overdue".into(),

@@ -20,10 +20,11 @@ impl Coordinator {
         let (checks, voters) = (view.checks()?, view.ctrl.members.len());
         let failures = checks.failures(&view).into_iter();
         let spare = view.healthy_voters().saturating_sub(quorum(voters));
+        let due = checks.due(&view);
         Some(CheckSummary {
             tested: checks.own.tested.clone(),
-            // No test is known until the votes were read, so one is due. `None` would mean that tests are off.
-            due: checks.due(&view).or_else(|| (checks.interval.0 > 0).then(|| checks.unix(now))),
+            due,
+            is_due_unknown: due.is_none() && checks.interval.0 > 0,
             is_overdue: view.is_test_overdue(),
             failures: failures
                 .map(|(seat, it)| (seat.name.clone(), it.since, it.why.clone()))
