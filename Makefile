@@ -3,12 +3,12 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
+.PHONY: help lint test-decisions test-parts test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
-	cargo build --locked --profile quick -p requorum -p sim-drill --bins
-	@target/quick/drill quorum-lost
+	cargo build --workspace --locked --bin requorum --bin drill
+	@target/debug/drill quorum-lost
 
 # Lists the targets.
 help:
@@ -84,27 +84,34 @@ test-api: tools
 	$(JOB) python3 -B .ci/api
 
 # Runs the quick checks before a commit.
-check: tools
-	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --locked -- -D warnings
+check: lint
 	cargo test --workspace --locked --lib --test walkthroughs --test tidy --test protocol --test program
-	cargo build --workspace --locked --bin requorum --bin drill
-	target/debug/drill quorum-lost
 
-# Runs the lints, the tests and the main drills. Needs no root, Go or Python.
+# Checks the format, and runs clippy.
+lint: tools
+	cargo fmt --all --check
+	$(IDLE) cargo clippy --workspace --all-targets --locked -- -D warnings
+
+# Runs the tests, and each main job with real etcd. Needs no root, Go or Python.
 test: test-build
 	cargo fmt --all --check
-	$(MAKE) --jobs=2 test-code test-drills
+	$(MAKE) --jobs=3 test-decisions test-parts test-main-jobs test-drills
 
-# Runs the rest of CI: host drills, other stores and etcd versions, simulator and explorer. Needs root, Go, Python and micromamba.
+# Runs the Rust tests that `make test` has no time for. Most of them start a cluster.
+test-slow: test-build
+	$(MAKE) --jobs=2 test-slow-clusters test-slow-rest
+
+# Runs the rest of CI: lints, slow tests, host drills, other stores and etcd versions, simulator and explorer. Needs root, Go, Python and micromamba.
 test-system: test-build
-	$(MAKE) --jobs=2 --output-sync=line test-tools test-disk proof test-api
+	$(MAKE) --jobs=2 --output-sync=line test-tools test-disk proof test-api lint
+	$(MAKE) test-slow
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 	.ci/drill-hosts kubeadm-gate
 
 # Runs the part of test-system that .ci/run has time for. Needs root and Python.
 test-system-short: test-build
-	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api
+	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api lint
+	$(MAKE) test-slow
 	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short test-explorer
 
 # The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
@@ -115,14 +122,50 @@ JOB = env -u MAKEFLAGS -u MFLAGS
 IDLE = $(JOB) nice -n 19
 
 test-build: tools
-	$(JOB) cargo test --workspace --locked --no-run
+	$(JOB) cargo test --workspace --locked --no-run --lib --tests
 
-test-code:
-	ASYNC_SEEDS=10 ASYNC_SAVERS=2 ASYNC_TWICE=2 $(JOB) cargo test --workspace --locked
+# `make test` and `make test-slow` share the tests by these lists. What one selects the other skips, so none is left out.
+MAIN_JOBS = released_stores:: \
+	a_file_is_restored_and_a_refused_restore_adopts_nothing \
+	a_key_that_changes_after_the_question_is_kept \
+	a_rebuilt_cluster_with_the_same_ids_waits_for_a_choice \
+	a_workstation_gets_a_file_and_new_clusters_begin_with_it \
+	an_idle_cluster_exports_its_last_write_and_replaces_deleted_snapshots \
+	doctor_reports_each_fault \
+	either_of_two_nodes_goes_on_alone \
+	pruning_keeps_the_daily_snapshots_of_a_copied_bucket \
+	the_guide_for_two_lost_machines_can_be_pasted
+SLOW_HOST_TESTS = a_killed_members_last_entries_can_be_kept \
+	each_state_is_classified_as_documented \
+	logs_of_killed_members_truncated_and_damaged \
+	logs_with_snapshots_and_several_files \
+	members_without_a_vote_are_salvaged
+
+TEST_FILES = $(wildcard $(foreach dir,*/tests */*/tests,$(dir)/*.rs $(dir)/*/main.rs))
+DECISIONS = protocol walkthroughs simulated tidy
+PARTS = $(filter-out $(DECISIONS) cluster async_agent,$(basename $(notdir $(TEST_FILES:/main.rs=))))
+CARGO_TEST = cargo test --workspace --locked
+
+test-code: test-decisions test-parts test-main-jobs test-slow
+
+test-decisions:
+	$(IDLE) $(CARGO_TEST) $(DECISIONS:%=--test %)
+
+test-parts:
+	$(JOB) $(CARGO_TEST) --lib $(PARTS:%=--test %) -- $(SLOW_HOST_TESTS:%=--skip %)
+
+test-main-jobs:
+	$(JOB) $(CARGO_TEST) --test cluster -- $(MAIN_JOBS)
 
 test-drills:
 	for name in $(filter-out snapshots,$(DRILLS)); do target/debug/drill $$name || exit 1; done
-	$(IDLE) cargo clippy --workspace --all-targets --locked -- -D warnings
+
+test-slow-clusters:
+	$(JOB) $(CARGO_TEST) --test cluster -- $(MAIN_JOBS:%=--skip %)
+
+test-slow-rest:
+	$(JOB) $(CARGO_TEST) --test host -- --test-threads 1 $(SLOW_HOST_TESTS)
+	ASYNC_SEEDS=10 ASYNC_SAVERS=2 ASYNC_TWICE=2 $(IDLE) $(CARGO_TEST) --test async_agent
 
 # Set-up ends before the drills begin: its writes to the disk stall etcd, whatever its priority.
 test-disk:
