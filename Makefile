@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help lint test-decisions test-parts test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
+.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -73,15 +73,14 @@ test-kubernetes: build
 	.ci/tools-kubernetes
 	cargo test --workspace --locked --test cluster -- --ignored --test-threads 1 kubernetes::
 
-# Changes members while others are down, with the slow cases that CI leaves out.
+# Changes members while others are down, with the slow cases that only the nightly workflow runs.
 test-members: build
 	.ci/tools-etcd 3.5.16
 	cargo test --workspace --locked --test cluster -- --include-ignored members::
 
 # Checks that the public Rust API of the releases is intact. Needs Python 3.10 or newer.
 test-api: tools
-	$(JOB) python3 -B -m unittest discover -s .ci/api
-	$(JOB) python3 -B .ci/api
+	$(JOB) .ci/test-api
 
 # Runs the quick checks before a commit.
 check: lint
@@ -95,7 +94,7 @@ lint: tools
 # Runs the tests, and each main job with real etcd. Needs no root, Go or Python.
 test: test-build
 	cargo fmt --all --check
-	$(MAKE) --jobs=3 test-decisions test-parts test-main-jobs test-drills
+	$(MAKE) --jobs=3 test-decisions test-parts test-clusters
 
 # Runs the Rust tests that `make test` has no time for. Most of them start a cluster.
 test-slow: test-build
@@ -154,6 +153,9 @@ test-decisions:
 test-parts:
 	$(JOB) $(CARGO_TEST) --lib $(PARTS:%=--test %) -- $(SLOW_HOST_TESTS:%=--skip %)
 
+test-clusters:
+	$(JOB) $(MAKE) test-main-jobs test-drills
+
 test-main-jobs:
 	$(JOB) $(CARGO_TEST) --test cluster -- $(MAIN_JOBS)
 
@@ -167,7 +169,7 @@ test-slow-rest:
 	$(JOB) $(CARGO_TEST) --test host -- --test-threads 1 $(SLOW_HOST_TESTS)
 	ASYNC_SEEDS=10 ASYNC_SAVERS=2 ASYNC_TWICE=2 $(IDLE) $(CARGO_TEST) --test async_agent
 
-# Set-up ends before the drills begin: its writes to the disk stall etcd, whatever its priority.
+# Makes the disk of the drills' hosts. That ends before the drills begin: its writes to the disk stall etcd, whatever its priority.
 test-disk:
 	.ci/drill-hosts --prepare
 
@@ -192,7 +194,7 @@ test-scripts:
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m ruff check --no-cache .ci/api
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m mypy --strict --cache-dir /dev/null .ci/api
 	$(IDLE) .ci/tools-shellcheck
-	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/run .ci/drill-hosts .ci/tools-*
+	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/run .ci/test-api .ci/drill-hosts .ci/tools-*
 
 test-processes-short:
 	target/debug/drill snapshots

@@ -49,7 +49,7 @@ struct Cli {
     /// Run all drills; those that need --upgrade-to, --released, --patroni or --prometheus only with that flag.
     #[arg(long, conflicts_with = "name")]
     all: bool,
-    /// Run drills on hosts with a systemd of their own; without a name or --all: those of `make test`. Needs root.
+    /// Run drills on hosts with a systemd of their own; without a name or --all: those of `make test-system`. Needs root.
     #[arg(long, conflicts_with = "store")]
     hosts: bool,
     /// Write report.html, report.json and report.txt into this directory, and a picture of each restore after a
