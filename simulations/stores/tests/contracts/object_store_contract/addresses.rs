@@ -99,15 +99,18 @@ async fn the_bucket_is_in_the_path_or_in_the_host_name() {
 async fn only_https_goes_through_the_proxy_and_no_exception() {
     let store = TlsStore::start(SELF_SIGNED).await;
     let address = store.settings.s3_endpoint.clone().expect("it has one").replace("https://", "");
-    let relay = Relay::to_name(loopback(), address, true).await.expect("a port");
+    // Each request has its own, because a server still sends bytes while an earlier connection closes.
+    let new_relay =
+        async || Relay::to_name(loopback(), address.clone(), true).await.expect("a port");
     let plain = Embedded::start().await;
     let is_proxied = async |endpoint: Option<String>, exceptions: &str| {
+        let relay = new_relay().await;
         let proxy = Proxy::new(&format!("me:secret@{}", relay.address()), exceptions);
         let s3_endpoint = endpoint.or_else(|| store.settings.s3_endpoint.clone());
         let settings = AwsOverrides { proxy, s3_endpoint, ..store.settings.clone() };
-        let (before, s3) = (relay.answered(), clients(&settings).await.expect("a region").s3);
+        let s3 = clients(&settings).await.expect("a region").s3;
         done(S3Store::new(s3, BUCKET).put_if_absent(&format!("k{exceptions}"), vec![1]).await);
-        relay.answered() > before
+        relay.answered() > 0
     };
     assert!(is_proxied(None, "").await && is_proxied(None, ".example, 10.0.0.0/8").await);
     for exceptions in ["other.example,127.0.0.1", "127.0.0.0/8", "*"] {
@@ -116,9 +119,10 @@ async fn only_https_goes_through_the_proxy_and_no_exception() {
     assert!(!is_proxied(Some(plain.server.url()), "").await);
 
     // Without a bundle the SDK's own client connects, and gets as far as the certificate.
-    let (proxy, before) = (Proxy::new(&relay.address().to_string(), ""), relay.answered());
+    let relay = new_relay().await;
+    let proxy = Proxy::new(&relay.address().to_string(), "");
     let settings = AwsOverrides { proxy, ca_bundle: None, ..store.settings.clone() };
     let s3 = clients(&settings).await.expect("a region").s3;
     S3Store::new(s3, BUCKET).get("k", 9).await.expect_err("it is not trusted");
-    assert!(relay.answered() > before);
+    assert!(relay.answered() > 0);
 }
