@@ -1,15 +1,16 @@
 //! The commands `away` and `away --cancel`, and what their record means
 //! (`docs/protocol/witness.md#members-that-are-away`).
 
+#[allow(deprecated)]
+pub use crate::compat::writes::{cancel, request};
 use crate::{
     closure::ids_of,
     cluster::SeatId,
-    extension::Addition,
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::{
         Change, ClusterRecord, Records,
-        added::{AddedFields, Witness},
+        added::{AddedFields, FieldChange, Witness},
     },
     witness::switch,
 };
@@ -50,12 +51,12 @@ pub(crate) fn is_changing(ctrl: &ClusterRecord, seat_id: SeatId) -> bool {
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn request(
+pub fn announce(
     ctrl: &ClusterRecord,
     records: &Records,
     added: &AddedFields,
     me: &Identity,
-) -> Result<(Change, Addition), Reason> {
+) -> Result<(Change, FieldChange), Reason> {
     let name = &me.name;
     let (mut witness, seat_id) = find(ctrl, added, name)?;
     witness.away.insert(seat_id, Some(me.boot_id.clone()));
@@ -73,11 +74,11 @@ pub fn request(
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn cancel(
+pub fn withdraw(
     ctrl: &ClusterRecord,
     added: &AddedFields,
     name: &str,
-) -> Result<(Change, Addition), Reason> {
+) -> Result<(Change, FieldChange), Reason> {
     let (mut witness, seat_id) = find(ctrl, added, name)?;
     // A removal can't be taken back, so the node's agent ends the absence afterwards.
     if witness.away.remove(&seat_id).is_some() && is_changing(ctrl, seat_id) {

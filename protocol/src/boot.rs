@@ -11,11 +11,11 @@ pub mod empty_member;
 use crate::{
     change,
     cluster::{Instance, Seat, SeatId},
-    effect::StartEtcd,
     member_data::{DataCondition, ExpectedData, examine},
     mutant::{self, Mutant},
     observation::{LogState, MemberData, MemberHost, MemberProgress, PersistentState},
     registry::{Change, ClusterRecord, Phase, Records, SeatRecord, Stage},
+    turn::StartEtcd,
 };
 use alloc::{format, string::String};
 
@@ -468,9 +468,9 @@ mod tests {
     use super::*;
     use crate::{
         cluster::{ClusterId, Member, MemberId, SeatId},
-        effect::{ExpectedMember, Join},
         observation::{AttemptId, DataIncarnation, TableState},
         registry::{Operation, RestoreRequest, UnattendedMember},
+        turn::{ExpectedMember, Join},
     };
     use alloc::vec::Vec;
 

@@ -95,15 +95,15 @@ pub enum Fault {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CheckInput {
-    /// With `ExchangeVotes`: the report in the last vote of each seat, and the time in seconds since 1970.
+    /// The report in the last vote of each seat, and the time in seconds since 1970.
     Reports(BTreeMap<SeatId, CheckReport>, u64),
-    /// With any event: this node's keys.
+    /// This node's keys.
     Keys(NodeKeys),
-    /// With any event: when the last `snapshot rehearse` ended that the agent did not start.
+    /// When the last `snapshot rehearse` ended that the agent did not start.
     Rehearsed(u64),
-    /// With any event: when and why an operator's `snapshot rehearse` or `verify` last failed.
+    /// When and why an operator's `snapshot rehearse` or `verify` last failed.
     FailedByHand(u64, String),
-    /// With any event: a check has ended.
+    /// A check has ended.
     Ended(Box<Check>, CheckResult),
 }
 

@@ -6,14 +6,13 @@ use crate::{
     boot::StartDecision,
     change,
     cluster::{ClusterId, Instance, Member, MemberId, Seat, SeatId, blocking, quorum},
-    extension::Addition,
     manifest::Manifest,
     mutant::DivergenceMutant,
     observation::{EtcdStatus, MemberData, MemberHost},
     provenance::{LogSamples, Origin, Provenance},
     registry::{
         Change, ClusterRecord, Records,
-        added::{AddedFields, Cause, DivergedData, RecordedOrigin},
+        added::{AddedFields, Cause, DivergedData, FieldChange, RecordedOrigin},
     },
     snapshot_checks,
 };
@@ -436,11 +435,9 @@ impl<'a> SeatHistory<'a> {
     }
 
     /// The write that records diverged data, or with `None` that it is no longer there.
-    pub fn record(&self, diverged: Option<Diverged>) -> (Change, Addition) {
+    pub fn recording(&self, diverged: Option<Diverged>) -> (Change, FieldChange) {
         let before = self.added.diverged.get(&self.seat_id);
-        let (change, field) =
-            change::record_diverged(self.ctrl, self.seat_id, self.records, before, diverged);
-        (change, Addition::Field(field))
+        change::record_diverged(self.ctrl, self.seat_id, self.records, before, diverged)
     }
 
     /// The incarnation in which data was last set aside, by a restore or by `replace` for a diverged node.

@@ -4,7 +4,7 @@
 //! ```text
 //! observation -> vote -> received_votes -> lease -> fence -> source -> plan
 //!
-//! coordinator::handle(now, event) -> Turn { effects, cancelled, wake_at, reasons, replies }
+//! Coordinator::turn(now, event) -> Turn { effects, cancelled, wake_at, reasons, replies }
 //! ```
 //!
 //! The modules stand in reading order. `coordinator` uses all of them; only `wire` knows file formats.
@@ -38,15 +38,13 @@ pub mod source;
 pub mod pace;
 pub mod plan;
 pub mod change;
-pub mod effect;
 pub mod boot;
 pub mod unit_exit;
 pub mod pod;
 pub mod restart;
 pub mod repair;
 pub mod checks;
-pub mod event;
-pub mod extension;
+pub mod turn;
 pub mod divergence;
 pub mod start;
 pub mod reason;
@@ -58,5 +56,11 @@ pub mod fit;
 pub mod past_keys;
 pub mod coordinator;
 pub mod wire;
-mod compat;
 pub mod example;
+mod compat;
+#[cfg(test)]
+#[path = "compat/tests.rs"] // outside the module, because a test must not be deprecated
+mod compat_tests;
+
+#[allow(deprecated)]
+pub use compat::{effect, event, extension};

@@ -27,7 +27,7 @@ pub struct Manifest {
     pub live_keys: Option<u64>,
     /// How many of them have no lease, if they could be counted.
     pub unleased_keys: Option<u64>,
-    /// etcd's `HashKV` and its revision, if etcd was [asked](crate::effect::SaveRequest::hashes) and answered.
+    /// etcd's `HashKV` and its revision, if etcd was [asked](crate::turn::SaveRequest::hashes) and answered.
     pub check: Option<ContentCheck>,
     /// etcd's `raftAppliedIndex` when the snapshot began. The file holds at least this entry. Zero if
     /// unknown.

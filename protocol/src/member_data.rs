@@ -3,7 +3,8 @@
 //! Votes, fences, replacements and starts all use this answer. `docs/reference/data-directory.md` has a table of all
 //! cases.
 
-pub use crate::compat::{DataState, classify};
+#[allow(deprecated)]
+pub use crate::compat::member_data::{DataState, classify};
 use crate::{
     cluster::{ClusterId, MemberId},
     mutant::{self, Mutant},

@@ -18,11 +18,11 @@
 use crate::{
     change,
     cluster::{ClusterId, Member, Seat, SeatId, quorum},
-    effect::ListedMember,
     observation::{AttemptId, PersistentState, TableState},
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{Change, ClusterRecord, Lease, ObjectRef, Phase, RecordChange, Records},
+    turn::ListedMember,
 };
 use alloc::{format, string::String, vec::Vec};
 

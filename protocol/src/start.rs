@@ -8,13 +8,15 @@ use crate::{
     boot::{self, StartDecision, StoredCluster, empty_member::EmptyStart},
     cluster::{Instance, Seat},
     divergence::{Diverged, OtherDataDir, SeatHistory, unless_elsewhere},
-    effect::StartEtcd,
-    extension::Addition,
     member_data::why_log_is_cut,
     mutant::{self, Mutant},
     observation::{EtcdStatus, LogState, MemberData, PersistentState},
     provenance::{PeerCheck, Provenance},
-    registry::{Change, Records, added::AddedFields},
+    registry::{
+        Change, Records,
+        added::{AddedFields, FieldChange},
+    },
+    turn::StartEtcd,
 };
 use alloc::{boxed::Box, format, string::String, vec::Vec};
 
@@ -127,7 +129,7 @@ pub enum Verdict {
     AskPeers(Vec<String>),
     /// etcd may start, for this reason, once this write has recorded its diverged data. No agent may be running, and the
     /// gates of its peers would take it for the recorded member.
-    RecordFirst(String, Box<(Change, Addition)>),
+    RecordFirst(String, Box<(Change, FieldChange)>),
 }
 
 impl Verdict {
@@ -316,7 +318,7 @@ impl<'a> StartFacts<'a> {
         let statuses = Vec::from_iter(answers.iter().map(|it| it.status.clone()));
         match history.unless_beside_cluster(decision, &diverged, found, &statuses) {
             StartDecision::Start(why) => {
-                Verdict::RecordFirst(why, history.record(Some(diverged)).into())
+                Verdict::RecordFirst(why, history.recording(Some(diverged)).into())
             }
             no @ (StartDecision::Pending(_)
             | StartDecision::Fenced(_)

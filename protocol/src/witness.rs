@@ -1,15 +1,16 @@
 //! What the record of witness mode means, and the commands that turn it on and off (`docs/protocol/witness.md`).
 
+#[allow(deprecated)]
+pub use crate::compat::writes::{turn_off, turn_on};
 use crate::{
     change,
     cluster::SeatId,
-    extension::Addition,
     lock::LockKind,
     pace::AgentPace,
     reason::{Reason, ReasonCode},
     registry::{
         Change, ClusterRecord, Phase,
-        added::{AddedFields, Field, Witness},
+        added::{AddedFields, Field, FieldChange, Witness},
     },
 };
 use alloc::{
@@ -52,8 +53,8 @@ pub struct StoreAccess {
 }
 
 impl Witness {
-    pub(crate) fn written(self) -> Addition {
-        Addition::Field(Field::Witness(Some(self)).change())
+    pub(crate) fn written(self) -> FieldChange {
+        Field::Witness(Some(self)).change()
     }
 }
 
@@ -76,8 +77,8 @@ impl AddedFields {
         (is_open && !half.is_withdrawn).then_some(&half.seats)
     }
 
-    /// The addition for a write that may change the pace. That also writes the record's layout, which must stay raised.
-    pub fn keeping_layout(&self) -> Option<Addition> {
+    /// The attribute for a write that may change the pace. That also writes the record's layout, which must stay raised.
+    pub fn kept_layout(&self) -> Option<FieldChange> {
         self.witness.clone().map(Witness::written)
     }
 }
@@ -92,13 +93,13 @@ pub(crate) fn allows_failover(ctrl: &ClusterRecord) -> bool {
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn turn_on(
+pub fn enable(
     ctrl: &ClusterRecord,
     added: &AddedFields,
     prefer: &[String],
     shrinks: bool,
     supports: impl Fn(SeatId) -> bool,
-) -> Result<(Change, Addition), Reason> {
+) -> Result<(Change, FieldChange), Reason> {
     let seat =
         |name: &String| Ok(ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?.id);
     let prefer = prefer.iter().map(seat).collect::<Result<BTreeSet<SeatId>, Reason>>()?;
@@ -168,7 +169,7 @@ pub fn check_stores(
 ///
 /// # Errors
 /// Why the command is refused.
-pub fn turn_off(ctrl: &ClusterRecord, added: &AddedFields) -> Result<(Change, Addition), Reason> {
+pub fn disable(ctrl: &ClusterRecord, added: &AddedFields) -> Result<(Change, FieldChange), Reason> {
     if let Some(seat) = ctrl.seats.iter().find(|it| added.is_away_on_request(it.id)) {
         let text = format!(
             "{0} is away, and would rejoin at once: first run `requorum away --cancel {0}`",
@@ -182,7 +183,7 @@ pub fn turn_off(ctrl: &ClusterRecord, added: &AddedFields) -> Result<(Change, Ad
 pub(crate) fn switch(
     ctrl: &ClusterRecord,
     to: Option<Witness>,
-) -> Result<(Change, Addition), Reason> {
+) -> Result<(Change, FieldChange), Reason> {
     if !matches!(ctrl.phase, Phase::Idle | Phase::Healing) {
         let text =
             format!("the cluster is in phase {}: wait until it serves clients", ctrl.phase.name());
@@ -195,7 +196,7 @@ pub(crate) fn switch(
             "the agents are at the slow pace: run this again",
         ));
     }
-    Ok((change::operator_command(ctrl, ctrl.clone()), Addition::Field(Field::Witness(to).change())))
+    Ok((change::operator_command(ctrl, ctrl.clone()), Field::Witness(to).change()))
 }
 
 #[cfg(test)]

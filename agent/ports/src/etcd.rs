@@ -9,8 +9,8 @@ use crate::{chunk_source::ChunkSource, keys::LiveKeys};
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
-    effect::ListedMember,
     observation::{Alarm, ContentCheck, ProbeResult},
+    turn::ListedMember,
     version::EtcdVersion,
 };
 use std::path::{Path, PathBuf};

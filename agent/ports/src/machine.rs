@@ -7,11 +7,11 @@
 use async_trait::async_trait;
 use protocol::{
     cluster::{Digest, SeatId},
-    event::{Failure, FailureKind},
     observation::{
         AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, TableState,
     },
     provenance::{Hold, Provenance},
+    turn::{Failure, FailureKind},
 };
 
 /// Why the disk could not be read or written.

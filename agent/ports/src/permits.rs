@@ -8,7 +8,7 @@
 
 use super::service::ServiceError;
 use async_trait::async_trait;
-use protocol::effect::StartEtcd;
+use protocol::turn::StartEtcd;
 
 /// Access to permits and stop records, for the processes of etcd's unit.
 #[async_trait]

@@ -7,7 +7,7 @@
 
 use async_trait::async_trait;
 use protocol::{
-    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+    divergence::OtherDataDir, observation::Process, turn::StartEtcd, version::InstalledVersions,
 };
 
 /// The service manager, such as systemd, failed.

@@ -9,9 +9,9 @@ use crate::{
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, Digest},
-    event::{Failure, FailureKind},
     observation::{ContentCheck, EntryId},
     plan::Plan,
+    turn::{Failure, FailureKind},
     version::{EtcdVersion, MIN_ETCDUTL},
 };
 use std::path::{Path, PathBuf};

@@ -5,3 +5,4 @@ pub mod exit;
 pub mod report;
 pub mod driver;
 pub mod commands;
+mod compat;

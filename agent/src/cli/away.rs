@@ -37,7 +37,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &AwayFlags) -> Result<(), 
     wake_agents(context, &executor).await?;
     let command =
         if flags.cancel { WitnessCommand::Cancel(name) } else { WitnessCommand::Away(&me) };
-    let (ctrl, ..) = command.decide(&executor, &uid, memory.reached()).await?;
+    let (ctrl, ..) = command.plan(&executor, &uid, memory.reached()).await?;
     let (_, added) = read_table(&executor, &uid).await?;
     let seat = ctrl.seat_named(name).map(|it| it.id);
     let is_away = seat.is_some_and(|id| added.is_away(id));

@@ -3,7 +3,7 @@
 
 use super::Context;
 use crate::{driver::Executor, exit::Problem, render};
-use agent_runtime::commands::stores::{discover, read_table, write_with};
+use agent_runtime::commands::stores::{discover, read_table, write_record};
 use protocol::{change, pace::AgentPace, time::Span};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -28,7 +28,7 @@ pub(super) async fn wake_agents(context: &Context<'_>, executor: &Executor) -> R
             seen.filter(|(pace, _)| *pace == ctrl.pace).or_else(|| Some((ctrl.pace, clock.now())));
         let stood = seen.map_or(Span(0), |(_, since)| clock.now().since(since));
         if let Some(next) = ctrl.pace.towards_fast(stood, timers)
-            && write_with(executor, &uid, change::pace(ctrl, next), added.keeping_layout())
+            && write_record(executor, &uid, change::pace(ctrl, next), added.kept_layout())
                 .await
                 .is_err()
         {

@@ -23,16 +23,15 @@ use crate::{
 };
 use agent_runtime::commands::{
     catalog::{LazyCatalog, SnapshotCatalog},
-    stores::{discover, failed, read_cluster_record, unexpected, unless_failed},
+    stores::{discover, failed, read_cluster_record, succeeded, wrong_outcome},
 };
 use protocol::{
-    effect::{DataEffect, Effect, SaveRequest},
-    event::Outcome,
     lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
     observation::PersistentState,
     registry::ClusterRecord,
     snapshot_checks,
+    turn::{DataEffect, Effect, Outcome, SaveRequest},
     wire::Keys,
 };
 
@@ -153,9 +152,8 @@ async fn save_directly(
         ..whole
     };
     let effect = Effect::Data(DataEffect::Save(Box::new(save)));
-    let saved =
-        unless_failed(perform::perform(executor, &effect_context, &effect).await, "the save")?;
-    let Outcome::Saved(manifest) = saved else { return Err(unexpected(&saved)) };
+    let saved = succeeded(executor.perform(&effect_context, &effect).await, "the save")?;
+    let Outcome::Saved(manifest) = saved else { return Err(wrong_outcome(&saved)) };
     Ok(manifest)
 }
 

@@ -20,9 +20,9 @@ use agent_ports::limits::REQUEST_MAX;
 use protocol::{
     cluster::Digest,
     coordinator as core,
-    event::Command,
     reason::{Reason, ReasonCode},
     registry,
+    turn::Command,
     version::EtcdVersion,
 };
 use std::{

@@ -7,10 +7,10 @@ use agent::{
 };
 use protocol::{
     coordinator as core,
-    event::Command,
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::Phase,
+    turn::Command,
 };
 use std::{os::unix::fs::PermissionsExt, path::Path};
 use tokio::{

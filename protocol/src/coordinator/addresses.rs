@@ -7,10 +7,10 @@
 use crate::{
     cluster::{Seat, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::ListedMember,
     fence::FenceStatus,
     reason::{Reason, ReasonCode},
     registry::{ApprovalReason, ClusterRecord, Evidence, Proposal},
+    turn::ListedMember,
     url::MemberUrl,
 };
 use alloc::{format, string::String, vec::Vec};

@@ -17,10 +17,10 @@
 use crate::{
     cluster::{MemberId, member_id},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::EtcdEffect,
     mutant::{self, Mutant},
     observation::{Alarm, AlarmKind, EtcdStatus},
     reason::ReasonCode,
+    turn::EtcdEffect,
 };
 use alloc::{string::String, vec::Vec};
 

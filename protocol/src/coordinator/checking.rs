@@ -12,12 +12,12 @@ use crate::{
         known::checks::{Checks, LookBasis, RunningCheck, Tries},
         state::Coordinator,
     },
-    effect::{EtcdEffect, Lane},
     manifest::{Manifest, SnapshotTrigger},
     mutant::CheckMutant,
     reason::ReasonCode,
     snapshot_checks, source,
     time::{Moment, Span},
+    turn::{EtcdEffect, Lane},
     version::EtcdVersion,
 };
 use alloc::{boxed::Box, format, string::String, vec::Vec};

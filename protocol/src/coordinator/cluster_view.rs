@@ -4,8 +4,6 @@
 use crate::{
     cluster::{Member, MemberId, Seat, SeatId},
     coordinator::{policy::Policy, state::Coordinator},
-    effect::Effect,
-    extension::Addition,
     limits::Timers,
     member_data::DataCondition,
     mutant::{self, Mutant},
@@ -15,9 +13,12 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     reason::{Reason, ReasonCode},
-    registry::added::{AddedFields, Diverged},
-    registry::{ClusterRecord, Owner, Records, SeatRecord},
+    registry::{
+        ClusterRecord, Owner, Records, SeatRecord,
+        added::{AddedFields, Diverged},
+    },
     time::Moment,
+    turn::Effect,
     vote::Health,
 };
 use alloc::{borrow::Cow, boxed::Box, string::String};
@@ -32,8 +33,7 @@ pub(super) const ANOTHERS_VOTER: &str = "the data dir holds the member of anothe
 pub(crate) enum Step {
     /// Begin this effect.
     Do(Effect, Reason),
-    /// Begin this effect, with the extra parameters in the `Addition`.
-    DoWith(Effect, Addition, Reason),
+
     /// Wait; steps further down the list must not run before this.
     Wait(Reason),
 }
@@ -45,16 +45,6 @@ impl Step {
         text: impl Into<Cow<'static, str>>,
     ) -> Option<Self> {
         Some(Self::Do(effect.into(), Reason::new(code, text)))
-    }
-
-    pub(crate) fn act_with(
-        effect: impl Into<Effect>,
-        addition: impl Into<Option<Addition>>,
-        code: ReasonCode,
-        text: impl Into<Cow<'static, str>>,
-    ) -> Option<Self> {
-        let Some(addition) = addition.into() else { return Self::act(effect, code, text) };
-        Some(Self::DoWith(effect.into(), addition, Reason::new(code, text)))
     }
 
     pub(crate) fn wait(code: ReasonCode, text: impl Into<Cow<'static, str>>) -> Option<Self> {

@@ -12,13 +12,13 @@ use crate::{
         cluster_view::{ClusterView, Step},
         state::Coordinator,
     },
-    effect::{DataEffect, EtcdEffect, NewCluster, TableEffect},
     limits::SLOTS_MAX,
     observation::{AttemptId, LogState, MemberHost, ProbeResult},
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase, RestoreSource, UnattendedMember},
     time::Moment,
+    turn::{DataEffect, EtcdEffect, NewCluster, TableEffect},
 };
 use alloc::{string::String, vec::Vec};
 
@@ -87,7 +87,7 @@ impl Coordinator {
             .and_then(|(_, observation)| observation.persistent_state.uid.clone());
         let named = self.known.cluster.discovered.clone().flatten();
         let unreachable = self.known.cluster.discovered.is_none()
-            && self.known.failures.contains_key(&crate::effect::Lane::LockTable);
+            && self.known.failures.contains_key(&crate::turn::Lane::LockTable);
         self.known.cluster.uid = match (remembered, named) {
             (Some(uid), None) if unreachable || self.known.cluster.discovered.is_some() => {
                 Some(uid)
@@ -145,7 +145,7 @@ impl Coordinator {
                 let uid = self.fresh("uid");
                 let ctrl = ClusterRecord::new(uid, self.policy.seats.clone());
                 Step::act(
-                    TableEffect::Write(change::genesis(ctrl)),
+                    TableEffect::write(change::genesis(ctrl)),
                     ReasonCode::NotFounded,
                     "writes the first cluster record",
                 )
@@ -221,7 +221,7 @@ impl ClusterView<'_> {
             None => change::record_adopted_member(self.seat_id, self.mine, owner, ran),
         };
         Step::act(
-            TableEffect::Write(change),
+            TableEffect::write(change),
             ReasonCode::NotFounded,
             "records the member that ran here before the agent",
         )
@@ -290,7 +290,7 @@ impl ClusterView<'_> {
             Some((pin, written)) if written.uid == plan.uid && written.inc == plan.inc => {
                 let change = change::commit_first(self.ctrl, written, pin);
                 Step::act(
-                    TableEffect::Write(change),
+                    TableEffect::write(change),
                     ReasonCode::Leading,
                     "commits the first incarnation",
                 )
@@ -347,7 +347,7 @@ impl ClusterView<'_> {
             return Step::wait(ReasonCode::NotFounded, text);
         }
         let change = change::adopt(self.ctrl, status.cluster_id, members, unattended);
-        Step::act(TableEffect::Write(change), ReasonCode::Leading, "adopts the running cluster")
+        Step::act(TableEffect::write(change), ReasonCode::Leading, "adopts the running cluster")
     }
 
     /// Waits for the agent of a voter that has run and has one of this cluster's seats. Only that agent can

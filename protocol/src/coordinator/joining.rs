@@ -12,11 +12,11 @@ use crate::{
         operator::CommandResult,
         policy::Mode,
     },
-    effect::TableEffect,
     limits::SLOTS_MAX,
     observation::LogState,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, added::OtherDataDir},
+    turn::TableEffect,
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -105,7 +105,7 @@ impl<'a> ClusterView<'a> {
         let tried = left.into_iter().map(|old| self.succeed(old, self.check_node(Some(old))?));
         let best = tried.min_by_key(Result::is_err);
         if let Some(Ok((change, reason))) = best {
-            return Some(Step::Do(TableEffect::Write(change).into(), reason));
+            return Some(Step::Do(TableEffect::write(change).into(), reason));
         }
         let machines = doubted.into_iter().flat_map(|seat| self.machines_of(seat));
         self.ask_cloud_about(machines).or_else(|| best?.err().map(Step::Wait))

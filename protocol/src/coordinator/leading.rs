@@ -8,7 +8,6 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::{Mode, Threshold},
     },
-    effect::{Lane, TableEffect},
     limits::{ABORTS_PER_WINDOW, FAILURES_OF_A_LEADER},
     mutant::{self, Mutant},
     observation::ProbeResult,
@@ -17,6 +16,7 @@ use crate::{
     received_votes::QuorumState,
     registry::{Lease, Phase},
     time::{Moment, Span},
+    turn::{Lane, TableEffect},
     vote::Health,
 };
 
@@ -66,7 +66,7 @@ impl ClusterView<'_> {
         if known.watch.may_take(self.now, self.ctrl, self.timers()) {
             let change = change::acquire(self.ctrl, self.seat_id, owner, self.core.fresh("rvn"));
             return Step::act(
-                TableEffect::Write(change),
+                TableEffect::write(change),
                 ReasonCode::Leading,
                 alloc::format!("takes the lease: {}", self.cause()),
             );
@@ -86,9 +86,7 @@ impl ClusterView<'_> {
         let leads = self.owner().is_some() && self.ctrl.pace == AgentPace::Fast;
         match (leads && self.needs_leader()).then(|| self.lead())?? {
             Step::Wait(why) => Some(Step::Wait(why)),
-            Step::Do(_, why) | Step::DoWith(_, _, why) => {
-                why.code.needs_operator().then_some(Step::Wait(why))
-            }
+            Step::Do(_, why) => why.code.needs_operator().then_some(Step::Wait(why)),
         }
     }
 
@@ -107,7 +105,7 @@ impl ClusterView<'_> {
         let rvn = self.core.fresh("rvn");
         if self.needs_leader() {
             return Step::act(
-                TableEffect::Write(change::renew(self.ctrl, lease, rvn)),
+                TableEffect::write(change::renew(self.ctrl, lease, rvn)),
                 ReasonCode::Leading,
                 "renews the lease",
             );
@@ -118,7 +116,7 @@ impl ClusterView<'_> {
             (false, false) => "no work is left for a leader",
         };
         Step::act(
-            TableEffect::Write(change::release(self.ctrl, lease, rvn)),
+            TableEffect::write(change::release(self.ctrl, lease, rvn)),
             ReasonCode::AllWell,
             alloc::format!("releases the lease: {why}"),
         )
@@ -264,7 +262,7 @@ impl ClusterView<'_> {
 
     pub(crate) fn go(&self, to: Phase, code: ReasonCode, why: &str) -> Option<Step> {
         Step::act(
-            TableEffect::Write(change::advance(self.ctrl, to)),
+            TableEffect::write(change::advance(self.ctrl, to)),
             code,
             alloc::format!("enters phase {}: {why}", to.name()),
         )
@@ -305,9 +303,8 @@ impl ClusterView<'_> {
     pub(crate) fn begin_attempt(&self, code: ReasonCode, cause: &str) -> Option<Step> {
         let text = alloc::format!("begins restore attempt {}: {cause}", self.ctrl.attempt + 1);
         let (half, about_half) = self.name_half().unzip();
-        Step::act_with(
-            TableEffect::Write(change::start_fencing(self.ctrl)),
-            half,
+        Step::act(
+            TableEffect::write_with(change::start_fencing(self.ctrl), half),
             code,
             text + &about_half.unwrap_or_default(),
         )
@@ -398,7 +395,7 @@ impl ClusterView<'_> {
 
     fn leave_aborted(&self) -> Option<Step> {
         Step::act(
-            TableEffect::Write(change::resume(self.ctrl)),
+            TableEffect::write(change::resume(self.ctrl)),
             ReasonCode::Recoverable,
             "the attempt was aborted; members start again with their data",
         )

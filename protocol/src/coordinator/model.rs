@@ -9,24 +9,19 @@
 //! clocks allow.
 
 use crate::{
-    coordinator::turn::Output,
     coordinator::{
         known::{machine::FenceProgress, stores::Discovery},
         state::Coordinator,
-        turn::Turn,
     },
-    effect::{Effect, Lane, TableEffect},
-    event::{Command, Event, Outcome, Ticket},
     lease::LeaseWatch,
     limits::Timers,
     observation::{AttemptId, NodeObservation},
     received_votes::ReceivedVotes,
-    registry::added::AddedFields,
     registry::{Lease, Phase},
     time::{Moment, Span},
+    turn::{Command, Effect, Event, Lane, Outcome, TableEffect, Ticket, Turn},
     vote::Vote,
 };
-use alloc::sync::Arc;
 
 /// The time at which everything happens.
 pub const NOW: Moment = Moment(1_000_000);
@@ -107,24 +102,12 @@ impl Coordinator {
 
     /// Takes an operator's command, the lock table and an observation, and decides only then. In between the
     /// agent would only wait.
-    pub fn read_all_and_decide(
+    pub fn read_and_decide(
         &mut self,
         command: Option<Command>,
         table: Outcome,
         observation: NodeObservation,
     ) -> Turn {
-        self.read_all_and_step(command, table, Arc::default(), observation).turn
-    }
-
-    /// The same with the table's added attributes, and with the additions of the effects.
-    pub fn read_all_and_step(
-        &mut self,
-        command: Option<Command>,
-        table: Outcome,
-        added: Arc<AddedFields>,
-        observation: NodeObservation,
-    ) -> Output {
-        self.known.added = added;
         if let Some(command) = command {
             self.commands.add(NOW, Ticket(0), command);
         }
@@ -136,17 +119,17 @@ impl Coordinator {
         // Time stands still, so the turn's timers alone decide whether a seat was claimed long enough ago.
         self.known.since.owner.values_mut().for_each(|(_, since)| *since = Moment(0));
         self.lanes.begin(&Effect::Observe { check_at: None });
-        self.take_outcome_in_turn(lane, Outcome::Observed(observation))
+        self.answer_in_turn(lane, Outcome::Observed(observation, None))
     }
 
     /// Takes an outcome within a turn, and decides.
-    pub fn take_outcome_in_turn(&mut self, lane: Lane, outcome: Outcome) -> Output {
-        self.step_at_once(NOW, Event::Done { lane, asked: NOW, outcome })
+    pub fn answer_in_turn(&mut self, lane: Lane, outcome: Outcome) -> Turn {
+        self.turn_at_once(NOW, Event::Done { lane, asked: NOW, outcome })
     }
 
     /// Takes an outcome between two turns. It decides nothing, because the agent must read the table
     /// or the machine first.
-    pub fn take_outcome_between_turns(&mut self, lane: Lane, outcome: Outcome) {
+    pub fn answer_between_turns(&mut self, lane: Lane, outcome: Outcome) {
         self.take_outcome(NOW, lane, NOW, outcome);
         self.end_turn();
     }

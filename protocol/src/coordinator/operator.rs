@@ -8,16 +8,12 @@ use crate::{
     cluster::{Instance, SeatId, quorum},
     coordinator::{
         cluster_view::{ClusterView, Step},
-        known::commands::{CommandReply, CommandState, PendingCommand},
+        known::commands::{CommandState, PendingCommand},
         outlook::ClusterState,
         restore::unopened::ADOPT_AND_ROLL_BACK,
         state::Coordinator,
-        turn::Output,
     },
     divergence::named_node,
-    effect::{DataEffect, Effect, Lane, TableEffect},
-    event::Command,
-    extension::Addition,
     limits::{BECAUSE_MAX, COMMAND_TIMEOUT},
     manifest::{Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
@@ -25,32 +21,30 @@ use crate::{
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{
-        Attestation, Change, ClusterRecord, Phase, RestoreRequest,
+        Attestation, Change, ClusterRecord, Phase, RestoreRequest, Row,
+        added::{Confirmation, Field, FieldChange},
         adoption::{self, Adoption},
-    },
-    registry::{
-        Row,
-        added::{Confirmation, Field},
     },
     source,
     time::Moment,
+    turn::{Command, CommandReply, DataEffect, Effect, Lane, TableEffect, Turn},
     vote::Health,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
 impl Coordinator {
     /// Begins the commands that can begin now, and collects the replies.
-    pub(crate) fn answer_commands(&mut self, now: Moment, output: &mut Output) {
+    pub(crate) fn answer_commands(&mut self, now: Moment, turn: &mut Turn) {
         for mut pending in core::mem::take(&mut self.commands.open) {
             if pending.state != CommandState::Saving && pending.state != CommandState::Waiting {
                 self.commands.open.push(pending); // its record is being written
-            } else if let Some(reply) = self.start_command(now, &mut pending, output) {
+            } else if let Some(reply) = self.start_command(now, &mut pending, turn) {
                 self.commands.replies.push((pending.ticket, reply));
             } else {
                 self.commands.open.push(pending);
             }
         }
-        output.turn.replies = core::mem::take(&mut self.commands.replies);
+        turn.replies = core::mem::take(&mut self.commands.replies);
     }
 
     /// Checks a command against the present view and begins it. Returns the reply if there is nothing to wait for.
@@ -59,7 +53,7 @@ impl Coordinator {
         &mut self,
         now: Moment,
         pending: &mut PendingCommand,
-        output: &mut Output,
+        turn: &mut Turn,
     ) -> Option<CommandReply> {
         let running = self.lanes.running(Lane::Data);
         if matches!(running, Some(Effect::Data(DataEffect::Save(save))) if save.reason == SnapshotTrigger::Hand)
@@ -102,10 +96,10 @@ impl Coordinator {
                 Some(Step::Do(read, reason))
                     if now.since(pending.received_at) < COMMAND_TIMEOUT.half() =>
                 {
-                    self.begin(now, read, Some(&reason), &mut output.turn);
+                    self.begin(now, read, Some(&reason), turn);
                     return None;
                 }
-                Some(Step::Do(..) | Step::DoWith(..)) | None => {}
+                Some(Step::Do(..)) | None => {}
             }
         }
         let (change, reason) = match view.decide_command(pending.command.clone()) {
@@ -121,11 +115,10 @@ impl Coordinator {
         let shown = view.confirmation(&pending.command, &change);
         if self.begin(
             now,
-            TableEffect::Write(change.clone()).into(),
+            TableEffect::write_with(change.clone(), shown).into(),
             Some(&reason),
-            &mut output.turn,
+            turn,
         ) {
-            output.additions.extend(shown.map(|addition| (Lane::LockTable, addition)));
             pending.state = CommandState::Writing(change, reason);
         }
         None
@@ -214,7 +207,7 @@ impl ClusterView<'_> {
     }
 
     /// Records the loss or the diverged data shown in a command's reply, because the command approves only that.
-    fn confirmation(&self, command: &Command, change: &Change) -> Option<Addition> {
+    fn confirmation(&self, command: &Command, change: &Change) -> Option<FieldChange> {
         let after = (change.record.row() == Row::Ctrl).then(|| change_target(change.clone()))?;
         let ids = |only: Option<SeatId>| {
             let seats = self.ctrl.seats.iter().filter(|seat| only.is_none_or(|id| id == seat.id));
@@ -239,7 +232,7 @@ impl ClusterView<'_> {
             return None;
         }
         let has_content = shown.proposal.is_some() || !shown.diverged.is_empty();
-        Some(Addition::Field(Field::Confirmed(has_content.then_some(shown)).change()))
+        Some(Field::Confirmed(has_content.then_some(shown)).change())
     }
 
     /// `replace`, which also lets a replacement go on that waits because the node's data has diverged.

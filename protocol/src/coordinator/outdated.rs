@@ -13,11 +13,11 @@ use crate::{
         known::contradictions::Contradictions,
         state::Coordinator,
     },
-    effect::TableEffect,
     mutant::{self, Mutant},
     observation::{ProbeResult, TableState},
     reason::{Reason, ReasonCode},
     registry::ClusterRecord,
+    turn::TableEffect,
 };
 
 impl Coordinator {
@@ -89,6 +89,6 @@ impl ClusterView<'_> {
             ran.inc
         );
         let change = change::restate_ran(self.seat_id, self.mine, ran.clone());
-        Step::act(TableEffect::Write(change), ReasonCode::RegistryOutdated, text)
+        Step::act(TableEffect::write(change), ReasonCode::RegistryOutdated, text)
     }
 }

@@ -11,13 +11,13 @@ use crate::{
         cluster_view::ClusterView, known::lanes::BACKOFF_DOUBLINGS, policy::Mode,
         state::Coordinator,
     },
-    effect::Lane,
     fence,
     observation::ProbeResult,
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{Phase, Stage},
     time::{Moment, Span},
+    turn::Lane,
     vote::{Health, Vote},
 };
 use alloc::{string::String, vec::Vec};

@@ -12,12 +12,12 @@ use crate::{
         policy::Mode,
         state::Coordinator,
     },
-    effect::{EtcdEffect, TableEffect},
     limits::SAVES_PER_CLAIM,
     pace::AgentPace,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase},
     time::{Moment, Span},
+    turn::{EtcdEffect, TableEffect},
     vote::Vote,
 };
 
@@ -129,9 +129,8 @@ impl Coordinator {
             Some(why) => alloc::format!("wakes the other agents: {why}"),
             None => "records that all running agents are at the fast pace".into(),
         };
-        Step::act_with(
-            TableEffect::Write(change::pace(ctrl, next)),
-            known.added.keeping_layout(),
+        Step::act(
+            TableEffect::write_with(change::pace(ctrl, next), known.added.kept_layout()),
             ReasonCode::Pace,
             text,
         )
@@ -175,9 +174,8 @@ impl ClusterView<'_> {
         let poll = self.ctrl.seats.iter().map(|seat| calm(seat.id)).min()??;
         let poll = poll.min(self.timers().longest_slow_poll()).max(self.timers().poll);
         let change = change::pace(self.ctrl, AgentPace::Slow(poll));
-        Step::act_with(
-            TableEffect::Write(change),
-            self.added().keeping_layout(),
+        Step::act(
+            TableEffect::write_with(change, self.added().kept_layout()),
             ReasonCode::Pace,
             "the cluster is healthy, so the agents switch to the slow pace",
         )

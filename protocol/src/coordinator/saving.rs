@@ -12,7 +12,6 @@ use crate::{
     change,
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, Effect, Lane, SaveRequest, TableEffect},
     limits::{SAVE_PERIOD_MAX, SAVE_SHARE, SAVE_TIME_PER_GB, TURNS_MISSED},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     pace::AgentPace,
@@ -20,6 +19,7 @@ use crate::{
     registry::{Phase, Saver, adoption},
     snapshot_checks,
     time::{Moment, Span},
+    turn::{DataEffect, Effect, Lane, SaveRequest, TableEffect},
     vote::Health,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -272,7 +272,7 @@ impl ClusterView<'_> {
         } else {
             "claims the next save".into()
         };
-        Step::act(TableEffect::Write(change::save_turn(before, next)), ReasonCode::Saving, text)
+        Step::act(TableEffect::write(change::save_turn(before, next)), ReasonCode::Saving, text)
     }
 
     /// The time between two regular saves, which is longer if a save takes long.

@@ -9,12 +9,12 @@ use crate::{
         operator::CommandResult,
         state::Coordinator,
     },
-    effect::{MachineEffect, TableEffect},
     limits::SLOTS_MAX,
     observation::{LogState, NodeObservation, Process},
     reason::{Reason, ReasonCode},
     registry::{Change, ClusterRecord, Phase, seat_numbers},
     time::Moment,
+    turn::{MachineEffect, TableEffect},
 };
 use alloc::{format, string::String};
 
@@ -162,7 +162,7 @@ impl<'a> ClusterView<'a> {
         }
         let change = self.add_seat(ctrl.clone(), configured, peer_url)?;
         let text = format!("adds a seat for {}, which is etcd's member {id}", configured.name);
-        Step::act(TableEffect::Write(change), ReasonCode::NoSeat, text)
+        Step::act(TableEffect::write(change), ReasonCode::NoSeat, text)
     }
 
     /// The next write that adds this node's seat to `after`; `None` if no number is free.

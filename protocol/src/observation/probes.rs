@@ -7,10 +7,10 @@
 use crate::{
     cluster::{ClusterId, MemberId, Seat},
     coordinator::{ClusterState, ClusterStatus, MemberState, Outlook},
-    event::Command,
     observation::{EtcdStatus, MemberData, PersistentState},
     reason::{Reason, ReasonCode},
     registry::ClusterRecord,
+    turn::Command,
     vote::Health,
 };
 use alloc::{format, string::String, vec, vec::Vec};

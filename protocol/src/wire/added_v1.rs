@@ -11,13 +11,12 @@ use super::{
 };
 use crate::{
     cluster::{Instance, Nonce},
-    extension::Addition,
     provenance::LogSamples,
     registry::{
         Proposal, Row,
         added::{
-            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, Listing, LocalSalvage,
-            NamedHalf, OtherDataDir, RecordedOrigin, SkippedSave, Upload, Witness,
+            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, FieldChange, Listing,
+            LocalSalvage, NamedHalf, OtherDataDir, RecordedOrigin, SkippedSave, Upload, Witness,
         },
     },
 };
@@ -73,10 +72,10 @@ pub fn parse_added<'a>(
 }
 
 impl WireChange {
-    /// Adds the attribute change of an `Addition::Field` to this write.
+    /// Adds the change of an attribute to this write.
     #[must_use]
-    pub fn with(mut self, addition: Option<&Addition>) -> Self {
-        let Some(Addition::Field(field)) = addition else { return self };
+    pub fn with_field(mut self, field: Option<&FieldChange>) -> Self {
+        let Some(field) = field else { return self };
         let (name, value) = match &*field.0 {
             Field::Confirmed(it) => ("confirmed", it.as_ref().map(confirmation)),
             Field::Witness(it) => {
@@ -317,11 +316,7 @@ mod tests {
         let stored = golden[name].as_object().expect(name);
         let mut write = changed(&change::genesis(ClusterRecord::new("u".into(), Vec::new())), "op");
         write.set.clear();
-        assert_eq!(
-            write.with(Some(&Addition::Field(field.clone().change()))).set,
-            *stored,
-            "{name}"
-        );
+        assert_eq!(write.with_field(Some(&field.clone().change())).set, *stored, "{name}");
         let mut expected = AddedFields::default();
         match field {
             Field::Confirmed(it) => expected.confirmed = it,

@@ -6,11 +6,9 @@
 use protocol::{
     cluster::{ClusterId, Instance, Member, MemberId, Nonce, SeatId},
     coordinator::{
-        Coordinator, Policy, RequestedEffect,
-        model::{HASTY, NOW, TurnInput},
+        Coordinator, Policy,
+        model::{HASTY, TurnInput},
     },
-    effect::{Effect, Lane, TableEffect},
-    event::{Command, Event, Failure, FailureKind, Outcome, Ticket},
     example::seats,
     observation::{
         Identity, LogState, MemberData, MemberHost, NodeObservation, PersistentState, ProbeResult,
@@ -21,6 +19,7 @@ use protocol::{
         WriteOutcome,
     },
     time::Moment,
+    turn::{Effect, Event, Failure, FailureKind, Lane, Outcome, RequestedEffect, TableEffect},
     version::InstalledVersions,
 };
 
@@ -45,11 +44,11 @@ fn agent() -> Coordinator {
     let failed = || Failure { kind: FailureKind::Unavailable, text: "not now".into() };
     core.begin_turn(&TurnInput { timers: HASTY, seed: 0, votes: &[], expired_lease: None });
     let nothing = look(Process::Stopped, None, None);
-    let asked = core.read_all_and_decide(None, Outcome::Failed(failed()), nothing).effects;
+    let asked = core.read_and_decide(None, Outcome::Failed(failed()), nothing).effects;
     for RequestedEffect { effect, .. } in asked {
         let uid = Outcome::Discovered(Some("u".into()));
         let known = effect == Effect::Table(TableEffect::Discover);
-        core.take_outcome_between_turns(
+        core.answer_between_turns(
             effect.lane(),
             if known { uid } else { Outcome::Failed(failed()) },
         );
@@ -94,6 +93,7 @@ pub(crate) fn records(ctrl: ClusterRecord, ran: Option<MemberHost>) -> Outcome {
     let mine = SeatRecord { gen_: 1, owner: Some(owner), ran, ..SeatRecord::default() };
     Outcome::Records(
         Records { ctrl: Some(ctrl), seats: vec![(SeatId(0), mine)], ..Records::default() }.into(),
+        Default::default(),
     )
 }
 
@@ -106,11 +106,11 @@ pub(crate) fn members(seats: &[u8]) -> Vec<Member> {
 /// The agent's effects on its machine and on its seat's record.
 fn turn(core: &mut Coordinator, records: Outcome, look: NodeObservation) -> Vec<&'static str> {
     core.begin_turn(&TurnInput { timers: HASTY, seed: 0, votes: &[], expired_lease: None });
-    let effects = core.read_all_and_decide(None, records, look).effects;
+    let effects = core.read_and_decide(None, records, look).effects;
     let asked = effects.iter().map(|requested| &requested.effect).filter(|effect| {
         let of_seat = |change: &Change| matches!(change.record.row(), Row::Seat(_));
         effect.lane() == Lane::Machine
-            || matches!(effect, Effect::Table(TableEffect::Write(change)) if of_seat(change))
+            || matches!(effect, Effect::Table(TableEffect::Write { change, .. }) if of_seat(change))
     });
     asked.map(Effect::name).collect()
 }
@@ -144,11 +144,11 @@ fn a_learner_that_joined_with_the_listed_id_keeps_its_data() {
     let now = records(ctrl.clone(), Some(ran(10)));
     assert_eq!(turn(&mut core, now, look(runs, Some(10), Some(11))), ["adopted"]);
     // Once that is on record, it never starts as a new member again, not even if its disk is lost at once.
-    core.take_outcome_between_turns(Lane::LockTable, Outcome::Written(WriteOutcome::Applied));
+    core.answer_between_turns(Lane::LockTable, Outcome::Written(WriteOutcome::Applied));
     let now = || records(ctrl.clone(), Some(ran(11)));
     let empty = |memory| look(Process::Stopped, Some(memory), None);
     assert_eq!(turn(&mut core, now(), empty(10)), ["remember ran"]);
-    core.take_outcome_between_turns(Lane::Machine, Outcome::Ok);
+    core.answer_between_turns(Lane::Machine, Outcome::Ok);
     assert!(turn(&mut core, now(), empty(11)).is_empty());
 }
 
@@ -159,7 +159,7 @@ fn an_adopted_member_does_not_start_anew_when_its_disk_is_lost() {
     let runs = Process::Running { quarantined: false };
     let asked = turn(&mut core, records(founding.clone(), None), look(runs, None, Some(1)));
     assert_eq!(asked, ["adopted"]);
-    core.take_outcome_between_turns(Lane::LockTable, Outcome::Written(WriteOutcome::Applied));
+    core.answer_between_turns(Lane::LockTable, Outcome::Written(WriteOutcome::Applied));
     let adopted = ClusterRecord {
         inc: 1,
         phase: Phase::Idle,
@@ -184,15 +184,14 @@ fn no_cluster_is_created_if_the_data_can_not_be_read() {
         let seen =
             NodeObservation { data, persistent_state: PersistentState::default().into(), ..seen };
         let done = |lane, outcome| Event::Done { lane, asked: Moment(0), outcome };
-        core.handle(Moment(0), Event::Tick);
-        core.handle(Moment(0), done(Lane::Observe, Outcome::Observed(seen)));
+        core.turn(Moment(0), Event::Tick);
+        core.turn(Moment(0), done(Lane::Observe, Outcome::Observed(seen, None)));
         let nothing = Outcome::Discovered(None);
-        let turn =
-            core.handle(Moment(0), done(Effect::Table(TableEffect::Discover).lane(), nothing));
+        let turn = core.turn(Moment(0), done(Effect::Table(TableEffect::Discover).lane(), nothing));
         let creates = |requested: &RequestedEffect| {
             matches!(
                 requested.effect,
-                Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_))
+                Effect::Table(TableEffect::Write { .. } | TableEffect::CreateCluster(_))
             )
         };
         assert!(!turn.effects.iter().any(creates), "{:?}", turn.effects);
@@ -200,15 +199,4 @@ fn no_cluster_is_created_if_the_data_can_not_be_read() {
         assert!(texts.iter().any(|text| text.contains("its log is elsewhere")), "{texts:?}");
         assert!(!texts.iter().any(|text| text.contains("--bootstrap")), "{texts:?}");
     }
-}
-
-#[test]
-fn handle_refuses_a_command_in_the_same_turn() {
-    let mut core = agent();
-    let ctrl = ClusterRecord::new("u".into(), seats(&["a", "b", "c"]));
-    turn(&mut core, records(ctrl, None), look(Process::Stopped, None, None));
-    let (later, command) =
-        (Moment(NOW.0 + 1), Event::Operator(Ticket(1), Command::Approve { attempt: 9 }));
-    assert!(core.clone().step(later, command.clone().into()).turn.replies.is_empty());
-    assert_eq!(core.handle(later, command).replies.len(), 1);
 }

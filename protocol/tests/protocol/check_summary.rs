@@ -22,7 +22,7 @@ fn no_time_is_given_for_the_next_test_until_the_votes_were_read() {
             ..ClusterRecord::new("u".into(), seats(&["a", "b", "c"]))
         };
         let mut core = new_agent(false).with_checks(interval, NodeKeys::default());
-        core.read_all_and_decide(None, records(ctrl, None), look(Process::Stopped, None, None));
+        core.read_and_decide(None, records(ctrl, None), look(Process::Stopped, None, None));
         let summary = core.check_summary(NOW).expect("it has read the records");
         assert_eq!((summary.due, summary.is_due_unknown), (None, is_unknown));
     }

@@ -3,7 +3,7 @@
 use protocol::{
     boot::StartDecision,
     cluster::{ClusterId, Instance, MemberId},
-    member_data::{DataCondition, ExpectedData, classify, examine},
+    member_data::{DataCondition, ExpectedData, examine},
     observation::{EntryId, LogState, MemberData, MemberDatabase, MemberHost, PersistentState},
     start::{StartFacts, Starter, decide},
 };
@@ -31,8 +31,7 @@ fn a_log_that_ends_before_its_database_is_lost_and_never_started() {
         let of = ExpectedData { ran: Some(&ran), ..ExpectedData::default() };
         assert_eq!(examine(&data, &of) == DataCondition::CutLog, is_cut);
         assert_eq!(examine(&data, &of).is_lost(), is_cut);
-        let released = classify(&data, &of);
-        assert_eq!((released.is_lost(), released.may_start()), (is_cut, !is_cut));
+        assert_eq!(examine(&data, &of).may_start(), !is_cut);
         let pod = Starter::Pod { joins: false, ran_at_setup: true, agent_agrees: false };
         for starter in [Starter::AgentWithoutStores, Starter::Gate { joins: false }, pod] {
             let decision = decide(&StartFacts::new(starter, &me, &data, &state)).alone();

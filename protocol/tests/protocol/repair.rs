@@ -3,7 +3,6 @@
 
 use protocol::{
     cluster::{ClusterId, Instance, Member, MemberId, Nonce, Seat, SeatId},
-    effect::ListedMember,
     example::seats,
     observation::{AttemptId, MemberHost, PersistentState, TableState},
     plan::Plan,
@@ -13,6 +12,7 @@ use protocol::{
         RestoreSource, SeatRecord, WriteOutcome,
     },
     repair::{RepairFacts, is_applied, repair_change, repair_without},
+    turn::ListedMember,
     wire,
 };
 use std::borrow::Cow;

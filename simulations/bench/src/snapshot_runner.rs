@@ -24,12 +24,11 @@ use agent::{
 };
 use protocol::{
     cluster::{Digest, Instance, Seat, SeatId},
-    effect::{DataEffect, Effect, SaveRequest},
-    event::Outcome,
     lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
     plan::Plan,
     registry::{ObjectRef, RestoreSource},
+    turn::{DataEffect, Effect, Outcome, SaveRequest},
     wire::Keys,
 };
 use std::{
@@ -139,7 +138,7 @@ impl SnapshotRunner {
         let effect = Effect::Data(DataEffect::Save(Box::new(save)));
         self.etcd.check_time();
         let began = Instant::now();
-        let outcome = self.runner.perform(&effect).await;
+        let outcome = self.runner.run(&effect).await;
         let took = began.elapsed();
         let Outcome::Saved(manifest) = outcome else { return Err(unlike(&effect, &outcome)) };
         Ok(Saved { manifest, took, check_time: self.etcd.check_time() })
@@ -148,7 +147,7 @@ impl SnapshotRunner {
     /// The newest snapshot.
     pub(super) async fn newest(&self) -> Fallible<Manifest> {
         let effect = Effect::Data(DataEffect::ReadCatalogue { inc: INC, pointers: Vec::new() });
-        let outcome = self.runner.perform(&effect).await;
+        let outcome = self.runner.run(&effect).await;
         let Outcome::Catalogue(manifests) = outcome else { return Err(unlike(&effect, &outcome)) };
         manifests.into_iter().next().ok_or_else(|| "there is no snapshot".into())
     }
@@ -157,9 +156,10 @@ impl SnapshotRunner {
     pub(super) async fn restore(&self, manifest: &Manifest) -> Fallible<Duration> {
         let plan = plan(&self.uid, manifest);
         let digest = Digest::of(b"the plan");
-        let effect = Effect::Data(DataEffect::Restore(Box::new(plan), digest));
+        let effect =
+            Effect::Data(DataEffect::Restore { plan: Box::new(plan), digest, keep_only: None });
         let began = Instant::now();
-        let outcome = self.runner.perform(&effect).await;
+        let outcome = self.runner.run(&effect).await;
         let took = began.elapsed();
         let restored = self.dir.path().join("data/.requorum/new").join(digest.short());
         if outcome != Outcome::Ok || !Path::new(&restored.join("member/snap/db")).is_file() {

@@ -11,8 +11,8 @@ use agent::{
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
-    effect::ListedMember,
     observation::{Alarm, ContentCheck, ProbeResult},
+    turn::ListedMember,
 };
 use std::{
     sync::{Mutex, PoisonError},

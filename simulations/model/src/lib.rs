@@ -11,3 +11,4 @@ pub mod simulate;
 pub mod explore;
 #[cfg(debug_assertions)]
 pub mod mutation_gate;
+mod compat;

@@ -7,11 +7,11 @@ use crate::world::{
 use protocol::{
     change,
     cluster::{ClusterId, Seat},
-    effect::NewCluster,
     manifest::{Manifest, SnapshotTrigger},
     plan::Plan,
     registry::{ClusterRecord, WriteOutcome},
     source,
+    turn::NewCluster,
 };
 use std::collections::BTreeSet;
 

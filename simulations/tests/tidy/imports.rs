@@ -54,7 +54,7 @@ fn module_of(file: &str) -> Module {
 }
 
 /// What the `use` statements of a file name.
-fn used(text: &str) -> Vec<String> {
+pub(crate) fn used(text: &str) -> Vec<String> {
     let statements = text.split("\n").enumerate().filter_map(|(at, line)| {
         let begun = line.trim_start().strip_prefix("use ")?;
         let rest = text.lines().skip(at + 1);

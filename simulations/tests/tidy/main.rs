@@ -1,5 +1,7 @@
 //! The house rules, as tests. Each failure says the cure.
 
+mod compat;
+mod effects;
 mod imports;
 
 use agent::cli::etcdadm;
@@ -101,7 +103,8 @@ fn the_core_cannot_touch_the_world() {
 fn decisions_do_not_know_bytes() {
     let offenders: Vec<String> = rust_files()
         .into_iter()
-        .filter(|(name, _)| name.starts_with("protocol/src") && !name.contains("/wire/"))
+        .filter(|(name, _)| name.starts_with("protocol/src"))
+        .filter(|(name, _)| !name.contains("/wire/") && !name.contains("/compat/"))
         .filter(|(_, text)| text.contains("crate::wire") || text.contains("serde"))
         .map(|(name, _)| name)
         .collect();

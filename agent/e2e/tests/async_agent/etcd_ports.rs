@@ -11,8 +11,8 @@ use agent::ports::{
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
-    effect::{ListedMember, StartEtcd},
     observation::{Alarm, ContentCheck, ProbeResult, Process},
+    turn::{ListedMember, StartEtcd},
 };
 use sim_model::world::{etcd::Peer, instant_raft};
 

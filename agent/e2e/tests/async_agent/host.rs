@@ -26,7 +26,6 @@ use async_trait::async_trait;
 use protocol::{
     cluster::{Digest, Instance, Nonce, Seat, SeatId},
     coordinator::Policy,
-    effect::MachineEffect,
     limits::Timers,
     lock::LockKind,
     observation::{
@@ -35,6 +34,7 @@ use protocol::{
     },
     plan::Plan,
     time::Moment,
+    turn::MachineEffect,
 };
 use sim_model::world::{self, etcd::MemberState, stores::Content};
 use std::{
@@ -216,11 +216,11 @@ impl Machine for Host {
     async fn write_fence_marker(&self, marker: AttemptId) -> Result<(), MachineError> {
         self.shared.lock().check_marker(self.at);
         self.change(&format!("writes the fence marker {marker:?} to the root disk"), |machine| {
-            machine.change_partly(&MachineEffect::WriteFenceMarker(marker), true);
+            machine.perform_partly(&MachineEffect::WriteFenceMarker(marker), true);
         })
         .await;
         self.change(&format!("writes the fence marker {marker:?} to the volume"), |machine| {
-            machine.change_partly(&MachineEffect::WriteFenceMarker(marker), false);
+            machine.perform_partly(&MachineEffect::WriteFenceMarker(marker), false);
         })
         .await;
         Ok(())
@@ -231,12 +231,12 @@ impl Machine for Host {
         self.change(
             &format!("removes the fence marker {marker:?} from the root disk"),
             |machine| {
-                machine.change_partly(&MachineEffect::RemoveFenceMarker(marker), true);
+                machine.perform_partly(&MachineEffect::RemoveFenceMarker(marker), true);
             },
         )
         .await;
         self.change(&format!("removes the fence marker {marker:?} from the volume"), |machine| {
-            machine.change(&MachineEffect::RemoveFenceMarker(marker));
+            machine.perform(&MachineEffect::RemoveFenceMarker(marker));
         })
         .await;
         Ok(())
@@ -244,7 +244,7 @@ impl Machine for Host {
 
     async fn retire(&self, inc: u64) -> Result<(), MachineError> {
         self.change(&format!("retires inc {inc}"), |machine| {
-            machine.change(&MachineEffect::Retire(inc));
+            machine.perform(&MachineEffect::Retire(inc));
         })
         .await;
         Ok(())
@@ -252,7 +252,7 @@ impl Machine for Host {
 
     async fn remember_opened(&self, inc: u64) -> Result<(), MachineError> {
         self.change(&format!("stores that inc {inc} is open"), |machine| {
-            machine.change(&MachineEffect::StoreOpened(inc));
+            machine.perform(&MachineEffect::StoreOpened(inc));
         })
         .await;
         Ok(())
@@ -260,7 +260,7 @@ impl Machine for Host {
 
     async fn remember_seat(&self, uid: &str, seat_id: SeatId) -> Result<(), MachineError> {
         self.change(&format!("stores its seat {seat_id}"), |machine| {
-            machine.change(&MachineEffect::StoreSeat(uid.to_owned(), seat_id));
+            machine.perform(&MachineEffect::StoreSeat(uid.to_owned(), seat_id));
         })
         .await;
         Ok(())
@@ -284,7 +284,7 @@ impl Machine for Host {
         self.change(
             &format!("stores on the volume that the data is of inc {}", ran.inc),
             |machine| {
-                machine.change_partly(&MachineEffect::StoreRan(ran.clone()), true);
+                machine.perform_partly(&MachineEffect::StoreRan(ran.clone()), true);
             },
         )
         .await;
@@ -292,7 +292,7 @@ impl Machine for Host {
             return Err(MachineError::Failed(why.into()));
         }
         self.change(&format!("stores that it runs inc {}", ran.inc), |machine| {
-            machine.change(&MachineEffect::StoreRan(ran.clone()));
+            machine.perform(&MachineEffect::StoreRan(ran.clone()));
         })
         .await;
         Ok(())
@@ -300,7 +300,7 @@ impl Machine for Host {
 
     async fn take_prepared(&self, draft: Digest, plan: Digest) -> Result<(), MachineError> {
         self.change("takes the prepared member", |machine| {
-            machine.change(&MachineEffect::TakePrepared { draft, plan })
+            machine.perform(&MachineEffect::TakePrepared { draft, plan })
         })
         .await;
         Ok(())
@@ -344,7 +344,7 @@ impl Machine for Host {
 
     async fn move_aside(&self, inc: u64) -> Result<(), MachineError> {
         self.change(&format!("moves the data of inc {inc} aside"), |machine| {
-            machine.change(&MachineEffect::MoveAside { inc });
+            machine.perform(&MachineEffect::MoveAside { inc });
         })
         .await;
         Ok(())

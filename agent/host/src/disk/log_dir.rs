@@ -16,7 +16,7 @@ use crate::{
     wal::{self, log::LogOwner, rewrite},
 };
 use agent_ports::machine::MachineError;
-use protocol::effect::ExpectedMember;
+use protocol::turn::ExpectedMember;
 use rustix::{
     fs::{Access, access},
     io::Errno,

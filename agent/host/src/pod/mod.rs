@@ -43,7 +43,7 @@ use async_trait::async_trait;
 use files::{DirId, GateFiles, Permit};
 use kubelet::Kubelet;
 use protocol::{
-    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+    divergence::OtherDataDir, observation::Process, turn::StartEtcd, version::InstalledVersions,
 };
 use sighting::Sightings;
 use static_pod::StaticPod;

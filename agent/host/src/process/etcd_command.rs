@@ -12,7 +12,7 @@ use crate::{
     wal::log,
 };
 use agent_ports::limits;
-use protocol::effect::{Join, StartEtcd};
+use protocol::turn::{Join, StartEtcd};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -336,7 +336,7 @@ impl ExecConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{cluster::MemberId, effect::ExpectedMember};
+    use protocol::{cluster::MemberId, turn::ExpectedMember};
     use std::ffi::OsStr;
 
     fn config(extra_args: &[&str]) -> ExecConfig {

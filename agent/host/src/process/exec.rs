@@ -28,7 +28,7 @@ use agent_ports::{
 };
 use async_trait::async_trait;
 use protocol::{
-    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+    divergence::OtherDataDir, observation::Process, turn::StartEtcd, version::InstalledVersions,
 };
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};

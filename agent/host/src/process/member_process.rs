@@ -13,7 +13,7 @@ use crate::{
     wal::log,
 };
 use agent_ports::service::ServiceError;
-use protocol::{effect::StartEtcd, observation::Process, url::MemberUrl};
+use protocol::{observation::Process, turn::StartEtcd, url::MemberUrl};
 use rustix::fs::{FlockOperation, flock};
 use std::{
     fmt,

@@ -2,7 +2,7 @@
 
 use protocol::{
     cluster::{ClusterId, MemberId},
-    effect::{ExpectedMember, Join, StartEtcd},
+    turn::{ExpectedMember, Join, StartEtcd},
 };
 use serde::{Deserialize, Serialize};
 

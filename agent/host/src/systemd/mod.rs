@@ -39,7 +39,7 @@ use async_trait::async_trait;
 use container::{Container, USE_PODMAN};
 use permit::PermitFiles;
 use protocol::{
-    divergence::OtherDataDir, effect::StartEtcd, observation::Process, version::InstalledVersions,
+    divergence::OtherDataDir, observation::Process, turn::StartEtcd, version::InstalledVersions,
 };
 use std::{
     path::{Path, PathBuf},

@@ -19,7 +19,7 @@ use crate::{
 };
 use agent_ports::{permits::StartPermits, service::ServiceError};
 use async_trait::async_trait;
-use protocol::effect::StartEtcd;
+use protocol::turn::StartEtcd;
 use rustix::fs::{AtFlags, CWD, Gid, Uid, chownat, stat};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -234,7 +234,7 @@ mod tests {
     use crate::env_file;
     use protocol::{
         cluster::{ClusterId, MemberId},
-        effect::{ExpectedMember, Join},
+        turn::{ExpectedMember, Join},
     };
 
     fn files(dir: &Path) -> PermitFiles {

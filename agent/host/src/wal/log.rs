@@ -16,9 +16,9 @@ use crate::wal::{
 };
 use protocol::{
     cluster::{ClusterId, MemberId},
-    effect::ExpectedMember,
     limits::SLOTS_MAX,
     observation::{LogSummary, LogTerms},
+    turn::ExpectedMember,
 };
 use std::{collections::VecDeque, path::Path};
 

@@ -15,8 +15,8 @@ use etcd_client::{
 };
 use protocol::{
     cluster::{Digest, MemberId},
-    event::FailureKind,
     observation::{Alarm, AlarmKind, EtcdStatus, ProbeResult},
+    turn::FailureKind,
 };
 use std::{path::Path, time::Duration};
 

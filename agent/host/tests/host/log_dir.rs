@@ -19,10 +19,10 @@ use common::{
 };
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, Seat, SeatId},
-    effect::{ExpectedMember, Join, StartEtcd},
     member_data::{DataCondition, ExpectedData, examine},
     observation::{DataIncarnation, LogState, MemberHost},
     plan::Plan,
+    turn::{ExpectedMember, Join, StartEtcd},
 };
 use std::{
     collections::BTreeMap,

@@ -13,8 +13,8 @@ use common::{
 use pod::Managed;
 use protocol::{
     cluster::MemberId,
-    effect::{ExpectedMember, StartEtcd},
     observation::{LogState, Process},
+    turn::{ExpectedMember, StartEtcd},
 };
 use std::{
     fs,

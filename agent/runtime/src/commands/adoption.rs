@@ -12,10 +12,10 @@ use crate::{
 use protocol::{
     adopting,
     cluster::{ClusterId, Digest, SeatId},
-    event::{Failure, FailureKind},
     manifest::{Manifest, SnapshotTrigger},
     observation::EntryId,
     snapshot_checks, source,
+    turn::{Failure, FailureKind},
 };
 use std::path::Path;
 

@@ -2,7 +2,7 @@
 
 use super::{
     names::{self, SnapshotName},
-    stores::{failed, read_records, read_table, store_problem, unless_failed},
+    stores::{failed, read_records, read_table, store_problem, succeeded},
 };
 use crate::{
     driver::{Executor, perform, snapshot::temporary_file::DownloadedSnapshot},
@@ -10,11 +10,10 @@ use crate::{
 };
 use futures_util::future::BoxFuture;
 use protocol::{
-    effect::{DataEffect, Effect},
-    event::Outcome,
     manifest::Manifest,
     registry::{ClusterRecord, Records, RestoreSource, added::AddedFields},
     snapshot_checks, source,
+    turn::{DataEffect, Effect, Outcome},
     version::EtcdVersion,
 };
 use std::{ops::RangeInclusive, sync::Arc};
@@ -233,8 +232,8 @@ impl SnapshotCatalog {
     ) -> Result<SnapshotNeeds, Problem> {
         let effect_context = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
         let effect = Effect::Data(DataEffect::Verify(source));
-        let proven = perform::perform(&self.executor, &effect_context, &effect).await;
-        let proven = unless_failed(proven, &format!("verifying {name}"))?;
+        let proven = self.executor.perform(&effect_context, &effect).await;
+        let proven = succeeded(proven, &format!("verifying {name}"))?;
         if let Outcome::LoginRefused { why, min_etcd } = proven {
             return Ok(SnapshotNeeds { min_etcd, login_refusal: Some(why) });
         }

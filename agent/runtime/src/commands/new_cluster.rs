@@ -9,26 +9,22 @@ use super::{
     names::SnapshotName,
     origin::OriginFile,
     restore::file::check_quota,
-    stores::{discover, each_plan, failed, read_cluster_record, read_plan, unless_failed},
+    stores::{discover, each_plan, failed, read_cluster_record, read_plan, succeeded},
 };
 use crate::{
-    driver::{
-        Executor, ImportedFile, SnapshotOrigin,
-        perform::{EffectContext, perform},
-    },
+    driver::{Executor, ImportedFile, SnapshotOrigin, perform::EffectContext},
     exit::{Code, Problem},
 };
 use protocol::{
     change,
     cluster::{ClusterId, Digest, Seat, SeatId},
-    effect::{DataEffect, Effect, NewCluster, TableEffect},
-    event::{Failure, FailureKind, Outcome},
     fit,
     manifest::{Manifest, SnapshotTrigger},
     observation::EntryId,
     plan::Plan,
     registry::{ClusterRecord, WriteOutcome},
     snapshot_checks, source,
+    turn::{DataEffect, Effect, Failure, FailureKind, NewCluster, Outcome, TableEffect},
     url::MemberUrl,
 };
 use std::path::{Path, PathBuf};
@@ -235,7 +231,7 @@ impl<'a> Founder<'a> {
         let (uid, seats, snapshots) = (random(), &request.seats, &executor.snapshots);
         let cluster = EffectContext { uid: Some(uid.clone()), seat_id: None };
         let call = async |effect: Effect, what: &str| {
-            unless_failed(perform(executor, &cluster, &effect).await, what)
+            succeeded(executor.perform(&cluster, &effect).await, what)
         };
         let unknown = |what: &str| {
             Problem::new(Code::StoreUnreachable, format!("{what} failed")).next("run this again")
@@ -274,7 +270,7 @@ impl<'a> Founder<'a> {
         let record =
             change::genesis_from(&ClusterRecord::new(uid.clone(), seats.clone()), &plan, &pin);
         let what = "writing the cluster record";
-        if call(TableEffect::Write(record).into(), what).await?
+        if call(TableEffect::write(record).into(), what).await?
             != Outcome::Written(WriteOutcome::Applied)
         {
             return Err(unknown(what));

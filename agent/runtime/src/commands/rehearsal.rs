@@ -13,9 +13,9 @@ use agent_ports::{
     snapshots::{Comparison, RehearsalResult},
 };
 use protocol::{
-    event::{Failure, FailureKind},
     manifest::Manifest,
     reason::ReasonCode,
+    turn::{Failure, FailureKind},
 };
 
 /// What to do after a snapshot has failed a check.

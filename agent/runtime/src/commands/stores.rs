@@ -1,5 +1,7 @@
 //! Finds a cluster, and reads its records, votes and plans for a command.
 
+#[allow(deprecated)]
+pub use crate::compat::{unexpected, unless_failed, write_with};
 use crate::{
     driver::{Executor, perform, store_failed},
     exit::{Code, Problem},
@@ -7,12 +9,13 @@ use crate::{
 use agent_ports::object_store::StoreError;
 use protocol::{
     cluster::Digest,
-    effect::{DataEffect, Effect, TableEffect},
-    event::{Failure, FailureKind, Outcome},
-    extension::{Addition, Reading},
     limits::PLAN_BYTES,
     plan::Plan,
-    registry::{Change, ClusterRecord, ObjectRef, Records, WriteOutcome, added::AddedFields},
+    registry::{
+        Change, ClusterRecord, ObjectRef, Records, WriteOutcome,
+        added::{AddedFields, FieldChange},
+    },
+    turn::{DataEffect, Effect, Failure, FailureKind, Outcome, TableEffect},
     vote::Vote,
     wire::{Keys, parse_plan},
 };
@@ -37,35 +40,32 @@ pub async fn read_table(
     uid: &str,
 ) -> Result<(Arc<Records>, Arc<AddedFields>), Problem> {
     let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
-    let (read, reading) =
-        perform::perform_with(executor, &cluster, &TableEffect::ReadRecords.into(), None).await;
-    let read = unless_failed(unless_unreadable(read)?, "reading the table")?;
-    match (read, reading) {
-        (Outcome::Records(records), Some(Reading::Fields(added))) => Ok((records, added)),
-        (other, _) => Err(unexpected(&other)),
-    }
+    let read = executor.perform(&cluster, &TableEffect::ReadRecords.into()).await;
+    let read = succeeded(unless_unreadable(read)?, "reading the table")?;
+    let Outcome::Records(records, added) = read else { return Err(wrong_outcome(&read)) };
+    Ok((records, added))
 }
 
 /// Makes a conditional write. Returns whether it is known to be applied.
-pub async fn write_with(
+pub async fn write_record(
     executor: &Executor,
     uid: &str,
     change: Change,
-    addition: Option<Addition>,
+    field: Option<FieldChange>,
 ) -> Result<bool, Problem> {
     let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
-    let write = TableEffect::Write(change).into();
-    let (written, _) = perform::perform_with(executor, &cluster, &write, addition.as_ref()).await;
-    Ok(unless_failed(written, "writing the table")? == Outcome::Written(WriteOutcome::Applied))
+    let write = TableEffect::write_with(change, field).into();
+    let written = executor.perform(&cluster, &write).await;
+    Ok(succeeded(written, "writing the table")? == Outcome::Written(WriteOutcome::Applied))
 }
 
 /// The valid votes of `uid`. Fails unless the store delivers all of them, because callers rely on what is absent.
 pub async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>, Problem> {
     let effect_context = perform::EffectContext { uid: Some(uid.to_owned()), seat_id: None };
-    let read = perform::perform(executor, &effect_context, &Effect::ExchangeVotes(None)).await;
-    let read = unless_failed(read, "reading the votes")?;
+    let read = executor.perform(&effect_context, &Effect::ReadVotes).await;
+    let read = succeeded(read, "reading the votes")?;
     let Outcome::Votes { read: votes, failed: errors, .. } = read else {
-        return Err(unexpected(&read));
+        return Err(wrong_outcome(&read));
     };
     if let Some((_, text)) = errors.into_iter().next() {
         return Err(failed(Failure { kind: FailureKind::Unavailable, text }, "reading the votes"));
@@ -75,19 +75,16 @@ pub async fn read_votes(executor: &Executor, uid: &str) -> Result<Vec<Arc<Vote>>
 
 /// The uid of the cluster under the prefix, if there is one.
 pub async fn discover(executor: &Executor) -> Result<Option<String>, Problem> {
-    let found = perform::perform(
-        executor,
-        &perform::EffectContext::default(),
-        &Effect::Table(TableEffect::Discover),
-    )
-    .await;
-    let found = unless_failed(unless_unreadable(found)?, "looking for the cluster")?;
-    let Outcome::Discovered(uid) = found else { return Err(unexpected(&found)) };
+    let found = executor
+        .perform(&perform::EffectContext::default(), &Effect::Table(TableEffect::Discover))
+        .await;
+    let found = succeeded(unless_unreadable(found)?, "looking for the cluster")?;
+    let Outcome::Discovered(uid) = found else { return Err(wrong_outcome(&found)) };
     Ok(uid)
 }
 
 /// The outcome of an effect, unless it failed. `what` names the effect in the message.
-pub fn unless_failed(outcome: Outcome, what: &str) -> Result<Outcome, Problem> {
+pub fn succeeded(outcome: Outcome, what: &str) -> Result<Outcome, Problem> {
     if let Some(failure) = outcome.failure() {
         return Err(failed(failure.clone(), what));
     }
@@ -116,7 +113,7 @@ fn unless_unreadable(outcome: Outcome) -> Result<Outcome, Problem> {
 }
 
 /// An outcome that does not belong to its effect.
-pub fn unexpected(outcome: &Outcome) -> Problem {
+pub fn wrong_outcome(outcome: &Outcome) -> Problem {
     Problem::new(Code::Failed, "internal error: an effect returned an unexpected outcome")
         .because(format!("{outcome:?}"))
 }
@@ -190,8 +187,8 @@ pub(super) async fn read_plan(
     pin: ObjectRef,
 ) -> Result<Arc<Plan>, Problem> {
     let cluster = perform::EffectContext { uid: Some(uid.into()), seat_id: None };
-    let read = perform::perform(executor, &cluster, &DataEffect::FetchPlan(pin).into()).await;
-    let read = unless_failed(read, "reading the plan")?;
-    let Outcome::Plan(plan) = read else { return Err(unexpected(&read)) };
+    let read = executor.perform(&cluster, &DataEffect::FetchPlan(pin).into()).await;
+    let read = succeeded(read, "reading the plan")?;
+    let Outcome::Plan(plan) = read else { return Err(wrong_outcome(&read)) };
     Ok(plan.into())
 }

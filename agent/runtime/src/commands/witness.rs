@@ -1,16 +1,15 @@
 //! The commands that write the record of witness mode. [`protocol::witness`] and [`protocol::away`] decide what to
 //! write, or refuse.
 
-use super::stores::{read_table, read_votes, write_with};
+use super::stores::{read_table, read_votes, write_record};
 use crate::{
     driver::Executor,
     exit::{Code, Problem},
 };
 use protocol::{
     away,
-    extension::Addition,
     observation::{Identity, TableState},
-    registry::{Change, ClusterRecord},
+    registry::{Change, ClusterRecord, added::FieldChange},
     witness,
 };
 
@@ -38,12 +37,12 @@ impl WitnessCommand<'_> {
     ///
     /// # Errors
     /// The command is refused, or a store fails.
-    pub async fn decide(
+    pub async fn plan(
         self,
         executor: &Executor,
         uid: &str,
         reached: TableState,
-    ) -> Result<(ClusterRecord, Change, Addition), Problem> {
+    ) -> Result<(ClusterRecord, Change, FieldChange), Problem> {
         let (records, added) = read_table(executor, uid).await?;
         let Some(ctrl) = records.ctrl.as_ref().filter(|it| !it.reached().is_behind(reached)) else {
             let text = "the lock table has lost the cluster's record, or is an older copy";
@@ -57,19 +56,19 @@ impl WitnessCommand<'_> {
                 let is_confirmed = matches!(self, Self::OnSameStore(..));
                 // The agents that report checks are those that know witness mode.
                 let supports = |id| reports.read_checks.contains_key(&id);
-                witness::turn_on(ctrl, &added, prefer, shrinks, supports).and_then(|write| {
+                witness::enable(ctrl, &added, prefer, shrinks, supports).and_then(|write| {
                     witness::check_stores(ctrl, lock, &own, &reports.read_stores, is_confirmed)
                         .map(|()| write)
                 })
             }
-            Self::Off => witness::turn_off(ctrl, &added),
-            Self::Away(me) => away::request(ctrl, &records, &added, me),
-            Self::Cancel(name) => away::cancel(ctrl, &added, name),
+            Self::Off => witness::disable(ctrl, &added),
+            Self::Away(me) => away::announce(ctrl, &records, &added, me),
+            Self::Cancel(name) => away::withdraw(ctrl, &added, name),
         };
-        let (change, addition) = decided.map_err(|why| {
+        let (change, field) = decided.map_err(|why| {
             Problem::new(Code::Refused, why.text).because(why.code.name()).next("requorum status")
         })?;
-        Ok((ctrl.clone(), change, addition))
+        Ok((ctrl.clone(), change, field))
     }
 
     /// Makes that write, and returns the cluster record before it.
@@ -83,8 +82,8 @@ impl WitnessCommand<'_> {
         reached: TableState,
     ) -> Result<ClusterRecord, Problem> {
         for _ in 0..TRIES {
-            let (ctrl, change, addition) = self.decide(executor, uid, reached).await?;
-            if write_with(executor, uid, change, Some(addition)).await? {
+            let (ctrl, change, field) = self.plan(executor, uid, reached).await?;
+            if write_record(executor, uid, change, Some(field)).await? {
                 return Ok(ctrl);
             }
         }

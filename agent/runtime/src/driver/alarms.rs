@@ -5,7 +5,7 @@ use crate::driver::{
     peers,
 };
 use agent_ports::etcd::{Etcd, MemberEndpoint};
-use protocol::{event::Failure, observation::Alarm};
+use protocol::{observation::Alarm, turn::Failure};
 
 /// Disarms `alarms` if all members at the client URLs `same_as` hold the same data as the own one. etcd
 /// accepts no writes while a CORRUPT alarm is raised, so the result of the comparison still holds when the

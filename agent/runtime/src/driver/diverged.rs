@@ -4,10 +4,10 @@ use super::{executor::Executor, gate::decide_at_gate};
 use protocol::{
     boot::StartDecision,
     divergence::{Diverged, SeatHistory},
-    event::Failure,
     observation::{MemberData, PersistentState, ProbeResult},
     provenance::Provenance,
     start::{StartFacts, Starter, Table},
+    turn::Failure,
 };
 
 impl Executor {

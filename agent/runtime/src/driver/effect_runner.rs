@@ -3,12 +3,11 @@
 //! Benchmarks use it (`simulations/bench`), so that they measure the code that agents run. One runner
 //! keeps state between effects as an agent does: the open chain of snapshots, for example.
 
-use super::perform::{EffectContext, perform};
+use super::perform::EffectContext;
 use crate::driver::executor::{Executor, NodeConfig, Ports};
 use protocol::{
     cluster::SeatId,
-    effect::{DataEffect, Effect},
-    event::Outcome,
+    turn::{DataEffect, Effect, Outcome},
 };
 
 /// Performs effects for one seat of one cluster.
@@ -25,10 +24,10 @@ impl EffectRunner {
     }
 
     /// Performs one effect within the time limit of its lane.
-    pub async fn perform(&self, effect: &Effect) -> Outcome {
+    pub async fn run(&self, effect: &Effect) -> Outcome {
         // Callers compare with `Outcome::Ok`. Only a coordinator needs the digest, the refusal and the object.
-        match (effect, perform(&self.executor, &self.context, effect).await) {
-            (Effect::Data(DataEffect::Restore(..)), Outcome::Prepared { .. }) => Outcome::Ok,
+        match (effect, self.executor.perform(&self.context, effect).await) {
+            (Effect::Data(DataEffect::Restore { .. }), Outcome::Prepared { .. }) => Outcome::Ok,
             (_, Outcome::LoginRefused { min_etcd, .. }) => {
                 min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd)
             }

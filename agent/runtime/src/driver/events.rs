@@ -4,11 +4,10 @@ use crate::report::history::{EventKind, HistoryEvent};
 use protocol::{
     checks::{Check, CheckKind, CheckResult},
     coordinator::ClusterStatus,
-    effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, TableEffect},
-    event::Command,
     manifest::SnapshotTrigger,
     reason::{Reason, ReasonCode},
     registry::{Change, RecordChange},
+    turn::{Command, DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, TableEffect},
 };
 
 /// Writes of the lock table that say nothing to an operator.
@@ -65,7 +64,7 @@ pub(super) fn of_check(check: &Check, result: &CheckResult) -> Option<String> {
 
 /// The kind and text of the event that an effect is if it succeeds; `None` for routine.
 pub(super) fn of_effect(effect: &Effect, reason: &Reason) -> Option<(EventKind, String)> {
-    if let Effect::Table(TableEffect::Write(change)) = effect {
+    if let Effect::Table(TableEffect::Write { change, .. }) = effect {
         return of_write(change, reason);
     }
     if matches!(
@@ -83,10 +82,12 @@ pub(super) fn of_effect(effect: &Effect, reason: &Reason) -> Option<(EventKind, 
             DataEffect::Save(_)
                 | DataEffect::SalvageCopy { .. }
                 | DataEffect::SalvageRunning { .. }
+                | DataEffect::SalvageDiverged { .. }
+                | DataEffect::UploadLocal(_)
                 | DataEffect::Verify(_)
         ) | Effect::Draft(DraftEffect::Prepare(_))
             | Effect::Machine(
-                MachineEffect::Start(_)
+                MachineEffect::Start(..)
                     | MachineEffect::Swap { .. }
                     | MachineEffect::MoveAside { .. }
             )

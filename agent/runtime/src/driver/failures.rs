@@ -1,7 +1,7 @@
 //! Turns errors of ports into failures, which tell the coordinator what is known after them.
 
 use agent_ports::object_store::StoreError;
-use protocol::event::{Failure, FailureKind, Outcome};
+use protocol::turn::{Failure, FailureKind, Outcome};
 use std::{fmt::Display, io};
 
 /// The outcome of an effect, or why it failed.
@@ -35,4 +35,9 @@ pub(crate) fn disk_failed(error: &io::Error, doing: &str) -> Failure {
     let full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
     let kind = if full { FailureKind::NoSpace } else { FailureKind::Unavailable };
     Failure { kind, text: format!("{doing}: {error}") }
+}
+
+/// For the last arm of a match on effects. A test in `simulations/tests/tidy` shows that no effect gets there.
+pub(crate) fn unknown(effect: &impl std::fmt::Debug) -> Failure {
+    unavailable(format!("internal error: this agent can't perform {effect:?}"))
 }

@@ -8,10 +8,9 @@ use crate::driver::{
 };
 use protocol::{
     cluster::{Digest, SeatId},
-    effect::SaveRequest,
-    event::Outcome,
     limits::{MANIFEST_BYTES, MANIFESTS_READ, MANIFESTS_USELESS, SLOTS_MAX, VOTE_BYTES},
     manifest::{Doubt, Manifest, SnapshotTrigger},
+    turn::{Outcome, SaveRequest},
     vote::{Health, Vote},
     wire::{Keys, encode_manifest, encode_vote, parse_manifest, parse_vote},
 };

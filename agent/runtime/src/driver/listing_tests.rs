@@ -7,9 +7,9 @@ use crate::driver::{
 };
 use agent_ports::object_store::ObjectStore as _;
 use protocol::{
-    effect::SaveRequest,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     registry::ClusterRecord,
+    turn::SaveRequest,
     wire::Keys,
 };
 use std::{ops::RangeInclusive, sync::Arc};

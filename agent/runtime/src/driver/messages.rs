@@ -2,10 +2,10 @@
 
 use crate::report::overview::OverviewDocument;
 use protocol::{
-    coordinator::{ClusterStatus, CommandReply, Outlook, RestorePreview},
-    event::Command,
+    coordinator::{ClusterStatus, Outlook, RestorePreview},
     reason::Reason,
     registry::RestoreRequest,
+    turn::{Command, CommandReply},
     version::EtcdVersion,
 };
 use tokio::sync::{mpsc, oneshot};

@@ -47,7 +47,7 @@ pub use executor::{Executor, NodeConfig, Ports};
 pub use failures::store_failed;
 pub use gate::decide_at_gate;
 pub use peers::check_empty_start;
-use protocol::{event::Failure, manifest::Manifest};
+use protocol::{manifest::Manifest, turn::Failure};
 pub use snapshot::{
     SnapshotStore,
     restore::{

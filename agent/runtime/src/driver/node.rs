@@ -4,7 +4,7 @@
 use crate::driver::{
     alarms::disarm,
     executor::{Executor, PendingCheck},
-    failures::{EffectResult, unavailable},
+    failures::{EffectResult, unavailable, unknown},
     peers,
 };
 use agent_ports::etcd::MemberEndpoint;
@@ -12,11 +12,9 @@ use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use protocol::{
     boot::StartDecision,
     cluster::ClusterId,
-    effect::{EtcdEffect, MachineEffect, StartEtcd},
-    event::{Failure, FailureKind, Outcome},
-    extension::Reading,
     observation::{ContentCheck, NodeObservation, ProbeResult, Process},
     start::{self, StartFacts, Starter},
+    turn::{DataHistory, EtcdEffect, Failure, FailureKind, MachineEffect, Outcome, StartEtcd},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -24,10 +22,7 @@ use std::{sync::Arc, time::Duration};
 const CHECK_WAIT: Duration = Duration::from_millis(500);
 
 impl Executor {
-    pub(super) async fn observe(
-        &self,
-        check_at: Option<u64>,
-    ) -> Result<(Outcome, Option<Reading>), Failure> {
+    pub(super) async fn observe(&self, check_at: Option<u64>) -> EffectResult {
         let mut process = self.ports.service.state().await;
         let mut etcd = match process {
             Process::Stopped | Process::StoppedByOperator => ProbeResult::NoAnswer,
@@ -63,11 +58,11 @@ impl Executor {
         };
         let hold = self.ports.machine.read_hold().await;
         let missing_dir = other_dir.as_ref().and_then(|it| it.missing_path()).map(String::from);
-        let reading = match other_dir.filter(|_| missing_dir.is_none()) {
-            Some(dir) => Some(Reading::OtherDataDir(dir)),
+        let history = match other_dir.filter(|_| missing_dir.is_none()) {
+            Some(dir) => Some(DataHistory::OtherDir(dir)),
             None => self.provenance(&etcd).await.map(|mut found| {
                 (found.missing_dir, found.hold) = (missing_dir, hold);
-                Reading::Provenance(found.into())
+                DataHistory::Provenance(found.into())
             }),
         };
         let observation = NodeObservation {
@@ -80,7 +75,7 @@ impl Executor {
             etcd_error,
             peer_names: self.ports.service.peer_names(),
         };
-        Ok((Outcome::Observed(observation), reading))
+        Ok(Outcome::Observed(observation, history))
     }
 
     /// A learner accepts no login, but newer versions of etcd require one for the status, which its promotion needs.
@@ -118,18 +113,18 @@ impl Executor {
         found
     }
 
-    /// Seals the voters (docs/protocol/witness.md#rules).
-    pub(super) async fn seal(&self) -> EffectResult {
-        self.ports.etcd.repeat_own_urls(&self.endpoint().await).await.map_err(unavailable)?;
-        self.change_etcd(&EtcdEffect::CommitEmptyEntry).await
-    }
-
     /// Performs an effect of the machine lane.
     pub(super) async fn change_machine(&self, effect: &MachineEffect) -> EffectResult {
         let (machine, service) = (&self.ports.machine, &self.ports.service);
         match effect {
             MachineEffect::Stop => service.stop().await.map_err(unavailable)?,
-            MachineEffect::Start(start) => {
+            MachineEffect::Start(start, check) => {
+                if let Some(check) = check
+                    && let Some(refusal) = peers::check_start(&*self.ports.etcd, check).await
+                {
+                    super::gate::hold_starts(&**machine, &refusal).await;
+                    return Err(unavailable(refusal));
+                }
                 self.snapshots.remove_cached_file().await; // etcd may need the space
                 self.check_start_allowed(start).await?;
                 service.start(start).await.map_err(unavailable)?;
@@ -141,6 +136,7 @@ impl Executor {
             MachineEffect::Retire(inc) => machine.retire(*inc).await?,
             MachineEffect::StoreOpened(inc) => machine.remember_opened(*inc).await?,
             MachineEffect::StoreSeat(uid, seat_id) => machine.remember_seat(uid, *seat_id).await?,
+            MachineEffect::StoreHold(why) => machine.hold(why.as_deref()).await?,
             MachineEffect::StoreRan(ran) => machine.remember_ran(ran).await?,
             MachineEffect::TakePrepared { draft, plan } => {
                 machine.take_prepared(*draft, *plan).await?
@@ -150,6 +146,7 @@ impl Executor {
             }
             MachineEffect::MoveAside { inc } => machine.move_aside(*inc).await?,
             MachineEffect::ReadLog => return Ok(Outcome::Log(machine.read_log().await?)),
+            _ => return Err(unknown(effect)),
         }
         Ok(Outcome::Ok)
     }
@@ -186,6 +183,9 @@ impl Executor {
             EtcdEffect::Ping(urls) => {
                 Ok(Outcome::Answering(peers::of_same_cluster(&**etcd, &endpoint, urls).await.len()))
             }
+            EtcdEffect::PingMember(url, member) => {
+                Ok(Outcome::MemberAnswers(peers::answers_at(&**etcd, url, member).await))
+            }
             EtcdEffect::RemoveMember(id) => {
                 etcd.remove(&endpoint, *id).await.map_err(unavailable)?;
                 // Only the next entry syncs the commit index. Without it, etcd would count the removed member again
@@ -204,9 +204,17 @@ impl Executor {
             EtcdEffect::CommitEmptyEntry => {
                 etcd.commit_empty_entry(&endpoint).await.map(|()| Outcome::Ok).map_err(unavailable)
             }
+            EtcdEffect::Seal => {
+                etcd.repeat_own_urls(&endpoint).await.map_err(unavailable)?;
+                etcd.commit_empty_entry(&endpoint)
+                    .await
+                    .map(|()| Outcome::Sealed)
+                    .map_err(unavailable)
+            }
             EtcdEffect::Disarm { alarms, same_as } => {
                 disarm(&**etcd, &endpoint, alarms, same_as).await.map(|()| Outcome::Ok)
             }
+            _ => Err(unknown(effect)),
         }
     }
 }

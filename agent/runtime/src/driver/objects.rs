@@ -12,11 +12,11 @@ use futures_util::future::join_all;
 use protocol::{
     checks::CheckReport,
     cluster::{Digest, SeatId},
-    event::Outcome,
     limits::{PLAN_BYTES, SLOTS_MAX, VOTE_BYTES},
     plan::Plan,
     registry::ObjectRef,
     time::Span,
+    turn::Outcome,
     vote::Vote,
     wire::{
         Keys, encode_plan, encode_vote, parse_checks, parse_plan, parse_stores, parse_vote,
@@ -91,7 +91,8 @@ impl Executor {
         }
         let errors = unreadable.iter().chain(&failed).cloned().collect();
         self.log_unreadable_votes(&errors).await;
-        Ok(Outcome::Votes { read, unreadable, failed, ages: self.ages_of_votes() })
+        let checks = Some((self.reports.lock().read_checks.clone(), self.ports.clock.unix()));
+        Ok(Outcome::Votes { read, unreadable, failed, ages: self.ages_of_votes(), checks })
     }
 
     /// Reads one vote, and keeps the report in it. `None` if there is no object.

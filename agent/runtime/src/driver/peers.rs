@@ -5,10 +5,10 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use protocol::{
     boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
-    effect::ExpectedMember,
     observation::EtcdStatus,
     provenance::PeerCheck,
     start::PeerAnswer,
+    turn::ExpectedMember,
 };
 
 async fn cluster_at(etcd: &dyn Etcd, endpoint: &MemberEndpoint) -> Option<ClusterId> {
@@ -31,14 +31,9 @@ pub(super) async fn of_same_cluster(
     same.map(|(url, _)| url.clone()).collect()
 }
 
-/// At how many of these client URLs `member` answers.
-pub(super) async fn count_member(
-    etcd: &dyn Etcd,
-    urls: &[String],
-    member: &ExpectedMember,
-) -> usize {
-    let answers = join_all(urls.iter().map(|url| status_at(etcd, url))).await;
-    answers.into_iter().flatten().filter(|it| member.is(it.cluster_id, it.member_id)).count()
+/// Whether this member answers at this client URL.
+pub(super) async fn answers_at(etcd: &dyn Etcd, url: &str, member: &ExpectedMember) -> bool {
+    status_at(etcd, url).await.is_some_and(|it| member.is(it.cluster_id, it.member_id))
 }
 
 async fn status_at(etcd: &dyn Etcd, client_url: &str) -> Option<EtcdStatus> {

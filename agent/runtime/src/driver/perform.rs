@@ -3,19 +3,17 @@
 //! Each effect has a time limit. If it takes longer, the outcome is `Unavailable`, which means unknown:
 //! the coordinator observes again. Effects are idempotent, so performing one twice costs only time.
 
+#[allow(deprecated)]
+pub use crate::compat::perform;
 use crate::driver::{
     executor::Executor,
-    failures::{EffectResult, unavailable},
-    peers,
+    failures::{EffectResult, unavailable, unknown},
     snapshot::failure::{DataFailure, DataResult},
 };
 use protocol::{
-    checks::CheckInput,
     cluster::{Instance, SeatId},
-    effect::{DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
-    event::{Failure, Outcome},
-    extension::{Addition, Reading},
     registry::RecordChange,
+    turn::{DataEffect, DraftEffect, Effect, Failure, Lane, Outcome, TableEffect},
 };
 use std::time::Duration;
 
@@ -49,13 +47,14 @@ const fn deadline(lane: Lane, size: u64) -> Duration {
 async fn size_of_data(executor: &Executor, effect: &Effect) -> u64 {
     match effect {
         Effect::Data(DataEffect::Verify(source)) => source.size,
-        Effect::Data(DataEffect::Restore(plan, _)) | Effect::Draft(DraftEffect::Prepare(plan)) => {
-            plan.source.size
-        }
+        Effect::Data(DataEffect::UploadLocal(manifest)) => manifest.size,
+        Effect::Data(DataEffect::Restore { plan, .. })
+        | Effect::Draft(DraftEffect::Prepare(plan)) => plan.source.size,
         Effect::Data(
             DataEffect::Save(_)
             | DataEffect::SalvageCopy { .. }
             | DataEffect::SalvageRunning { .. }
+            | DataEffect::SalvageDiverged { .. }
             | DataEffect::OpenCopy,
         ) => {
             let data = executor.ports.machine.data();
@@ -66,153 +65,112 @@ async fn size_of_data(executor: &Executor, effect: &Effect) -> u64 {
     }
 }
 
-/// Performs `effect` within its time limit.
-pub async fn perform(executor: &Executor, context: &EffectContext, effect: &Effect) -> Outcome {
-    perform_with(executor, context, effect, None).await.0
-}
-
-/// The same with the effect's addition. Also returns its reading.
-pub(crate) async fn perform_with(
-    executor: &Executor,
-    context: &EffectContext,
-    effect: &Effect,
-    addition: Option<&Addition>,
-) -> (Outcome, Option<Reading>) {
-    let bound = deadline(effect.lane(), size_of_data(executor, effect).await);
-    let done = tokio::time::timeout(bound, dispatch(executor, context, effect, addition)).await;
-    let stores = [(Lane::LockTable, " from the lock table"), (Lane::Votes, " from the bucket")];
-    let from = stores.iter().find(|(lane, _)| *lane == effect.lane()).map_or("", |it| it.1);
-    let done = done.unwrap_or_else(|_| {
-        Err(unavailable(format!("no answer{from} within {} s", bound.as_secs())))
-    });
-    done.unwrap_or_else(|failure| {
-        tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
-        (Outcome::Failed(failure), None)
-    })
-}
-
-async fn dispatch(
-    executor: &Executor,
-    context: &EffectContext,
-    effect: &Effect,
-    addition: Option<&Addition>,
-) -> Result<(Outcome, Option<Reading>), Failure> {
-    let uid = uid_of(effect).or(context.uid.as_deref()).unwrap_or_default().to_owned();
-    let snapshots = &executor.snapshots;
-    // the advice is about the disk of etcd's data, and other effects write at most to the root disk
-    let advised = |failure| snapshots.with_advice(failure);
-    let outcome = match effect {
-        Effect::Table(effect) => match effect {
-            TableEffect::ProbeStores => executor.probe_stores().await,
-            TableEffect::Discover => executor.discover(context.uid.as_deref()).await,
-            TableEffect::CreateCluster(cluster) => executor.create_cluster(cluster).await,
-            TableEffect::ReadRecords => {
-                let (records, added) = executor.read_table(&uid).await?;
-                return Ok((Outcome::Records(records.into()), Some(Reading::Fields(added.into()))));
-            }
-            TableEffect::Write(change) => executor.write(&uid, change, addition).await,
-        },
-        Effect::ExchangeVotes(vote) => {
-            let checks = if let Some(Addition::Checks(it)) = addition { Some(&**it) } else { None };
-            let outcome = executor.exchange_votes(&uid, vote.as_deref(), checks).await?;
-            let read = executor.reports.lock().read_checks.clone();
-            let reports = CheckInput::Reports(read, executor.ports.clock.unix());
-            return Ok((outcome, Some(Reading::Checks(reports))));
-        }
-        Effect::Observe { check_at } => return executor.observe(*check_at).await,
-        Effect::Machine(effect) => change_machine(executor, effect, addition).await,
-        Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
-            if addition == Some(&Addition::Diverged) =>
-        {
-            let saved = snapshots.salvage_diverged(&uid, seat(context)?, *inc, *cluster_id).await;
-            saved.map_err(|failure| advised(failure.into()))
-        }
-        Effect::Data(effect) => {
-            move_data(executor, context, &uid, effect, addition).await.map_err(advised)
-        }
-        Effect::Draft(DraftEffect::Prepare(draft)) => {
-            snapshots.prepare(&uid, draft).await.map_err(advised)
-        }
-        Effect::Draft(DraftEffect::Discard { keep }) => {
-            if addition == Some(&Addition::DiscardLocal) {
-                snapshots.discard_local().await;
-            }
-            snapshots.discard(*keep).await.map_err(advised)
-        }
-        Effect::Etcd(_) if addition == Some(&Addition::Seal) => {
-            return Ok((executor.seal().await?, Some(Reading::Sealed)));
-        }
-        Effect::Etcd(EtcdEffect::Ping(urls)) if let Some(Addition::Member(member)) = addition => {
-            let count = peers::count_member(&*executor.ports.etcd, urls, member).await;
-            return Ok((Outcome::Answering(count), (count > 0).then_some(Reading::MemberAnswers)));
-        }
-        Effect::Etcd(effect) => executor.change_etcd(effect).await,
-        Effect::ReadInstanceStates(machines) => return executor.ask_cloud(machines).await,
-    };
-    Ok((outcome?, None))
-}
-
-async fn change_machine(
-    executor: &Executor,
-    effect: &MachineEffect,
-    addition: Option<&Addition>,
-) -> EffectResult {
-    if let Some(Addition::PeerCheck(check)) = addition
-        && let Some(refusal) = peers::check_start(&*executor.ports.etcd, check).await
-    {
-        super::gate::hold_starts(&*executor.ports.machine, &refusal).await;
-        return Err(unavailable(refusal));
-    }
-    if let Some(Addition::Hold(why)) = addition {
-        executor.ports.machine.hold(why.as_deref()).await?;
-    }
-    executor.change_machine(effect).await
-}
-
-async fn move_data(
-    executor: &Executor,
-    context: &EffectContext,
-    uid: &str,
-    effect: &DataEffect,
-    addition: Option<&Addition>,
-) -> DataResult {
-    let snapshots = &executor.snapshots;
-    if let Some(Addition::Upload(manifest)) = addition {
-        return Ok(snapshots.upload_local(manifest).await?);
-    }
-    if let Some(Addition::KeepOnly(source)) = addition {
-        snapshots.keep_only(&source.key).await;
-    }
-    Ok(match effect {
-        DataEffect::FetchPlan(object_ref) => executor.fetch_plan(uid, object_ref).await?,
-        DataEffect::PutPlan(plan) => executor.put_plan(uid, plan).await?,
-        DataEffect::Restore(plan, digest) => snapshots.restore(uid, plan, *digest).await?,
-        DataEffect::Save(save) => snapshots.save(uid, seat(context)?, save).await?,
-        DataEffect::SalvageCopy { inc, cluster_id } => {
-            snapshots.salvage(uid, seat(context)?, *inc, *cluster_id, addition).await?
-        }
-        DataEffect::SalvageRunning { inc, cluster_id } => {
-            snapshots.salvage_running(uid, seat(context)?, *inc, *cluster_id, addition).await?
-        }
-        DataEffect::OpenCopy => snapshots.open_copy().await?,
-        DataEffect::ReadCatalogue { inc, pointers } => {
-            Outcome::Catalogue(snapshots.manifests(uid, *inc, pointers).await?)
-        }
-        DataEffect::Verify(source) => match snapshots.verify(uid, source).await {
-            Err(DataFailure::Damaged(object, failure)) => {
-                tracing::warn!(effect = "verify", object, "{}", failure.text);
-                Outcome::Damaged { object, failure }
-            }
-            verified => verified?,
-        },
-    })
-}
-
 impl Executor {
-    async fn ask_cloud(
+    /// Performs `effect` within its time limit.
+    pub async fn perform(&self, context: &EffectContext, effect: &Effect) -> Outcome {
+        let bound = deadline(effect.lane(), size_of_data(self, effect).await);
+        let done = tokio::time::timeout(bound, self.dispatch(context, effect)).await;
+        let stores = [(Lane::LockTable, " from the lock table"), (Lane::Votes, " from the bucket")];
+        let from = stores.iter().find(|(lane, _)| *lane == effect.lane()).map_or("", |it| it.1);
+        let done = done.unwrap_or_else(|_| {
+            Err(unavailable(format!("no answer{from} within {} s", bound.as_secs())))
+        });
+        done.unwrap_or_else(|failure| {
+            tracing::warn!(effect = effect.name(), kind = ?failure.kind, "{}", failure.text);
+            Outcome::Failed(failure)
+        })
+    }
+
+    async fn dispatch(&self, context: &EffectContext, effect: &Effect) -> EffectResult {
+        let uid = uid_of(effect).or(context.uid.as_deref()).unwrap_or_default();
+        // Only these lanes write to the disk of etcd's data, which the advice is about.
+        let advised = |failure| self.snapshots.with_advice(failure);
+        match effect {
+            Effect::Table(effect) => match effect {
+                TableEffect::ProbeStores => self.probe_stores().await,
+                TableEffect::Discover => self.discover(context.uid.as_deref()).await,
+                TableEffect::CreateCluster(cluster) => self.create_cluster(cluster).await,
+                TableEffect::ReadRecords => {
+                    let (records, added) = self.read_table(uid).await?;
+                    Ok(Outcome::Records(records.into(), added.into()))
+                }
+                TableEffect::Write { change, field } => {
+                    self.write(uid, change, field.as_ref()).await
+                }
+                _ => Err(unknown(effect)),
+            },
+            Effect::ReadVotes => self.exchange_votes(uid, None, None).await,
+            Effect::ExchangeVotes(vote, checks) => {
+                self.exchange_votes(uid, Some(vote), checks.as_deref()).await
+            }
+            Effect::Observe { check_at } => self.observe(*check_at).await,
+            Effect::Machine(effect) => self.change_machine(effect).await,
+            Effect::Data(effect) => self.move_data(context, uid, effect).await.map_err(advised),
+            Effect::Draft(effect) => self.work_on_draft(uid, effect).await.map_err(advised),
+            Effect::Etcd(effect) => self.change_etcd(effect).await,
+            Effect::ReadInstanceStates(machines) => self.ask_cloud(machines).await,
+            _ => Err(unknown(effect)),
+        }
+    }
+
+    async fn move_data(
         &self,
-        machines: &[Instance],
-    ) -> Result<(Outcome, Option<Reading>), Failure> {
+        context: &EffectContext,
+        uid: &str,
+        effect: &DataEffect,
+    ) -> DataResult {
+        let snapshots = &self.snapshots;
+        Ok(match effect {
+            DataEffect::FetchPlan(object_ref) => self.fetch_plan(uid, object_ref).await?,
+            DataEffect::PutPlan(plan) => self.put_plan(uid, plan).await?,
+            DataEffect::Restore { plan, digest, keep_only } => {
+                if let Some(source) = keep_only {
+                    snapshots.keep_only(&source.key).await;
+                }
+                snapshots.restore(uid, plan, *digest).await?
+            }
+            DataEffect::Save(save) => snapshots.save(uid, seat(context)?, save).await?,
+            &DataEffect::SalvageCopy { inc, cluster_id, is_local, takes_database } => {
+                snapshots
+                    .salvage(uid, seat(context)?, inc, cluster_id, is_local, takes_database)
+                    .await?
+            }
+            &DataEffect::SalvageRunning { inc, cluster_id, is_local } => {
+                snapshots.salvage_running(uid, seat(context)?, inc, cluster_id, is_local).await?
+            }
+            &DataEffect::SalvageDiverged { inc, cluster_id } => {
+                snapshots.salvage_diverged(uid, seat(context)?, inc, cluster_id).await?
+            }
+            DataEffect::UploadLocal(manifest) => snapshots.upload_local(manifest).await?,
+            DataEffect::OpenCopy => snapshots.open_copy().await?,
+            DataEffect::ReadCatalogue { inc, pointers } => {
+                Outcome::Catalogue(snapshots.manifests(uid, *inc, pointers).await?)
+            }
+            DataEffect::Verify(source) => match snapshots.verify(uid, source).await {
+                Err(DataFailure::Damaged(object, failure)) => {
+                    tracing::warn!(effect = "verify", object, "{}", failure.text);
+                    Outcome::Damaged { object, failure }
+                }
+                verified => verified?,
+            },
+            _ => return Err(unknown(effect).into()),
+        })
+    }
+
+    async fn work_on_draft(&self, uid: &str, effect: &DraftEffect) -> DataResult {
+        match effect {
+            DraftEffect::Prepare(draft) => self.snapshots.prepare(uid, draft).await,
+            DraftEffect::Discard { keep, with_local } => {
+                if *with_local {
+                    self.snapshots.discard_local().await;
+                }
+                self.snapshots.discard(*keep).await
+            }
+            _ => Err(unknown(effect).into()),
+        }
+    }
+
+    async fn ask_cloud(&self, machines: &[Instance]) -> EffectResult {
         let Some(cloud) = &self.ports.cloud else {
             return Err(unavailable(
                 "no cloud API is known for this machine, so machines can't be looked up",
@@ -220,13 +178,13 @@ impl Executor {
         };
         let answer = cloud.instance_states_with_scope(&self.config.instance, machines).await;
         let (states, scope) = answer.map_err(unavailable)?;
-        Ok((Outcome::InstanceStates(states), scope.map(Reading::CloudScope)))
+        Ok(Outcome::InstanceStates(states, scope))
     }
 }
 
 /// The first cluster record is written under a uid that the agent does not have yet.
 fn uid_of(effect: &Effect) -> Option<&str> {
-    let Effect::Table(TableEffect::Write(change)) = effect else { return None };
+    let Effect::Table(TableEffect::Write { change, .. }) = effect else { return None };
     match &*change.record {
         RecordChange::Ctrl { after, .. } => Some(&after.uid),
         RecordChange::Seat { .. } | RecordChange::Save { .. } => None,
@@ -243,10 +201,10 @@ mod tests {
     use crate::driver::fakes::FakePorts;
     use protocol::{
         cluster::{ClusterId, Digest},
-        effect::SaveRequest,
         manifest::SnapshotTrigger,
         plan::Plan,
         registry::RestoreSource,
+        turn::SaveRequest,
     };
 
     /// Each try begins with the first byte.
@@ -268,9 +226,18 @@ mod tests {
         };
         for effect in [
             Effect::Data(DataEffect::Verify(source)),
-            Effect::Data(DataEffect::Restore(Box::new(plan), Digest::of(b"plan"))),
+            Effect::Data(DataEffect::Restore {
+                plan: Box::new(plan),
+                digest: Digest::of(b"plan"),
+                keep_only: None,
+            }),
             Effect::Data(DataEffect::Save(Box::new(SaveRequest::whole(SnapshotTrigger::Timer, 1)))),
-            Effect::Data(DataEffect::SalvageCopy { inc: 1, cluster_id: ClusterId(1) }),
+            Effect::Data(DataEffect::SalvageCopy {
+                inc: 1,
+                cluster_id: ClusterId(1),
+                is_local: false,
+                takes_database: false,
+            }),
             Effect::Data(DataEffect::OpenCopy),
         ] {
             assert_eq!(size_of_data(&executor, &effect).await, 4_096_000, "{}", effect.name());

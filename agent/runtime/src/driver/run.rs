@@ -6,7 +6,7 @@ use super::{
     crashes::CrashCounter,
     events,
     messages::{AgentMessage, AgentView},
-    perform::{EffectContext, perform_with},
+    perform::EffectContext,
     reason_log::ReasonLog,
     reporting::Reporter,
 };
@@ -23,18 +23,15 @@ use agent_ports::{rehearser::Rehearser, watchdog::Watchdog};
 use protocol::{
     checks::{Check, CheckInput, CheckResult},
     cluster::SeatId,
-    coordinator::{
-        BackupState, ClusterStatus, CommandReply, Coordinator, Outlook, Output, Policy,
-        RequestedEffect,
-    },
-    effect::{Effect, Lane, MachineEffect},
-    event::{Event, Outcome, Ticket},
-    extension::{Addition, Input, Reading},
+    coordinator::{BackupState, ClusterStatus, Coordinator, Outlook, Policy},
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::WriteOutcome,
     skew,
     time::{Moment, Span},
+    turn::{
+        CommandReply, Effect, Event, Lane, MachineEffect, Outcome, RequestedEffect, Ticket, Turn,
+    },
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::{
@@ -46,7 +43,7 @@ struct EffectAnswer {
     lane: Lane,
     asked: Moment,
     outcome: Outcome,
-    reading: Option<Reading>,
+
     is_start: bool,
 }
 
@@ -175,35 +172,35 @@ impl Agent {
         mut messages: mpsc::Receiver<AgentMessage>,
         mut stop: oneshot::Receiver<()>,
     ) {
-        let mut output = self.core.step(self.now(), Event::Tick.into());
+        let mut turn = self.core.turn(self.now(), Event::Tick);
         loop {
             self.stop_if_held().await;
-            self.process(&output);
+            self.process(&turn);
             if let Some(watchdog) = &self.watchdog {
                 watchdog.keep_alive();
             }
             let has_facts = !self.executor.reports.lock().check_inputs.is_empty();
-            let rest = if has_facts { 0 } else { output.turn.wake_at.since(self.now()).0 };
+            let rest = if has_facts { 0 } else { turn.wake_at.since(self.now()).0 };
             let rest = Duration::from_millis(rest.max(1));
-            let input = tokio::select! {
+            let event = tokio::select! {
                 biased;
                 _ = &mut stop => return,
                 Some(answer) = self.answers.1.recv() => {
                     self.count_crashes(&answer);
-                    let EffectAnswer { lane, asked, outcome, reading, .. } = answer;
-                    Input::new(Event::Done { lane, asked, outcome }, reading)
+                    let EffectAnswer { lane, asked, outcome, .. } = answer;
+                    Event::Done { lane, asked, outcome }
                 }
                 Some((check, result)) = self.checker.ended() => {
                     self.record_check(&check, &result);
-                    Input::new(Event::Tick, Some(Reading::Checks(CheckInput::Ended(check.into(), result))))
+                    Event::Checks(CheckInput::Ended(check.into(), result))
                 }
                 Some(message) = messages.recv() => {
-                    output = self.answer_message(message);
+                    turn = self.answer_message(message);
                     continue;
                 }
                 () = tokio::time::sleep(rest) => self.tick(),
             };
-            output = self.core.step(self.now(), input);
+            turn = self.core.turn(self.now(), event);
         }
     }
 
@@ -211,12 +208,9 @@ impl Agent {
         self.executor.ports.clock.now()
     }
 
-    /// A tick with the next fact about this node, if one is waiting.
-    fn tick(&self) -> Input {
-        Input::new(
-            Event::Tick,
-            self.executor.reports.lock().check_inputs.pop().map(Reading::Checks),
-        )
+    /// The next fact for the checks of the backups if one is waiting, or else a tick.
+    fn tick(&self) -> Event {
+        self.executor.reports.lock().check_inputs.pop().map_or(Event::Tick, Event::Checks)
     }
 
     fn record_check(&mut self, check: &Check, result: &CheckResult) {
@@ -240,8 +234,7 @@ impl Agent {
     }
 
     /// Logs the reasons of a turn, sends the replies to commands, and starts the effects.
-    fn process(&mut self, output: &Output) {
-        let turn = &output.turn;
+    fn process(&mut self, turn: &Turn) {
         self.log_reasons(&turn.reasons);
         for (ticket, reply) in &turn.replies {
             if let Some((sender, event)) = self.reply_senders.remove(ticket) {
@@ -262,8 +255,8 @@ impl Agent {
         let status = self.core.status(self.now()).ok();
         let seat_id = status.as_ref().and_then(|status| self.seat_in(status));
         let context = EffectContext { uid: self.core.uid().map(ToOwned::to_owned), seat_id };
-        for RequestedEffect { effect, reason } in &turn.effects {
-            if matches!(effect, Effect::ExchangeVotes(Some(_))) {
+        for RequestedEffect { effect, reason, .. } in &turn.effects {
+            if matches!(effect, Effect::ExchangeVotes(..)) {
                 let outlook = self.core.outlook(self.now()).ok();
                 let report = self.report(status.as_ref().zip(outlook.as_ref()));
                 self.executor.reports.lock().own = Some(report);
@@ -273,12 +266,7 @@ impl Agent {
                     self.event(status, &self.identity.name, events::of_effect(effect, reason)?);
                 Some(HistoryEvent { code: Some(reason.code.name().into()), ..event })
             });
-            self.start_effect(
-                effect.clone(),
-                output.addition(effect.lane()).cloned(),
-                context.clone(),
-                event,
-            );
+            self.start_effect(effect.clone(), context.clone(), event);
         }
     }
 
@@ -286,7 +274,7 @@ impl Agent {
         if answer.is_start && answer.outcome == Outcome::Ok {
             self.crashes.started(self.now());
         }
-        if let Outcome::Observed(seen) = &answer.outcome
+        if let Outcome::Observed(seen, _) = &answer.outcome
             && let Some(text) =
                 self.crashes.observed(answer.asked, seen.process, seen.etcd_error.as_deref())
             && let Ok(status) = self.core.status(self.now())
@@ -314,7 +302,7 @@ impl Agent {
     fn start_effect(
         &mut self,
         effect: Effect,
-        addition: Option<Addition>,
+
         context: EffectContext,
         event: Option<HistoryEvent>,
     ) {
@@ -326,13 +314,13 @@ impl Agent {
         if effect == Effect::Machine(MachineEffect::Stop) {
             self.crashes.stopping();
         }
-        let is_start = matches!(effect, Effect::Machine(MachineEffect::Start(_)));
+        let is_start = matches!(effect, Effect::Machine(MachineEffect::Start(..)));
         self.effects.spawn(async move {
             tracing::debug!(effect = effect.name(), "begins");
-            let (outcome, reading) = tokio::select! {
+            let outcome = tokio::select! {
                 biased;
-                Ok(()) = cancelled => (Outcome::Cancelled, None),
-                done = perform_with(&executor, &context, &effect, addition.as_ref()) => done,
+                Ok(()) = cancelled => Outcome::Cancelled,
+                done = executor.perform(&context, &effect) => done,
             };
             let is_refused = matches!(outcome, Outcome::Written(it) if it != WriteOutcome::Applied);
             if let Some(event) = event.filter(|_| {
@@ -342,9 +330,7 @@ impl Agent {
             }
             // this fails only if the agent is ending
             drop(
-                answers
-                    .send(EffectAnswer { lane: effect.lane(), asked, outcome, reading, is_start })
-                    .await,
+                answers.send(EffectAnswer { lane: effect.lane(), asked, outcome, is_start }).await,
             );
         });
     }
@@ -446,15 +432,15 @@ impl Agent {
         }
     }
 
-    fn answer_message(&mut self, message: AgentMessage) -> Output {
+    fn answer_message(&mut self, message: AgentMessage) -> Turn {
         match message {
             AgentMessage::Status(reply) => {
                 drop(reply.send(self.view())); // nobody may wait for it any more
-                self.core.step(self.now(), self.tick())
+                self.core.turn(self.now(), self.tick())
             }
             AgentMessage::Preview(request, min_etcd, reply) => {
                 drop(reply.send(self.core.preview(self.now(), &request, min_etcd)));
-                self.core.step(self.now(), Event::Tick.into())
+                self.core.turn(self.now(), Event::Tick)
             }
             AgentMessage::Command(command, by, reply) => {
                 let event = self.core.status(self.now()).ok().and_then(|status| {
@@ -465,7 +451,7 @@ impl Agent {
                 self.last_ticket += 1;
                 let ticket = Ticket(self.last_ticket);
                 self.reply_senders.insert(ticket, (reply, event));
-                self.core.step(self.now(), Event::Operator(ticket, command).into())
+                self.core.turn(self.now(), Event::Operator(ticket, command))
             }
         }
     }

@@ -9,10 +9,9 @@ use crate::driver::{
 use agent_ports::object_store::ObjectStore as _;
 use protocol::{
     cluster::{ClusterId, SeatId},
-    effect::SaveRequest,
-    event::{FailureKind, Outcome},
     limits::{CHAIN_AGE_MAX, CHAIN_MAX, HASHED_ALWAYS},
     manifest::{Doubt, Manifest, SnapshotTrigger},
+    turn::{FailureKind, Outcome, SaveRequest},
     wire::{Keys, encode_manifest},
 };
 use std::{future::poll_fn, pin::pin, sync::Arc, task::Poll};
@@ -276,7 +275,8 @@ async fn a_restore_knows_a_snapshot_before_a_long_chain_and_which_object_is_dama
 async fn a_salvage_that_fails_its_check_after_the_upload_gets_no_manifest() {
     let fakes = FakePorts::new(4);
     fakes.add_log();
-    let salvage = async || fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(7), None).await;
+    let salvage =
+        async || fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(7), false, false).await;
     fakes.fail_next(Fault::Damaged);
     let failure = salvage().await.expect_err("the file is damaged");
     assert_eq!(failure.kind, FailureKind::Unavailable, "the member's data is not at fault");
@@ -290,8 +290,9 @@ async fn the_log_of_another_cluster_is_not_salvaged() {
     for is_local in [false, true] {
         let fakes = FakePorts::new(4);
         fakes.add_log();
-        let addition = is_local.then_some(&protocol::extension::Addition::KeepLocal);
-        let salvaged = fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(8), addition).await;
+
+        let salvaged =
+            fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(8), is_local, false).await;
         assert!(salvaged.is_err_and(|it| it.text.contains("holds a member of cluster")));
         assert!(fakes.listed("/data/").is_empty());
     }
@@ -310,7 +311,7 @@ async fn a_recovery_stores_compressed_files_and_keeps_its_salvage() {
         assert!(is_small(&saved(&snapshots, &SaveRequest::whole(reason, 1)).await));
         fakes.write(3);
     }
-    let salvaged = snapshots.salvage(UID, SeatId(0), 1, ClusterId(7), None).await;
+    let salvaged = snapshots.salvage(UID, SeatId(0), 1, ClusterId(7), false, false).await;
     let Ok(Outcome::Saved(it)) = salvaged else { panic!("{salvaged:?}") };
     assert!(is_small(&it));
     fakes.put(fakes.listed(&it.data).remove(0), Vec::new()); // a download would fail

@@ -4,11 +4,10 @@
 use crate::driver::{executor::Executor, perform};
 use protocol::{
     boot::{StartDecision, unless_outdated},
-    effect::{Effect, TableEffect},
-    event::Outcome,
     observation::{Identity, MemberData, PersistentState},
     registry::{Change, Records, WriteOutcome},
     restart::{self, StartOutcome},
+    turn::{Effect, Outcome, TableEffect},
 };
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
@@ -87,12 +86,10 @@ impl StoppedNode {
     /// Writes a change, and pauses if it was not applied or got no answer.
     async fn write(&self, change: Change) {
         let effect_context = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
-        let written = perform::perform(
-            &self.executor,
-            &effect_context,
-            &Effect::Table(TableEffect::Write(change)),
-        )
-        .await;
+        let written = self
+            .executor
+            .perform(&effect_context, &Effect::Table(TableEffect::write(change)))
+            .await;
         if written != Outcome::Written(WriteOutcome::Applied) {
             sleep(PAUSE).await;
         }
@@ -184,8 +181,8 @@ mod tests {
     async fn read(node: &StoppedNode) -> Result<Arc<Records>, String> {
         let context = perform::EffectContext { uid: Some(node.uid.clone()), seat_id: None };
         let effect = Effect::Table(TableEffect::ReadRecords);
-        let read = perform::perform(&node.executor, &context, &effect).await;
-        let Outcome::Records(records) = read else { return Err(format!("{read:?}")) };
+        let read = node.executor.perform(&context, &effect).await;
+        let Outcome::Records(records, _) = read else { return Err(format!("{read:?}")) };
         Ok(records)
     }
 

@@ -9,18 +9,17 @@ use crate::driver::{
 };
 use agent_ports::object_store::{ListedObject, PutOutcome, StoreError};
 use protocol::{
-    effect::NewCluster,
-    event::{Failure, Outcome},
-    extension::Addition,
     limits::{CLUSTER_BYTES, PLAN_BYTES},
     lock::LockKind,
     observation::TableState,
-    registry::{Change, ClusterRecord, Row},
-    registry::{Records, added::AddedFields},
-    wire::parse_added,
+    registry::{
+        Change, ClusterRecord, Records, Row,
+        added::{AddedFields, FieldChange},
+    },
+    turn::{Failure, NewCluster, Outcome},
     wire::{
-        ClusterFile, Keys, changed, encode_cluster, is_later_cluster, is_record_of, parse_cluster,
-        parse_records, row_name,
+        ClusterFile, Keys, changed, encode_cluster, is_later_cluster, is_record_of, parse_added,
+        parse_cluster, parse_records, row_name,
     },
 };
 use std::cmp::Reverse;
@@ -260,13 +259,13 @@ impl Executor {
         &self,
         uid: &str,
         change: &Change,
-        addition: Option<&Addition>,
+        field: Option<&FieldChange>,
     ) -> EffectResult {
         let op_id = uuid::Uuid::new_v4().to_string();
         let written = self
             .ports
             .registry
-            .write(uid, changed(change, &op_id).with(addition))
+            .write(uid, changed(change, &op_id).with_field(field))
             .await
             .map_err(store_failed)?;
         Ok(Outcome::Written(written))

@@ -3,13 +3,13 @@
 
 use crate::{
     coordinator::{cluster_view::ClusterView, state::Coordinator},
-    effect::{DataEffect, Effect},
     member_data::DataCondition,
     observation::LogState,
     reason::{Reason, ReasonCode},
     registry::Phase,
     snapshot_checks,
     time::Moment,
+    turn::{DataEffect, Effect},
 };
 use alloc::{format, vec::Vec};
 

@@ -1,25 +1,13 @@
 //! Operators' commands that have no reply yet.
 
 use crate::{
-    effect::{DataEffect, Effect, TableEffect},
-    event::{Command, Outcome, Ticket},
-    manifest::{Manifest, SnapshotTrigger},
+    manifest::SnapshotTrigger,
     reason::{Reason, ReasonCode},
     registry::{Change, Row, WriteOutcome},
     time::Moment,
+    turn::{Command, CommandReply, DataEffect, Effect, Outcome, TableEffect, Ticket},
 };
-use alloc::{boxed::Box, vec::Vec};
-
-/// The reply to an operator's command.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum CommandReply {
-    /// The request is recorded; `requorum status` shows its progress.
-    Accepted(Reason),
-    /// The requested snapshot is in the bucket.
-    Saved(Box<Manifest>),
-    /// The command is refused, with the reason and what to do.
-    Refused(Reason),
-}
+use alloc::vec::Vec;
 
 /// Unanswered commands in order of arrival. A command is answered only when done, because an earlier reply could be
 /// wrong.
@@ -77,9 +65,10 @@ impl PendingCommand {
     /// command is checked again. If a write was not answered, it may have been applied.
     fn answer(&mut self, effect: &Effect, outcome: &Outcome) -> Option<CommandReply> {
         match (&self.state, effect) {
-            (CommandState::Writing(change, reason), Effect::Table(TableEffect::Write(written)))
-                if change == written =>
-            {
+            (
+                CommandState::Writing(change, reason),
+                Effect::Table(TableEffect::Write { change: written, .. }),
+            ) if change == written => {
                 // These commands may write to seats first. Their last write is to the cluster record.
                 let has_steps =
                     matches!(self.command, Command::Join { .. } | Command::RestoreWithout { .. });

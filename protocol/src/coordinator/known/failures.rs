@@ -3,16 +3,19 @@
 
 use crate::{
     cluster::Digest,
-    coordinator::known::machine::STARTS_IN_VAIN,
-    coordinator::known::volatile_state::{VolatileState, is_final_snapshot},
-    effect::{DataEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
-    event::{Failure, FailureKind},
+    coordinator::known::{
+        machine::STARTS_IN_VAIN,
+        volatile_state::{VolatileState, is_final_snapshot},
+    },
     manifest::SnapshotTrigger,
     member_data::EtcdVerdict,
     mutant::{self, Mutant},
     reason::{Reason, ReasonCode},
     registry::{ObjectRef, Phase},
     time::Moment,
+    turn::{
+        DataEffect, Effect, EtcdEffect, Failure, FailureKind, Lane, MachineEffect, TableEffect,
+    },
 };
 use alloc::vec::Vec;
 
@@ -54,7 +57,7 @@ impl VolatileState {
     /// Why this machine can't restore the plan.
     pub(crate) fn why_unable(&self) -> Option<&Failure> {
         let is_of_plan = |effect: &Effect| {
-            matches!(effect, Effect::Data(DataEffect::Restore(..) | DataEffect::FetchPlan(_)))
+            matches!(effect, Effect::Data(DataEffect::Restore { .. } | DataEffect::FetchPlan(_)))
         };
         self.unfinished.iter().find(|(effect, _)| is_of_plan(effect)).map(|(_, failure)| failure)
     }
@@ -73,7 +76,7 @@ impl VolatileState {
         }
         let ctrl = self.table.ctrl();
         let restores = ctrl.is_some_and(|ctrl| ctrl.phase != Phase::Idle || ctrl.request.is_some());
-        if restores && !matches!(effect, Effect::Data(DataEffect::Restore(..))) {
+        if restores && !matches!(effect, Effect::Data(DataEffect::Restore { .. })) {
             self.unfinished.retain(|(failed, _)| failed.name() != effect.name());
         } else {
             self.unfinished.clear(); // the rest is not tried again, or has enough space now
@@ -134,18 +137,23 @@ impl VolatileState {
                 self.preparation.failed_salvages += 1;
                 return;
             }
-            Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_)) => {
+            Effect::Table(TableEffect::Write { .. } | TableEffect::CreateCluster(_)) => {
                 self.table.must_read = true;
             }
             Effect::Table(TableEffect::ReadRecords) => self.table.has_failed = true,
             Effect::Table(_)
-            | Effect::ExchangeVotes(_)
+            | Effect::ReadVotes
+            | Effect::ExchangeVotes(..)
             | Effect::Observe { .. }
             | Effect::ReadInstanceStates(_) => {}
             Effect::Machine(effect) => self.machine_failed(now, effect, failure.kind),
             Effect::Data(effect) => self.data_failed(effect, failure.kind),
             Effect::Etcd(
-                EtcdEffect::ListMembers | EtcdEffect::Ping(_) | EtcdEffect::CommitEmptyEntry,
+                EtcdEffect::ListMembers
+                | EtcdEffect::Ping(_)
+                | EtcdEffect::PingMember(..)
+                | EtcdEffect::CommitEmptyEntry
+                | EtcdEffect::Seal,
             ) => {}
             Effect::Etcd(EtcdEffect::Disarm { .. }) => self.etcd.disarmed = Some(now),
             // etcd may have changed its members, and only the answer was lost.
@@ -172,7 +180,7 @@ impl VolatileState {
                 // etcd reads its log only when it starts, so it may have been running with the damage.
                 self.machine.opened_data.take_if(|(_, verdict)| *verdict == EtcdVerdict::Started);
             }
-            MachineEffect::Start(start) => {
+            MachineEffect::Start(start, _) => {
                 // Only its log keeps the agent from starting a member that has one, so that is examined next.
                 if kind == FailureKind::Bad && start.join.is_none() {
                     self.etcd.starts = self.etcd.starts.max(STARTS_IN_VAIN);
@@ -199,6 +207,7 @@ impl VolatileState {
             | MachineEffect::Retire(_)
             | MachineEffect::StoreOpened(_)
             | MachineEffect::StoreSeat(..)
+            | MachineEffect::StoreHold(_)
             | MachineEffect::StoreRan(_) => {}
         }
     }
@@ -221,13 +230,15 @@ impl VolatileState {
                 let attempt = self.since.phase.map_or(0, |((_, attempt, _), _)| attempt);
                 self.snapshots.bad.extend(source.object.as_ref().map(|pin| (attempt, pin.sha256)));
             }
-            DataEffect::Restore(_, digest)
+            DataEffect::Restore { digest, .. }
             | DataEffect::FetchPlan(ObjectRef { sha256: digest, .. })
                 if kind != FailureKind::Unavailable =>
             {
                 self.plans.unable.push(*digest);
             }
-            DataEffect::SalvageCopy { .. } => self.copy_failed(kind),
+            DataEffect::SalvageCopy { .. } | DataEffect::SalvageDiverged { .. } => {
+                self.copy_failed(kind)
+            }
             DataEffect::OpenCopy if kind == FailureKind::Bad => {
                 self.machine.tried_data(EtcdVerdict::Refused);
             }
@@ -236,7 +247,8 @@ impl VolatileState {
             | DataEffect::FetchPlan(_)
             | DataEffect::PutPlan(_)
             | DataEffect::Verify(_)
-            | DataEffect::Restore(..)
+            | DataEffect::UploadLocal(_)
+            | DataEffect::Restore { .. }
             | DataEffect::Save(_)
             | DataEffect::ReadCatalogue { .. } => {}
         }

@@ -3,10 +3,9 @@
 //! A lane runs one effect at a time. After a failure it backs off exponentially, from one poll period up to sixteen.
 
 use crate::{
-    effect::{Effect, Lane},
-    event::FailureKind,
     limits::Timers,
     time::{Moment, Span},
+    turn::{Effect, FailureKind, Lane},
 };
 use alloc::collections::BTreeMap;
 

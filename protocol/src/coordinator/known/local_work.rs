@@ -1,13 +1,15 @@
 //! Remembers what this process has done with a salvage that is kept on its machine.
 
 use crate::{
-    cluster::Digest, extension::Addition, manifest::Manifest, registry::added::Upload, time::Moment,
+    cluster::Digest,
+    manifest::Manifest,
+    registry::added::Upload,
+    time::Moment,
+    turn::{DataEffect, DraftEffect, Effect},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct LocalWork {
-    /// `KeepLocal` or `Upload`, while its effect runs.
-    pub(crate) running: Option<Addition>,
     /// The salvage of the present outage, and when it was made.
     pub(crate) made: Option<(Moment, Manifest)>,
     /// The last attempt in which it tried to make one after its fence.
@@ -21,13 +23,19 @@ pub(crate) struct LocalWork {
 }
 
 impl LocalWork {
-    pub(crate) fn began(&mut self, addition: &Addition, attempt: Option<u64>) {
-        if matches!(addition, Addition::KeepLocal | Addition::Upload(_)) {
-            (self.running, self.ended, self.has_file) = (Some(addition.clone()), None, true);
+    pub(crate) fn began(&mut self, effect: &Effect, attempt: Option<u64>) {
+        if uses_file(effect) {
+            (self.ended, self.has_file) = (None, true);
         }
-        if *addition == Addition::KeepLocal {
+        if matches!(effect, Effect::Data(it) if it.is_local_salvage()) {
             self.tried = attempt;
         }
-        self.has_file &= *addition != Addition::DiscardLocal;
+        self.has_file &=
+            !matches!(effect, Effect::Draft(DraftEffect::Discard { with_local: true, .. }));
     }
+}
+
+/// Whether the effect makes or uploads a local salvage.
+pub(crate) const fn uses_file(effect: &Effect) -> bool {
+    matches!(effect, Effect::Data(it) if it.is_local_salvage() || matches!(it, DataEffect::UploadLocal(_)))
 }

@@ -5,11 +5,11 @@ use crate::{
     coordinator::known::{
         lanes::LEARNER_DOUBLINGS, operator_stops::OperatorStops, progress::Progress,
     },
-    effect::ListedMember,
     limits::Timers,
     member_data::EtcdVerdict,
     observation::{AttemptId, LogState, LogSummary, MemberHost, NodeObservation},
     time::Moment,
+    turn::ListedMember,
 };
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 

@@ -2,7 +2,7 @@
 //!
 //! Only the process that prepared a member may use it, so files left by a crash are never used.
 
-use crate::{cluster::Digest, effect::DraftEffect, time::Moment};
+use crate::{cluster::Digest, time::Moment, turn::DraftEffect};
 
 /// The work on drafts, and on this member's data while it still runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -2,11 +2,11 @@
 
 use crate::{
     cluster::Digest,
-    event::Outcome,
     manifest::Manifest,
     plan::Plan,
     registry::{ObjectRef, RestoreSource},
     time::{Moment, Span},
+    turn::Outcome,
     version::EtcdVersion,
 };
 use alloc::{collections::BTreeMap, string::String, vec::Vec};

@@ -14,13 +14,7 @@ use crate::{
         snapshots::{Catalogue, KnownPlans, KnownSnapshots, SaveHistory},
         stores::{Discovery, LastAsked, LastRead, RecordAges, VoteExchange},
     },
-    divergence,
     divergence::OtherDataDir,
-    effect::{
-        DataEffect, DraftEffect, Effect, EtcdEffect, Lane, MachineEffect, SaveRequest, TableEffect,
-    },
-    event::{Failure, FailureKind, Outcome},
-    extension::{Addition, Reading},
     lease::LeaseWatch,
     limits::Timers,
     manifest::{Doubt, Manifest, SnapshotTrigger},
@@ -29,12 +23,16 @@ use crate::{
     pace::AgentPace,
     provenance::Provenance,
     received_votes::ReceivedVotes,
-    registry::added::{AddedFields, Upload},
     registry::{
         ApprovalReason, Change, ClusterRecord, RecordChange, Records, WaitingFor, WriteOutcome,
+        added::{AddedFields, Upload},
     },
     snapshot_checks,
     time::Moment,
+    turn::{
+        DataEffect, DataHistory, DraftEffect, Effect, EtcdEffect, Failure, FailureKind, Lane,
+        MachineEffect, Outcome, SaveRequest, TableEffect,
+    },
     vote::Vote,
 };
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
@@ -65,7 +63,7 @@ pub(crate) struct VolatileState {
     pub(crate) machine: MachineHistory,
     /// What the last observation showed of the data's history.
     pub(crate) provenance: Option<Arc<Provenance>>,
-    /// The directory of `Reading::OtherDataDir` in the last observation.
+    /// The directory of `DataHistory::OtherDir` in the last observation.
     pub(crate) other_data_dir: Option<OtherDataDir>,
     /// The provenance of the data that `etcd.progress` and `etcd.revision` were read from.
     measured: Option<Arc<Provenance>>,
@@ -74,8 +72,7 @@ pub(crate) struct VolatileState {
     pub(crate) rewind: RewindWatch,
     /// Whether this process has seen the original of this machine at work, at another address.
     pub(crate) has_seen_original: bool,
-    /// Whether the last work that began in the data lane saves diverged data.
-    pub(crate) saves_diverged: bool,
+
     /// When the last save of diverged data began, and its manifest's key.
     pub(crate) diverged_copy: Option<(Moment, String)>,
     pub(crate) etcd: EtcdHistory,
@@ -104,31 +101,13 @@ impl VolatileState {
         };
     }
 
-    /// Records what an effect has read besides this outcome.
-    pub(crate) fn take_reading(
-        &mut self,
-        asked: Moment,
-        outcome: &Outcome,
-        reading: Option<Reading>,
-    ) {
-        if matches!(outcome, Outcome::Observed(_)) && self.other_data_dir.take().is_some() {
+    fn take_history(&mut self, history: Option<DataHistory>) {
+        if self.other_data_dir.take().is_some() {
             // What that etcd has answered says nothing about the member.
             (self.etcd.progress, self.etcd.revision) = Default::default();
         }
-        match reading {
-            Some(Reading::Fields(added)) => self.take_added(added),
-            Some(Reading::Sealed) if *outcome == Outcome::Ok => self.etcd.sealed = Some(asked),
-            Some(Reading::MemberAnswers) => {
-                // An etcd that runs here may be the one that has answered.
-                let observed = self.machine.observation.as_ref();
-                self.has_seen_original |= observed.is_some_and(|(_, it)| it.process.is_stopped());
-            }
-            Some(Reading::CloudScope(scope)) => self.instance_history.take_scope(scope),
-            Some(Reading::OtherDataDir(dir)) => {
-                (self.provenance, self.rewind) = Default::default();
-                self.other_data_dir = Some(dir);
-            }
-            Some(Reading::Provenance(mut found)) => {
+        match history {
+            Some(DataHistory::Provenance(mut found)) => {
                 let earlier = self.measured.replace(Arc::clone(&found));
                 if earlier.is_some_and(|earlier| !found.continues(&earlier)) {
                     (self.etcd.progress, self.etcd.revision, self.rewind) = Default::default();
@@ -139,10 +118,11 @@ impl VolatileState {
                 }
                 self.provenance = Some(found);
             }
-            None if matches!(outcome, Outcome::Observed(_)) => {
-                (self.provenance, self.rewind) = Default::default()
+            Some(DataHistory::OtherDir(dir)) => {
+                (self.provenance, self.rewind) = Default::default();
+                self.other_data_dir = Some(dir);
             }
-            Some(Reading::Checks(_) | Reading::Sealed) | None => {}
+            None => (self.provenance, self.rewind) = Default::default(),
         }
     }
 
@@ -158,21 +138,23 @@ impl VolatileState {
 
     /// Records the outcome of work on a local salvage. Returns false if it is left to the rules for its effect.
     pub(crate) fn take_local(&mut self, now: Moment, effect: &Effect, outcome: &Outcome) -> bool {
-        self.local.was_last =
-            matches!(self.local.running, Some(Addition::Upload(_))) && outcome.failure().is_some();
-        match (self.local.running.take(), outcome) {
-            (Some(Addition::KeepLocal), Outcome::Saved(manifest)) => {
+        self.local.was_last = matches!(effect, Effect::Data(DataEffect::UploadLocal(_)))
+            && outcome.failure().is_some();
+        match (effect, outcome) {
+            (Effect::Data(salvage), Outcome::Saved(manifest)) if salvage.is_local_salvage() => {
                 self.preparation.is_salvaged = true;
                 self.local.made = Some((now, manifest.clone()));
             }
-            (Some(Addition::Upload(it)), Outcome::Ok) => {
+            (Effect::Data(DataEffect::UploadLocal(it)), Outcome::Ok) => {
                 (self.local.made, self.local.ended) = (None, Some((it.sha256, Upload::Done)));
                 let last = self.saves.last.as_ref().map(|(_, last)| (last.inc, last.last_entry()));
                 if last <= Some((it.inc, it.last_entry())) {
-                    self.saves.last = Some((now, *it));
+                    self.saves.last = Some((now, (**it).clone()));
                 }
             }
-            (Some(Addition::Upload(it)), Outcome::Failed(why)) if why.kind == FailureKind::Bad => {
+            (Effect::Data(DataEffect::UploadLocal(it)), Outcome::Failed(why))
+                if why.kind == FailureKind::Bad =>
+            {
                 (self.local.made, self.local.ended) = (None, Some((it.sha256, Upload::Impossible)));
             }
             _ => return false,
@@ -216,63 +198,92 @@ impl VolatileState {
                 self.cluster.uid = Some(uid);
                 self.table.must_read = true;
             }
-            (_, Outcome::Records(records)) => self.read(now, asked, records, timers),
-            (Effect::Table(TableEffect::Write(change)), Outcome::Written(written)) => {
+            (_, Outcome::Records(records, added)) => {
+                self.take_added(added);
+                self.read(now, asked, records, timers);
+            }
+            (Effect::Table(TableEffect::Write { change, .. }), Outcome::Written(written)) => {
                 self.wrote(asked, &change, written)
             }
-            (_, Outcome::Votes { read, unreadable, failed, ages }) => {
+            (_, Outcome::Votes { read, unreadable, failed, ages, .. }) => {
                 self.exchange.failed = failed;
                 self.votes_read(now, asked, &read, timers);
                 (self.exchange.unreadable, self.exchange.ages) = (unreadable, ages);
             }
-            (_, Outcome::Observed(observation)) => self.record_observation(now, asked, observation),
+            (_, Outcome::Observed(observation, history)) => {
+                self.take_history(history);
+                self.record_observation(now, asked, observation);
+            }
             (Effect::Machine(MachineEffect::ReadLog), Outcome::Log(log)) => {
                 self.fence.log = self.fence.marker.map(|marker| (marker.attempt, Some(log)))
             }
-            (Effect::Data(DataEffect::FetchPlan(pin)), Outcome::Plan(plan)) => {
-                self.plans.unable.retain(|plan| *plan != pin.sha256);
-                self.plans.fetched = Some((pin, plan));
-            }
-            (Effect::Data(DataEffect::OpenCopy), Outcome::Ok) => {
-                self.machine.tried_data(EtcdVerdict::Started)
-            }
-            (Effect::Data(DataEffect::PutPlan(plan)), Outcome::PlanWritten(pin)) => {
-                self.plans.written = Some((pin, *plan))
-            }
-            (Effect::Data(DataEffect::Save(save)), Outcome::Saved(manifest)) => {
-                self.saved_by(now, asked, &save, manifest)
-            }
-            (Effect::Data(salvage), Outcome::Saved(manifest)) => {
-                self.salvaged(now, asked, &salvage, manifest)
+            (Effect::Data(effect), outcome) => {
+                self.data_effect_ended(now, asked, effect, outcome, timers)
             }
             (Effect::Draft(effect), outcome) => self.draft_effect_ended(now, &effect, &outcome),
             (_, Outcome::Answering(answering)) => self.pinged(now, asked, answering, timers),
-            (
-                Effect::Data(DataEffect::ReadCatalogue { inc, pointers }),
-                Outcome::Catalogue(manifests),
-            ) => {
-                self.catalogue_read(Catalogue { inc, asked, pointers, manifests }, timers);
+            (_, Outcome::MemberAnswers(answers)) => {
+                // An etcd that runs here may be the one that has answered.
+                let observed = self.machine.observation.as_ref();
+                self.has_seen_original |=
+                    answers && observed.is_some_and(|(_, it)| it.process.is_stopped());
+                self.pinged(now, asked, answers.into(), timers);
             }
             (Effect::Table(TableEffect::ProbeStores), Outcome::Ok) => self.cluster.proven = true,
-            (Effect::Data(DataEffect::Verify(source)), found) => {
-                self.snapshots.tested(asked, &source, &found)
-            }
+
             (_, Outcome::Members(listed)) => self.etcd.listed = Some((asked, listed)),
-            (_, Outcome::InstanceStates(answers)) => {
+            (_, Outcome::InstanceStates(answers, scope)) => {
+                if let Some(scope) = scope {
+                    self.instance_history.take_scope(scope);
+                }
                 self.asked.cloud = Some(asked);
                 self.instance_history.take(asked, &answers);
             }
             (Effect::Machine(effect), Outcome::Ok) => self.machine_changed(now, &effect),
-            (Effect::Data(DataEffect::Restore(_, plan)), done) => {
-                self.has_restored(now, plan, &done)
+            (_, Outcome::Sealed) => {
+                self.etcd.sealed = Some(asked);
+                self.etcd.take_empty_entry(now);
             }
-            (Effect::Etcd(EtcdEffect::CommitEmptyEntry), Outcome::Ok) => {
+            (Effect::Etcd(EtcdEffect::CommitEmptyEntry | EtcdEffect::Seal), Outcome::Ok) => {
                 self.etcd.take_empty_entry(now);
             }
             (Effect::Etcd(effect), Outcome::Ok | Outcome::LearnerAdded(_)) => {
                 self.etcd_changed(now);
                 self.etcd.disarmed = effect.disarms().then_some(now).or(self.etcd.disarmed);
             }
+            (effect, outcome) => unreachable!("the driver answered {effect:?} with {outcome:?}"),
+        }
+    }
+
+    fn data_effect_ended(
+        &mut self,
+        now: Moment,
+        asked: Moment,
+        effect: DataEffect,
+        outcome: Outcome,
+        timers: &Timers,
+    ) {
+        match (effect, outcome) {
+            (DataEffect::FetchPlan(pin), Outcome::Plan(plan)) => {
+                self.plans.unable.retain(|plan| *plan != pin.sha256);
+                self.plans.fetched = Some((pin, plan));
+            }
+            (DataEffect::OpenCopy, Outcome::Ok) => self.machine.tried_data(EtcdVerdict::Started),
+            (DataEffect::PutPlan(plan), Outcome::PlanWritten(pin)) => {
+                self.plans.written = Some((pin, *plan));
+            }
+            (DataEffect::Save(save), Outcome::Saved(manifest)) => {
+                self.saved_by(now, asked, &save, manifest)
+            }
+            (DataEffect::SalvageDiverged { .. }, Outcome::Saved(manifest)) => {
+                self.diverged_copy = Some((asked, manifest.key()));
+            }
+            (salvage, Outcome::Saved(manifest)) => self.salvaged(now, asked, &salvage, manifest),
+            (DataEffect::ReadCatalogue { inc, pointers }, Outcome::Catalogue(manifests)) => {
+                self.catalogue_read(Catalogue { inc, asked, pointers, manifests }, timers);
+            }
+            (DataEffect::Verify(source), found) => self.snapshots.tested(asked, &source, &found),
+            (DataEffect::Restore { digest, .. }, done) => self.has_restored(now, digest, &done),
             (effect, outcome) => unreachable!("the driver answered {effect:?} with {outcome:?}"),
         }
     }
@@ -310,10 +321,6 @@ impl VolatileState {
     }
 
     fn salvaged(&mut self, now: Moment, asked: Moment, salvage: &DataEffect, manifest: Manifest) {
-        if manifest.etcd_version == divergence::DIVERGED {
-            self.diverged_copy = Some((asked, manifest.key()));
-            return;
-        }
         self.preparation.is_salvaged = matches!(salvage, DataEffect::SalvageRunning { .. });
         self.saves.copied = (!self.preparation.is_salvaged).then_some(asked);
         self.saves.last = Some((now, manifest));
@@ -535,7 +542,7 @@ impl VolatileState {
                 self.fence.marker_written = None;
             }
             MachineEffect::Retire(inc) => self.fence.retired = self.fence.retired.max(*inc),
-            MachineEffect::Start(_) => {
+            MachineEffect::Start(..) => {
                 self.etcd.unstarted = None;
                 if self.etcd.starts.is_multiple_of(STARTS_PER_TEST) {
                     self.machine.opened_data = None; // the data may have been damaged since then
@@ -552,6 +559,7 @@ impl VolatileState {
             MachineEffect::Stop
             | MachineEffect::StoreOpened(_)
             | MachineEffect::StoreSeat(..)
+            | MachineEffect::StoreHold(_)
             | MachineEffect::StoreRan(_)
             | MachineEffect::ReadLog => {}
         }
@@ -573,8 +581,8 @@ fn gives_up_data(before: &Records, after: &Records) -> bool {
 mod tests {
     use super::*;
     use crate::{
-        event::{Failure, FailureKind},
         observation::{MemberData, PersistentState},
+        turn::{Failure, FailureKind},
     };
 
     /// An observation that began before the machine changed shows the old state.

@@ -8,14 +8,13 @@ use crate::{
         cluster_view::{ClusterView, Step},
         state::Coordinator,
     },
-    effect::{EtcdEffect, ExpectedMember, MachineEffect},
-    extension::Addition,
     observation::Process,
     reason::{Reason, ReasonCode},
     start,
     time::Moment,
+    turn::{EtcdEffect, ExpectedMember, MachineEffect},
 };
-use alloc::{format, vec};
+use alloc::format;
 
 /// Another prefix is not enough: the copied files name the original's rows of the lock table, and its peers.
 const BEGIN_ANEW: &str =
@@ -82,8 +81,11 @@ impl ClusterView<'_> {
     pub(crate) fn ask_for_original(&self) -> Option<Step> {
         let (seat, member) = self.possible_original().filter(|_| !self.has_pinged())?;
         let text = format!("checks whether its member still runs at {}", seat.client_url);
-        let ping = EtcdEffect::Ping(vec![seat.client_url.clone()]);
-        Step::act_with(ping, Addition::Member(member), ReasonCode::AddressChanged, text)
+        Step::act(
+            EtcdEffect::PingMember(seat.client_url.clone(), member),
+            ReasonCode::AddressChanged,
+            text,
+        )
     }
 
     /// Holds back all steps of the member until the node at the other address has been silent. `is_silent`: its agent

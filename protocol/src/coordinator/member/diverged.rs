@@ -6,8 +6,6 @@ use crate::{
     cluster::blocking,
     coordinator::cluster_view::{ClusterView, Step},
     divergence::SeatHistory,
-    effect::{DataEffect, MachineEffect, TableEffect},
-    extension::Addition,
     limits::FAILURES_OF_A_LEADER,
     mutant::DivergenceMutant,
     observation::LogState,
@@ -18,6 +16,7 @@ use crate::{
         added::{Cause, Diverged, DivergedData, RecordedOrigin},
     },
     source,
+    turn::{DataEffect, MachineEffect, TableEffect},
 };
 use alloc::{format, string::String};
 
@@ -114,12 +113,7 @@ impl<'a> ClusterView<'a> {
         };
         let (change, field) = change::record_origin(self.seat_id, self.records, origin);
         let text = "records how its member's log begins";
-        Step::act_with(
-            TableEffect::Write(change),
-            Addition::Field(field),
-            ReasonCode::AllWell,
-            text,
-        )
+        Step::act(TableEffect::write_with(change, field), ReasonCode::AllWell, text)
     }
 
     /// Lists the snapshots once if a vote, a doubtful snapshot or another node suggests that the cluster was rewound.
@@ -149,8 +143,8 @@ impl<'a> ClusterView<'a> {
     }
 
     fn write_diverged(&self, diverged: Option<Diverged>, text: String) -> Option<Step> {
-        let (change, addition) = self.history().record(diverged);
-        Step::act_with(TableEffect::Write(change), addition, ReasonCode::Degraded, text)
+        let (change, field) = self.history().recording(diverged);
+        Step::act(TableEffect::write_with(change, field), ReasonCode::Degraded, text)
     }
 
     pub(super) fn update_record(&self, diverged: &Diverged) -> Option<Step> {
@@ -231,10 +225,10 @@ impl<'a> ClusterView<'a> {
             .filter(|(began, _)| Some(*began) >= known.diverged_written);
         if let Some((_, key)) = copied {
             let text = format!("has saved its diverged data as {key}");
-            let (change, addition) = self.history().record(Some(with(Some(key.clone()))));
+            let (change, field) = self.history().recording(Some(with(Some(key.clone()))));
             let code =
                 if self.is_at_rest() { ReasonCode::Replacing } else { ReasonCode::Salvaging };
-            return Step::act_with(TableEffect::Write(change), addition, code, text);
+            return Step::act(TableEffect::write_with(change, field), code, text);
         }
         let is_in_vain = self.copies_are_refused() || self.copies().failed >= FAILURES_OF_A_LEADER;
         if is_in_vain && *diverged != with(None) {
@@ -243,16 +237,11 @@ impl<'a> ClusterView<'a> {
                 "records that its diverged data can't be saved".into(),
             );
         }
-        let copy = DataEffect::SalvageCopy {
+        let copy = DataEffect::SalvageDiverged {
             inc: source::lineage(self.ctrl),
             cluster_id: self.ctrl.cluster_id?,
         };
-        Step::act_with(
-            copy,
-            Addition::Diverged,
-            ReasonCode::Salvaging,
-            "saves a snapshot of its diverged data",
-        )
+        Step::act(copy, ReasonCode::Salvaging, "saves a snapshot of its diverged data")
     }
 
     /// Stops a recorded member that can have quorum only with peers that serve another log. raft would mix the two,

@@ -10,11 +10,10 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::CloudTrust,
     },
-    effect::{Effect, Lane, TableEffect},
-    extension::Addition,
     limits::{FAILURES_OF_A_LEADER, UNLISTED_AFTER},
     reason::ReasonCode,
     registry::added::{Field, Listing},
+    turn::{Effect, Lane, TableEffect},
 };
 use alloc::{format, string::String, vec};
 
@@ -61,7 +60,7 @@ impl ClusterView<'_> {
 
     fn write_listing(&self, seat_id: SeatId, listing: Listing, text: String) -> Option<Step> {
         let change = change::listing(seat_id, self.records, self.added().listings.get(&seat_id));
-        let field = Addition::Field(Field::Listing(listing).change());
-        Step::act_with(TableEffect::Write(change), field, ReasonCode::AllWell, text)
+        let field = Field::Listing(listing).change();
+        Step::act(TableEffect::write_with(change, field), ReasonCode::AllWell, text)
     }
 }

@@ -6,10 +6,10 @@
 
 use crate::{
     coordinator::cluster_view::{ClusterView, Step},
-    effect::TableEffect,
     observation::Process,
     reason::ReasonCode,
     restart::{self, RestartMeans},
+    turn::TableEffect,
 };
 
 impl ClusterView<'_> {
@@ -38,6 +38,6 @@ impl ClusterView<'_> {
         } else {
             "records that etcd is no longer stopped by an operator"
         };
-        Step::act(TableEffect::Write(change), ReasonCode::Requested, text)
+        Step::act(TableEffect::write(change), ReasonCode::Requested, text)
     }
 }

@@ -10,11 +10,11 @@ use crate::{
         cluster_view::{ClusterView, Step},
         known::machine::STARTS_IN_VAIN,
     },
-    effect::{DataEffect, Effect, MachineEffect, TableEffect},
     member_data::{DataCondition, EtcdVerdict, ExpectedData, examine, why_log_is_cut},
     mutant::{self, Mutant},
     observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
+    turn::{DataEffect, Effect, MachineEffect, TableEffect},
 };
 
 impl ClusterView<'_> {
@@ -178,7 +178,7 @@ impl ClusterView<'_> {
         };
         let change = change::record_file_system(self.seat_id, self.mine, ran, fs);
         Step::act(
-            TableEffect::Write(change),
+            TableEffect::write(change),
             ReasonCode::AllWell,
             "records which volume holds its data",
         )

@@ -7,11 +7,11 @@
 use crate::{
     cluster::{MemberId, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{ExpectedMember, Join, MachineEffect, StartEtcd},
     mutant::{self, Mutant},
     observation::{LogState, MemberHost, Process},
     reason::{Reason, ReasonCode},
     registry::{Phase, Stage},
+    turn::{ExpectedMember, Join, MachineEffect, StartEtcd},
     vote::Health,
 };
 
@@ -184,7 +184,7 @@ impl ClusterView<'_> {
             return Some(conflict);
         }
         let text = "starts etcd with its data";
-        Step::act_with(MachineEffect::Start(start), check, ReasonCode::Restarting, text)
+        Step::act(MachineEffect::Start(start, check), ReasonCode::Restarting, text)
     }
 
     /// Whether etcd serves clients before the restored members were compared. Another attempt would lose the clients'

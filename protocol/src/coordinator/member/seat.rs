@@ -10,12 +10,12 @@ use crate::{
         cluster_view::{ClusterView, Step},
         state::Coordinator,
     },
-    effect::{Effect, Lane, MachineEffect, TableEffect},
     mutant::{self, Mutant},
     observation::{AttemptId, MemberHost, MemberLocation, NodeObservation},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Owner, Phase, Records},
     time::Span,
+    turn::{Effect, Lane, MachineEffect, TableEffect},
 };
 use alloc::string::String;
 
@@ -296,7 +296,7 @@ impl ClusterView<'_> {
             None => "claims its seat",
         };
         let claim = change::claim(self.seat_id, self.mine, owner, ran);
-        Step::act(TableEffect::Write(claim), ReasonCode::Leading, text)
+        Step::act(TableEffect::write(claim), ReasonCode::Leading, text)
     }
 
     /// This process as the owner of a seat.

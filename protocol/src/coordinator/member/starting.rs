@@ -8,21 +8,20 @@ use crate::{
         cluster_view::{ClusterView, Step},
         state::Coordinator,
     },
-    effect::{MachineEffect, StartEtcd},
-    extension::Addition,
     observation::{MemberData, PersistentState},
-    provenance::Hold,
+    provenance::{Hold, PeerCheck},
     reason::{Reason, ReasonCode},
     start::{self, StartFacts, Starter, Table, Verdict},
     time::Moment,
+    turn::{MachineEffect, StartEtcd},
     vote::Health,
 };
-use alloc::format;
+use alloc::{boxed::Box, format};
 
-/// The addition to an allowed start, or why etcd stays stopped.
-pub(super) fn decide(facts: &StartFacts<'_>) -> Result<Option<Addition>, Reason> {
+/// The check of the peers that an allowed start needs, or why etcd stays stopped.
+pub(super) fn decide(facts: &StartFacts<'_>) -> Result<Option<Box<PeerCheck>>, Reason> {
     match start::decide(facts) {
-        Verdict::AskPeers(_) => Ok(facts.peer_check().map(|it| Addition::PeerCheck(it.into()))),
+        Verdict::AskPeers(_) => Ok(facts.peer_check().map(Box::new)),
         verdict @ (Verdict::Decided(_) | Verdict::RecordFirst(..)) => match verdict.alone() {
             StartDecision::Start(_) => Ok(None),
             StartDecision::Pending(why)
@@ -72,8 +71,8 @@ impl ClusterView<'_> {
         StartFacts { diverged: self.diverged.as_deref(), ..facts }
     }
 
-    /// The addition to this start, or why etcd stays stopped.
-    pub(crate) fn decide_start(&self, start: &StartEtcd) -> Result<Option<Addition>, Reason> {
+    /// The check of the peers that this start needs, or why etcd stays stopped.
+    pub(crate) fn decide_start(&self, start: &StartEtcd) -> Result<Option<Box<PeerCheck>>, Reason> {
         decide(&self.start_facts(Starter::Agent(start)))
     }
 
@@ -92,9 +91,9 @@ impl ClusterView<'_> {
             }
             (_, Hold::NotKept | Hold::Absent | Hold::Because(_)) => return None,
         };
-        let effect = MachineEffect::StoreSeat(self.ctrl.uid.clone(), self.seat_id);
+
         let code = if is_current { ReasonCode::Restarting } else { ReasonCode::WithoutStores };
-        Step::act_with(effect, Addition::Hold(hold), code, text)
+        Step::act(MachineEffect::StoreHold(hold), code, text)
     }
 
     /// The lock table shows nothing of peers without an agent. So a quorum must vouch for the recorded history, or all

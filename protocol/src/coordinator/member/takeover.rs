@@ -14,10 +14,10 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::CloudTrust,
     },
-    effect::{Effect, TableEffect},
     observation::{LogState, MemberHost},
     reason::ReasonCode,
     registry::Attestation,
+    turn::{Effect, TableEffect},
 };
 use alloc::{string::String, vec::Vec};
 
@@ -118,7 +118,7 @@ impl ClusterView<'_> {
                 let change = change::take_over(self.ctrl, self.seat_id, self.mine, owner, after);
                 let text =
                     alloc::format!("takes the member over from machine {old}, which is terminated");
-                Step::act(TableEffect::Write(change), ReasonCode::Starting, text)
+                Step::act(TableEffect::write(change), ReasonCode::Starting, text)
             }
             LogState::Present { .. } | LogState::Unreadable(_) => {
                 let name = &self.core.me.name;
@@ -185,6 +185,6 @@ impl ClusterView<'_> {
         let (by, because) = (THE_CLOUD.into(), "it is terminated".into());
         let attest = Attestation { inc: self.ctrl.inc, instance, by, because };
         let change = change::attest(seat_id, self.records.seat(seat_id), attest);
-        Step::act(TableEffect::Write(change), ReasonCode::WaitingForMachine, text)
+        Step::act(TableEffect::write(change), ReasonCode::WaitingForMachine, text)
     }
 }

@@ -8,12 +8,12 @@ use super::starting;
 use crate::{
     boot::{self, AllowedStart, StartDecision, StoredCluster},
     coordinator::{cluster_view::Step, state::Coordinator},
-    effect::{Effect, ExpectedMember, Lane, MachineEffect, StartEtcd, TableEffect},
     mutant::{self, Mutant},
     observation::{NodeObservation, PersistentState, Process},
     reason::{Reason, ReasonCode},
     start::{StartFacts, Starter},
     time::{Moment, Span},
+    turn::{Effect, ExpectedMember, Lane, MachineEffect, StartEtcd, TableEffect},
 };
 
 impl Coordinator {
@@ -84,7 +84,7 @@ impl Coordinator {
         };
         match step {
             None | Some(Step::Wait(_)) => view.and_then(|it| it.keep_hold(false)).or(step),
-            Some(Step::Do(..) | Step::DoWith(..)) => step,
+            Some(Step::Do(..)) => step,
         }
     }
 
@@ -129,7 +129,7 @@ impl Coordinator {
         let member_id = observation.persistent_state.ran.as_ref()?.member_id;
         let member = ExpectedMember { member_id, cluster_id };
         let start = StartEtcd { quarantined: may.quarantined, member, join: None };
-        Step::act_with(MachineEffect::Start(start), check, ReasonCode::WithoutStores, text)
+        Step::act(MachineEffect::Start(start, check), ReasonCode::WithoutStores, text)
     }
 
     /// The cluster record that was read last, however long ago. Its decisions are final.

@@ -6,9 +6,9 @@
 use crate::{
     cluster::{Member, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::ListedMember,
     reason::{Reason, ReasonCode},
     registry::{Operation, Stage},
+    turn::ListedMember,
     version::EtcdVersion,
 };
 use alloc::{format, string::String, vec::Vec};

@@ -16,10 +16,10 @@ use crate::{
         operator::CommandResult,
         replace::compare_members::unrecorded,
     },
-    effect::{Effect, EtcdEffect, Lane, ListedMember},
     mutant::{self, Mutant},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Operation, Stage},
+    turn::{Effect, EtcdEffect, Lane, ListedMember},
     vote::Health,
 };
 use alloc::string::String;

@@ -12,12 +12,12 @@ use crate::{
         operator::CommandResult,
         policy::Mode,
     },
-    effect::ListedMember,
     mutant::{self, Mutant, WitnessMutant},
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{ClusterRecord, Operation, Stage},
     time::Moment,
+    turn::ListedMember,
     vote::Health,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};

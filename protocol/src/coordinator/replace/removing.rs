@@ -7,9 +7,9 @@ use crate::{
         cluster_view::{ClusterView, Step},
         operator::CommandResult,
     },
-    effect::ListedMember,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Operation, Stage},
+    turn::ListedMember,
 };
 use alloc::{format, string::String, vec::Vec};
 

@@ -9,14 +9,14 @@ use crate::{
     boot, change,
     cluster::{Member, MemberId, Seat, SeatId},
     coordinator::cluster_view::{ANOTHERS_VOTER, ClusterView, Step},
-    effect::{
-        Effect, EtcdEffect, ExpectedMember, Join, ListedMember, MachineEffect, StartEtcd,
-        TableEffect,
-    },
     mutant::{self, Mutant, WitnessMutant},
     observation::{LogState, MemberHost},
     reason::{Reason, ReasonCode},
     registry::{Change, ClusterRecord, Evidence, Operation, Stage},
+    turn::{
+        Effect, EtcdEffect, ExpectedMember, Join, ListedMember, MachineEffect, StartEtcd,
+        TableEffect,
+    },
     vote::Health,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
@@ -185,7 +185,7 @@ impl ClusterView<'_> {
         text: impl Into<Cow<'static, str>>,
     ) -> Option<Step> {
         Step::act(
-            TableEffect::Write(change::operation(self.ctrl, after)),
+            TableEffect::write(change::operation(self.ctrl, after)),
             ReasonCode::Replacing,
             text,
         )
@@ -465,7 +465,7 @@ impl ClusterView<'_> {
             };
             let change = change::first_start(self.ctrl, self.seat_id, self.mine, owner, ran);
             let text = "records that this machine runs the new member";
-            Step::act(TableEffect::Write(record(change)), ReasonCode::Replacing, text)
+            Step::act(TableEffect::write(record(change)), ReasonCode::Replacing, text)
         };
         match (recorded, holds_it) {
             (Some(_), true) => None,
@@ -517,7 +517,7 @@ impl ClusterView<'_> {
         if let Err(refusal) = self.decide_start(&start) {
             return Some(Step::Wait(refusal));
         }
-        Step::act(MachineEffect::Start(start), ReasonCode::Replacing, "starts the learner")
+        Step::act(MachineEffect::Start(start, None), ReasonCode::Replacing, "starts the learner")
     }
 
     /// Waits if the volume of another seat is mounted here. If its data were moved aside, that seat's voter

@@ -7,7 +7,6 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::Mode,
     },
-    effect::TableEffect,
     fence,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
@@ -18,6 +17,7 @@ use crate::{
     },
     snapshot_checks::{self, RestoredState},
     source,
+    turn::TableEffect,
 };
 use alloc::{format, string::String};
 
@@ -40,7 +40,7 @@ impl ClusterView<'_> {
             return Step::Wait(Reason::new(code, text));
         }
         Step::Do(
-            TableEffect::Write(change::ask(self.ctrl, question)).into(),
+            TableEffect::write(change::ask(self.ctrl, question)).into(),
             Reason::new(code, text),
         )
     }

@@ -5,9 +5,10 @@
 use crate::{
     change,
     cluster::{Digest, Seat},
-    coordinator::cluster_view::{ClusterView, Step},
-    coordinator::restore::diverged::kept_data_is_gone,
-    effect::{DataEffect, Effect, TableEffect},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        restore::diverged::kept_data_is_gone,
+    },
     fence::{self, FenceStatus},
     limits::REVISION_END,
     manifest::{Doubt, Manifest},
@@ -18,6 +19,7 @@ use crate::{
     snapshot_checks,
     source::{self, SourceChoice},
     time::Moment,
+    turn::{DataEffect, Effect, TableEffect},
 };
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
 
@@ -356,7 +358,7 @@ impl ClusterView<'_> {
         if self.ctrl.parked == Some(parked) {
             return Step::Wait(reason);
         }
-        Step::Do(Effect::Table(TableEffect::Write(change::park(self.ctrl, Some(parked)))), reason)
+        Step::Do(Effect::Table(TableEffect::write(change::park(self.ctrl, Some(parked)))), reason)
     }
 
     /// The seats of the new members.
@@ -443,12 +445,11 @@ impl ClusterView<'_> {
             let text = unknown.into_iter().fold(text, |text, more| text + "; " + &more);
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
             let commit = change::unless_diverged_since(commit, self.ctrl, self.added());
-            return Step::act_with(
-                TableEffect::Write(change::with_predecessor(
-                    commit,
-                    self.predecessor_of(plan, standing),
-                )),
-                self.count_failover(),
+            return Step::act(
+                TableEffect::write_with(
+                    change::with_predecessor(commit, self.predecessor_of(plan, standing)),
+                    self.count_failover(),
+                ),
                 ReasonCode::Restoring,
                 text,
             );

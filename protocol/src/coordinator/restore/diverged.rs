@@ -9,7 +9,6 @@ use crate::{
         outlook::MemberState,
     },
     divergence::{DIVERGED, HAS_DIVERGED, named_node},
-    effect::TableEffect,
     plan::loss_text,
     reason::{Reason, ReasonCode},
     registry::{
@@ -17,6 +16,7 @@ use crate::{
         added::Diverged, adoption,
     },
     source,
+    turn::TableEffect,
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -318,7 +318,7 @@ impl<'a> ClusterView<'a> {
         after.parked = None;
         let text = format!("keeps the data of {name}, which is saved as {}", manifest.key());
         Step::act(
-            TableEffect::Write(change::operator_command(self.ctrl, after)),
+            TableEffect::write(change::operator_command(self.ctrl, after)),
             ReasonCode::Salvaging,
             text,
         )

@@ -5,19 +5,18 @@ use crate::{
     change,
     coordinator::{
         cluster_view::{ClusterView, Step},
+        known::local_work::uses_file,
         policy::Mode,
     },
-    effect::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
-    extension::Addition,
     manifest::{Manifest, SnapshotTrigger},
     mutant::SurvivorMutant,
     observation::{AlarmKind, LogSummary},
     reason::ReasonCode,
     registry::{
-        ApprovalReason, Evidence, Phase, WaitingFor,
+        ApprovalReason, Evidence, ObjectRef, Phase, WaitingFor,
         added::{Field, LocalSalvage, SkippedSave, Upload},
     },
-    source,
+    turn::{DataEffect, DraftEffect, Effect, Lane, TableEffect},
     vote::Health,
 };
 
@@ -49,9 +48,11 @@ impl ClusterView<'_> {
         let skipped = SkippedSave { inc: self.ctrl.inc, revision: self.answer()?.revision };
         let is_recorded = self.added().skipped_saves.get(&self.seat_id) >= Some(&skipped);
         let owner = self.owner().filter(|_| !is_recorded && self.skips_saves())?;
-        Step::act_with(
-            TableEffect::Write(change::skipped_save(self.seat_id, self.records, owner)),
-            Addition::Field(Field::SkippedSave(skipped).change()),
+        Step::act(
+            TableEffect::write_with(
+                change::skipped_save(self.seat_id, self.records, owner),
+                Field::SkippedSave(skipped).change(),
+            ),
             ReasonCode::Saving,
             "records that it saves no last snapshot, because a survivor goes first",
         )
@@ -73,9 +74,8 @@ impl ClusterView<'_> {
             return Some(wait);
         }
         let text = "makes a snapshot from a copy of its data, to restore it here first";
-        Step::act_with(
-            DataEffect::SalvageCopy { inc, cluster_id },
-            Addition::KeepLocal,
+        Step::act(
+            DataEffect::SalvageCopy { inc, cluster_id, is_local: true, takes_database: false },
             ReasonCode::Salvaging,
             text,
         )
@@ -113,12 +113,10 @@ impl ClusterView<'_> {
     pub(crate) fn local_part(&self) -> Option<Step> {
         let owner = self.owner()?;
         if self.core.survivor_first && !self.agrees(self.seat_id) {
-            let write =
-                TableEffect::Write(change::survivor_first(self.seat_id, self.records, owner));
-            let field = Addition::Field(Field::SurvivorFirst(owner.nonce.clone()).change());
-            return Step::act_with(
-                write,
-                field,
+            let change = change::survivor_first(self.seat_id, self.records, owner);
+            let field = Field::SurvivorFirst(owner.nonce.clone()).change();
+            return Step::act(
+                TableEffect::write_with(change, field),
                 ReasonCode::AllWell,
                 "records that a survivor may go first",
             );
@@ -139,10 +137,9 @@ impl ClusterView<'_> {
     }
 
     fn record_local(&self, local: Option<LocalSalvage>, text: &'static str) -> Option<Step> {
-        let write = TableEffect::Write(change::local_salvage(self.ctrl));
-        Step::act_with(
-            write,
-            Addition::Field(Field::Local(local).change()),
+        let change = change::local_salvage(self.ctrl);
+        Step::act(
+            TableEffect::write_with(change, Field::Local(local).change()),
             ReasonCode::Saving,
             text,
         )
@@ -165,9 +162,8 @@ impl ClusterView<'_> {
         if self.defers_upload() {
             return None;
         }
-        Step::act_with(
-            DataEffect::Verify(source::from_manifest(&local.manifest, 0)),
-            Addition::Upload(local.manifest.clone().into()),
+        Step::act(
+            DataEffect::UploadLocal(local.manifest.clone().into()),
             ReasonCode::Saving,
             "uploads the snapshot that it has kept on this machine",
         )
@@ -218,21 +214,21 @@ impl ClusterView<'_> {
 
     /// Whether the running transfer delays a survivor that goes first.
     pub(super) fn delays_survivor(&self) -> bool {
-        if let Some(Effect::Data(DataEffect::Save(save))) = self.core.lanes.running(Lane::Data) {
+        let Some(Effect::Data(running)) = self.core.lanes.running(Lane::Data) else { return false };
+        if let DataEffect::Save(save) = running {
             return save.reason != SnapshotTrigger::Hand && self.skips_saves();
         }
-        if let Some(local) = &self.core.known.local.running {
-            return matches!(local, Addition::Upload(_)) && self.defers_upload();
+        if matches!(running, DataEffect::UploadLocal(_)) {
+            return self.defers_upload();
         }
         // An ordinary salvage may have begun while other voters could still have had data.
         let next = || {
             if self.ctrl.phase == Phase::Fencing { self.salvage() } else { self.salvage_early() }
         };
-        matches!(
-            self.core.lanes.running(Lane::Data),
-            Some(Effect::Data(DataEffect::SalvageRunning { .. } | DataEffect::SalvageCopy { .. }))
-        ) && self.goes_first()
-            && matches!(next(), Some(Step::DoWith(_, Addition::KeepLocal, _)))
+        running.is_salvage()
+            && !running.is_local_salvage()
+            && self.goes_first()
+            && matches!(next(), Some(Step::Do(Effect::Data(next), _)) if next.is_local_salvage())
     }
 
     /// Rule 5: removes the record once a snapshot has made up for the salvage, and takes the incarnation's first one.
@@ -262,9 +258,9 @@ impl ClusterView<'_> {
     }
 
     /// Rule 4: frees space for the restore. While the record names the committed source, it can name no other file.
-    pub(super) fn discard_outgrown(&self) -> Option<Addition> {
+    pub(super) fn discard_outgrown(&self) -> Option<ObjectRef> {
         self.own_local().zip(self.local_source())?;
-        self.ctrl.source.as_ref()?.object.clone().map(Addition::KeepOnly)
+        self.ctrl.source.as_ref()?.object.clone()
     }
 
     /// Deletes the file once no record asks for its upload.
@@ -281,13 +277,13 @@ impl ClusterView<'_> {
                     && !SurvivorMutant::SalvageDiscarded.is_on();
             !is_needed && self.is_at_rest() && self.reaches_quorum()
         };
-        if !known.has_file || known.running.is_some() || !is_over() {
+        let is_used = self.core.lanes.running(Lane::Data).is_some_and(uses_file);
+        if !known.has_file || is_used || !is_over() {
             return None;
         }
-        let discard = DraftEffect::Discard { keep: self.ctrl.plan.as_ref().map(|pin| pin.sha256) };
-        Step::act_with(
-            discard,
-            Addition::DiscardLocal,
+        let keep = self.ctrl.plan.as_ref().map(|pin| pin.sha256);
+        Step::act(
+            DraftEffect::Discard { keep, with_local: true },
             ReasonCode::AllWell,
             "deletes any snapshot that it has kept on this machine",
         )

@@ -12,8 +12,6 @@ use crate::{
         known::preparation::PreparedMember,
         policy::Mode,
     },
-    effect::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
-    extension::Addition,
     limits::EARLY_SALVAGES,
     manifest::{Manifest, SnapshotTrigger},
     mutant::{self, Mutant},
@@ -22,6 +20,7 @@ use crate::{
     reason::ReasonCode,
     registry::{Phase, RestoreSource},
     time::Moment,
+    turn::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, TableEffect},
     vote::Health,
 };
 use alloc::{string::String, vec::Vec};
@@ -87,9 +86,12 @@ impl<'a> ClusterView<'a> {
         if let Some(wait) = self.await_discard() {
             return Some(wait);
         }
-        Step::act_with(
-            DataEffect::SalvageRunning { inc: self.ctrl.inc, cluster_id: self.ctrl.cluster_id? },
-            self.goes_first().then_some(Addition::KeepLocal),
+        Step::act(
+            DataEffect::SalvageRunning {
+                inc: self.ctrl.inc,
+                cluster_id: self.ctrl.cluster_id?,
+                is_local: self.goes_first(),
+            },
             ReasonCode::Preparing,
             "saves a snapshot from a copy of its data, because a restore is likely",
         )
@@ -111,7 +113,7 @@ impl<'a> ClusterView<'a> {
         if self.draft().is_some() && self.ctrl.phase != Phase::Fencing && self.reaches_quorum() {
             let text = "withdraws the draft of a restore, because etcd has a quorum";
             return Step::act(
-                TableEffect::Write(change::draft(self.ctrl, None)),
+                TableEffect::write(change::draft(self.ctrl, None)),
                 ReasonCode::Preparing,
                 text,
             );
@@ -196,7 +198,7 @@ impl<'a> ClusterView<'a> {
         );
         let draft = Plan::draft(self.ctrl.uid.clone(), inc, self.new_token(inc), seats, source);
         Step::act(
-            TableEffect::Write(change::draft(self.ctrl, Some(draft))),
+            TableEffect::write(change::draft(self.ctrl, Some(draft))),
             ReasonCode::Preparing,
             text,
         )
@@ -257,7 +259,7 @@ impl<'a> ClusterView<'a> {
         }
         let keep = self.ctrl.plan.as_ref().map(|pin| pin.sha256);
         Step::act(
-            DraftEffect::Discard { keep },
+            DraftEffect::Discard { keep, with_local: false },
             ReasonCode::AllWell,
             "deletes what is left of a prepared restore",
         )
@@ -364,16 +366,15 @@ impl<'a> ClusterView<'a> {
         }
         if let Some(Effect::Data(DataEffect::Verify(source))) = self.core.lanes.running(Lane::Data)
         {
-            let is_test = self.core.known.local.running.is_none();
-            lanes.extend((is_test && self.preparation_replaces_test(source)).then_some(Lane::Data));
+            lanes.extend(self.preparation_replaces_test(source).then_some(Lane::Data));
         }
-        if let Some(Effect::Data(DataEffect::SalvageCopy { .. })) =
+        if let Some(Effect::Data(DataEffect::SalvageDiverged { .. })) =
             self.core.lanes.running(Lane::Data)
         {
             // Once the operator's choice is aborted, a last survivor starts on the data that is being copied.
             let is_wanted = self.diverged.as_ref().is_some_and(|it| self.is_chosen(it))
                 || self.is_being_replaced(self.seat_id);
-            lanes.extend((self.core.known.saves_diverged && !is_wanted).then_some(Lane::Data));
+            lanes.extend((!is_wanted).then_some(Lane::Data));
         }
         lanes.extend(self.delays_survivor().then_some(Lane::Data));
         lanes.dedup();

@@ -9,13 +9,13 @@ use crate::{
     change,
     cluster::{Digest, SeatId, quorum},
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{DataEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
     mutant::{self, Mutant},
     observation::MemberHost,
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ObjectRef, Phase, RestoreReport, StartReport},
     time::Span,
+    turn::{DataEffect, Effect, EtcdEffect, Lane, MachineEffect, TableEffect},
 };
 use alloc::{collections::BTreeSet, string::String, vec::Vec};
 
@@ -144,9 +144,12 @@ impl ClusterView<'_> {
                 "restores the plan's snapshot beside the old data".into()
             };
             let restore = || {
-                Step::act_with(
-                    DataEffect::Restore(plan.clone().into(), digest),
-                    self.discard_outgrown(),
+                Step::act(
+                    DataEffect::Restore {
+                        plan: plan.clone().into(),
+                        digest,
+                        keep_only: self.discard_outgrown(),
+                    },
                     ReasonCode::Restoring,
                     text,
                 )
@@ -160,7 +163,7 @@ impl ClusterView<'_> {
         // The member is on the disk before it is compared, and a report without its content would cost a quarantine.
         let running = self.core.lanes.running(Lane::Data);
         if self.gone_first().is_some()
-            && matches!(running, Some(Effect::Data(DataEffect::Restore(..))))
+            && matches!(running, Some(Effect::Data(DataEffect::Restore { .. })))
         {
             return Step::wait(
                 ReasonCode::Restoring,
@@ -195,7 +198,7 @@ impl ClusterView<'_> {
         let owner = self.owner()?;
         let change = change::report(self.seat_id, self.mine, owner, restored);
         Step::act(
-            TableEffect::Write(change),
+            TableEffect::write(change),
             ReasonCode::Restoring,
             "reports its progress with the restore",
         )
@@ -251,7 +254,7 @@ impl ClusterView<'_> {
         let change = change::first_start(self.ctrl, self.seat_id, self.mine, self.owner()?, ran);
         let change = if begun { change::of_running_member(change) } else { change };
         Step::act(
-            TableEffect::Write(change),
+            TableEffect::write(change),
             ReasonCode::Starting,
             "records that this machine runs the member",
         )
@@ -439,7 +442,7 @@ impl ClusterView<'_> {
                 plan.source.revision
             );
             return Step::act(
-                TableEffect::Write(change::replan(self.ctrl, plan, pin)),
+                TableEffect::write(change::replan(self.ctrl, plan, pin)),
                 ReasonCode::Restoring,
                 text,
             );

@@ -14,8 +14,6 @@ use crate::{
         cluster_view::{ClusterView, Step},
         known::snapshots::Catalogue,
     },
-    effect::{DataEffect, Effect, TableEffect},
-    extension::Addition,
     fence::{self, FenceStatus},
     limits::FAILURES_OF_A_LEADER,
     manifest::{Manifest, SnapshotTrigger},
@@ -26,6 +24,7 @@ use crate::{
     registry::{ApprovalReason, Evidence, Phase, RestoreSource, Salvage, Survivor, WaitingFor},
     source,
     time::Moment,
+    turn::{DataEffect, Effect, TableEffect},
     vote::Vote,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
@@ -102,9 +101,8 @@ impl ClusterView<'_> {
                         log or the volume that it had then; `requorum status` shows how to restore without that data";
             return Step::wait(ReasonCode::DataLost, text);
         }
-        Step::act_with(
-            DataEffect::SalvageCopy { inc, cluster_id },
-            database.then_some(Addition::DatabaseAsLastResort),
+        Step::act(
+            DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: database },
             ReasonCode::Salvaging,
             "saves a snapshot from a copy of its data, because its log ends later than any snapshot",
         )
@@ -133,7 +131,7 @@ impl ClusterView<'_> {
     fn record_salvage(&self, manifest: Option<String>, text: &'static str) -> Option<Step> {
         let salvage = Salvage { attempt: self.ctrl.attempt, manifest };
         let change = change::record_salvage(self.seat_id, self.mine, salvage);
-        Step::act(TableEffect::Write(change), ReasonCode::Salvaging, text)
+        Step::act(TableEffect::write(change), ReasonCode::Salvaging, text)
     }
 
     // ------------------------------------------------------------ the leader
@@ -176,7 +174,7 @@ impl ClusterView<'_> {
         }
         if self.ctrl.parked.is_some() {
             let withdrawn = change::park(self.ctrl, None); // the question is out of date
-            return Step::act(TableEffect::Write(withdrawn), ReasonCode::Salvaging, text);
+            return Step::act(TableEffect::write(withdrawn), ReasonCode::Salvaging, text);
         }
         // The leader could not read this snapshot, but the other machine may have, and then it saves nothing.
         // So the leader tests it again.

@@ -6,12 +6,12 @@
 use crate::{
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::DataEffect,
     fence::{self, FenceStatus},
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ObjectRef, Phase, Predecessor, RestoreSource},
     source,
+    turn::DataEffect,
 };
 use alloc::{format, string::String, vec::Vec};
 

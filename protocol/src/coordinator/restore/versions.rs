@@ -6,12 +6,12 @@
 use crate::{
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::DataEffect,
     manifest::Manifest,
     reason::{Reason, ReasonCode},
     registry::{Phase, RestoreRequest, RestoreSource},
     source,
     time::Moment,
+    turn::DataEffect,
     version::{EtcdVersion, InstalledVersions},
     vote::Health,
 };

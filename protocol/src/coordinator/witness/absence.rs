@@ -7,11 +7,11 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::Mode,
     },
-    effect::{EtcdEffect, ListedMember, MachineEffect, TableEffect},
     mutant::WitnessMutant,
     observation::Process,
     reason::ReasonCode,
     registry::{ClusterRecord, Operation, Stage},
+    turn::{EtcdEffect, ListedMember, MachineEffect, TableEffect},
 };
 use alloc::{format, vec::Vec};
 
@@ -40,8 +40,8 @@ impl ClusterView<'_> {
         };
         let mut witness = self.witness()?.clone();
         witness.away.remove(&seat_id);
-        let write = TableEffect::Write(change::operator_command(ctrl, ctrl.clone()));
-        Step::act_with(write, witness.written(), ReasonCode::Replacing, text)
+        let change = change::operator_command(ctrl, ctrl.clone());
+        Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::Replacing, text)
     }
 
     /// The third of three members, if only its agent is silent. It may be a learner, whose promotion would make three.
@@ -85,8 +85,8 @@ impl ClusterView<'_> {
             "records that {name} is away: it has been silent and unreachable for {} s",
             timers.replace.0 / 1000
         );
-        let write = TableEffect::Write(change::operator_command(self.ctrl, self.ctrl.clone()));
-        Step::act_with(write, witness.written(), ReasonCode::Replacing, text)
+        let change = change::operator_command(self.ctrl, self.ctrl.clone());
+        Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::Replacing, text)
     }
 
     fn stays(&self, seat_id: SeatId) -> bool {

@@ -7,17 +7,16 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::Mode,
     },
-    effect::TableEffect,
-    extension::Addition,
     fence::{self, FenceStatus},
     mutant::WitnessMutant,
     plan::RestoreSource,
     reason::ReasonCode,
     registry::{
         ApprovalReason, Phase, WaitingFor,
-        added::{NamedHalf, Witness},
+        added::{FieldChange, NamedHalf, Witness},
     },
     time::Span,
+    turn::TableEffect,
     vote::Health,
     witness::allows_failover,
 };
@@ -111,7 +110,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// What the write that begins an attempt adds to the record, and to its reason.
-    pub(crate) fn name_half(&self) -> Option<(Addition, String)> {
+    pub(crate) fn name_half(&self) -> Option<(FieldChange, String)> {
         let seats = self.half_to_name()?;
         let text =
             format!("; it will restore the cluster on {} alone", self.names(&seats).join(", "));
@@ -161,8 +160,8 @@ impl<'a> ClusterView<'a> {
             "lets all members be fenced, because the site of {} can't go on alone: {why}",
             self.names(half).join(", ")
         );
-        let write = TableEffect::Write(change::park(self.ctrl, None));
-        Step::act_with(write, witness.written(), ReasonCode::Fencing, text)
+        let change = change::park(self.ctrl, None);
+        Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::Fencing, text)
     }
 
     /// Rule 3: whether the fenced logs hold every write that is ever acknowledged, and none was given up.
@@ -286,7 +285,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// What the commit of a failover adds to the record.
-    pub(crate) fn count_failover(&self) -> Option<Addition> {
+    pub(crate) fn count_failover(&self) -> Option<FieldChange> {
         let witness = self.witness().filter(|_| self.is_failover())?;
         Some(
             Witness { failovers: witness.failovers.saturating_add(1), ..witness.clone() }.written(),

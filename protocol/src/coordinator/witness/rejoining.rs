@@ -4,10 +4,9 @@ use crate::{
     change,
     closure::ids_of,
     coordinator::cluster_view::{ClusterView, Step},
-    effect::{EtcdEffect, TableEffect},
-    extension::Addition,
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase, Stage, added::Witness},
+    turn::{EtcdEffect, TableEffect},
 };
 use alloc::{format, vec::Vec};
 
@@ -64,8 +63,8 @@ impl ClusterView<'_> {
         }
         let record = |witness: Witness, text| {
             let after = ClusterRecord { intent: None, ..ctrl.clone() };
-            let write = TableEffect::Write(change::operator_command(ctrl, after));
-            Step::act_with(write, witness.written(), ReasonCode::AllWell, text)
+            let change = change::operator_command(ctrl, after);
+            Step::act(TableEffect::write_with(change, witness.written()), ReasonCode::AllWell, text)
         };
         let has_halves = ctrl.members.len().is_multiple_of(2);
         if !has_halves && !witness.sealed.is_empty() {
@@ -87,6 +86,6 @@ impl ClusterView<'_> {
             );
         }
         let text = "seals the voters, so that either half can go on alone";
-        Step::act_with(EtcdEffect::CommitEmptyEntry, Addition::Seal, ReasonCode::AllWell, text)
+        Step::act(EtcdEffect::Seal, ReasonCode::AllWell, text)
     }
 }

@@ -15,25 +15,23 @@ use super::{
 };
 use protocol::{
     cluster::{Digest, Instance, MemberId},
-    coordinator::Output,
     coordinator::{
         Coordinator,
         model::{EARLY, HASTY, NOW, PATIENT, TurnInput},
     },
-    effect::{
-        DataEffect, DraftEffect, Effect, EtcdEffect, Lane, ListedMember, MachineEffect, TableEffect,
-    },
-    event::{Command, Event, Failure, FailureKind, Outcome},
-    extension::{Addition, Input, Reading},
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{EntryId, InstanceState, NodeObservation},
     plan::Plan,
-    registry::added::AddedFields,
-    registry::{Change, ClusterRecord, RecordChange, Records, RestoreSource},
+    registry::{Change, ClusterRecord, RecordChange, Records, RestoreSource, added::AddedFields},
+    source,
     time::Span,
+    turn::{
+        Command, DataEffect, DraftEffect, Effect, EtcdEffect, Event, Failure, FailureKind, Lane,
+        ListedMember, MachineEffect, Outcome, TableEffect, Turn,
+    },
     vote::Vote,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// An agent process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,8 +39,6 @@ pub(super) struct ModelAgent {
     pub(super) core: Coordinator,
     /// The effects that it asked for and that are not done yet, in the order of lanes.
     pub(super) pending: Vec<Effect>,
-    /// The addition of the pending write. Only witness mode and survivor first need it.
-    pub(super) addition: Option<Addition>,
 }
 
 impl ModelAgent {
@@ -50,8 +46,8 @@ impl ModelAgent {
     pub(super) fn with_outcome(&self, index: usize, outcome: Outcome) -> Self {
         let mut answered = self.clone();
         let effect = answered.pending.remove(index);
-        answered.addition.take_if(|_| effect.lane() == Lane::LockTable);
-        answered.core.take_outcome_between_turns(effect.lane(), outcome);
+
+        answered.core.answer_between_turns(effect.lane(), outcome);
         answered
     }
 }
@@ -95,6 +91,13 @@ impl TurnView<'_> {
         self.bounds.allow(change, self.records) || (self.survivor_first && goes_back())
     }
 
+    fn read_records(&self) -> Outcome {
+        if self.conditions == TurnConditions::NoStores {
+            return failed(FailureKind::Unavailable);
+        }
+        Outcome::Records(Arc::clone(self.records), Arc::clone(self.added))
+    }
+
     /// The cloud's answer about these machines.
     fn instance_states(&self, doubted: &[Instance]) -> Outcome {
         if self.conditions == TurnConditions::NoStores {
@@ -104,7 +107,7 @@ impl TurnView<'_> {
             true => InstanceState::Terminated,
             false => InstanceState::Present,
         };
-        Outcome::InstanceStates(doubted.iter().map(|at| (at.clone(), gone(at))).collect())
+        Outcome::InstanceStates(doubted.iter().map(|at| (at.clone(), gone(at))).collect(), None)
     }
 }
 
@@ -118,8 +121,6 @@ pub(super) struct TurnState<'a> {
     pub(super) requested: Vec<Effect>,
     /// Whether etcd was started although a fence marker or a retired incarnation forbids it.
     pub(super) forbidden_start: bool,
-    /// The addition of each lane's last effect in this turn.
-    pub(super) additions: BTreeMap<Lane, Option<Addition>>,
 }
 
 impl TurnState<'_> {
@@ -134,30 +135,17 @@ impl TurnState<'_> {
             votes: view.votes,
             expired_lease: lease,
         });
-        let mut effects = Vec::new();
-        let no_stores = view.conditions == TurnConditions::NoStores;
-        let read = Outcome::Records(Arc::clone(view.records));
-        let table = if no_stores { failed(FailureKind::Unavailable) } else { read };
         let look = self.look(view, None);
-        let added = Arc::clone(view.added);
-        let output = self.agent.core.read_all_and_step(view.command.clone(), table, added, look);
-        self.take(output, &mut effects);
-        self.run_effects(view, &mut effects);
+        let turn = self.agent.core.read_and_decide(view.command.clone(), view.read_records(), look);
+        self.run_effects(view, &mut effects_of(turn).collect());
         self.agent.pending.sort_by_key(Effect::lane);
-        let writes = self.agent.pending.iter().any(|it| it.lane() == Lane::LockTable);
-        self.agent
-            .addition
-            .take_if(|_| !writes || !(view.added.has_witness() || view.survivor_first));
-        self.agent.core.end_turn();
-    }
-
-    fn take(&mut self, output: Output, effects: &mut Vec<Effect>) {
-        if output.turn.effects.iter().any(|it| it.effect.lane() == Lane::LockTable) {
-            self.agent.addition = output.addition(Lane::LockTable).cloned();
+        for effect in &mut self.agent.pending {
+            // Only witness mode and survivor first need the attributes, which would multiply the states.
+            if let Effect::Table(TableEffect::Write { field, .. }) = effect {
+                field.take_if(|_| !view.added.has_witness() && !view.survivor_first);
+            }
         }
-        let lanes = output.turn.effects.iter().map(|it| it.effect.lane());
-        self.additions.extend(lanes.map(|lane| (lane, output.addition(lane).cloned())));
-        effects.extend(output.turn.effects.into_iter().map(|requested| requested.effect));
+        self.agent.core.end_turn();
     }
 
     /// Answers all effects that can be answered now. The lock table comes first and the observation last,
@@ -170,16 +158,14 @@ impl TurnState<'_> {
             assert!(count < 300, "a turn must end, but asks for {} again", effect.name());
             let lane = effect.lane();
             match self.answer(view, &effect) {
-                Some(outcome @ Outcome::Ok) if lane == Lane::Etcd => {
+                Some(Outcome::Ok) if lane == Lane::Etcd => {
                     // A seal counts only if it began after the read of the records.
-                    let sealed = Event::Done { lane, asked: NOW + Span(1), outcome };
-                    let output =
-                        self.agent.core.step(NOW, Input::new(sealed, Some(Reading::Sealed)));
-                    self.take(output, effects);
+                    let sealed =
+                        Event::Done { lane, asked: NOW + Span(1), outcome: Outcome::Sealed };
+                    effects.extend(effects_of(self.agent.core.turn(NOW, sealed)));
                 }
                 Some(outcome) => {
-                    let output = self.agent.core.take_outcome_in_turn(lane, outcome);
-                    self.take(output, effects);
+                    effects.extend(effects_of(self.agent.core.answer_in_turn(lane, outcome)))
                 }
                 None => {
                     self.requested.push(effect.clone());
@@ -190,21 +176,21 @@ impl TurnState<'_> {
     }
 
     /// The outcome of an effect that is done within the turn; `None`: it is performed later.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the arms name each effect of the lock table"
+    )]
     fn answer(&mut self, view: &TurnView<'_>, effect: &Effect) -> Option<Outcome> {
-        let no_stores = view.conditions == TurnConditions::NoStores;
         let outcome = match effect {
-            Effect::Table(TableEffect::ReadRecords) if no_stores => {
-                failed(FailureKind::Unavailable)
-            }
-            Effect::Table(TableEffect::ReadRecords) => Outcome::Records(Arc::clone(view.records)),
+            Effect::Table(TableEffect::ReadRecords) => view.read_records(),
             Effect::Table(TableEffect::Discover | TableEffect::CreateCluster(_)) => {
                 Outcome::Discovered(view.records.ctrl.as_ref().map(|ctrl| ctrl.uid.clone()))
             }
             Effect::Table(TableEffect::ProbeStores) => Outcome::Ok,
-            Effect::ExchangeVotes(_) => {
+            Effect::ReadVotes | Effect::ExchangeVotes(..) => {
                 Outcome::votes(view.votes.iter().cloned().map(Arc::new).collect())
             }
-            Effect::Observe { check_at } => Outcome::Observed(self.look(view, *check_at)),
+            Effect::Observe { check_at } => Outcome::Observed(self.look(view, *check_at), None),
             Effect::Machine(MachineEffect::ReadLog) => match self.machine.member() {
                 Some(member) => Outcome::Log(member.summary()),
                 None => failed(FailureKind::Unavailable),
@@ -217,36 +203,43 @@ impl TurnState<'_> {
                 self.requested.push(effect.clone());
                 self.change_machine(change)
             }
-            Effect::Table(TableEffect::Write(change)) if !view.allows(change) => {
+            Effect::Table(TableEffect::Write { change, .. }) if !view.allows(change) => {
                 failed(FailureKind::Unavailable)
             }
-            Effect::Table(TableEffect::Write(_)) => return None,
-            Effect::Data(DataEffect::FetchPlan(pin)) => match self.objects.plan(pin) {
+            Effect::Table(TableEffect::Write { .. }) => return None,
+            Effect::Data(effect) => self.work_on_data(view, effect),
+            Effect::Draft(effect) => self.work_on_draft(effect),
+            Effect::Etcd(call) => self.call_etcd(view, call)?,
+            Effect::ReadInstanceStates(doubted) => view.instance_states(doubted),
+            _ => unreachable!("{effect:?} is not modelled"),
+        };
+        Some(outcome)
+    }
+
+    fn work_on_data(&mut self, view: &TurnView<'_>, effect: &DataEffect) -> Outcome {
+        match effect {
+            DataEffect::FetchPlan(pin) => match self.objects.plan(pin) {
                 Some(plan) => Outcome::Plan(plan.clone()),
                 None => failed(FailureKind::Bad),
             },
-            Effect::Data(DataEffect::PutPlan(plan)) => {
-                Outcome::PlanWritten(self.objects.put_plan(plan))
+            DataEffect::PutPlan(plan) => Outcome::PlanWritten(self.objects.put_plan(plan)),
+            DataEffect::Restore { .. } if !view.bounds.restores => failed(FailureKind::Unavailable),
+            DataEffect::Restore { plan, digest, .. } => self.restore(plan, digest),
+            DataEffect::Save(save) => self.save(view, save.reason, false),
+            DataEffect::OpenCopy => Outcome::Ok,
+            DataEffect::SalvageCopy { is_local, .. }
+            | DataEffect::SalvageRunning { is_local, .. } => {
+                self.save(view, SnapshotTrigger::Salvage, *is_local)
             }
-            Effect::Data(DataEffect::Restore(..)) if !view.bounds.restores => {
-                failed(FailureKind::Unavailable)
-            }
-            Effect::Data(DataEffect::Restore(plan, digest)) => self.restore(plan, digest),
-            Effect::Data(DataEffect::Save(save)) => self.save(view, save.reason),
-            Effect::Data(DataEffect::OpenCopy) => Outcome::Ok,
-            Effect::Draft(effect) => self.work_on_draft(effect),
-            Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. }) => {
-                self.save(view, SnapshotTrigger::Salvage)
-            }
-            Effect::Data(DataEffect::ReadCatalogue { inc, .. }) => {
+            DataEffect::SalvageDiverged { .. } => unreachable!("no data diverges in the model"),
+            DataEffect::UploadLocal(manifest) => self.upload(view, manifest),
+            DataEffect::ReadCatalogue { inc, .. } => {
                 let of = |manifest: &&Manifest| manifest.inc == *inc;
                 Outcome::Catalogue(self.bucket.values().filter(of).cloned().collect())
             }
-            Effect::Data(DataEffect::Verify(source)) => self.verify(view, source),
-            Effect::Etcd(call) => self.call_etcd(view, call)?,
-            Effect::ReadInstanceStates(doubted) => view.instance_states(doubted),
-        };
-        Some(outcome)
+            DataEffect::Verify(source) => self.verify(source),
+            _ => unreachable!("{effect:?} is not modelled"),
+        }
     }
 
     fn call_etcd(&self, view: &TurnView<'_>, call: &EtcdEffect) -> Option<Outcome> {
@@ -270,13 +263,15 @@ impl TurnState<'_> {
                 member.committed_voters().iter().filter_map(listed).collect(),
             )),
             // Only the seal after the removal matters. An agent records it after repeating it, which changes no log.
-            EtcdEffect::CommitEmptyEntry if member.other_voters.is_none() => {
+            EtcdEffect::CommitEmptyEntry | EtcdEffect::Seal if member.other_voters.is_none() => {
                 Some(done(member.voters.len() < ctrl.seats.len()))
             }
-            EtcdEffect::CommitEmptyEntry | EtcdEffect::RemoveMember(_) => None,
+            EtcdEffect::CommitEmptyEntry | EtcdEffect::Seal | EtcdEffect::RemoveMember(_) => None,
             EtcdEffect::AddLearner { .. } | EtcdEffect::Promote(_) | EtcdEffect::Disarm { .. } => {
                 Some(done(false))
             }
+            EtcdEffect::PingMember(..) => unreachable!("no machine moves in the model"),
+            _ => unreachable!("{call:?} is not modelled"),
         }
     }
 
@@ -289,7 +284,7 @@ impl TurnState<'_> {
     }
 
     fn change_machine(&mut self, effect: &MachineEffect) -> Outcome {
-        let starts = matches!(effect, MachineEffect::Start(_));
+        let starts = matches!(effect, MachineEffect::Start(..));
         let bound = |inc| self.machine.is_forbidden(inc);
         self.forbidden_start |=
             starts && self.machine.member().is_some_and(|member| bound(member.inc));
@@ -300,28 +295,32 @@ impl TurnState<'_> {
         source.object.iter().all(|pin| self.bucket.values().any(|it| it.sha256 == pin.sha256))
     }
 
-    fn verify(&mut self, view: &TurnView<'_>, source: &RestoreSource) -> Outcome {
-        if let Some(Addition::Upload(it)) = &self.additions[&Lane::Data]
-            && self.machine.keeps(&it.sha256)
-        {
+    fn verify(&self, source: &RestoreSource) -> Outcome {
+        if self.is_in_bucket(source) { Outcome::Ok } else { failed(FailureKind::Bad) }
+    }
+
+    fn upload(&mut self, view: &TurnView<'_>, manifest: &Manifest) -> Outcome {
+        if self.machine.keeps(&manifest.sha256) {
             // In a turn that finds the other site silent all timeouts have passed, so no upload would be put off.
             if view.conditions == TurnConditions::Alone {
                 return failed(FailureKind::Unavailable);
             }
-            self.bucket.insert(it.key(), (**it).clone());
+            self.bucket.insert(manifest.key(), manifest.clone());
         }
-        if self.is_in_bucket(source) { Outcome::Ok } else { failed(FailureKind::Bad) }
+        self.verify(&source::from_manifest(manifest, 0))
     }
 
     fn work_on_draft(&mut self, effect: &DraftEffect) -> Outcome {
-        let keep = if let DraftEffect::Discard { keep } = effect {
-            keep.map(|plan| plan.short())
-        } else {
-            None
+        let (keep, with_local) = match effect {
+            DraftEffect::Discard { keep, with_local } => {
+                (keep.map(|plan| plan.short()), *with_local)
+            }
+            DraftEffect::Prepare(_) => (None, false),
+            _ => unreachable!("{effect:?} is not modelled"),
         };
         if let Some(disk) = &mut self.machine.volume {
             disk.restored.retain(|name, _| Some(name) == keep.as_ref());
-            disk.local.retain(|_| self.additions[&Lane::Draft].is_none());
+            disk.local.retain(|_| !with_local);
         }
         let DraftEffect::Prepare(draft) = effect else { return Outcome::Ok };
         match (self.restore(draft, &draft.draft_digest()), &draft.source.object) {
@@ -364,7 +363,7 @@ impl TurnState<'_> {
 
     /// Takes a snapshot of the running member, or of a copy of a stopped member's data with its whole log
     /// applied.
-    fn save(&mut self, view: &TurnView<'_>, reason: SnapshotTrigger) -> Outcome {
+    fn save(&mut self, view: &TurnView<'_>, reason: SnapshotTrigger, is_local: bool) -> Outcome {
         let salvage = reason == SnapshotTrigger::Salvage;
         let runs = self.machine.run.is_some();
         let Some(member) = self.machine.member().filter(|_| runs || salvage) else {
@@ -375,8 +374,7 @@ impl TurnState<'_> {
         let EntryId { term, index: applied } = Member::entry_id(entries);
         // A salvage is another file than a later snapshot of the same entries.
         let tail = if entries > member.commit { "+" } else { "" };
-        let local =
-            if self.additions[&Lane::Data] == Some(Addition::KeepLocal) { "-local" } else { "" };
+        let local = if is_local { "-local" } else { "" };
         let text = format!(
             "{}/{}/{revision}/{applied}/{content}{tail}{local}",
             member.inc, member.cluster
@@ -396,7 +394,7 @@ impl TurnState<'_> {
             ..protocol::example::manifest(revision)
         };
         self.objects.put_content(manifest.sha256, content);
-        if let Some(disk) = self.machine.volume.as_mut().filter(|_| !local.is_empty()) {
+        if let Some(disk) = self.machine.volume.as_mut().filter(|_| is_local) {
             disk.local.retain(|it| *it != manifest.sha256);
             disk.local.push(manifest.sha256);
             return Outcome::Saved(manifest);
@@ -412,6 +410,10 @@ fn seed(ctrl: &ClusterRecord, records: &Records) -> u64 {
     let epoch = ctrl.lease.as_ref().map_or(0, |lease| lease.epoch);
     let claims: u64 = records.seats.iter().map(|(_, record)| record.gen_).sum();
     (ctrl.version * 1000 + epoch) * 1000 + claims
+}
+
+fn effects_of(turn: Turn) -> impl Iterator<Item = Effect> {
+    turn.effects.into_iter().map(|requested| requested.effect)
 }
 
 const fn order(effect: &Effect) -> u8 {

@@ -14,9 +14,9 @@ use super::{
 use protocol::{
     boot::StartDecision,
     cluster::{MemberId, quorum},
-    effect::{Effect, MachineEffect, TableEffect},
     registry::{ClusterRecord, Evidence, Fence, Phase, Records, SeatRecord},
     start::{self, StartFacts, Starter, Table, Verdict},
+    turn::{Effect, MachineEffect, TableEffect},
     vote::Health,
 };
 
@@ -259,15 +259,14 @@ pub(super) fn turn(
     let lost = view.votes.iter().filter(|vote| vote.health == Health::DataLost).count();
     let may_wait = ctrl.members.len().saturating_sub(lost) >= quorum(ctrl.members.len());
     for effect in &turn.requested {
-        let begins =
-            matches!(effect, Effect::Table(TableEffect::Write(it)) if it.name == "start fencing");
+        let begins = matches!(effect, Effect::Table(TableEffect::Write { change: it, .. }) if it.name == "start fencing");
         let is_split = view.votes.iter().filter(|it| it.health == Health::NoQuorum).count()
             == ctrl.members.len();
         if begins
             && is_split
             && view.answering.is_none()
             && view.added.has_witness()
-            && turn.agent.addition.is_none()
+            && matches!(effect, Effect::Table(TableEffect::Write { field: None, .. }))
         {
             return Some(super::witness::NO_HALF);
         }

@@ -7,11 +7,11 @@
 use super::etcd::{Member, Run};
 use protocol::{
     cluster::{Digest, Instance, Nonce},
-    effect::{MachineEffect, StartEtcd},
     observation::{
         AttemptId, DataIncarnation, LogState, MemberData, MemberHost, NodeObservation,
         PersistentState, ProbeResult, Process,
     },
+    turn::{MachineEffect, StartEtcd},
     version::InstalledVersions,
 };
 use std::collections::BTreeMap;
@@ -217,8 +217,10 @@ impl ModelMachine {
                 let Some(disk) = &mut self.volume else { return false };
                 disk.aside.extend(disk.member.take());
             }
-            MachineEffect::Start(start) => return self.start(start),
+            MachineEffect::Start(start, _) => return self.start(start),
             MachineEffect::ReadLog => {}
+            MachineEffect::StoreHold(_) => unreachable!("no data diverges in the model"),
+            _ => unreachable!("{effect:?} is not modelled"),
         }
         true
     }

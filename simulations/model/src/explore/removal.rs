@@ -4,7 +4,7 @@
 //! voters until the seal. That is the hardest case for the fences.
 
 use super::world::{State, World};
-use protocol::effect::EtcdEffect;
+use protocol::turn::EtcdEffect;
 
 impl World {
     /// Performs a call to the member on machine `at`; `None`: it fails, because a member that must store it is down.
@@ -17,7 +17,7 @@ impl World {
         let old = self.machine(before, at).running()?.committed_voters().to_vec();
         let new =
             Vec::from_iter(old.iter().copied().filter(|id| *call != EtcdEffect::RemoveMember(*id)));
-        let is_seal = *call == EtcdEffect::CommitEmptyEntry;
+        let is_seal = matches!(call, EtcdEffect::CommitEmptyEntry | EtcdEffect::Seal);
         if old == new && !is_seal {
             return Some(before.clone());
         }

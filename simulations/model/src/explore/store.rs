@@ -6,11 +6,12 @@
 use crate::explore::interning::{Interned, Memo};
 use protocol::{
     cluster::Digest,
-    extension::Addition,
     manifest::Manifest,
     plan::Plan,
-    registry::added::AddedFields,
-    registry::{Change, Guard, ObjectRef, Records, WriteOutcome},
+    registry::{
+        Change, Guard, ObjectRef, Records, WriteOutcome,
+        added::{AddedFields, FieldChange},
+    },
     wire,
 };
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use std::sync::Arc;
 pub(super) struct Tables {
     records: Interned<(Arc<Records>, Arc<AddedFields>)>,
     rows: Vec<wire::InMemoryTable>,
-    pub(super) changes: Interned<(Change, Option<Addition>)>,
+    pub(super) changes: Interned<(Change, Option<FieldChange>)>,
     checked: Memo<(u32, u32), (u32, WriteOutcome)>,
 }
 
@@ -71,8 +72,8 @@ impl Tables {
             return *checked;
         }
         let mut rows = self.rows[table as usize - 1].clone();
-        let (write, addition) = &**self.changes.get(change);
-        let tagged = wire::changed(write, "the explorer's").with(addition.as_ref());
+        let (write, field) = &**self.changes.get(change);
+        let tagged = wire::changed(write, "the explorer's").with_field(field.as_ref());
         let written = rows.write(&tagged);
         let after =
             if written == WriteOutcome::Applied { self.number(untagged(&rows)) } else { table };

@@ -15,10 +15,9 @@ use super::{
     world::{Answer, MACHINES, State, World},
 };
 use protocol::{
-    effect::{Effect, MachineEffect, TableEffect},
-    event::{FailureKind, Outcome},
     observation::PersistentState,
     registry::{Row, WriteOutcome},
+    turn::{Effect, FailureKind, MachineEffect, Outcome, TableEffect},
 };
 
 pub(super) type After = Option<SearchStep<State>>;
@@ -93,7 +92,7 @@ impl World {
     /// Applies the agent's write to its own seat's record at once.
     fn write_own_seat(&mut self, before: SearchStep<State>, at: usize) -> After {
         let agent = self.agents.get(before.state.agents[at]);
-        let of_seat = |effect: &Effect| matches!(effect, Effect::Table(TableEffect::Write(change)) if matches!(change.record.row(), Row::Seat(_)));
+        let of_seat = |effect: &Effect| matches!(effect, Effect::Table(TableEffect::Write { change, .. }) if matches!(change.record.row(), Row::Seat(_)));
         match agent.pending.iter().position(of_seat) {
             Some(index) => self.perform(&before.state, at, index),
             None => Some(before),
@@ -150,11 +149,12 @@ impl World {
             return *change;
         }
         let agent = self.agents.get(state.agents[at]);
-        let change = if let Effect::Table(TableEffect::Write(change)) = &agent.pending[index] {
-            Some((change.clone(), agent.addition.clone()))
-        } else {
-            None
-        };
+        let change =
+            if let Effect::Table(TableEffect::Write { change, field }) = &agent.pending[index] {
+                Some((change.clone(), field.clone()))
+            } else {
+                None
+            };
         let number = change.map(|change| self.tables.changes.put(change));
         self.pending_writes.insert(key, number);
         number
@@ -183,7 +183,7 @@ impl World {
         let Effect::Machine(effect) = &self.agents.get(before.agents[at]).pending[index] else {
             return None; // nothing else is left for later
         };
-        let starts = matches!(effect, MachineEffect::Start(_));
+        let starts = matches!(effect, MachineEffect::Start(..));
         let forbidden_start =
             starts && machine.member().is_some_and(|member| machine.is_forbidden(member.inc));
         let able = machine.perform(effect);

@@ -10,8 +10,8 @@ use super::{
 };
 use protocol::{
     cluster::{Instance, MemberId, SeatId, quorum},
-    event::Command,
     registry::{RestoreRequest, SeatRecord},
+    turn::Command,
     vote::{Health, Vote},
 };
 

@@ -164,7 +164,7 @@ impl World {
             Vec::from_iter(self.seats[..self.sub.members / 2].iter().map(|it| it.name.clone()));
         let (added, shrinks) = (self.tables.added(state.table), self.sub.members == 3);
         let (change, addition) =
-            witness::turn_on(self.ctrl(&state), added, &site, shrinks, |_| true)
+            witness::enable(self.ctrl(&state), added, &site, shrinks, |_| true)
                 .expect("it is idle");
         let write = self.tables.changes.put((change, Some(addition)));
         state.table = self.tables.write(state.table, write).0;
@@ -175,7 +175,7 @@ impl World {
             let me = Identity { instance, nonce, name, boot_id: String::new(), location: None };
             let added = self.tables.added(state.table);
             let (change, addition) =
-                away::request(self.ctrl(&state), self.records(&state), added, &me)
+                away::announce(self.ctrl(&state), self.records(&state), added, &me)
                     .expect("it is idle");
             let write = self.tables.changes.put((change, Some(addition)));
             state.table = self.tables.write(state.table, write).0;

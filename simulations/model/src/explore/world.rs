@@ -293,7 +293,7 @@ impl World {
         let mut core =
             Coordinator::new(policy, me).with_survivor_first(self.sub.has_survivor_first());
         core.end_turn();
-        self.agents.put(ModelAgent { core, pending: Vec::new(), addition: None })
+        self.agents.put(ModelAgent { core, pending: Vec::new() })
     }
 
     pub(super) fn machine(&self, state: &State, at: usize) -> &ModelMachine {
@@ -356,7 +356,6 @@ impl World {
             objects: &mut self.objects,
             requested: Vec::new(),
             forbidden_start: false,
-            additions: [].into(),
         };
         let view = TurnView {
             records,

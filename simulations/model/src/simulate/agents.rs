@@ -5,14 +5,12 @@ use super::{Call, ScheduledEvent, Sim, perform::changes_a_store};
 use crate::simulate::{late_answers::Answer, windows::ReadVotes};
 use protocol::{
     checks::Check,
-    coordinator::{CommandReply, Coordinator, RequestedEffect, Turn},
-    effect::{Effect, Lane},
-    event::{Command, Event, Outcome, Ticket},
-    extension::Input,
+    coordinator::Coordinator,
     observation::{AttemptId, LogState, ProbeResult, TableState},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Records},
     time::Moment,
+    turn::{Command, CommandReply, Effect, Event, Lane, Outcome, RequestedEffect, Ticket, Turn},
 };
 use std::{rc::Rc, sync::Arc};
 
@@ -127,7 +125,7 @@ impl Sim {
             if let Effect::Machine(effect) = &call.effect {
                 if self.rng.bool() {
                     let first = self.rng.bool();
-                    self.machines[machine].change_partly(effect, first);
+                    self.machines[machine].perform_partly(effect, first);
                 }
             } else if is_sent(&call.effect) && self.rng.bool() {
                 self.queue.insert(at, ScheduledEvent::Perform(call));
@@ -145,22 +143,22 @@ impl Sim {
     pub(super) fn answer(&mut self, process: u64, lane: Lane, asked: Moment, answer: Answer) {
         let Some(index) = self.agent(process) else { return };
         let Some(answer) = self.continue_seal(index, lane, asked, answer) else { return };
-        let mut outcome = self.resolve(answer.result, answer.reading.as_ref());
-        if let Outcome::Records(records) = &mut outcome {
+        let mut outcome = self.resolve(answer.result);
+        if let Outcome::Records(records, _) = &mut outcome {
             self.note_table_state(index, records);
         }
         let machine = self.agents[index].machine;
         let linearizable =
             self.machines[machine].login_refused.is_some() && self.is_linearizable(machine);
         let agent = &mut self.agents[index];
-        if let Outcome::Records(records) = &outcome {
+        if let Outcome::Records(records, _) = &outcome {
             (agent.read, agent.read_at) = (Some(Arc::clone(records)), self.now);
             (agent.read_asked, agent.read_another_log) = (asked, answer.shows_another_log);
         }
         if let Outcome::Votes { read, .. } = &outcome {
             agent.votes.take(asked, read);
         }
-        if let Outcome::Observed(look) = &outcome {
+        if let Outcome::Observed(look, _) = &outcome {
             agent.observed_quorum = match &look.etcd {
                 ProbeResult::Status(status) => status.linearizable,
                 ProbeResult::Refused { .. } => {
@@ -175,7 +173,7 @@ impl Sim {
             let empty = look.data.log == LogState::Missing;
             agent.observed_empty = look.data.fs.clone().filter(|_| empty);
         }
-        self.handle_event(index, Input::new(Event::Done { lane, asked, outcome }, answer.reading));
+        self.handle_event(index, Event::Done { lane, asked, outcome });
     }
 
     /// The agent stores the state of the lock table on its machine before the coordinator reads it. A machine
@@ -192,14 +190,12 @@ impl Sim {
         }
     }
 
-    pub(super) fn handle_event(&mut self, index: usize, input: impl Into<Input>) {
+    pub(super) fn handle_event(&mut self, index: usize, event: Event) {
         let machine = self.agents[index].machine;
         let now = self.machines[machine].moment(self.now);
         let agent = &mut self.agents[index];
-        let output = agent.coordinator.step(now, input.into());
-        let lanes = output.turn.effects.iter().map(|it| it.effect.lane());
-        let additions = Vec::from_iter(lanes.map(|lane| output.addition(lane).cloned()));
-        let Turn { effects, cancelled, wake_at, reasons: notes, replies: told } = output.turn;
+        let Turn { effects, cancelled, wake_at, reasons: notes, replies: told, .. } =
+            agent.coordinator.turn(now, event);
         agent.cancelled = cancelled;
         let process = agent.process;
         let wait = self.machines[machine].global_duration(wake_at.since(now).0.max(1));
@@ -218,14 +214,14 @@ impl Sim {
         for (_, reply) in told {
             self.log_reply(&reply);
         }
-        for (RequestedEffect { effect, reason }, addition) in effects.into_iter().zip(additions) {
+        for RequestedEffect { effect, reason, .. } in effects {
             self.check_request(index, &effect);
             self.check_pace(index, now, &effect, reason.map(|reason| reason.code));
             self.check_window(index, now, &effect);
             let lane = effect.lane();
             let after = self.one_way_delay(machine, &effect);
             let uid = Rc::clone(&uid);
-            let call = Call { process, machine, uid, lane, asked: now, effect, addition };
+            let call = Call { process, machine, uid, lane, asked: now, effect };
             self.schedule(after, ScheduledEvent::Perform(Box::new(call)));
         }
     }

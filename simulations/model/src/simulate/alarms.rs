@@ -3,13 +3,11 @@
 //! ask an operator to.
 
 use super::{Planned, Sim, faults::FollowUp};
-use crate::world::unavailable;
 use protocol::{
     cluster::ClusterId,
-    effect::EtcdEffect,
-    event::Outcome,
     observation::{Alarm, AlarmKind},
     reason::ReasonCode,
+    turn::{EtcdEffect, Outcome},
 };
 use std::collections::BTreeSet;
 
@@ -55,7 +53,7 @@ impl Sim {
 
     pub(super) fn disarm(&mut self, machine: usize, effect: &EtcdEffect) -> Outcome {
         let Some((_, state)) = self.machines[machine].running() else {
-            return unavailable("etcd does not answer");
+            return Outcome::unavailable("etcd does not answer");
         };
         let (cluster, id) = (state.cluster, state.id);
         if let (EtcdEffect::Disarm { alarms, .. }, Some(raised)) =

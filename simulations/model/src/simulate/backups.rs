@@ -6,11 +6,11 @@ use crate::{
     world::{machine::Machine, stores::LockTable},
 };
 use protocol::{
-    effect::ListedMember,
     observation::{AttemptId, TableState},
     reason::{Reason, ReasonCode},
     registry::ClusterRecord,
     repair::{RepairFacts, repair_change},
+    turn::ListedMember,
 };
 
 /// The least age of a backup that is restored, in milliseconds.

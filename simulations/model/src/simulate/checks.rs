@@ -6,14 +6,17 @@ use protocol::{
     checks::{Check, CheckInput, CheckKind, CheckReport, CheckResult, Fault, NodeKeys},
     cluster::{SeatId, quorum},
     coordinator::{AgentReports, Coordinator},
-    event::{Command, Event},
-    extension::{Addition, Input, Reading},
     manifest::Manifest,
     reason::{Reason, ReasonCode},
     snapshot_checks,
     time::Span,
+    turn::{Command, Event, Outcome},
+    vote::Vote,
 };
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The time between two tests, in milliseconds with the quick timers.
 const INTERVAL: u64 = 60_000;
@@ -35,7 +38,7 @@ enum Harm {
 pub(super) struct Backups {
     /// The agents make no checks, so that a test can show that S30 fails without them.
     pub(super) is_unchecked: bool,
-    reports: BTreeMap<SeatId, CheckReport>,
+    pub(super) reports: BTreeMap<SeatId, CheckReport>,
     /// Regular snapshots form chains from now on: each process's chain by its name, with its objects.
     chains: Option<BTreeMap<(usize, String), Vec<String>>>,
     pub(super) is_idle: bool,
@@ -56,16 +59,13 @@ impl Sim {
         coordinator.with_checks(interval, NodeKeys::new(own.clone(), own))
     }
 
-    /// Stores the report of a vote that was just written.
-    pub(super) fn store_report(&mut self, seat_id: SeatId, addition: Option<Addition>) {
-        if let Some(Addition::Checks(report)) = addition {
-            self.backups.reports.insert(seat_id, *report);
-        }
-    }
-
-    pub(super) fn read_reports(&mut self) -> Reading {
+    /// The answer with these votes, and the reports in all of them.
+    pub(super) fn with_reports(&mut self, read: Vec<Arc<Vote>>) -> Outcome {
         self.backups.reports.retain(|seat_id, _| self.bucket.vote_version(*seat_id).is_some());
-        Reading::Checks(CheckInput::Reports(self.backups.reports.clone(), self.now / 1000))
+        let checks =
+            self.seed.is_extended().then(|| (self.backups.reports.clone(), self.now / 1000));
+        let (unreadable, failed, ages) = Default::default();
+        Outcome::Votes { read, unreadable, failed, ages, checks }
     }
 
     /// Begins the checks that an agent asks for, unless they run.
@@ -90,8 +90,7 @@ impl Sim {
         if check.is_test() && result == CheckResult::Passed {
             self.history.count("restore tested");
         }
-        let ended = Reading::Checks(CheckInput::Ended(check, result));
-        self.handle_event(index, Input::new(Event::Tick, Some(ended)));
+        self.handle_event(index, Event::Checks(CheckInput::Ended(check, result)));
     }
 
     fn check_result(&mut self, machine: usize, check: &Check) -> CheckResult {

@@ -1,7 +1,7 @@
 //! Checks prepared restores: S25, and S14 for members that were compared before their start.
 
 use super::Sim;
-use protocol::{cluster::quorum, effect::MachineEffect, registry::ClusterRecord};
+use protocol::{cluster::quorum, registry::ClusterRecord, turn::MachineEffect};
 use std::collections::BTreeSet;
 
 impl Sim {

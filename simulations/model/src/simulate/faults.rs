@@ -413,7 +413,7 @@ impl Sim {
             FollowUp::RemoveAddedMember(url) => self.take_out_url(&url),
             FollowUp::JoinAgain(machine, any) => self.join_again(machine, any),
             FollowUp::RestoreWithout => self.restore_without_the_gone(),
-            FollowUp::Unpause => _ = self.send_command(protocol::event::Command::Resume),
+            FollowUp::Unpause => _ = self.send_command(protocol::turn::Command::Resume),
         }
         self.schedule_raft();
     }

@@ -2,14 +2,17 @@
 //! meanwhile, and what a read of several rows shows if they change in between.
 
 use super::Sim;
-use crate::world::unavailable;
-use protocol::{cluster::ClusterId, event::Outcome, extension::Reading, registry::Records};
+use protocol::{
+    cluster::ClusterId,
+    registry::{Records, added::AddedFields},
+    turn::Outcome,
+};
 use std::sync::Arc;
 
 /// An answer on its way.
 pub(super) struct Answer {
     pub(super) result: Deferred,
-    pub(super) reading: Option<Reading>,
+
     /// The call is a seal, whose empty entry is proposed once its update is committed.
     pub(super) lacks_empty_entry: bool,
     /// Whether the machine held diverged data when the call was carried out.
@@ -25,22 +28,21 @@ pub(super) enum Deferred {
     /// The result is `then` if the entry at `index` and `term` was committed, else a timeout.
     Proposed { cluster: ClusterId, index: usize, term: u64, then: Outcome },
     /// The rows as they were. Some are read again when the answer arrives.
-    Torn { uid: String, records: Arc<Records> },
+    Torn { uid: String, records: Arc<Records>, added: Arc<AddedFields> },
 }
 
 impl Sim {
-    pub(super) fn resolve(&mut self, answer: Deferred, reading: Option<&Reading>) -> Outcome {
+    pub(super) fn resolve(&mut self, answer: Deferred) -> Outcome {
         match answer {
             Deferred::Ready(outcome) => outcome,
             Deferred::Proposed { cluster, index, term, then } => {
                 let done = self.history.is_committed(cluster, index, term);
-                if done { then } else { unavailable("etcd did not answer in time") }
+                if done { then } else { Outcome::unavailable("etcd did not answer in time") }
             }
-            Deferred::Torn { uid, mut records } => {
+            Deferred::Torn { uid, mut records, added } => {
                 // A row's added attributes are never from another moment than the rest of it.
-                if matches!(reading, Some(Reading::Fields(added)) if *added != self.table.added(&uid))
-                {
-                    return Outcome::Records(records);
+                if self.seed.is_extended() && added != self.table.added(&uid) {
+                    return Outcome::Records(records, added);
                 }
                 let now = self.table.records(&uid);
                 let torn = Arc::make_mut(&mut records);
@@ -57,7 +59,7 @@ impl Sim {
                     }
                 }
                 torn.seats.sort_by_key(|(seat_id, _)| *seat_id);
-                Outcome::Records(records)
+                Outcome::Records(records, added)
             }
         }
     }

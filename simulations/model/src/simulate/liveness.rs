@@ -10,13 +10,13 @@ use protocol::{
     cluster::{SeatId, quorum},
     coordinator::CloudTrust,
     divergence::DIVERGED,
-    event::Command,
     fence::FenceStatus,
     observation::{LogSummary, MemberHost},
     registry::{
         ApprovalReason, ClusterRecord, Evidence, Operation, Phase, Records, SeatRecord, Stage,
         WaitingFor,
     },
+    turn::Command,
 };
 use std::collections::BTreeSet;
 

@@ -14,9 +14,8 @@ use crate::world::{
 use protocol::{
     coordinator::AgentReports,
     divergence::node_source,
-    effect::Lane,
-    event::Command,
     registry::{ClusterRecord, RestoreRequest},
+    turn::{Command, Lane},
 };
 
 impl Sim {

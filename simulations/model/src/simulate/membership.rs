@@ -5,7 +5,7 @@
 
 use super::Sim;
 use crate::world::etcd::{MemberState, Peer, voters};
-use protocol::{cluster::quorum, effect::MachineEffect};
+use protocol::{cluster::quorum, turn::MachineEffect};
 
 /// How long there has to be no fault before S18 is checked, in milliseconds with the quick timers: as long as
 /// votes stay fresh and calls take.

@@ -66,12 +66,11 @@ use protocol::{
     checks::Check,
     cluster::{ClusterId, Digest, MemberId, Seat, SeatId},
     coordinator::Policy,
-    effect::{Effect, Lane},
-    extension::Addition,
     limits::SLOTS_MAX,
     observation::{Alarm, TableState},
-    registry::{Change, Records},
+    registry::{Change, Records, added::FieldChange},
     time::Moment,
+    turn::{Effect, Lane},
 };
 pub use seed::{Profile, Seed};
 use std::{
@@ -111,7 +110,7 @@ enum ScheduledEvent {
 struct LateWrite {
     uid: String,
     change: Change,
-    addition: Option<Addition>,
+    field: Option<FieldChange>,
     tag: String,
 }
 
@@ -123,7 +122,6 @@ struct Call {
     lane: Lane,
     asked: Moment,
     effect: Effect,
-    addition: Option<Addition>,
 }
 
 /// The simulated cluster.
@@ -343,7 +341,7 @@ impl Sim {
             }
             ScheduledEvent::CheckEnds { process, check } => self.end_check(process, check),
             ScheduledEvent::LateWrite(late) => {
-                self.write(&late.uid, &late.change, late.addition.as_ref(), &late.tag);
+                self.write(&late.uid, &late.change, late.field.as_ref(), &late.tag);
             }
             ScheduledEvent::RaftRound => self.raft_round(),
             ScheduledEvent::Message { to, message } => self.deliver(to, *message),

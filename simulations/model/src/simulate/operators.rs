@@ -5,15 +5,15 @@
 //! (A7), so a machine that still exists is destroyed then.
 
 use super::{Fault, Planned, Sim, faults::FollowUp};
-use crate::world::{machine::Machine, unavailable};
+use crate::world::machine::Machine;
 use protocol::{
     cluster::{Instance, SeatId},
     coordinator::THE_CLOUD,
-    event::{Command, Outcome},
     manifest::Manifest,
     observation::InstanceState,
     registry::{ApprovalReason, RestoreRequest, SeatRecord, WaitingFor},
     source,
+    turn::{Command, Outcome},
 };
 
 const BY: &str = "op";
@@ -112,7 +112,7 @@ impl Sim {
     /// never reports a running one as terminated.
     pub(super) fn call_cloud(&mut self, doubted: &[Instance]) -> Outcome {
         if self.chance(self.options.rates.refused) {
-            return unavailable("the cloud does not answer");
+            return Outcome::unavailable("the cloud does not answer");
         }
         let mut states = Vec::new();
         for instance in doubted {
@@ -125,7 +125,7 @@ impl Sim {
             };
             states.push((instance.clone(), state));
         }
-        Outcome::InstanceStates(states)
+        Outcome::InstanceStates(states, None)
     }
 
     /// The seats whose machine was terminated: the one that ran the member of this incarnation, or was going

@@ -2,11 +2,11 @@
 
 use super::Sim;
 use protocol::{
-    effect::{Effect, EtcdEffect, MachineEffect, TableEffect},
     pace::AgentPace,
     reason::ReasonCode,
     registry::{Change, RecordChange},
     time::Moment,
+    turn::{Effect, EtcdEffect, MachineEffect, TableEffect},
 };
 
 impl Sim {
@@ -23,7 +23,8 @@ impl Sim {
         if pace.is_none_or(|pace| pace == AgentPace::Fast) {
             return;
         }
-        if matches!(effect, Effect::Table(TableEffect::Write(change)) if rests_on_silence(change)) {
+        if matches!(effect, Effect::Table(TableEffect::Write { change, .. }) if rests_on_silence(change))
+        {
             self.fail(format!("S26: `{}` is written although agents may be slow", effect.name()));
         }
         if changes_something(effect, why) && age > self.policy.timers.gap {
@@ -52,15 +53,18 @@ fn rests_on_silence(change: &Change) -> bool {
 /// The boot rule starts, stops and holds back etcd by what the machine knows, if the stores do not answer.
 fn changes_something(effect: &Effect, why: Option<ReasonCode>) -> bool {
     match effect {
-        Effect::Table(effect) => matches!(effect, TableEffect::Write(_)),
-        Effect::ExchangeVotes(vote) => vote.is_some(),
-        Effect::Machine(MachineEffect::Start(_) | MachineEffect::StoreSeat(..)) => {
-            why != Some(ReasonCode::WithoutStores)
-        }
+        Effect::Table(effect) => matches!(effect, TableEffect::Write { .. }),
+
+        Effect::Machine(
+            MachineEffect::Start(..) | MachineEffect::StoreSeat(..) | MachineEffect::StoreHold(_),
+        ) => why != Some(ReasonCode::WithoutStores),
         Effect::Machine(MachineEffect::Stop) => why != Some(ReasonCode::Fenced),
-        Effect::Machine(_) => true,
-        Effect::Etcd(effect) => !matches!(effect, EtcdEffect::ListMembers | EtcdEffect::Ping(_)),
-        Effect::Data(_) | Effect::Draft(_) => true,
-        Effect::Observe { .. } | Effect::ReadInstanceStates(_) => false,
+
+        Effect::Etcd(effect) => !matches!(
+            effect,
+            EtcdEffect::ListMembers | EtcdEffect::Ping(_) | EtcdEffect::PingMember(..)
+        ),
+        Effect::ReadVotes | Effect::Observe { .. } | Effect::ReadInstanceStates(_) => false,
+        _ => true,
     }
 }

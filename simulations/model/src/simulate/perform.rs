@@ -5,21 +5,21 @@ use super::{Call, LateWrite, ScheduledEvent, Sim, alarms::QUOTA};
 use crate::{
     simulate::late_answers::{Answer, Deferred},
     world::{
-        bad,
         etcd::MemberState,
         machine::{EtcdProcess, Role},
-        stores, unavailable,
+        stores,
     },
 };
 use protocol::{
     boot::{self, StartDecision},
-    effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
-    event::Outcome,
-    extension::{Addition, Reading},
     lock::LockKind,
     observation::{EtcdStatus, ProbeResult},
-    registry::{Change, RecordChange, WriteOutcome},
+    provenance::PeerCheck,
+    registry::{Change, RecordChange, WriteOutcome, added::FieldChange},
     start::{self, PeerAnswer, StartFacts, Starter, Table},
+    turn::{
+        DataEffect, DataHistory, Effect, EtcdEffect, MachineEffect, Outcome, StartEtcd, TableEffect,
+    },
 };
 use std::sync::Arc;
 
@@ -28,43 +28,24 @@ const NO_LOGIN: &str = "permission denied";
 
 impl Sim {
     pub(super) fn execute_call(&mut self, call: Call) {
-        let Call { process, machine, uid, lane, asked, effect, addition } = call;
+        let Call { process, machine, uid, lane, asked, effect } = call;
         if !self.machines[machine].on && self.agent(process).is_none() && !changes_a_store(&effect)
         {
             return;
         }
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
-        let seals = addition == Some(Addition::Seal);
-        let result = self.carry_out(process, machine, &uid, effect, addition);
-        let reading = match &result {
-            _ if !self.seed.is_extended() => None,
-            Deferred::Ready(Outcome::Observed(seen)) => {
-                let here = &self.machines[machine];
-                let mut reading = here.provenance(&seen.etcd);
-                if let Some(Reading::Provenance(found)) = &mut reading {
-                    let found = Arc::make_mut(found);
-                    found.was_started = self.started.get(&here.dir().fs) == Some(&found.member_id);
-                    if self.seed.has_profile() {
-                        found.hold = here.held_for.clone().into();
-                    }
-                }
-                reading
-            }
-            Deferred::Ready(Outcome::Records(_)) | Deferred::Torn { .. } => {
-                Some(Reading::Fields(self.table.added(&uid)))
-            }
-            Deferred::Proposed { .. } if seals => Some(Reading::Sealed),
-            Deferred::Ready(Outcome::Votes { .. }) => Some(self.read_reports()),
-            _ => None,
-        };
+        let seals = effect == Effect::Etcd(EtcdEffect::Seal);
+        let result = self.carry_out(process, machine, &uid, effect);
         // No member list shows a seal, so its answer must be able to come after the commit.
         let after = after + if seals { 2 * self.options.latency.1 } else { 0 };
         let (lacks_empty_entry, is_of_branch) =
             (seals && self.seed.has_profile(), self.branch_at(machine).is_some());
+        let has_read =
+            matches!(result, Deferred::Ready(Outcome::Records(..)) | Deferred::Torn { .. });
         let shows_another_log =
-            matches!(reading, Some(Reading::Fields(_))) && self.faces_another_log(machine);
-        let answer = Answer { result, reading, lacks_empty_entry, is_of_branch, shows_another_log };
+            has_read && self.seed.is_extended() && self.faces_another_log(machine);
+        let answer = Answer { result, lacks_empty_entry, is_of_branch, shows_another_log };
         self.check_cluster();
         self.schedule(
             after,
@@ -99,41 +80,25 @@ impl Sim {
             || (store == LockKind::S3 && (self.bucket_down || here.cut_from_bucket))
     }
 
-    fn carry_out(
-        &mut self,
-        process: u64,
-        machine: usize,
-        uid: &str,
-        effect: Effect,
-        addition: Option<Addition>,
-    ) -> Deferred {
+    fn carry_out(&mut self, process: u64, machine: usize, uid: &str, effect: Effect) -> Deferred {
         if self.agent(process).is_some_and(|at| self.agents[at].cancelled.contains(&effect.lane()))
         {
             self.history.count("cancelled");
             return Deferred::Ready(Outcome::Cancelled);
         }
         let of_table =
-            matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write(_)));
+            matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write { .. }));
         if of_table && !self.table_answers(machine) {
-            return Deferred::Ready(unavailable("the table does not answer"));
+            return Deferred::Ready(Outcome::unavailable("the table does not answer"));
         }
-        if stores::is_of_bucket(&effect) && !self.bucket_answers(machine) {
-            return Deferred::Ready(unavailable("the bucket does not answer"));
+        if stores::needs_bucket(&effect) && !self.bucket_answers(machine) {
+            return Deferred::Ready(Outcome::unavailable("the bucket does not answer"));
         }
         let outcome = match effect {
             Effect::Table(TableEffect::ProbeStores) => Outcome::Ok,
-            Effect::Table(TableEffect::ReadRecords) => {
-                let mut records = self.table.records(uid);
-                if self.options.lock == LockKind::S3 {
-                    Arc::make_mut(&mut records).is_one_object = true;
-                }
-                if self.options.lock == LockKind::DynamoDb && self.chance(self.options.rates.torn) {
-                    return Deferred::Torn { uid: uid.to_owned(), records };
-                }
-                Outcome::Records(records)
-            }
-            Effect::Table(TableEffect::Write(change)) => {
-                self.call_write(uid, &change, addition.as_ref())
+            Effect::Table(TableEffect::ReadRecords) => return self.read_records(uid),
+            Effect::Table(TableEffect::Write { change, field }) => {
+                self.call_write(uid, &change, field.as_ref())
             }
             Effect::Table(TableEffect::Discover) => {
                 let uid = self.bucket.uid().map(ToOwned::to_owned);
@@ -143,42 +108,52 @@ impl Sim {
                 let uid = self.bucket.write_uid(&founding);
                 self.unless_lost(Outcome::ClusterCreated { uid })
             }
-            Effect::ExchangeVotes(vote) => self.exchange(process, vote.as_deref(), addition),
-            Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
-            Effect::Machine(MachineEffect::Start(start)) => match self.ask_peers(machine, addition)
-            {
-                Some(refusal) => {
-                    self.machines[machine].held_for = Some(refusal.clone());
-                    unavailable(&refusal)
+            Effect::ReadVotes => self.exchange(process, None, None),
+            Effect::ExchangeVotes(vote, report) => self.exchange(process, Some(&vote), report),
+            Effect::Observe { check_at } => {
+                let seen = self.observe(machine, check_at);
+                let history = self.read_history(machine, &seen.etcd);
+                Outcome::Observed(seen, history)
+            }
+            Effect::Machine(MachineEffect::Start(start, check)) => {
+                match check.and_then(|it| self.ask_peers(machine, &it)) {
+                    Some(refusal) => {
+                        self.machines[machine].held_for = Some(refusal.clone());
+                        Outcome::unavailable(refusal)
+                    }
+                    None => self.start_etcd(machine, &start),
                 }
-                None => self.start_etcd(machine, &start),
-            },
+            }
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
-            Effect::Machine(effect) => {
-                if let Some(Addition::Hold(why)) = addition {
-                    self.machines[machine].held_for = why;
-                }
-                self.change_machine(machine, &effect)
-            }
-            Effect::Data(DataEffect::SalvageCopy { inc, cluster_id })
-                if addition == Some(Addition::Diverged) =>
-            {
-                self.save_diverged(machine, uid, inc, cluster_id)
-            }
-            Effect::Data(effect) => self.work_on_data(machine, uid, effect, addition),
-            Effect::Draft(effect) if addition.is_some() => self.discard_local(machine, &effect),
+            Effect::Machine(effect) => self.change_machine(machine, &effect),
+            Effect::Data(effect) => self.work_on_data(machine, uid, effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Etcd(EtcdEffect::Ping(urls)) => self.ping(machine, &urls),
-            Effect::Etcd(_) if addition == Some(Addition::Seal) => return self.seal(machine),
+            // No machine is cloned here.
+            Effect::Etcd(EtcdEffect::PingMember(..)) => Outcome::MemberAnswers(false),
+            Effect::Etcd(EtcdEffect::Seal) => return self.seal(machine),
             Effect::Etcd(effect) => return self.call_etcd(process, machine, &effect),
             Effect::ReadInstanceStates(doubted) => self.call_cloud(&doubted),
+            _ => unreachable!("{effect:?} is not simulated"),
         };
         Deferred::Ready(outcome)
     }
 
     // ------------------------------------------------------------ the lock table
 
-    fn call_write(&mut self, uid: &str, change: &Change, addition: Option<&Addition>) -> Outcome {
+    fn read_records(&mut self, uid: &str) -> Deferred {
+        let mut records = self.table.records(uid);
+        let added = if self.seed.is_extended() { self.table.added(uid) } else { Arc::default() };
+        if self.options.lock == LockKind::S3 {
+            Arc::make_mut(&mut records).is_one_object = true;
+        }
+        if self.options.lock == LockKind::DynamoDb && self.chance(self.options.rates.torn) {
+            return Deferred::Torn { uid: uid.to_owned(), records, added };
+        }
+        Deferred::Ready(Outcome::Records(records, added))
+    }
+
+    fn call_write(&mut self, uid: &str, change: &Change, field: Option<&FieldChange>) -> Outcome {
         let uid = match &*change.record {
             RecordChange::Ctrl { before: None, after } => after.uid.clone(),
             RecordChange::Ctrl { .. } | RecordChange::Seat { .. } | RecordChange::Save { .. } => {
@@ -191,7 +166,7 @@ impl Sim {
             let late = LateWrite {
                 uid: uid.clone(),
                 change: change.clone(),
-                addition: addition.cloned(),
+                field: field.cloned(),
                 tag: tag.clone(),
             };
             sim.schedule(after, ScheduledEvent::LateWrite(late.into()));
@@ -203,7 +178,7 @@ impl Sim {
         if self.chance(self.options.rates.twice) {
             again(self);
         }
-        let written = self.write(&uid, change, addition, &tag);
+        let written = self.write(&uid, change, field, &tag);
         if self.chance(self.options.rates.lost) {
             return Outcome::Written(WriteOutcome::Unknown);
         }
@@ -215,7 +190,7 @@ impl Sim {
         &mut self,
         uid: &str,
         change: &Change,
-        addition: Option<&Addition>,
+        field: Option<&FieldChange>,
         tag: &str,
     ) -> WriteOutcome {
         if self.table_deleted {
@@ -223,12 +198,12 @@ impl Sim {
         }
         let before = self.table.records(uid);
         let added = self.table.added(uid);
-        let written = self.table.write_with(uid, change, addition, tag);
+        let written = self.table.write_field(uid, change, field, tag);
         let after = self.table.records(uid);
         if written == WriteOutcome::Applied {
             self.check_branches(
                 change,
-                addition.is_some() && change.name != "local salvage",
+                field.is_some() && change.name != "local salvage",
                 &before,
                 &added,
             );
@@ -240,7 +215,7 @@ impl Sim {
             // The repair of an older table raises the incarnation too.
             let may_fail_over = added.has_witness() && change.name != "repair";
             if let Some(old) = before.ctrl.as_ref().filter(|_| may_fail_over) {
-                self.note_failover(old, addition.is_some());
+                self.note_failover(old, field.is_some());
             }
         }
         written
@@ -273,9 +248,18 @@ impl Sim {
         self.machines[machine].observe(answer)
     }
 
-    /// The refusal of a start, if the agent has to ask the peers first. A linearizable read has the leader's state.
-    fn ask_peers(&self, machine: usize, addition: Option<Addition>) -> Option<String> {
-        let Addition::PeerCheck(check) = addition? else { return None };
+    fn read_history(&self, machine: usize, answer: &ProbeResult) -> Option<DataHistory> {
+        let here = &self.machines[machine];
+        let mut found = here.read_provenance(answer).filter(|_| self.seed.is_extended())?;
+        found.was_started = self.started.get(&here.dir().fs) == Some(&found.member_id);
+        if self.seed.has_profile() {
+            found.hold = here.held_for.clone().into();
+        }
+        Some(DataHistory::Provenance(found.into()))
+    }
+
+    /// Why the peers' answers forbid a start. A linearizable read has the leader's state.
+    fn ask_peers(&self, machine: usize, check: &PeerCheck) -> Option<String> {
         let mut serving = (0..self.machines.len())
             .filter(|at| self.is_reachable(machine, *at) && self.is_linearizable(*at));
         serving.find_map(|at| {
@@ -316,11 +300,11 @@ impl Sim {
     fn read_log(&mut self, machine: usize) -> Outcome {
         self.check_followed(machine, "shows the log of");
         if self.machines[machine].has_damaged_log() {
-            return bad("a record of the log has the wrong checksum");
+            return Outcome::bad("a record of the log has the wrong checksum");
         }
         let read = self.machines[machine].dir().member.as_ref();
         let Some((id, summary)) = read.map(|state| (state.id, state.summary())) else {
-            return unavailable("the log is gone");
+            return Outcome::unavailable("the log is gone");
         };
         self.history.logs_read.entry(machine).or_default().push((id, summary.clone()));
         Outcome::Log(summary)
@@ -330,11 +314,11 @@ impl Sim {
         if let MachineEffect::Swap { digest, .. } = effect
             && !self.machines[machine].restored().any(|plan| *plan == digest.short())
         {
-            return unavailable("the restored member is gone");
+            return Outcome::unavailable("the restored member is gone");
         }
         if let MachineEffect::StoreRan(ran) = effect {
             if let Some(why) = boot::why_not_recorded(&self.machines[machine].data(), ran) {
-                return unavailable(why);
+                return Outcome::unavailable(why);
             }
             self.started.insert(self.machines[machine].dir().fs.clone(), ran.member_id);
         }
@@ -346,7 +330,7 @@ impl Sim {
         self.check_taken(machine, effect);
         self.check_kept(machine, effect);
         let had = self.kept(machine);
-        self.machines[machine].change(effect);
+        self.machines[machine].perform(effect);
         if self.kept(machine) < had {
             self.fail(format!("S16: the effect `{}` deletes a member's data", effect.name()));
         }
@@ -369,17 +353,19 @@ impl Sim {
         ) = (&start.join, gate)
         {
             self.history.count("a disk changed under a start");
-            return bad(&why);
+            return Outcome::bad(&why);
         }
         if self.machines[machine].has_damaged_log() {
-            return bad("the log is unusable");
+            return Outcome::bad("the log is unusable");
         }
         if self.machines[machine].dir().spoiled {
             return Outcome::Ok; // etcd started, and ended at once
         }
         if self.machines[machine].dir().member.is_none() {
             // the data disappeared after the coordinator saw it; etcd must not start empty then
-            let Some(join) = &start.join else { return unavailable("the data dir is empty") };
+            let Some(join) = &start.join else {
+                return Outcome::unavailable("the data dir is empty");
+            };
             let url = self.machines[machine].peer_url.clone();
             let state = if join.existing {
                 self.joined(machine)
@@ -391,7 +377,7 @@ impl Sim {
                     self.machines[machine].fail_to_join();
                     self.sites.failed_joins += 1;
                 }
-                return unavailable("no running cluster lists this member");
+                return Outcome::unavailable("no running cluster lists this member");
             };
             if self.machines[machine].dir().database.is_some() {
                 self.fail(
@@ -403,7 +389,9 @@ impl Sim {
         let held = self.machines[machine].dir().member.as_ref();
         if held.is_some_and(|held| !start.member.is(held.cluster, held.id)) {
             self.history.count("a volume changed under a start");
-            return unavailable("the data dir holds another member than the one to be started");
+            return Outcome::unavailable(
+                "the data dir holds another member than the one to be started",
+            );
         }
         if self.branch_at(machine).is_none() {
             self.check_start(machine, start.quarantined);
@@ -412,7 +400,7 @@ impl Sim {
         let role = Role::Follower(None);
         self.machines[machine].stopped_by_operator = false;
         if start.quarantined && self.machines[machine].overridden {
-            return unavailable(
+            return Outcome::unavailable(
                 "clients can reach an etcd that was started in quarantine, so it was stopped",
             );
         }
@@ -441,20 +429,19 @@ impl Sim {
         let said = match effect {
             Effect::Table(TableEffect::ReadRecords)
             | Effect::Observe { .. }
-            | Effect::Etcd(EtcdEffect::Ping(_))
-            | Effect::Table(TableEffect::Discover | TableEffect::Write(_)) => {
+            | Effect::ReadVotes
+            | Effect::Etcd(EtcdEffect::Ping(_) | EtcdEffect::PingMember(..))
+            | Effect::Table(TableEffect::Discover | TableEffect::Write { .. }) => {
                 return;
             }
-            Effect::ExchangeVotes(vote) => {
-                let health = vote.as_ref().map(|vote| (vote.seat_id, vote.health, vote.inc));
-                match health {
-                    Some(health) if self.history.votes.insert(machine, health) != Some(health) => {
-                        format!("votes {}", health.1.name())
-                    }
-                    Some(_) | None => return,
+            Effect::ExchangeVotes(vote, _) => {
+                let health = (vote.seat_id, vote.health, vote.inc);
+                if self.history.votes.insert(machine, health) == Some(health) {
+                    return;
                 }
+                format!("votes {}", vote.health.name())
             }
-            Effect::Machine(MachineEffect::Start(start)) if start.quarantined => {
+            Effect::Machine(MachineEffect::Start(start, _)) if start.quarantined => {
                 "starts etcd in quarantine".to_owned()
             }
             Effect::Machine(MachineEffect::WriteFenceMarker(marker)) => {
@@ -471,7 +458,7 @@ impl Sim {
 pub(super) fn changes_a_store(effect: &Effect) -> bool {
     matches!(
         effect,
-        Effect::Table(TableEffect::Write(_) | TableEffect::CreateCluster(_))
+        Effect::Table(TableEffect::Write { .. } | TableEffect::CreateCluster(_))
             | Effect::Data(DataEffect::PutPlan(_))
     )
 }

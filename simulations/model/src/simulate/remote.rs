@@ -4,20 +4,20 @@ use super::Sim;
 use crate::{
     simulate::late_answers::Deferred,
     world::{
-        bad,
         etcd::{self, Entry, MemberState, Peer},
         machine::{EtcdProcess, Role},
-        unavailable,
     },
 };
 use protocol::{
+    checks::CheckReport,
     cluster::{ClusterId, Digest, MemberId},
-    effect::{DataEffect, DraftEffect, EtcdEffect, ListedMember, SaveRequest},
-    event::{Failure, FailureKind, Outcome},
-    extension::Addition,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     plan::Plan,
     registry::RestoreSource,
+    turn::{
+        DataEffect, DraftEffect, EtcdEffect, Failure, FailureKind, ListedMember, Outcome,
+        SaveRequest,
+    },
     version::EtcdVersion,
     vote::{Health, Vote},
 };
@@ -32,7 +32,7 @@ impl Sim {
     /// The bucket's answer, unless it is lost.
     pub(super) fn unless_lost(&mut self, answer: Outcome) -> Outcome {
         if self.chance(self.options.rates.lost) {
-            return unavailable("the bucket's answer was lost");
+            return Outcome::unavailable("the bucket's answer was lost");
         }
         answer
     }
@@ -42,36 +42,39 @@ impl Sim {
         machine: usize,
         uid: &str,
         effect: DataEffect,
-        addition: Option<Addition>,
     ) -> Outcome {
-        if let Some(Addition::Upload(manifest)) = addition {
-            return self.upload_local(machine, &manifest);
-        }
-        if let Some(Addition::KeepOnly(source)) = &addition {
-            self.keep_only(machine, &source.sha256);
-        }
         let outcome = match effect {
+            DataEffect::UploadLocal(manifest) => return self.upload_local(machine, &manifest),
+            DataEffect::SalvageDiverged { inc, cluster_id } => {
+                return self.save_diverged(machine, uid, inc, cluster_id);
+            }
             DataEffect::FetchPlan(pin) => match self.bucket.plan(&pin) {
                 Some(plan) => Outcome::Plan(plan.clone()),
-                None => bad("the pinned plan is not in the bucket"),
+                None => Outcome::bad("the pinned plan is not in the bucket"),
             },
             DataEffect::PutPlan(plan) => Outcome::PlanWritten(self.bucket.put_plan(&plan)),
-            DataEffect::Restore(plan, digest) => self.restore(machine, &plan, digest),
+            DataEffect::Restore { plan, digest, keep_only } => {
+                if let Some(source) = keep_only {
+                    self.keep_only(machine, &source.sha256);
+                }
+                self.restore(machine, &plan, digest)
+            }
             DataEffect::Save(save) => self.save(machine, uid, *save),
             DataEffect::OpenCopy if self.machines[machine].dir().spoiled => {
-                return bad("etcd refuses a copy of this member");
+                return Outcome::bad("etcd refuses a copy of this member");
             }
             DataEffect::OpenCopy => return Outcome::Ok,
             DataEffect::SalvageRunning { .. } if self.machines[machine].disk_full => {
-                unavailable("the copy does not fit")
+                Outcome::unavailable("the copy does not fit")
             }
             DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. }
-                if self.refuses_copies(machine, addition.as_ref()) =>
+                if self.refuses_copies(machine, &effect) =>
             {
-                bad("etcd refuses a copy of this member")
+                Outcome::bad("etcd refuses a copy of this member")
             }
-            DataEffect::SalvageCopy { inc, .. } | DataEffect::SalvageRunning { inc, .. } => {
-                self.salvage(machine, uid, inc, addition == Some(Addition::KeepLocal))
+            DataEffect::SalvageCopy { inc, is_local, .. }
+            | DataEffect::SalvageRunning { inc, is_local, .. } => {
+                self.salvage(machine, uid, inc, is_local)
             }
             DataEffect::ReadCatalogue { inc, pointers } => {
                 let stale = self.chance(self.options.rates.stale);
@@ -79,13 +82,17 @@ impl Sim {
                 Outcome::Catalogue(self.bucket.manifests(inc, until, &pointers))
             }
             DataEffect::Verify(source) => self.verify(&source),
+            _ => unreachable!("{effect:?} is not simulated"),
         };
         self.unless_lost(outcome)
     }
 
     pub(super) fn work_on_draft(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
         match effect {
-            DraftEffect::Discard { keep } => {
+            DraftEffect::Discard { keep, with_local } => {
+                if *with_local {
+                    self.discard_local(machine);
+                }
                 self.machines[machine].discard(*keep);
                 Outcome::Ok
             }
@@ -96,6 +103,7 @@ impl Sim {
                     prepared => self.unless_lost(prepared),
                 }
             }
+            _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 
@@ -111,19 +119,19 @@ impl Sim {
 
     /// Whether etcd does not come up with a copy of the data: the data is damaged, or its log gives the
     /// member no vote.
-    fn refuses_copies(&self, machine: usize, addition: Option<&Addition>) -> bool {
+    fn refuses_copies(&self, machine: usize, effect: &DataEffect) -> bool {
         let here = &self.machines[machine];
         let member = here.dir().member.as_ref().filter(|_| !here.has_damaged_log());
-        here.refuses_salvage(addition) || member.is_some_and(|state| !state.is_voter())
+        here.refuses_salvage(effect) || member.is_some_and(|state| !state.is_voter())
     }
 
     pub(super) fn exchange(
         &mut self,
         process: u64,
         vote: Option<&Vote>,
-        addition: Option<Addition>,
+        report: Option<Box<CheckReport>>,
     ) -> Outcome {
-        let Some(index) = self.agent(process) else { return Outcome::votes(Vec::new()) };
+        let Some(index) = self.agent(process) else { return self.with_reports(Vec::new()) };
         if let Some(vote) = vote {
             let known = self.agents[index].vote;
             match self.bucket.put_vote(vote, known) {
@@ -135,13 +143,13 @@ impl Sim {
                 }
                 version => self.agents[index].vote = version,
             }
-            self.store_report(vote.seat_id, addition);
+            self.backups.reports.extend(report.map(|it| (vote.seat_id, *it)));
             let fence = self.options.pace.timers().fence.0;
             self.history.hear(self.agents[index].machine, self.now, fence);
         }
         if self.chance(self.options.rates.lost) {
             self.agents[index].vote = None;
-            return unavailable("the bucket's answer was lost");
+            return Outcome::unavailable("the bucket's answer was lost");
         }
         let mut votes: Vec<Arc<Vote>> = self.bucket.votes().cloned().collect();
         for vote in &mut votes {
@@ -149,7 +157,7 @@ impl Sim {
                 self.forge(Arc::make_mut(vote));
             }
         }
-        Outcome::votes(votes)
+        self.with_reports(votes)
     }
 
     /// Turns a vote into one that no agent wrote (S21). Only the seat stays.
@@ -170,10 +178,12 @@ impl Sim {
             let text = "the snapshot does not fit".to_owned();
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
         }
-        let Some(object) = &plan.source.object else { return bad("the plan names no snapshot") };
+        let Some(object) = &plan.source.object else {
+            return Outcome::bad("the plan names no snapshot");
+        };
         let Some(content) = self.bucket.readable(self.machines[machine].dir(), &object.sha256)
         else {
-            return bad("the snapshot is damaged");
+            return Outcome::bad("the snapshot is damaged");
         };
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
         self.alarms.entry(state.cluster).or_insert_with(|| content.alarms.clone());
@@ -181,12 +191,12 @@ impl Sim {
             self.fail("S10: etcd derives another cluster id than the plan".to_owned());
         }
         self.machines[machine].dir_mut().restored.insert(digest.short(), state);
-        self.machines[machine].compared(digest)
+        self.machines[machine].restored_content(digest)
     }
 
     fn verify(&self, source: &RestoreSource) -> Outcome {
         let sound = source.object.as_ref().and_then(|object| self.bucket.sound(&object.sha256));
-        if sound.is_some() { Outcome::Ok } else { bad("the snapshot is damaged") }
+        if sound.is_some() { Outcome::Ok } else { Outcome::bad("the snapshot is damaged") }
     }
 
     fn save(
@@ -203,7 +213,7 @@ impl Sim {
         }
         let here = &self.machines[machine];
         let Some((_, state)) = here.running().filter(|_| here.login_refused.is_none()) else {
-            return unavailable("etcd does not answer");
+            return Outcome::unavailable("etcd does not answer");
         };
         let state = state.clone();
         self.publish(machine, uid, &state, (reason, inc, chain), doubt)
@@ -212,7 +222,7 @@ impl Sim {
     /// Takes a snapshot of a copy of the stopped member's data, with its whole log applied.
     fn salvage(&mut self, machine: usize, uid: &str, inc: u64, is_local: bool) -> Outcome {
         let Some(mut state) = self.machines[machine].to_salvage(inc).cloned() else {
-            return unavailable("there is no member to salvage");
+            return Outcome::unavailable("there is no member to salvage");
         };
         let known = state.revision();
         let doubt = (state.commit < state.log.len()).then_some(Doubt::Uncommitted);
@@ -245,7 +255,7 @@ impl Sim {
             .or_else(|| here.dir().used_database())
             .filter(|_| here.etcd.is_none())
         else {
-            return unavailable("there is no stopped member to save");
+            return Outcome::unavailable("there is no stopped member to save");
         };
         let (manifest, content) = state.saved_as_diverged(uid, inc, cluster_id);
         self.branches.save(&here.name, state);
@@ -287,7 +297,7 @@ impl Sim {
         let leader = self.live_leader(machine).filter(|_| asks);
         let state = leader.and_then(|at| Some((at, self.machines[at].running()?.1)));
         let Some((leader, state)) = state else {
-            return Deferred::Ready(unavailable("etcd has no leader"));
+            return Deferred::Ready(Outcome::unavailable("etcd has no leader"));
         };
         let (cluster, term, mut peers) = (state.cluster, state.term, state.peers().to_vec());
         let before = peers.clone();
@@ -304,7 +314,7 @@ impl Sim {
             EtcdEffect::Disarm { .. } => {
                 return Deferred::Ready(self.disarm(machine, effect));
             }
-            _ => match etcd::change_peers(&mut peers, effect, self.now, is_in_sync) {
+            _ => match etcd::reconfigure(&mut peers, effect, self.now, is_in_sync) {
                 ControlFlow::Continue(then) => then,
                 ControlFlow::Break(outcome) => return Deferred::Ready(outcome),
             },
@@ -316,13 +326,13 @@ impl Sim {
             && self.reaches(leader, *id)
             && !self.keeps_quorum(leader, &peers)
         {
-            return Deferred::Ready(unavailable("unhealthy cluster"));
+            return Deferred::Ready(Outcome::unavailable("unhealthy cluster"));
         }
         if let Some(version) = self.strict_version().filter(|_| peers.len() > before.len())
             && !etcd::accepts_new_member(version, &before, |id| self.reaches(machine, id))
         {
             self.history.count("learner refused");
-            return Deferred::Ready(unavailable("unhealthy cluster"));
+            return Deferred::Ready(Outcome::unavailable("unhealthy cluster"));
         }
         self.check_membership(process, leader, &before, &peers);
         // A repeated removal adds no entry. With one member left, that entry would stand for `--force-new-cluster`.
@@ -331,7 +341,7 @@ impl Sim {
         }
         match self.propose_members(leader, peers) {
             Some(index) => Deferred::Proposed { cluster, index, term, then },
-            None => Deferred::Ready(unavailable("a change of members is on its way")),
+            None => Deferred::Ready(Outcome::unavailable("a change of members is on its way")),
         }
     }
 

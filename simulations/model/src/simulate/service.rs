@@ -11,9 +11,9 @@ use crate::{
 };
 use protocol::{
     cluster::{ClusterId, Instance, MemberId, quorum},
-    effect::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd},
     observation::{AttemptId, MemberHost},
     registry::{ClusterRecord, Evidence, Fence, Phase, Records, SeatRecord},
+    turn::{DataEffect, Effect, EtcdEffect, MachineEffect, StartEtcd},
 };
 
 /// How long an agent has read nothing from the lock table when that counts as silent, in milliseconds with
@@ -162,8 +162,7 @@ impl Sim {
 
     /// Checks what an agent asks its machine for against what the agent knows.
     pub(super) fn check_request(&mut self, agent: usize, effect: &Effect) {
-        let asks_own_etcd =
-            matches!(effect, Effect::Etcd(call) if !matches!(call, EtcdEffect::Ping(_)));
+        let asks_own_etcd = matches!(effect, Effect::Etcd(call) if !matches!(call, EtcdEffect::Ping(_) | EtcdEffect::PingMember(..)));
         if asks_own_etcd && self.agents[agent].observed_branch {
             self.check_followed(self.agents[agent].machine, "asks the etcd with");
         }
@@ -178,8 +177,10 @@ impl Sim {
                 }
                 self.agents[agent].observed_marker = None;
             }
-            Effect::Machine(MachineEffect::Start(start)) => self.check_start_request(agent, start),
-            Effect::Data(DataEffect::Restore(..)) => self.check_restored(agent),
+            Effect::Machine(MachineEffect::Start(start, _)) => {
+                self.check_start_request(agent, start)
+            }
+            Effect::Data(DataEffect::Restore { .. }) => self.check_restored(agent),
             Effect::Etcd(
                 EtcdEffect::RemoveMember(_)
                 | EtcdEffect::AddLearner { .. }

@@ -4,18 +4,16 @@ use super::{
     Fault, Planned, ScheduledEvent, Sim,
     late_answers::{Answer, Deferred},
 };
-use crate::world::{etcd::Entry, unavailable};
+use crate::world::etcd::Entry;
 use protocol::{
     away,
     cluster::{ClusterId, Digest, quorum},
     coordinator::Mode,
-    effect::{EtcdEffect, Lane},
-    event::Outcome,
-    extension::Addition,
     observation::Identity,
     reason::Reason,
-    registry::{Change, ClusterRecord},
+    registry::{Change, ClusterRecord, added::FieldChange},
     time::{Moment, Span},
+    turn::{EtcdEffect, Lane, Outcome},
     witness,
 };
 use std::collections::BTreeMap;
@@ -68,7 +66,7 @@ impl Sim {
         let site = if self.rng.bool() { sites.0 } else { sites.1 };
         let names = Vec::from_iter(site.iter().map(|it| it.name.clone()));
         let (added, shrinks) = (self.table.added(&ctrl.uid), self.seed.has_absences());
-        self.store(ctrl, witness::turn_on(ctrl, &added, &names, shrinks, |_| true));
+        self.store(ctrl, witness::enable(ctrl, &added, &names, shrinks, |_| true));
     }
 
     /// A command refuses a lock table that is older than what its machine has read.
@@ -77,10 +75,10 @@ impl Sim {
         here.on && !ctrl.reached().is_behind(here.memory().reached())
     }
 
-    fn store(&mut self, ctrl: &ClusterRecord, decided: Result<(Change, Addition), Reason>) {
-        if let Ok((change, addition)) = decided {
+    fn store(&mut self, ctrl: &ClusterRecord, decided: Result<(Change, FieldChange), Reason>) {
+        if let Ok((change, field)) = decided {
             let tag = self.table.tag();
-            self.write(&ctrl.uid, &change, Some(&addition), &tag);
+            self.write(&ctrl.uid, &change, Some(&field), &tag);
         }
     }
 
@@ -112,11 +110,11 @@ impl Sim {
         let away = ctrl.seats.iter().find(|it| added.is_away_on_request(it.id));
         if let Some(seat) = away.filter(|_| self.faults_ended || self.rng.bool()) {
             self.say("", &format!("!! away --cancel {}", seat.name));
-            self.store(ctrl, away::cancel(ctrl, &added, &seat.name));
+            self.store(ctrl, away::withdraw(ctrl, &added, &seat.name));
         } else if !self.faults_ended && self.rng.u8(..3) == 0 {
             let me = self.identity(machine, 0);
             self.say(&me.name, "!! away");
-            self.store(ctrl, away::request(ctrl, &records, &added, &me));
+            self.store(ctrl, away::announce(ctrl, &records, &added, &me));
         }
     }
 
@@ -145,10 +143,11 @@ impl Sim {
             let (cluster, term, peers) = (state.cluster, state.term, state.peers().to_vec());
             // In this model a repeated configuration of one member stands for `--force-new-cluster`.
             let index = self.propose_members(leader, Some(peers).filter(|it| it.len() > 1)?)?;
-            Some(Deferred::Proposed { cluster, index, term, then: Outcome::Ok })
+            Some(Deferred::Proposed { cluster, index, term, then: Outcome::Sealed })
         });
-        proposed
-            .unwrap_or_else(|| Deferred::Ready(unavailable("etcd accepts no change of members")))
+        proposed.unwrap_or_else(|| {
+            Deferred::Ready(Outcome::unavailable("etcd accepts no change of members"))
+        })
     }
 
     /// Proposes the empty entry of a seal whose update is committed, and puts the answer off. Returns any other answer.
@@ -167,7 +166,10 @@ impl Sim {
             return Some(answer);
         }
         let (process, machine) = (self.agents[agent].process, self.agents[agent].machine);
-        let result = self.call_etcd(process, machine, &EtcdEffect::CommitEmptyEntry);
+        let mut result = self.call_etcd(process, machine, &EtcdEffect::CommitEmptyEntry);
+        if let Deferred::Proposed { then, .. } = &mut result {
+            *then = Outcome::Sealed;
+        }
         let outcome = Box::new(Answer { result, lacks_empty_entry: false, ..answer });
         let after = 2 * self.options.latency.1 + 1;
         self.schedule(after, ScheduledEvent::Answer { process, lane, asked, outcome });

@@ -6,13 +6,12 @@ use super::{
     lineage::may_be_restored,
     planned::{Fault, Planned},
 };
-use crate::world::{etcd::MemberState, unavailable};
+use crate::world::etcd::MemberState;
 use protocol::{
     cluster::Digest,
-    effect::DraftEffect,
-    event::Outcome,
     manifest::{Manifest, SnapshotTrigger},
     registry::{ClusterRecord, Phase, Records, RestoreSource, added::AddedFields},
+    turn::Outcome,
 };
 use std::collections::BTreeMap;
 
@@ -76,9 +75,9 @@ impl Sim {
     /// Half of the tries fail, which stands for a slow link.
     pub(super) fn upload_local(&mut self, machine: usize, manifest: &Manifest) -> Outcome {
         if self.chance(500) {
-            return unavailable("the upload broke off");
+            return Outcome::unavailable("the upload broke off");
         }
-        let outcome = self.bucket.upload_local(self.now, self.machines[machine].dir(), manifest);
+        let outcome = self.bucket.upload(self.now, self.machines[machine].dir(), manifest);
         if outcome == Outcome::Ok {
             self.unsent.remove(&manifest.sha256);
         }
@@ -88,7 +87,7 @@ impl Sim {
         self.unless_lost(outcome)
     }
 
-    pub(super) fn discard_local(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
+    pub(super) fn discard_local(&mut self, machine: usize) {
         let unsent = self.records().ctrl.as_ref().and_then(|it| self.unsent_source(it));
         if unsent.is_some_and(|it| self.machines[machine].dir().has_local(&it)) {
             self.fail(
@@ -96,7 +95,6 @@ impl Sim {
             );
         }
         self.machines[machine].dir_mut().discard_local();
-        self.work_on_draft(machine, effect)
     }
 
     pub(super) fn keep_only(&mut self, machine: usize, sha256: &Digest) {

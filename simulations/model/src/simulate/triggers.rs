@@ -8,8 +8,8 @@ use crate::{
 };
 use protocol::{
     cluster::{MemberId, SeatId},
-    event::Command,
     registry::{ClusterRecord, Phase, Records},
+    turn::Command,
 };
 
 /// How long to wait before a command or a change by hand is repeated, in milliseconds.

@@ -9,9 +9,9 @@ use super::{
 use crate::world::machine::Machine;
 use protocol::{
     cluster::{Seat, blocking},
-    event::Command,
     reason::ReasonCode,
     registry::Phase,
+    turn::Command,
 };
 
 impl Sim {

@@ -3,10 +3,10 @@
 use super::Sim;
 use protocol::{
     cluster::{SeatId, blocking},
-    effect::{Effect, TableEffect},
     limits::REVISION_MAX,
     registry::Phase,
     time::{Moment, Span},
+    turn::{Effect, TableEffect},
     vote::{Health, Vote},
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -38,8 +38,7 @@ impl Sim {
     /// Checks an effect that an agent asks for at `now` by its own clock.
     pub(super) fn check_window(&mut self, agent: usize, now: Moment, effect: &Effect) {
         let (agent, timers) = (&self.agents[agent], self.policy.timers);
-        let begins =
-            matches!(effect, Effect::Table(TableEffect::Write(it)) if it.name == "start fencing");
+        let begins = matches!(effect, Effect::Table(TableEffect::Write { change: it, .. }) if it.name == "start fencing");
         let Some(records) = agent.read.as_ref().filter(|_| begins) else { return };
         let unasked = records.ctrl.as_ref().filter(|ctrl| ctrl.request.is_none());
         let Some(ctrl) = unasked.filter(|ctrl| ctrl.phase == Phase::Idle) else { return };

@@ -4,15 +4,16 @@
 //! applies from its commit on. A snapshot has what the member has applied, which may be less than its log.
 
 pub use super::log::{Entry, Peer};
-use super::{log::Log, stores::Content, unavailable};
+use super::{log::Log, stores::Content};
+#[allow(deprecated)]
+pub use crate::compat::change_peers;
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, cluster_id, member_id, quorum},
-    effect::EtcdEffect,
-    event::Outcome,
     limits::LOG_TERMS_MAX,
     manifest::{Doubt, Manifest},
     observation::{Alarm, ContentCheck, EtcdStatus, LogSummary, LogTerms},
     plan::Plan,
+    turn::{EtcdEffect, Outcome},
     version::EtcdVersion,
 };
 use std::{
@@ -304,7 +305,7 @@ pub enum Appended {
 /// Changes the list of members as an effect asks. `now` goes into the id of a new member, and `is_in_sync` tells
 /// whether a learner has its leader's log. With `Continue` etcd answers once the list is committed, with `Break`
 /// at once, because nothing changes.
-pub fn change_peers(
+pub fn reconfigure(
     peers: &mut Vec<Peer>,
     effect: &EtcdEffect,
     now: u64,
@@ -317,24 +318,21 @@ pub fn change_peers(
                 return ControlFlow::Break(Outcome::LearnerAdded(peer.id));
             }
             if peers.iter().any(|peer| peer.learner) {
-                return ControlFlow::Break(unavailable("too many learner members in cluster"));
+                return ControlFlow::Break(Outcome::unavailable(
+                    "too many learner members in cluster",
+                ));
             }
             let id = member_id(peer_url, &format!("{now}"));
             peers.push(Peer { id, peer_url: peer_url.clone(), learner: true });
             return ControlFlow::Continue(Outcome::LearnerAdded(id));
         }
         EtcdEffect::Promote(id) if !is_in_sync(*id) => {
-            return ControlFlow::Break(unavailable("the learner is not in sync"));
+            return ControlFlow::Break(Outcome::unavailable("the learner is not in sync"));
         }
         EtcdEffect::Promote(id) => {
             peers.iter_mut().filter(|peer| peer.id == *id).for_each(|peer| peer.learner = false);
         }
-        EtcdEffect::ListMembers
-        | EtcdEffect::Ping(_)
-        | EtcdEffect::CommitEmptyEntry
-        | EtcdEffect::Disarm { .. } => {
-            return ControlFlow::Break(Outcome::Ok);
-        }
+        _ => return ControlFlow::Break(Outcome::Ok),
     }
     ControlFlow::Continue(Outcome::Ok)
 }

@@ -4,7 +4,6 @@ use super::machine::Machine;
 use protocol::{
     boot::StartDecision,
     cluster::{Instance, Seat},
-    extension::Reading,
     observation::ProbeResult,
     start::{self, PeerAnswer, StartFacts, Starter, Table, Verdict},
 };
@@ -20,16 +19,14 @@ impl Machine {
         ask: impl Fn(String) -> Option<PeerAnswer>,
     ) -> (Verdict, Option<String>) {
         let (data, memory) = (self.data(), self.memory());
-        let reading = self.provenance(&ProbeResult::NoAnswer);
+        let provenance = self.read_provenance(&ProbeResult::NoAnswer);
         let answers;
         let mut facts = StartFacts::new(starter, me, &data, &memory);
         (facts.held_for, facts.restart) = (self.held_for.as_deref(), restart);
         facts.log_damage = self.has_damaged_log().then_some("a record has a wrong length");
         if matches!(starter, Starter::Gate { .. }) {
             (facts.name, facts.configured, facts.table) = (&self.name, configured, table);
-            if let Some(Reading::Provenance(found)) = &reading {
-                facts.provenance = Some(found);
-            }
+            facts.provenance = provenance.as_ref();
         }
         let mut verdict = start::decide(&facts);
         if let Verdict::AskPeers(urls) = verdict {

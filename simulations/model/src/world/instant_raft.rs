@@ -9,8 +9,8 @@ use super::{
 };
 use protocol::{
     cluster::{ClusterId, MemberId, quorum},
-    effect::ListedMember,
     observation::EtcdStatus,
+    turn::ListedMember,
 };
 use std::{
     cmp::Reverse,

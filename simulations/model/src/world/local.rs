@@ -2,12 +2,11 @@
 //! manifest. So the checks know what it holds.
 
 use super::{
-    bad,
     etcd::MemberState,
     machine::{LOCAL, Volume},
     stores::{Bucket, Content},
 };
-use protocol::{cluster::Digest, event::Outcome, manifest::Manifest, wire::Keys};
+use protocol::{cluster::Digest, manifest::Manifest, turn::Outcome, wire::Keys};
 
 impl Volume {
     pub(crate) fn has_local(&self, sha256: &Digest) -> bool {
@@ -44,10 +43,10 @@ impl Bucket {
         self.contents.insert(manifest.sha256, Content { sound: false, ..content });
     }
 
-    /// Performs `Addition::Upload`.
-    pub fn upload_local(&mut self, at: u64, from: &Volume, manifest: &Manifest) -> Outcome {
+    /// Performs `DataEffect::UploadLocal`.
+    pub fn upload(&mut self, at: u64, from: &Volume, manifest: &Manifest) -> Outcome {
         let Some(content) = self.readable(from, &manifest.sha256).cloned() else {
-            return bad("the local snapshot is missing");
+            return Outcome::bad("the local snapshot is missing");
         };
         self.contents.remove(&manifest.sha256);
         self.put_snapshot(at, manifest, Content { sound: true, ..content });

@@ -8,18 +8,15 @@ use protocol::{
     boot::{self, StartDecision},
     cluster::{Digest, Instance, MemberId, Nonce},
     coordinator::Policy,
-    effect::{MachineEffect, StartEtcd},
-    event::Outcome,
-    extension::Addition,
     mutant::{self, Mutant},
     observation::{
         AttemptId, DataIncarnation, EntryId, Identity, LogState, MemberData, MemberDatabase,
         MemberHost, MemberLocation, NodeObservation, PersistentState, ProbeResult, Process,
     },
-    plan::Plan,
     registry::{ClusterRecord, Records, added::AddedFields},
     start::{self, StartFacts, Starter, Table},
     time::Moment,
+    turn::{DataEffect, MachineEffect, Outcome, StartEtcd},
     version::InstalledVersions,
 };
 use std::{
@@ -472,7 +469,7 @@ impl Machine {
     }
 
     /// Carries out an effect on disks or processes.
-    pub fn change(&mut self, effect: &MachineEffect) {
+    pub fn perform(&mut self, effect: &MachineEffect) {
         match effect {
             MachineEffect::Stop => (self.etcd, self.start_allowed) = (None, false),
             MachineEffect::WriteFenceMarker(marker) => {
@@ -511,13 +508,15 @@ impl Machine {
                 dir.incarnation = Some(DataIncarnation { inc: plan.inc, plan: Some(short) });
                 dir.swap = None;
             }
+            MachineEffect::StoreHold(why) => self.held_for.clone_from(why),
             // these need more than the machine, so the caller does them
-            MachineEffect::Start(_) | MachineEffect::ReadLog => {}
+            MachineEffect::Start(..) | MachineEffect::ReadLog => {}
+            _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 
     /// Carries out a part of an effect, as a power cut or a kill may leave it. `first` chooses the part.
-    pub fn change_partly(&mut self, effect: &MachineEffect, first: bool) {
+    pub fn perform_partly(&mut self, effect: &MachineEffect, first: bool) {
         match effect {
             MachineEffect::WriteFenceMarker(marker) if first => {
                 self.root.fence_marker = self.root.fence_marker.max(Some(*marker));
@@ -552,11 +551,6 @@ impl Machine {
         });
     }
 
-    /// The outcome of `Prepare`, once the member was restored for this draft.
-    pub fn prepared(&self, draft: &Plan) -> Outcome {
-        self.compared(draft.draft_digest())
-    }
-
     /// What a salvage of incarnation `inc` reads: the data in place, unless a restore has moved it aside.
     pub fn to_salvage(&self, inc: u64) -> Option<&MemberState> {
         let (dir, data) = (self.dir(), self.data());
@@ -566,14 +560,14 @@ impl Machine {
         dir.used_database().or(dir.member.as_ref())
     }
 
-    /// Whether etcd's tools refuse a salvage with this addition.
-    pub fn refuses_salvage(&self, addition: Option<&Addition>) -> bool {
-        let takes_database = addition == Some(&Addition::DatabaseAsLastResort);
+    /// Whether etcd's tools refuse a salvage of this data.
+    pub fn refuses_salvage(&self, effect: &DataEffect) -> bool {
+        let takes_database = matches!(effect, DataEffect::SalvageCopy { takes_database: true, .. });
         self.dir().spoiled && !(takes_database && self.dir().database.is_some())
     }
 
     /// The content of the member that was restored for this plan or draft.
-    pub fn compared(&self, digest: Digest) -> Outcome {
+    pub fn restored_content(&self, digest: Digest) -> Outcome {
         let member = self.dir().restored.get(&digest.short()).expect("it was restored");
         let content = member.content(BTreeSet::new());
         let content = format!("{} {} {}", content.keys.len(), content.sum, member.revision());

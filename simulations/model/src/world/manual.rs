@@ -8,7 +8,6 @@ use super::{
 use protocol::{
     cluster::{ClusterId, Digest, MemberId},
     divergence::DIVERGED,
-    extension::Reading,
     manifest::{Manifest, SnapshotTrigger},
     observation::ProbeResult,
     provenance::{Origin, Provenance},
@@ -75,8 +74,8 @@ impl MemberState {
 }
 
 impl Machine {
-    /// The reading that belongs to an observation with this answer of etcd.
-    pub fn provenance(&self, answer: &ProbeResult) -> Option<Reading> {
+    /// The provenance in an observation with this answer of etcd.
+    pub fn read_provenance(&self, answer: &ProbeResult) -> Option<Provenance> {
         let state = self.dir().member.as_ref()?;
         let origin = if (state.is_new() && self.leader().is_none()) || state.log.is_empty() {
             Origin::Pending
@@ -89,6 +88,6 @@ impl Machine {
         found.forced_out = state.forced_out();
         found.members = state.peers().iter().map(|peer| peer.id).collect();
         found.revision = if state.log.is_empty() { 1 } else { state.revision() };
-        Some(Reading::Provenance(found.with_status(answer.status()).into()))
+        Some(found.with_status(answer.status()))
     }
 }

@@ -16,22 +16,13 @@ pub mod machine;
 mod manual;
 pub mod stores;
 
+#[allow(deprecated)]
+pub use crate::compat::{bad, unavailable};
 pub use protocol::example::seats;
 use protocol::{
     cluster::{Member, MemberId},
-    event::{Failure, FailureKind, Outcome},
     registry::ClusterRecord,
 };
-
-/// The result of a call that got no answer, or that was refused for now.
-pub fn unavailable(text: &str) -> Outcome {
-    Outcome::Failed(Failure { kind: FailureKind::Unavailable, text: text.to_owned() })
-}
-
-/// The result of an effect whose data is damaged.
-pub fn bad(text: &str) -> Outcome {
-    Outcome::Failed(Failure { kind: FailureKind::Bad, text: text.to_owned() })
-}
 
 /// The exception of S8: this member is being replaced or among the previous voters, and no longer a recorded voter.
 pub(crate) fn is_removed(ctrl: &ClusterRecord, id: MemberId) -> bool {

@@ -1,15 +1,18 @@
 //! The lock table and the bucket. The table checks conditions on rows in their stored format, as DynamoDB
 //! does. Objects are written once, or over the version that was read, as in S3.
 
+#[allow(deprecated)]
+pub use crate::compat::is_of_bucket;
 use protocol::{
     cluster::{ClusterId, Digest, SeatId},
-    effect::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
-    extension::Addition,
     manifest::{Manifest, SnapshotTrigger},
     observation::{Alarm, TableState},
     plan::Plan,
-    registry::added::AddedFields,
-    registry::{Change, ClusterRecord, ObjectRef, Records, WriteOutcome},
+    registry::{
+        Change, ClusterRecord, ObjectRef, Records, WriteOutcome,
+        added::{AddedFields, FieldChange},
+    },
+    turn::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
     vote::Vote,
     wire,
 };
@@ -58,24 +61,24 @@ impl LockTable {
 
     /// Applies a write if its conditions hold.
     pub fn write(&mut self, uid: &str, change: &Change, tag: &str) -> WriteOutcome {
-        self.write_with(uid, change, None, tag)
+        self.write_field(uid, change, None, tag)
     }
 
-    /// The same with the addition of its effect.
-    pub fn write_with(
+    /// The same with a change of an attribute.
+    pub fn write_field(
         &mut self,
         uid: &str,
         change: &Change,
-        addition: Option<&Addition>,
+        field: Option<&FieldChange>,
         tag: &str,
     ) -> WriteOutcome {
-        let wire = wire::changed(change, tag).with(addition);
+        let wire = wire::changed(change, tag).with_field(field);
         let rows = self.clusters.entry(uid.to_owned()).or_default();
         let written = rows.table.write(&wire);
         if written == WriteOutcome::Applied {
             let read = wire::parse_records(rows.table.read());
             rows.read = Some(read.expect("the coordinator's rows can be parsed").into());
-            if addition.is_some() {
+            if field.is_some() {
                 rows.added =
                     wire::parse_added(rows.table.read()).expect("they can be parsed").into();
             }
@@ -237,17 +240,14 @@ impl Bucket {
 }
 
 /// Whether the effect needs the bucket.
-pub const fn is_of_bucket(effect: &Effect) -> bool {
+pub const fn needs_bucket(effect: &Effect) -> bool {
     match effect {
         Effect::Table(effect) => {
-            !matches!(effect, TableEffect::ReadRecords | TableEffect::Write(_))
+            !matches!(effect, TableEffect::ReadRecords | TableEffect::Write { .. })
         }
-        Effect::ExchangeVotes(_) => true,
+        Effect::ReadVotes | Effect::ExchangeVotes(..) => true,
         Effect::Data(effect) => !matches!(effect, DataEffect::OpenCopy),
         Effect::Draft(effect) => matches!(effect, DraftEffect::Prepare(_)),
-        Effect::Observe { .. }
-        | Effect::Machine(_)
-        | Effect::Etcd(_)
-        | Effect::ReadInstanceStates(_) => false,
+        _ => false,
     }
 }

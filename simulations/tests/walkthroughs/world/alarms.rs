@@ -4,10 +4,10 @@
 use super::World;
 use protocol::{
     cluster::MemberId,
-    event::Outcome,
     observation::{Alarm, AlarmKind},
+    turn::Outcome,
 };
-use simulations::world::{bad, instant_raft};
+use simulations::world::instant_raft;
 use std::collections::BTreeSet;
 
 impl World {
@@ -32,7 +32,7 @@ impl World {
 
     pub(super) fn disarm(&mut self, alarms: &[Alarm], same_as: &[String]) -> Outcome {
         if !same_as.is_empty() && !self.differs.is_empty() {
-            return bad("the members differ");
+            return Outcome::bad("the members differ");
         }
         self.alarms.retain(|alarm| !alarms.contains(alarm));
         if instant_raft::open_cluster(&self.machines).is_some() {

@@ -82,7 +82,7 @@ impl World {
         self.machines[at].held_for = held_for;
         let Verdict::RecordFirst(why, write) = verdict else { return verdict.alone() };
         let (uid, tag) = (self.uid(), self.table.tag());
-        let written = self.table.write_with(&uid, &write.0, Some(&write.1), &tag);
+        let written = self.table.write_field(&uid, &write.0, Some(&write.1), &tag);
         assert_eq!(written, WriteOutcome::Applied);
         StartDecision::Start(why)
     }

@@ -1,9 +1,8 @@
 //! Handles the commands with which operators rebuild, restore or force members without the agents.
 
 use super::World;
-use protocol::{cluster::ClusterId, event::Outcome};
+use protocol::{cluster::ClusterId, turn::Outcome};
 use sim_model::world::{
-    bad,
     etcd::MemberState,
     machine::{EtcdProcess, Role},
 };
@@ -52,7 +51,7 @@ impl World {
         let here = &self.machines[machine];
         assert!(here.etcd.is_none(), "S29: diverged data is saved while its etcd runs");
         let Some(state) = here.dir().member.as_ref().filter(|_| !here.dir().spoiled) else {
-            return bad("etcd refuses a copy of this member");
+            return Outcome::bad("etcd refuses a copy of this member");
         };
         let (manifest, content) = state.saved_as_diverged(&self.uid(), inc, cluster_id);
         self.bucket.put_snapshot(self.now, &manifest, content);

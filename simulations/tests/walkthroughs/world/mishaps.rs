@@ -6,11 +6,11 @@ use protocol::{
     boot::StartDecision,
     change,
     cluster::{Digest, member_id},
-    event::Command,
     manifest::Manifest,
     registry::{Owner, WriteOutcome},
     restart::{self, RestartMeans, StartOutcome},
     start::Starter,
+    turn::Command,
 };
 use simulations::world::{
     etcd::{Entry, MemberState, Peer},

@@ -23,17 +23,14 @@ mod watch;
 
 use machines::Faults;
 use protocol::{
-    cluster::ClusterId,
-    cluster::SeatId,
-    coordinator::{Coordinator, Policy, RequestedEffect},
-    effect::{DataEffect, DraftEffect, Effect, Lane},
-    event::{Event, Outcome},
-    extension::{Addition, Input, Reading},
+    cluster::{ClusterId, SeatId},
+    coordinator::{Coordinator, Policy},
     limits::Timers,
     observation::{Alarm, ProbeResult},
     reason::Reason,
     registry::ClusterRecord,
     time::{Moment, Span},
+    turn::{DataEffect, DraftEffect, Effect, Event, Lane, Outcome, RequestedEffect},
     version::EtcdVersion,
 };
 use simulations::world::{
@@ -42,16 +39,13 @@ use simulations::world::{
     seats,
     stores::{Bucket, LockTable},
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// An event that waits in the queue.
 enum QueuedEvent {
     Wake,
     Perform { lane: Lane, asked: Moment, effect: Box<Effect>, reason: Option<Reason> },
-    Answer { lane: Lane, asked: Moment, outcome: Box<Outcome>, reading: Option<Reading> },
+    Answer { lane: Lane, asked: Moment, outcome: Box<Outcome> },
 }
 
 /// An agent process.
@@ -70,8 +64,6 @@ struct Agent {
     saw_quorum: bool,
     /// The lanes whose effects it no longer needs.
     cancelled: Vec<Lane>,
-    /// The addition to the last effect of each lane.
-    additions: BTreeMap<Lane, Option<Addition>>,
 }
 
 /// The simulated cluster.
@@ -210,7 +202,6 @@ impl World {
             cut: false,
             saw_quorum: false,
             cancelled: Vec::new(),
-            additions: BTreeMap::new(),
         });
         self.push(0, process, QueuedEvent::Wake);
     }
@@ -246,63 +237,32 @@ impl World {
                 let after = self.delay(&effect);
                 let mut outcome = self.perform(index, *effect, reason.as_ref());
                 self.hide_other_regions(index, &mut outcome);
-                let reading = self.reading(index, lane, &outcome);
+
                 let process = self.agents[index].process;
                 self.push(
                     after,
                     process,
-                    QueuedEvent::Answer { lane, asked, outcome: outcome.into(), reading },
+                    QueuedEvent::Answer { lane, asked, outcome: outcome.into() },
                 );
             }
-            QueuedEvent::Answer { lane, asked, outcome, reading } => {
+            QueuedEvent::Answer { lane, asked, outcome } => {
                 let agent = &mut self.agents[index];
-                if let Outcome::Records(records) = &*outcome {
+                if let Outcome::Records(records, _) = &*outcome {
                     agent.read = records.ctrl.clone();
                 }
-                if let Outcome::Observed(look) = &*outcome {
+                if let Outcome::Observed(look, _) = &*outcome {
                     agent.saw_quorum =
                         matches!(&look.etcd, ProbeResult::Status(status) if status.linearizable);
                 }
-                self.handle(
-                    index,
-                    Input::new(Event::Done { lane, asked, outcome: *outcome }, reading),
-                );
+                self.handle(index, Event::Done { lane, asked, outcome: *outcome });
             }
         }
     }
 
-    fn reading(&self, agent: usize, lane: Lane, outcome: &Outcome) -> Option<Reading> {
-        let Agent { core, machine, .. } = &self.agents[agent];
-        match outcome {
-            Outcome::Records(_) => Some(Reading::Fields(self.table.added(core.uid()?))),
-            Outcome::InstanceStates(_) => {
-                Some(Reading::CloudScope(self.region(&self.machines[*machine].instance).into()))
-            }
-            Outcome::Ok if self.seals(agent, lane) => Some(Reading::Sealed),
-            Outcome::Observed(seen) if self.reads_provenance => {
-                let here = &self.machines[*machine];
-                let mut reading = here.provenance(&seen.etcd);
-                if let Some(Reading::Provenance(found)) = &mut reading {
-                    Arc::make_mut(found).hold = here.held_for.clone().into();
-                }
-                reading
-            }
-            Outcome::Answering(1..)
-                if matches!(self.agents[agent].additions[&lane], Some(Addition::Member(_))) =>
-            {
-                Some(Reading::MemberAnswers)
-            }
-            _ => None,
-        }
-    }
-
-    fn handle(&mut self, index: usize, input: impl Into<Input>) {
+    fn handle(&mut self, index: usize, event: Event) {
         let now = self.machines[self.agents[index].machine].moment(self.now);
         let agent = &mut self.agents[index];
-        let output = agent.core.step(now, input.into());
-        let lanes = output.turn.effects.iter().map(|it| it.effect.lane());
-        agent.additions.extend(lanes.map(|lane| (lane, output.addition(lane).cloned())));
-        let turn = output.turn;
+        let turn = agent.core.turn(now, event);
         let process = agent.process;
         let wait = turn.wake_at.since(now).0.max(1);
         agent.wake_at = self.now + wait;
@@ -312,7 +272,7 @@ impl World {
             self.print_reply(told);
         }
         self.push(wait, process, QueuedEvent::Wake);
-        for RequestedEffect { effect, reason } in turn.effects {
+        for RequestedEffect { effect, reason, .. } in turn.effects {
             self.check_fence_marker(index, &effect);
             let lane = effect.lane();
             let effect = Box::new(effect);
@@ -351,8 +311,10 @@ impl World {
                 DataEffect::Save(_)
                     | DataEffect::SalvageCopy { .. }
                     | DataEffect::SalvageRunning { .. }
+                    | DataEffect::SalvageDiverged { .. }
+                    | DataEffect::UploadLocal(_)
                     | DataEffect::OpenCopy
-                    | DataEffect::Restore(..)
+                    | DataEffect::Restore { .. }
                     | DataEffect::Verify(_)
             ) | Effect::Draft(DraftEffect::Prepare(_))
         );

@@ -3,25 +3,23 @@
 use super::World;
 use protocol::{
     cluster::{ClusterId, Digest, Instance, MemberId, SeatId},
-    effect::Lane,
-    effect::{DataEffect, DraftEffect, Effect, EtcdEffect, MachineEffect, StartEtcd, TableEffect},
-    event::{Failure, FailureKind, Outcome},
-    extension::Addition,
     manifest::{Doubt, Manifest, SnapshotTrigger},
-    observation::{InstanceState, TableState},
+    observation::{InstanceState, ProbeResult, TableState},
     plan::Plan,
     reason::Reason,
-    registry::{Change, RecordChange, Records, RestoreSource, WriteOutcome},
+    registry::{Change, RecordChange, Records, RestoreSource, WriteOutcome, added::FieldChange},
     time::Span,
+    turn::{
+        DataEffect, DataHistory, DraftEffect, Effect, EtcdEffect, Failure, FailureKind,
+        MachineEffect, Outcome, StartEtcd, TableEffect,
+    },
     vote::Vote,
     wire,
 };
 use simulations::world::{
-    bad,
     etcd::{self, Entry, MemberState, Peer},
     instant_raft,
     stores::{self, Content},
-    unavailable,
 };
 use std::{ops::ControlFlow, sync::Arc};
 
@@ -44,142 +42,82 @@ impl World {
         }
         let cut = self.agents[agent].cut;
         if (cut || self.table_cut)
-            && matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write(_)))
+            && matches!(effect, Effect::Table(TableEffect::ReadRecords | TableEffect::Write { .. }))
         {
-            return unavailable("the table does not answer");
+            return Outcome::unavailable("the table does not answer");
         }
-        if (cut || self.s3_cut) && stores::is_of_bucket(&effect) {
-            return unavailable("the bucket does not answer");
+        if (cut || self.s3_cut) && stores::needs_bucket(&effect) {
+            return Outcome::unavailable("the bucket does not answer");
         }
         let machine = self.agents[agent].machine;
         self.print_effect(agent, &effect, reason);
         let moves = matches!(
             effect,
             Effect::Data(
-                DataEffect::Restore(..)
+                DataEffect::Restore { .. }
                     | DataEffect::Verify(_)
                     | DataEffect::SalvageCopy { .. }
                     | DataEffect::SalvageRunning { .. }
+                    | DataEffect::SalvageDiverged { .. }
             ) | Effect::Draft(DraftEffect::Prepare(_))
         );
-        if let Some(outcome) = self.work_on_local(agent, effect.lane()) {
-            return outcome;
-        }
+
         if moves && self.machines[machine].disk_full {
             let text = "/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned();
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
         }
-        if let Effect::Data(DataEffect::SalvageCopy { inc, cluster_id }) = effect
-            && self.agents[agent].additions[&Lane::Data] == Some(Addition::Diverged)
-        {
-            return self.save_diverged(machine, inc, cluster_id);
-        }
-        let has_other_prefix = self.faults[machine].has_other_prefix;
-        match (&self.agents[agent].additions[&effect.lane()], &effect) {
-            (_, Effect::Table(TableEffect::Discover)) if has_other_prefix => {
-                return Outcome::Discovered(None);
-            }
-            (_, Effect::ExchangeVotes(_)) if has_other_prefix => {
-                let (read, unreadable, failed, ages) = Default::default();
-                return Outcome::Votes { read, unreadable, failed, ages };
-            }
-            (Some(Addition::Hold(why)), _) => self.machines[machine].held_for = why.clone(),
-            (Some(Addition::PeerCheck(check)), _) => {
-                if let Some(refusal) = self.check_peers(machine, check) {
-                    self.machines[machine].held_for = Some(refusal.clone());
-                    return unavailable(&refusal);
-                }
-            }
-            (Some(Addition::Member(member)), Effect::Etcd(EtcdEffect::Ping(urls))) => {
-                let found = urls
-                    .iter()
-                    .filter_map(|url| self.machines[self.peer_at(machine, url)?].running());
-                return Outcome::Answering(
-                    found.filter(|(_, it)| member.is(it.cluster, it.id)).count(),
-                );
-            }
-            _ => {}
-        }
-        if self.seals(agent, effect.lane()) {
-            return self.seal(machine);
-        }
         self.execute(agent, effect, reason)
-    }
-
-    /// Uploads or deletes a local salvage. Returns `None` if the effect itself has yet to be performed.
-    fn work_on_local(&mut self, agent: usize, lane: Lane) -> Option<Outcome> {
-        let machine = self.agents[agent].machine;
-        let volume = self.machines[machine].dir_mut();
-        match self.agents[agent].additions[&lane].as_ref()? {
-            Addition::Upload(_) if self.faults[machine].mute => Some(unavailable(NO_SNAPSHOT)),
-            Addition::Upload(manifest) => {
-                Some(self.bucket.upload_local(self.now, volume, manifest))
-            }
-            Addition::DiscardLocal => {
-                volume.discard_local();
-                None
-            }
-            _ => None,
-        }
     }
 
     /// Performs an effect if the stores answer and the disk has space.
     fn execute(&mut self, agent: usize, effect: Effect, reason: Option<&Reason>) -> Outcome {
         let uid = self.agents[agent].core.uid().unwrap_or_default().to_owned();
         let machine = self.agents[agent].machine;
+        let has_other_prefix = self.faults[machine].has_other_prefix;
         match effect {
+            Effect::Table(TableEffect::ProbeStores) => Outcome::Ok,
+            Effect::Table(TableEffect::Discover) if has_other_prefix => Outcome::Discovered(None),
             Effect::Table(TableEffect::Discover) => {
                 Outcome::Discovered(self.bucket.uid().map(ToOwned::to_owned))
             }
             Effect::Table(TableEffect::ReadRecords) => self.read_records(machine, &uid),
-            Effect::Table(TableEffect::Write(change)) => self.write(agent, &uid, &change, reason),
+            Effect::Table(TableEffect::Write { change, field }) => {
+                self.write(agent, &uid, &change, field.as_ref(), reason)
+            }
             Effect::Table(TableEffect::CreateCluster(founding)) => {
                 Outcome::ClusterCreated { uid: self.bucket.write_uid(&founding) }
             }
-            Effect::ExchangeVotes(vote) => self.exchange(&uid, vote.as_deref()),
-            Effect::Observe { check_at } => Outcome::Observed(self.observe(machine, check_at)),
+            Effect::ReadVotes | Effect::ExchangeVotes(..) if has_other_prefix => {
+                Outcome::votes(Vec::new())
+            }
+            Effect::ReadVotes => self.exchange(&uid, None),
+            Effect::ExchangeVotes(vote, _) => self.exchange(&uid, Some(&vote)),
+            Effect::Observe { check_at } => {
+                let seen = self.observe(machine, check_at);
+                let history = self.read_history(machine, &seen.etcd);
+                Outcome::Observed(seen, history)
+            }
             Effect::Machine(MachineEffect::Stop) => {
                 self.end_etcd(machine);
                 Outcome::Ok
             }
-            Effect::Machine(MachineEffect::Start(start)) => self.start_etcd(agent, &start),
+            Effect::Machine(MachineEffect::Start(start, check)) => {
+                match check.and_then(|it| self.check_peers(machine, &it)) {
+                    Some(refusal) => {
+                        self.machines[machine].held_for = Some(refusal.clone());
+                        Outcome::unavailable(refusal)
+                    }
+                    None => self.start_etcd(agent, &start),
+                }
+            }
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
-            Effect::Data(DataEffect::FetchPlan(plan_ref)) => match self.bucket.plan(&plan_ref) {
-                Some(plan) => Outcome::Plan(plan.clone()),
-                None => bad("the plan on record is not in the bucket"),
-            },
-            Effect::Data(DataEffect::PutPlan(plan)) => {
-                let plan =
-                    wire::parse_plan(&wire::encode_plan(&plan)).expect("it can be read again");
-                Outcome::PlanWritten(self.bucket.put_plan(&plan))
-            }
-            Effect::Data(DataEffect::Restore(plan, digest)) => self.restore(machine, &plan, digest),
-            Effect::Data(DataEffect::Save(save)) => {
-                let compares = save.peers.as_ref().is_some_and(|peers| !peers.is_empty());
-                let doubt = (compares && self.differs.contains(&machine)).then_some(Doubt::Differs);
-                self.save(machine, &uid, (save.reason, save.inc), doubt)
-            }
-            Effect::Data(DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. })
-                if self.logs_refused
-                    || self.machines[machine]
-                        .refuses_salvage(self.agents[agent].additions[&Lane::Data].as_ref()) =>
-            {
-                bad("etcd refuses a copy of this member")
-            }
-            Effect::Data(DataEffect::OpenCopy) if self.machines[machine].dir().spoiled => {
-                bad("etcd refuses a copy of this member")
-            }
-            Effect::Data(DataEffect::OpenCopy) | Effect::Table(TableEffect::ProbeStores) => {
-                Outcome::Ok
-            }
+            Effect::Data(effect) => self.work_on_data(machine, &uid, effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
-            Effect::Data(
-                DataEffect::SalvageCopy { inc, .. } | DataEffect::SalvageRunning { inc, .. },
-            ) => self.salvage(agent, &uid, inc),
-            Effect::Data(DataEffect::ReadCatalogue { inc, pointers }) => {
-                Outcome::Catalogue(self.bucket.manifests(inc, self.now, &pointers))
+            Effect::Etcd(EtcdEffect::PingMember(url, member)) => {
+                let found = self.peer_at(machine, &url).and_then(|at| self.machines[at].running());
+                Outcome::MemberAnswers(found.is_some_and(|(_, it)| member.is(it.cluster, it.id)))
             }
-            Effect::Data(DataEffect::Verify(source)) => self.verify(&source),
+            Effect::Etcd(EtcdEffect::Seal) => self.seal(machine),
             Effect::Etcd(EtcdEffect::Disarm { alarms, same_as }) => self.disarm(&alarms, &same_as),
             Effect::Etcd(effect) => self.ask_etcd(machine, &effect),
             Effect::ReadInstanceStates(instances) => self.instance_states(instances),
@@ -190,16 +128,72 @@ impl World {
                     let restored = here.dir().restored.contains_key(&digest.short());
                     assert!(restored, "a member is restored before the swap");
                 }
-                here.change(&effect);
+                here.perform(&effect);
                 Outcome::Ok
             }
+            _ => unreachable!("{effect:?} is not simulated"),
         }
+    }
+
+    fn work_on_data(&mut self, machine: usize, uid: &str, effect: DataEffect) -> Outcome {
+        let here = &self.machines[machine];
+        match effect {
+            DataEffect::FetchPlan(plan_ref) => match self.bucket.plan(&plan_ref) {
+                Some(plan) => Outcome::Plan(plan.clone()),
+                None => Outcome::bad("the plan on record is not in the bucket"),
+            },
+            DataEffect::PutPlan(plan) => {
+                let plan =
+                    wire::parse_plan(&wire::encode_plan(&plan)).expect("it can be read again");
+                Outcome::PlanWritten(self.bucket.put_plan(&plan))
+            }
+            DataEffect::Restore { plan, digest, .. } => self.restore(machine, &plan, digest),
+            DataEffect::Save(save) => {
+                let compares = save.peers.as_ref().is_some_and(|peers| !peers.is_empty());
+                let doubt = (compares && self.differs.contains(&machine)).then_some(Doubt::Differs);
+                self.save(machine, uid, (save.reason, save.inc), doubt)
+            }
+            DataEffect::SalvageCopy { .. } | DataEffect::SalvageRunning { .. }
+                if self.logs_refused || here.refuses_salvage(&effect) =>
+            {
+                Outcome::bad("etcd refuses a copy of this member")
+            }
+            DataEffect::OpenCopy if here.dir().spoiled => {
+                Outcome::bad("etcd refuses a copy of this member")
+            }
+            DataEffect::OpenCopy => Outcome::Ok,
+            DataEffect::SalvageCopy { inc, is_local, .. }
+            | DataEffect::SalvageRunning { inc, is_local, .. } => {
+                self.salvage(machine, uid, inc, is_local)
+            }
+            DataEffect::SalvageDiverged { inc, cluster_id } => {
+                self.save_diverged(machine, inc, cluster_id)
+            }
+            DataEffect::UploadLocal(_) if self.faults[machine].mute => {
+                Outcome::unavailable(NO_SNAPSHOT)
+            }
+            DataEffect::UploadLocal(manifest) => {
+                self.bucket.upload(self.now, here.dir(), &manifest)
+            }
+            DataEffect::ReadCatalogue { inc, pointers } => {
+                Outcome::Catalogue(self.bucket.manifests(inc, self.now, &pointers))
+            }
+            DataEffect::Verify(source) => self.verify(&source),
+            _ => unreachable!("{effect:?} is not simulated"),
+        }
+    }
+
+    fn read_history(&self, machine: usize, answer: &ProbeResult) -> Option<DataHistory> {
+        let here = &self.machines[machine];
+        let mut found = here.read_provenance(answer).filter(|_| self.reads_provenance)?;
+        found.hold = here.held_for.clone().into();
+        Some(DataHistory::Provenance(found.into()))
     }
 
     fn read_log(&self, machine: usize) -> Outcome {
         let here = &self.machines[machine];
         if here.has_damaged_log() {
-            return bad("a record of the log has the wrong checksum");
+            return Outcome::bad("a record of the log has the wrong checksum");
         }
         Outcome::Log(here.dir().member.as_ref().expect("the coordinator has seen a log").summary())
     }
@@ -215,7 +209,7 @@ impl World {
         if self.faults[machine].allows_not_atomic {
             Arc::make_mut(&mut records).is_one_object = true;
         }
-        Outcome::Records(records)
+        Outcome::Records(records, self.table.added(uid))
     }
 
     /// Writes a vote and reads the votes of all seats.
@@ -240,7 +234,13 @@ impl World {
         let age = |(seat_id, at): (&SeatId, &u64)| (*seat_id, Span(self.now - at));
         let failed =
             self.truncated_votes.iter().map(|id| (*id, "the answer broke off".into())).collect();
-        Outcome::Votes { read, unreadable, failed, ages: self.voted_at.iter().map(age).collect() }
+        Outcome::Votes {
+            read,
+            unreadable,
+            failed,
+            ages: self.voted_at.iter().map(age).collect(),
+            checks: None,
+        }
     }
 
     fn instance_states(&self, instances: Vec<Instance>) -> Outcome {
@@ -252,7 +252,7 @@ impl World {
             if gone { InstanceState::Terminated } else { InstanceState::Present }
         };
         let told = instances.into_iter().map(|instance| (instance.clone(), state_of(&instance)));
-        Outcome::InstanceStates(told.collect())
+        Outcome::InstanceStates(told.collect(), None)
     }
 
     fn write(
@@ -260,6 +260,7 @@ impl World {
         agent: usize,
         uid: &str,
         change: &Change,
+        field: Option<&FieldChange>,
         reason: Option<&Reason>,
     ) -> Outcome {
         let uid = match &*change.record {
@@ -270,8 +271,8 @@ impl World {
         };
         let before = self.table.records(&uid);
         let tag = self.table.tag();
-        let addition = self.agents[agent].additions[&Lane::LockTable].as_ref();
-        let written = self.table.write_with(&uid, change, addition, &tag);
+
+        let written = self.table.write_field(&uid, change, field, &tag);
         self.print_write(agent, change, written, &before, reason);
         Outcome::Written(written)
     }
@@ -287,13 +288,13 @@ impl World {
         let here = &self.machines[machine];
         let held = here.dir().member.as_ref();
         if held.is_some_and(|held| !start.member.is(held.cluster, held.id)) {
-            return unavailable("the data dir holds another member");
+            return Outcome::unavailable("the data dir holds another member");
         }
         if self.faults[machine].broken {
-            return unavailable("etcd ends at once");
+            return Outcome::unavailable("etcd ends at once");
         }
         if here.has_damaged_log() {
-            return bad("the log is unusable");
+            return Outcome::bad("the log is unusable");
         }
         if here.dir().spoiled || self.faults[machine].crashes {
             return Outcome::Ok; // it was started and has ended again
@@ -308,7 +309,7 @@ impl World {
         });
         if let Some(error) = error {
             self.machines[machine].fail_to_join();
-            return unavailable(error);
+            return Outcome::unavailable(error);
         }
         self.machines[machine].start(start, joining);
         Outcome::Ok
@@ -332,7 +333,7 @@ impl World {
     fn restore(&mut self, machine: usize, plan: &Plan, digest: Digest) -> Outcome {
         let (volume, object) = (self.machines[machine].dir(), plan.source.object.as_ref());
         let Some(content) = object.and_then(|it| self.bucket.readable(volume, &it.sha256)) else {
-            return bad("the snapshot is damaged");
+            return Outcome::bad("the snapshot is damaged");
         };
         let state = MemberState::restored(&self.machines[machine].peer_url, plan, content);
         assert_eq!(state.cluster, plan.cluster_id(), "etcd derives the id in the plan");
@@ -340,7 +341,8 @@ impl World {
             self.raft.founded(state.peers()); // their first entry is the origin of the new log
         }
         self.machines[machine].dir_mut().restored.insert(digest.short(), state);
-        let Outcome::Prepared { content, .. } = self.machines[machine].compared(digest) else {
+        let Outcome::Prepared { content, .. } = self.machines[machine].restored_content(digest)
+        else {
             unreachable!("it was just restored")
         };
         let content =
@@ -351,10 +353,14 @@ impl World {
     fn work_on_draft(&mut self, machine: usize, effect: &DraftEffect) -> Outcome {
         let draft = match effect {
             DraftEffect::Prepare(draft) => draft,
-            DraftEffect::Discard { keep } => {
+            DraftEffect::Discard { keep, with_local } => {
+                if *with_local {
+                    self.machines[machine].dir_mut().discard_local();
+                }
                 self.machines[machine].discard(*keep);
                 return Outcome::Ok;
             }
+            _ => unreachable!("{effect:?} is not simulated"),
         };
         self.machines[machine].discard(None);
         self.restore(machine, draft, draft.draft_digest())
@@ -366,7 +372,7 @@ impl World {
                 Outcome::LoginRefused { why: "it has another password".into(), min_etcd: None }
             }
             Some(_) => self.min_etcd.map_or(Outcome::Ok, Outcome::NeedsEtcd),
-            None => bad("the snapshot is damaged"),
+            None => Outcome::bad("the snapshot is damaged"),
         }
     }
 
@@ -378,8 +384,8 @@ impl World {
         doubt: Option<Doubt>,
     ) -> Outcome {
         match self.machines[machine].running() {
-            _ if self.faults[machine].mute => unavailable(NO_SNAPSHOT),
-            None => unavailable("etcd does not answer"),
+            _ if self.faults[machine].mute => Outcome::unavailable(NO_SNAPSHOT),
+            None => Outcome::unavailable("etcd does not answer"),
             Some((_, state)) => {
                 let state = state.clone();
                 self.publish(machine, uid, &state, reason, doubt)
@@ -388,14 +394,12 @@ impl World {
     }
 
     /// Takes a snapshot of a stopped member's data, with its whole log applied.
-    fn salvage(&mut self, agent: usize, uid: &str, inc: u64) -> Outcome {
-        let machine = self.agents[agent].machine;
-        let is_local = self.agents[agent].additions[&Lane::Data] == Some(Addition::KeepLocal);
+    fn salvage(&mut self, machine: usize, uid: &str, inc: u64, is_local: bool) -> Outcome {
         if self.faults[machine].mute && !is_local {
-            return unavailable(NO_SNAPSHOT);
+            return Outcome::unavailable(NO_SNAPSHOT);
         }
         let Some(mut state) = self.machines[machine].to_salvage(inc).cloned() else {
-            return bad("this node keeps no such member");
+            return Outcome::bad("this node keeps no such member");
         };
         let doubt = (state.commit < state.log.len()).then_some(Doubt::Uncommitted);
         state.commit = state.log.len();
@@ -449,7 +453,7 @@ impl World {
         }
         let here = &self.machines[machine];
         let Some((_, state)) = here.running().filter(|_| here.leader().is_some()) else {
-            return unavailable("etcd has no leader");
+            return Outcome::unavailable("etcd has no leader");
         };
         let (cluster, mut peers) = (state.cluster, state.peers().to_vec());
         if *effect == EtcdEffect::ListMembers {
@@ -465,9 +469,9 @@ impl World {
             && let Some(version) = self.faults[machine].version
             && !etcd::accepts_new_member(version, &peers, |id| self.follows(id))
         {
-            return unavailable("etcdserver: unhealthy cluster");
+            return Outcome::unavailable("etcdserver: unhealthy cluster");
         }
-        match etcd::change_peers(&mut peers, effect, self.now, |id| self.follows(id)) {
+        match etcd::reconfigure(&mut peers, effect, self.now, |id| self.follows(id)) {
             ControlFlow::Break(outcome) => outcome,
             ControlFlow::Continue(outcome) => {
                 self.change_members(cluster, peers);

@@ -1,7 +1,7 @@
 //! Which machines the cloud lists: only those in the region of the one that asks, unless the script omits them too.
 
 use super::World;
-use protocol::{cluster::Instance, event::Outcome, observation::InstanceState};
+use protocol::{cluster::Instance, observation::InstanceState, turn::Outcome};
 
 impl World {
     pub(super) fn change_cloud(&mut self, verb: &str, rest: &[&str]) {
@@ -20,8 +20,9 @@ impl World {
     }
 
     pub(super) fn hide_other_regions(&self, agent: usize, outcome: &mut Outcome) {
-        let Outcome::InstanceStates(states) = outcome else { return };
+        let Outcome::InstanceStates(states, scope) = outcome else { return };
         let own = self.region(&self.machines[self.agents[agent].machine].instance);
+        *scope = Some(own.into());
         for (_, state) in states.iter_mut().filter(|(it, _)| self.region(it) != own) {
             *state = InstanceState::Unlisted;
         }

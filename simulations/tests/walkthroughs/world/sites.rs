@@ -3,9 +3,7 @@
 use super::World;
 use protocol::{
     away,
-    effect::Lane,
-    event::{Failure, FailureKind, Outcome},
-    extension::Addition,
+    turn::{Failure, FailureKind, Outcome},
     witness,
 };
 use simulations::world::machine::Machine;
@@ -49,23 +47,19 @@ impl World {
             Vec::from_iter(words.iter().filter(|it| **it != "shrink").map(ToString::to_string));
         let decided = match (verb, words) {
             ("away", [name]) => {
-                away::request(ctrl, &records, &added, &self.identity(self.machine(name), 0))
+                away::announce(ctrl, &records, &added, &self.identity(self.machine(name), 0))
             }
-            ("away", [name, "cancel"]) => away::cancel(ctrl, &added, name),
-            (_, ["off"]) => witness::turn_off(ctrl, &added),
-            _ => witness::turn_on(ctrl, &added, &prefer, words.contains(&"shrink"), |_| true),
+            ("away", [name, "cancel"]) => away::withdraw(ctrl, &added, name),
+            (_, ["off"]) => witness::disable(ctrl, &added),
+            _ => witness::enable(ctrl, &added, &prefer, words.contains(&"shrink"), |_| true),
         };
         match decided {
-            Ok((change, addition)) => {
+            Ok((change, field)) => {
                 let tag = self.table.tag();
-                self.table.write_with(&ctrl.uid, &change, Some(&addition), &tag);
+                self.table.write_field(&ctrl.uid, &change, Some(&field), &tag);
             }
             Err(why) => self.lines.push(format!("refused {}: {}", why.code.name(), why.text)),
         }
-    }
-
-    pub(super) fn seals(&self, agent: usize, lane: Lane) -> bool {
-        self.agents[agent].additions[&lane] == Some(Addition::Seal)
     }
 
     pub(super) fn seal(&mut self, machine: usize) -> Outcome {
@@ -76,6 +70,6 @@ impl World {
             return Outcome::Failed(Failure { kind: FailureKind::Unavailable, text });
         };
         self.change_members(state.cluster, state.peers().to_vec());
-        Outcome::Ok
+        Outcome::Sealed
     }
 }

@@ -6,11 +6,11 @@ use super::{
 };
 use protocol::{
     cluster::Instance,
-    event::{Command, Event, Ticket},
     observation::{PersistentState, ProbeResult},
     reason::ReasonCode,
     registry::{Evidence, Phase, RestoreRequest, SeatRecord},
     time::Span,
+    turn::{Command, Event, Ticket},
     version::EtcdVersion,
 };
 use simulations::world::{

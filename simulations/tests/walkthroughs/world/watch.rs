@@ -4,14 +4,13 @@
 use super::World;
 use protocol::{
     cluster::{ClusterId, MemberId, quorum},
-    coordinator::CommandReply,
-    effect::{DataEffect, Effect, EtcdEffect, MachineEffect},
     observation::AttemptId,
     reason::Reason,
     registry::{
         Change, ClusterRecord, Evidence, Phase, RecordChange, Records, Row, SeatRecord,
         WriteOutcome,
     },
+    turn::{CommandReply, DataEffect, Effect, EtcdEffect, MachineEffect},
     wire,
 };
 use simulations::world::etcd::MemberState;
@@ -72,7 +71,7 @@ impl World {
             {
                 String::new()
             }
-            Effect::Machine(MachineEffect::Start(start)) if start.quarantined => {
+            Effect::Machine(MachineEffect::Start(start, _)) if start.quarantined => {
                 "quarantined".to_owned()
             }
             Effect::Machine(
@@ -96,7 +95,7 @@ impl World {
                 kinds.chain(compares).collect::<Vec<_>>().join(" ")
             }
             Effect::Machine(
-                MachineEffect::Start(_)
+                MachineEffect::Start(..)
                 | MachineEffect::TakePrepared { .. }
                 | MachineEffect::Swap { .. }
                 | MachineEffect::MoveAside { .. },
@@ -104,6 +103,7 @@ impl World {
             | Effect::Data(
                 DataEffect::SalvageCopy { .. }
                 | DataEffect::SalvageRunning { .. }
+                | DataEffect::SalvageDiverged { .. }
                 | DataEffect::OpenCopy,
             )
             | Effect::Draft(_)

@@ -35,8 +35,8 @@ use etcd_client::{
 };
 use protocol::{
     cluster::{ClusterId, MemberId},
-    effect::ListedMember,
     observation::{Alarm, AlarmKind, ContentCheck, EtcdStatus, ProbeResult},
+    turn::ListedMember,
 };
 use std::path::Path;
 use tokio::time::timeout;

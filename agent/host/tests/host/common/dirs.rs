@@ -9,10 +9,10 @@ use agent_host::{
 use agent_ports::{service::Service as _, snapshots::VerifiedFile};
 use protocol::{
     cluster::{Digest, Instance, MemberId, Seat, SeatId, cluster_id, member_id},
-    effect::{ExpectedMember, Join, StartEtcd},
     observation::MemberHost,
     plan::Plan,
     registry::RestoreSource,
+    turn::{ExpectedMember, Join, StartEtcd},
 };
 use std::{
     fs,

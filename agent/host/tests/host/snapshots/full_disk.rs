@@ -22,12 +22,11 @@ use agent_ports::{
 use agent_runtime::driver::snapshot::keys::SnapshotKeys;
 use protocol::{
     cluster::{Digest, MemberId, SeatId},
-    effect::{DataEffect, DraftEffect, Effect, SaveRequest},
-    event::{FailureKind, Outcome},
     manifest::SnapshotTrigger,
     observation::{AttemptId, PersistentState},
     plan::Plan,
     source,
+    turn::{DataEffect, DraftEffect, Effect, FailureKind, Outcome, SaveRequest},
 };
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 use std::{
@@ -187,16 +186,20 @@ async fn members_of_abandoned_plans_leave_room_for_the_next_restore() {
     let source = source::from_manifest(&manifest, 0);
     let plan = Plan { source: source.clone(), ..plan(1, 0) };
     let restore = |name: &str| {
-        Effect::Data(DataEffect::Restore(Box::new(plan.clone()), Digest::of(name.as_bytes())))
+        Effect::Data(DataEffect::Restore {
+            plan: Box::new(plan.clone()),
+            digest: Digest::of(name.as_bytes()),
+            keep_only: None,
+        })
     };
     let short = |name: &str| Digest::of(name.as_bytes()).short();
-    assert_eq!(agent.perform(&restore("abandoned")).await, Outcome::Ok);
+    assert_eq!(agent.run(&restore("abandoned")).await, Outcome::Ok);
     let unfinished = dirs.data().join(".requorum/new").join(short("next")).join("work");
     fs::create_dir_all(&unfinished).expect("what a killed agent left");
     let file = File::create(unfinished.join("db")).expect("a file");
     fallocate(file, FallocateFlags::empty(), 0, 50 << 20).expect("it has this much room");
     disk.fill(80 << 20); // a restore needs 134 MB
-    assert_eq!(agent.perform(&restore("next")).await, Outcome::Ok);
+    assert_eq!(agent.run(&restore("next")).await, Outcome::Ok);
     assert_eq!(restored(&dirs.data()), [short("next")]);
 
     // the swap of this one was begun, and then the agent ended
@@ -204,9 +207,9 @@ async fn members_of_abandoned_plans_leave_room_for_the_next_restore() {
     let step = swap.next_step().expect("the next step").expect("there is one");
     swap.perform(step).expect("recorded");
     disk.make_room();
-    assert_eq!(agent.perform(&restore("later")).await, Outcome::Ok);
+    assert_eq!(agent.run(&restore("later")).await, Outcome::Ok);
     assert_eq!(restored(&dirs.data()).len(), 2, "it is being put in place");
-    let verified = agent.perform(&Effect::Data(DataEffect::Verify(source))).await;
+    let verified = agent.run(&Effect::Data(DataEffect::Verify(source))).await;
     assert!(matches!(verified, Outcome::NeedsEtcd(_)), "{verified:?}");
     assert_eq!(restored(&dirs.data()).len(), 2, "there is room enough");
 }
@@ -225,25 +228,32 @@ async fn a_draft_leaves_a_tenth_of_the_volume_free() {
     let manifest = saved(&agent, SaveRequest::whole(SnapshotTrigger::Hand, 1)).await;
     let draft = Box::new(Plan { source: source::from_manifest(&manifest, 0), ..plan(1, 0) });
     let prepare = Effect::Draft(DraftEffect::Prepare(draft.clone()));
-    let salvage =
-        Effect::Data(DataEffect::SalvageRunning { inc: 1, cluster_id: manifest.cluster_id });
+    let salvage = Effect::Data(DataEffect::SalvageRunning {
+        inc: 1,
+        cluster_id: manifest.cluster_id,
+        is_local: false,
+    });
     disk.fill(200 << 20); // a restore needs 134 MB
     for effect in [&prepare, &salvage] {
-        let outcome = agent.perform(effect).await;
+        let outcome = agent.run(effect).await;
         assert!(
             matches!(&outcome, Outcome::Failed(it) if it.kind == FailureKind::NoSpace),
             "{outcome:?}"
         );
     }
-    let restore = Effect::Data(DataEffect::Restore(draft.clone(), Digest::of(b"committed")));
-    assert_eq!(agent.perform(&restore).await, Outcome::Ok, "after a commit all room may be used");
+    let restore = Effect::Data(DataEffect::Restore {
+        plan: draft.clone(),
+        digest: Digest::of(b"committed"),
+        keep_only: None,
+    });
+    assert_eq!(agent.run(&restore).await, Outcome::Ok, "after a commit all room may be used");
 
     disk.make_room();
-    let outcome = agent.perform(&prepare).await;
+    let outcome = agent.run(&prepare).await;
     assert!(matches!(outcome, Outcome::Prepared { .. }), "{outcome:?}");
     assert_eq!(restored(&dirs.data()), [draft.draft_digest().short()]);
     assert_eq!(
-        agent.perform(&Effect::Draft(DraftEffect::Discard { keep: None })).await,
+        agent.run(&Effect::Draft(DraftEffect::Discard { keep: None, with_local: false })).await,
         Outcome::Ok
     );
     assert_eq!(restored(&dirs.data()), [""; 0]);

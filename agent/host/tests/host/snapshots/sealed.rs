@@ -25,14 +25,13 @@ use agent_runtime::driver::{
 use async_trait::async_trait;
 use protocol::{
     cluster::{Digest, Instance, SeatId},
-    effect::{DataEffect, Effect, SaveRequest, StartEtcd},
-    event::{Failure, FailureKind, Outcome},
     lock::LockKind,
     manifest::{Manifest, SnapshotTrigger},
     observation::Process,
     plan::Plan,
     source,
     time::Moment,
+    turn::{DataEffect, Effect, Failure, FailureKind, Outcome, SaveRequest, StartEtcd},
 };
 use std::{sync::Arc, time::Duration};
 
@@ -112,14 +111,14 @@ fn keys_for(identity: &Identity) -> SnapshotKeys {
 }
 
 pub(crate) async fn saved(runner: &EffectRunner, save: SaveRequest) -> Manifest {
-    let outcome = runner.perform(&Effect::Data(DataEffect::Save(Box::new(save)))).await;
+    let outcome = runner.run(&Effect::Data(DataEffect::Save(Box::new(save)))).await;
     let Outcome::Saved(manifest) = outcome else { panic!("not saved: {outcome:?}") };
     manifest
 }
 
 async fn verified(runner: &EffectRunner, manifest: &Manifest) -> Result<(), Failure> {
     let outcome =
-        runner.perform(&Effect::Data(DataEffect::Verify(source::from_manifest(manifest, 0)))).await;
+        runner.run(&Effect::Data(DataEffect::Verify(source::from_manifest(manifest, 0)))).await;
     if let Outcome::Failed(failure) = outcome {
         return Err(failure);
     }
@@ -195,8 +194,13 @@ async fn damage_is_found_with_and_without_the_key(
 async fn assert_restored(runner: &EffectRunner, dirs: &Dirs, end: &Manifest) {
     let source = source::from_manifest(end, 0);
     let (plan, digest) = (Plan { source, ..plan(1, 0) }, Digest::of(b"the plan"));
-    let restored =
-        runner.perform(&Effect::Data(DataEffect::Restore(Box::new(plan.clone()), digest))).await;
+    let restored = runner
+        .run(&Effect::Data(DataEffect::Restore {
+            plan: Box::new(plan.clone()),
+            digest,
+            keep_only: None,
+        }))
+        .await;
     assert!(matches!(restored, Outcome::Ok), "{restored:?}");
     Swap::new(&dirs.data(), &digest.short(), 2, 1).finish().expect("swapped in");
     let mut member = Member::of_seat(dirs.data(), &plan.seats[0]);

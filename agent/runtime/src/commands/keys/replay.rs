@@ -8,9 +8,9 @@ use agent_ports::{
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::{
-    event::{Failure, FailureKind},
     manifest::Manifest,
     registry::ObjectRef,
+    turn::{Failure, FailureKind},
 };
 use std::ops::RangeInclusive;
 

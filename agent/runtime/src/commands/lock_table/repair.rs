@@ -13,12 +13,11 @@ use crate::{
 };
 use protocol::{
     cluster::ClusterId,
-    effect::{Effect, ListedMember, TableEffect},
-    event::{Failure, FailureKind, Outcome},
     observation::{PersistentState, TableState},
     reason,
     registry::{Change, ClusterRecord, Row, WriteOutcome},
     repair::{RepairFacts, is_applied, repair_without},
+    turn::{Effect, Failure, FailureKind, ListedMember, Outcome, TableEffect},
     wire::{WireChange, WireError, parse_records, repair_save, row_name},
 };
 
@@ -114,10 +113,8 @@ impl RepairPlan {
         }
         let Some(change) = self.change.as_ref().map_err(refused)?.clone() else { return Ok(true) };
         let cluster = perform::EffectContext { uid: Some(self.uid.clone()), seat_id: None };
-        let effect = Effect::Table(TableEffect::Write(change.clone()));
-        if perform::perform(executor, &cluster, &effect).await
-            == Outcome::Written(WriteOutcome::Applied)
-        {
+        let effect = Effect::Table(TableEffect::write(change.clone()));
+        if executor.perform(&cluster, &effect).await == Outcome::Written(WriteOutcome::Applied) {
             return Ok(true);
         }
         let records = read_records(executor, self.uid.clone()).await.map_err(|problem| {

@@ -6,7 +6,7 @@ use crate::{
     exit::{Code, Problem},
     report::units::size,
 };
-use protocol::{event::FailureKind, fit};
+use protocol::{fit, turn::FailureKind};
 use std::path::Path;
 
 /// A file in the working directory never takes the place of a snapshot with the same name.

@@ -24,7 +24,6 @@ use agent_ports::{
 use futures_util::future::OptionFuture;
 use protocol::{
     divergence::{SeatHistory, SetAside},
-    event::{Failure, FailureKind},
     manifest::Manifest,
     observation::{EntryId, LogState},
     old_members::{
@@ -33,6 +32,7 @@ use protocol::{
     },
     snapshot_checks::source_manifest,
     time::Moment,
+    turn::{Failure, FailureKind},
 };
 use std::{
     cmp::Reverse,

@@ -17,10 +17,10 @@ use crate::{
 };
 use protocol::{
     coordinator::{ClusterState, ClusterStatus},
-    event::Command,
     limits::Timers,
     registry::{ApprovalReason, Phase, WaitingFor, adoption},
     time::{Moment, Span},
+    turn::Command,
 };
 use std::collections::BTreeMap;
 

@@ -12,8 +12,7 @@ use agent_ports::etcd::MemberEndpoint;
 use futures_util::future::join_all;
 use protocol::{
     cluster::Seat,
-    coordinator::{CommandReply, Policy},
-    event::Command,
+    coordinator::Policy,
     limits::COMMAND_TIMEOUT,
     observation::{
         ProbeResult,
@@ -23,6 +22,7 @@ use protocol::{
     received_votes::QuorumState,
     registry::ClusterRecord,
     time::Span,
+    turn::{Command, CommandReply},
 };
 use std::sync::Arc;
 use tokio::{

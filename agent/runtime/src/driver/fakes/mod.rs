@@ -21,10 +21,10 @@ pub(super) use bucket::Fault;
 use bucket::{Bucket, NoTable, moved};
 use protocol::{
     cluster::{ClusterId, Instance, MemberId},
-    effect::ListedMember,
     lock::LockKind,
     observation::{Alarm, ContentCheck, EtcdStatus, ProbeResult},
     pack::BLOCK,
+    turn::ListedMember,
 };
 use std::{
     ops::Deref,

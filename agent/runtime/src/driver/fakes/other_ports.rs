@@ -14,13 +14,13 @@ use agent_ports::{
 use async_trait::async_trait;
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId},
-    effect::StartEtcd,
     observation::{
         AttemptId, EntryId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost,
         PersistentState, Process, TableState,
     },
     plan::Plan,
     time::Moment,
+    turn::StartEtcd,
 };
 use std::path::{Path, PathBuf};
 

@@ -1,13 +1,9 @@
 //! Reads the cluster record outside the agent's loop.
 
-use crate::driver::{
-    executor::Executor,
-    perform::{EffectContext, perform},
-};
+use crate::driver::{executor::Executor, perform::EffectContext};
 use protocol::{
-    effect::TableEffect,
-    event::{Failure, Outcome},
     registry::ClusterRecord,
+    turn::{Failure, Outcome, TableEffect},
 };
 
 impl Executor {
@@ -22,12 +18,12 @@ impl Executor {
         let missing = |outcome: &Outcome| outcome.failure().cloned().map_or(Ok(None), Err);
         let mut cluster = EffectContext { uid, seat_id: None };
         if cluster.uid.is_none() {
-            let found = perform(self, &cluster, &TableEffect::Discover.into()).await;
+            let found = self.perform(&cluster, &TableEffect::Discover.into()).await;
             let Outcome::Discovered(Some(uid)) = found else { return missing(&found) };
             cluster.uid = Some(uid);
         }
-        let read = perform(self, &cluster, &TableEffect::ReadRecords.into()).await;
-        let Outcome::Records(records) = read else { return missing(&read) };
+        let read = self.perform(&cluster, &TableEffect::ReadRecords.into()).await;
+        let Outcome::Records(records, _) = read else { return missing(&read) };
         Ok(records.ctrl.clone())
     }
 }

@@ -14,10 +14,10 @@ use crate::driver::{
 use agent_ports::object_store::{ListedObject, PutOutcome};
 use futures_util::future::join_all;
 use protocol::{
-    event::{Failure, FailureKind},
     limits::{MANIFEST_BYTES, MANIFESTS_READ, MANIFESTS_USELESS},
     manifest::Manifest,
     source::CatalogueProgress,
+    turn::{Failure, FailureKind},
     wire::{is_record_of, parse_manifest},
 };
 use std::collections::{BTreeMap, BTreeSet};

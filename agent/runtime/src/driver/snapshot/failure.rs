@@ -1,7 +1,7 @@
 //! The failures that callers within the driver must tell apart.
 
 use agent_ports::snapshots::SnapshotError;
-use protocol::event::{Failure, FailureKind, Outcome};
+use protocol::turn::{Failure, FailureKind, Outcome};
 
 /// The outcome of an effect that checks the free space first.
 pub(crate) type DataResult = Result<Outcome, DataFailure>;

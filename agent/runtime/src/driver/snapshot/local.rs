@@ -6,8 +6,8 @@ use super::{
 };
 use crate::driver::failures::{EffectResult, bad, disk_failed, unavailable};
 use protocol::{
-    event::{Failure, Outcome},
     manifest::Manifest,
+    turn::{Failure, Outcome},
 };
 use std::{
     fs, io,

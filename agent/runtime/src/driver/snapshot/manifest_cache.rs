@@ -1,6 +1,6 @@
 //! Caches the objects that were read from the manifest folder.
 
-use protocol::{effect::SaveRequest, limits::MANIFESTS_READ, manifest::Manifest};
+use protocol::{limits::MANIFESTS_READ, manifest::Manifest, turn::SaveRequest};
 use std::collections::BTreeMap;
 
 /// Manifests never change, so none is read twice.

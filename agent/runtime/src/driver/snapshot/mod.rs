@@ -53,7 +53,7 @@ pub(super) struct SnapshotConfig {
 
 /// Saves, lists, downloads and restores snapshots. Clones share their state.
 ///
-/// The public methods are for commands. The agent's effects go through [`perform`](super::perform::perform), which
+/// The public methods are for commands. The agent's effects go through [`perform`](super::Executor::perform), which
 /// limits their time.
 #[derive(Clone)]
 pub struct SnapshotStore {

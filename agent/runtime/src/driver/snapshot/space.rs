@@ -3,8 +3,8 @@
 
 use super::{SnapshotStore, failure::DataFailure};
 use protocol::{
-    event::{Failure, FailureKind},
     limits::room_for_restore,
+    turn::{Failure, FailureKind},
 };
 use std::path::{Path, PathBuf};
 

@@ -100,11 +100,10 @@ mod tests {
     };
     use protocol::{
         cluster::{ClusterId, Digest, MemberId, SeatId},
-        effect::{ExpectedMember, MachineEffect, SaveRequest, StartEtcd},
-        event::Failure,
         manifest::SnapshotTrigger,
         plan::Plan,
         registry::RestoreSource,
+        turn::{ExpectedMember, Failure, MachineEffect, SaveRequest, StartEtcd},
         wire::Keys,
     };
     use std::path::PathBuf;
@@ -208,11 +207,14 @@ mod tests {
         let executor = fakes.executor();
         let store = &executor.snapshots;
         let (_, _, path) = cache_file(store).await;
-        executor.change_machine(&MachineEffect::Start(start)).await.expect_err("no etcd is here");
+        executor
+            .change_machine(&MachineEffect::Start(start, None))
+            .await
+            .expect_err("no etcd is here");
         assert!(!path.exists(), "gone before etcd starts");
         let (_, _, path) = cache_file(store).await;
         store
-            .salvage(UID, SeatId(0), 1, ClusterId(1), None)
+            .salvage(UID, SeatId(0), 1, ClusterId(1), false, false)
             .await
             .expect_err("no database is here");
         assert!(!path.exists(), "gone before a salvage");

@@ -20,7 +20,7 @@ use crate::{
 };
 use agent_ports::{chunk_source::SizeAndDigest, snapshots::VerifiedFile};
 use futures_util::future::join_all;
-use protocol::{cluster::Digest, event::Failure, manifest::Manifest, registry::ObjectRef};
+use protocol::{cluster::Digest, manifest::Manifest, registry::ObjectRef, turn::Failure};
 use std::{
     path::Path,
     sync::{Arc, Weak},
@@ -299,8 +299,8 @@ mod tests {
     use super::*;
     use crate::driver::fakes::FakePorts;
     use protocol::{
-        event::FailureKind,
         pack::{BLOCK, BlockEncoding, BlockRange, Pack},
+        turn::FailureKind,
         wire::{Keys, encode_pack_tail},
     };
 

@@ -10,7 +10,7 @@ use crate::driver::{
     snapshot::{SnapshotStore, save::upload::StoredData, space, temporary_file::TemporaryFile},
 };
 use protocol::{
-    cluster::Digest, event::Failure, manifest::SnapshotTrigger, version::EtcdVersion, wire::Keys,
+    cluster::Digest, manifest::SnapshotTrigger, turn::Failure, version::EtcdVersion, wire::Keys,
 };
 use std::{fs::File, io::Write as _, path::Path};
 

@@ -8,7 +8,7 @@ use crate::driver::{
     failures::{bad, disk_failed, unavailable},
     snapshot::{SnapshotStore, temporary_file::TemporaryFile},
 };
-use protocol::{cluster::Digest, event::Failure, version::EtcdVersion};
+use protocol::{cluster::Digest, turn::Failure, version::EtcdVersion};
 use std::path::Path;
 
 /// The largest file that is unpacked, ten times the largest database that etcd recommends.

@@ -9,9 +9,9 @@ use crate::driver::{
 };
 use protocol::{
     cluster::Digest,
-    event::{Failure, Outcome},
     plan::Plan,
     registry::{ObjectRef, RestoreSource},
+    turn::{Failure, Outcome},
 };
 use std::path::Path;
 

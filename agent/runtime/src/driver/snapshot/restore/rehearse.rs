@@ -10,7 +10,7 @@ use agent_ports::{
     local_file::empty_gradually,
     snapshots::{RecordedContent, RehearsalResult},
 };
-use protocol::{checks::lack_of_memory, event::Failure, manifest::Manifest};
+use protocol::{checks::lack_of_memory, manifest::Manifest, turn::Failure};
 
 /// Space that is needed, in sizes of the file: the download, the restored database, and as much again for
 /// what the live member writes meanwhile.

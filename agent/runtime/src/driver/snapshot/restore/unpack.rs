@@ -4,7 +4,7 @@
 //! header limits how much is.
 
 use crate::driver::failures::{bad, disk_failed};
-use protocol::event::{Failure, FailureKind};
+use protocol::turn::{Failure, FailureKind};
 use std::{
     fs::File,
     io::{self, IsTerminal as _, Read, Write as _},

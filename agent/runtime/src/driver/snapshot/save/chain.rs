@@ -13,11 +13,11 @@ use crate::driver::{
 use agent_ports::object_store::{ObjectTail, StoreError};
 use futures_util::{StreamExt as _, future::try_join_all, stream};
 use protocol::{
-    event::Failure,
     limits::CHAIN_MAX,
     manifest::Manifest,
     pack::Pack,
     registry::ObjectRef,
+    turn::Failure,
     wire::{Keys, PACK_TRAILER, parse_pack_index, parse_pack_trailer},
 };
 use std::{collections::BTreeMap, path::Path};

@@ -8,10 +8,10 @@ use crate::driver::{peers::of_same_cluster, snapshot::SnapshotStore};
 use agent_ports::etcd::{MemberEndpoint, StreamFacts};
 use futures_util::future::join_all;
 use protocol::{
-    effect::SaveRequest,
     manifest::Manifest,
     observation::ContentCheck,
     snapshot_checks::{MemberContent, PeerFinding, SnapshotContext, stays_below},
+    turn::SaveRequest,
 };
 use std::time::Duration;
 use tokio::time::{Instant, timeout};

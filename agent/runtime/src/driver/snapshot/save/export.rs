@@ -17,7 +17,7 @@ use agent_ports::{
     chunk_source::ChunkSource,
     object_store::{Object, ObjectStore, ObjectTail, ObjectVersion, PutOutcome, StoreError},
 };
-use protocol::{event::Failure, wire::Keys};
+use protocol::{turn::Failure, wire::Keys};
 
 /// How often a write is tried if others write the same object at the same time.
 const TRIES: usize = 3;

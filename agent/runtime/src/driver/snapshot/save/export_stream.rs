@@ -18,11 +18,10 @@ use agent_ports::{
 };
 use async_trait::async_trait;
 use protocol::{
-    effect::SaveRequest,
-    event::Failure,
     manifest::{Manifest, SnapshotTrigger},
     observation::AlarmKind,
     snapshot_checks,
+    turn::{Failure, SaveRequest},
     wire::Keys,
 };
 

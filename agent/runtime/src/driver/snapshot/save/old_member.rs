@@ -16,9 +16,9 @@ use agent_ports::{
 };
 use protocol::{
     cluster::SeatId,
-    event::Failure,
     manifest::{Manifest, SnapshotTrigger},
     old_members::OLD_MEMBER,
+    turn::Failure,
 };
 use std::sync::Arc;
 

@@ -8,11 +8,10 @@ use crate::driver::{failures::store_failed, snapshot::SnapshotStore};
 use agent_ports::object_store::PutOutcome;
 use protocol::{
     cluster::{ClusterId, MemberId, SeatId},
-    effect::SaveRequest,
-    event::Failure,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::EntryId,
     snapshot_checks,
+    turn::{Failure, SaveRequest},
     version::EtcdVersion,
     wire::encode_manifest,
 };

@@ -14,10 +14,9 @@ use crate::driver::{
 use agent_ports::etcd::{MemberEndpoint, SnapshotStream as _};
 use protocol::{
     cluster::SeatId,
-    effect::SaveRequest,
-    event::{Failure, Outcome},
     manifest::{Manifest, SnapshotTrigger},
     observation::{AlarmKind, EntryId, EtcdStatus, ProbeResult},
+    turn::{Failure, Outcome, SaveRequest},
 };
 
 impl SnapshotStore {

@@ -9,10 +9,9 @@ use agent_ports::snapshots::{SalvagedData, SnapshotError};
 use protocol::{
     cluster::{ClusterId, MemberId, SeatId},
     divergence::DIVERGED,
-    event::{Failure, FailureKind, Outcome},
-    extension::Addition,
     manifest::SnapshotTrigger,
     observation::LogState,
+    turn::{Failure, FailureKind, Outcome},
 };
 use std::path::Path;
 
@@ -25,14 +24,14 @@ impl SnapshotStore {
         seat_id: SeatId,
         inc: u64,
         cluster_id: ClusterId,
-        addition: Option<&Addition>,
+        is_local: bool,
+        takes_database: bool,
     ) -> EffectResult {
         self.remove_cached_file().await; // the copy of the member and its snapshot need the space
         self.cancel_exports().await; // a restore needs the link
         let file = self.scratch();
         let _work = self.begin_work("makes a snapshot from a copy of its data", 0);
-        let is_local = addition == Some(&Addition::KeepLocal);
-        let takes_database = addition == Some(&Addition::DatabaseAsLastResort);
+
         // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
         let (salvaged, member, checked) =
             match self.salvage_log(inc, cluster_id, takes_database, &file.0).await? {
@@ -175,12 +174,12 @@ impl SnapshotStore {
         seat_id: SeatId,
         inc: u64,
         cluster_id: ClusterId,
-        addition: Option<&Addition>,
+        is_local: bool,
     ) -> DataResult {
         let _alone = self.state.restoring.lock().await; // or both could count on the same free space
         self.cancel_exports().await; // a slow one has a file
         let size = self.ports.machine.data().await.size;
         self.has_spare_space(space::needed_to_restore(size), "to copy the member")?;
-        Ok(self.salvage(uid, seat_id, inc, cluster_id, addition).await?)
+        Ok(self.salvage(uid, seat_id, inc, cluster_id, is_local, false).await?)
     }
 }

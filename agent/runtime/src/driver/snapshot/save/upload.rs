@@ -19,11 +19,10 @@ use agent_ports::{
     snapshots::InspectedSnapshot,
 };
 use protocol::{
-    effect::SaveRequest,
-    event::Failure,
     manifest::SnapshotTrigger,
     pack::{Blocks, Chain, is_young_enough},
     registry::ObjectRef,
+    turn::{Failure, SaveRequest},
     wire::Keys,
 };
 use std::path::Path;

@@ -1,12 +1,8 @@
-//! The extension point of the coordinator's interface.
-//!
-//! [`Event`], `Effect` and the record types are released and exhaustive, so new data is passed alongside them: a
-//! [`Reading`] with an event, an [`Addition`] with an effect. `Coordinator::step` takes and returns both.
+//! What `Coordinator::step` passes alongside the released events and effects. New programs use [`crate::turn`].
 
+use super::event::Event;
 use crate::{
     checks::{CheckInput, CheckReport},
-    effect::ExpectedMember,
-    event::Event,
     manifest::Manifest,
     provenance::{PeerCheck, Provenance},
     registry::{
@@ -14,7 +10,7 @@ use crate::{
         added::{AddedFields, FieldChange, OtherDataDir},
     },
 };
-use alloc::{boxed::Box, string::String, sync::Arc};
+use alloc::{boxed::Box, sync::Arc};
 
 /// What `Coordinator::step` takes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +35,8 @@ pub enum Reading {
     OtherDataDir(OtherDataDir),
     /// About the checks of the backups. Each kind names its event.
     Checks(CheckInput),
-    /// With `Ping`: the member of [`Addition::Member`] has answered.
-    MemberAnswers,
     /// With `CommitEmptyEntry`: its [`Addition::Seal`] was committed too.
     Sealed,
-    /// With `ReadInstanceStates`: the account and region of the asking machine. The answer lists no machine outside them.
-    CloudScope(String),
 }
 
 /// What the agent must do in addition when it performs an effect.
@@ -56,14 +48,8 @@ pub enum Addition {
     /// With `SalvageCopy`: save the data in place as a snapshot that no restore chooses by itself, with the trigger
     /// `Adopted`, the version `divergence::DIVERGED` and the effect's cluster id.
     Diverged,
-    /// With `SalvageCopy`: if the log is damaged or etcd refuses the data, save the database alone.
-    DatabaseAsLastResort,
-    /// With `Start`: ask these peers first. If the check refuses an answer, write that to `start::HOLD_FILE`, and fail.
+    /// With `Start`: ask these peers first. Fail if the check refuses an answer.
     PeerCheck(Box<PeerCheck>),
-    /// With `StoreSeat`: also write this reason to `start::HOLD_FILE`, or with `None` delete that file.
-    Hold(Option<String>),
-    /// With `Ping`: count only the answers of this member. The own member is stopped.
-    Member(ExpectedMember),
     /// With `ExchangeVotes`: store this report in the vote.
     Checks(Box<CheckReport>),
     /// With `CommitEmptyEntry`: first commit an update of this node's member that changes nothing.
@@ -77,6 +63,13 @@ pub enum Addition {
     DiscardLocal,
     /// With `Restore`: first delete the kept files other than that of this object.
     KeepOnly(ObjectRef),
+}
+
+impl Addition {
+    /// The attribute that a write changes, if this is one.
+    pub const fn field(&self) -> Option<&FieldChange> {
+        if let Self::Field(field) = self { Some(field) } else { None }
+    }
 }
 
 impl Input {

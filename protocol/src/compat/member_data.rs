@@ -1,4 +1,4 @@
-//! Released types that no longer fit, as conversions from those that the crate uses. They are exported at their old paths.
+//! The released classification of a member's data.
 
 use crate::{
     member_data::{DataCondition, ExpectedData, examine},

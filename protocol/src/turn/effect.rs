@@ -1,17 +1,18 @@
-//! Lists everything that the coordinator can ask the agent to do, and what must happen before it.
+//! Everything that the coordinator can ask the agent to do, and what must happen before it.
 //!
-//! The agent performs each effect and reports its result as [`Event::Done`](crate::event::Event). An effect
-//! runs in a [`Lane`], and each lane runs one effect at a time. So the coordinator always knows what is under
+//! An effect runs in a [`Lane`], and each lane runs one effect at a time. So the coordinator always knows what is under
 //! way, and effects need no ids.
 
 use crate::{
+    checks::CheckReport,
     cluster::{ClusterId, Digest, Instance, MemberId},
     limits::HASHED_ALWAYS,
-    manifest::{Doubt, SnapshotTrigger},
+    manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{Alarm, AttemptId, MemberHost},
     pack::{self, ExtendedChain},
     plan::Plan,
-    registry::{Adoption, Change, ObjectRef, RestoreSource},
+    provenance::PeerCheck,
+    registry::{Adoption, Change, ObjectRef, RestoreSource, added::FieldChange},
     vote::Vote,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -44,11 +45,14 @@ impl Lane {
 
 /// Something that the agent shall do. Each lane has an enum of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Effect {
     /// [`Lane::LockTable`].
     Table(TableEffect),
-    /// Write my vote, then read the votes of all seats.
-    ExchangeVotes(Option<Box<Vote>>),
+    /// Read the votes of all seats.
+    ReadVotes,
+    /// Write this agent's vote, with its report on the backups if it checks them. Then read the votes of all seats.
+    ExchangeVotes(Box<Vote>, Option<Box<CheckReport>>),
     /// Read the state of etcd, its process, the data dir and the agent's own files.
     Observe {
         /// If set, also ask etcd for the hash and the number of its keys at this revision.
@@ -68,6 +72,7 @@ pub enum Effect {
 
 /// Reads and writes of the lock table, and of the file that names the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum TableEffect {
     /// Test whether both stores honour conditional writes. Must precede every other write.
     ProbeStores,
@@ -76,13 +81,19 @@ pub enum TableEffect {
     /// Read all records of the cluster from the lock table, with consistent reads.
     ReadRecords,
     /// Write a record if its condition and the conditions on other records hold at that moment.
-    Write(Change),
+    Write {
+        /// The record and the conditions.
+        change: Change,
+        /// An attribute of the same row that changes with it.
+        field: Option<FieldChange>,
+    },
     /// Write `cluster.json` if there is none. The cluster record that it names must exist already.
     CreateCluster(NewCluster),
 }
 
 /// Changes to this machine: etcd's process, its data and the agent's own files.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum MachineEffect {
     /// Kill etcd and wait until it is shown to be stopped.
     Stop,
@@ -98,6 +109,8 @@ pub enum MachineEffect {
     StoreOpened(u64),
     /// Write the cluster's uid and this machine's seat to disk.
     StoreSeat(String, crate::cluster::SeatId),
+    /// Write to `start::HOLD_FILE` why etcd must not start, or with `None` delete that file.
+    StoreHold(Option<String>),
     /// Write the copy of `ran` to the root disk. Must follow the write of `ran` to the lock table and precede
     /// the member's first start.
     StoreRan(MemberHost),
@@ -124,14 +137,15 @@ pub enum MachineEffect {
         /// The incarnation of the data.
         inc: u64,
     },
-    /// Start etcd.
-    Start(StartEtcd),
+    /// Start etcd. With a check, ask the peers first: if it refuses an answer, write that to `start::HOLD_FILE`, and fail.
+    Start(StartEtcd, Option<Box<PeerCheck>>),
     /// Read the stopped member's log. Must follow the fence marker.
     ReadLog,
 }
 
 /// Work on snapshots, plans and copies of data.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum DataEffect {
     /// Start etcd on a copy of the stopped member's data. Fails with `Bad` only if etcd refuses the content.
     OpenCopy,
@@ -140,7 +154,14 @@ pub enum DataEffect {
     /// Write a plan; its key and digest are returned.
     PutPlan(Box<Plan>),
     /// Download, verify and restore the plan's snapshot into `.requorum/new/<plan>`.
-    Restore(Box<Plan>, Digest),
+    Restore {
+        /// The plan.
+        plan: Box<Plan>,
+        /// The plan's digest.
+        digest: Digest,
+        /// If set, first delete all local salvages but that of this object, to make room.
+        keep_only: Option<ObjectRef>,
+    },
     /// Take a snapshot from the running member, verify it and write its manifest.
     Save(Box<SaveRequest>),
     /// Take a snapshot from a copy of the stopped member's data and verify it. If a restored member has taken its
@@ -150,6 +171,10 @@ pub enum DataEffect {
         inc: u64,
         /// The incarnation's cluster id in etcd.
         cluster_id: ClusterId,
+        /// Store nothing in the bucket. Sync the file, and keep it for `Prepare` and `Restore`, also across a restart.
+        is_local: bool,
+        /// If the log is damaged or etcd refuses the data, save the database alone.
+        takes_database: bool,
     },
     /// Like `SalvageCopy`, while the member runs without a quorum. Leaves a tenth of the volume free.
     SalvageRunning {
@@ -157,7 +182,18 @@ pub enum DataEffect {
         inc: u64,
         /// The incarnation's cluster id in etcd.
         cluster_id: ClusterId,
+        /// As for `SalvageCopy`.
+        is_local: bool,
     },
+    /// Save diverged data as a snapshot that no restore chooses by itself.
+    SalvageDiverged {
+        /// The incarnation among whose snapshots it is stored.
+        inc: u64,
+        /// That incarnation's cluster id in etcd.
+        cluster_id: ClusterId,
+    },
+    /// Upload the file of a local salvage, then this manifest. Fails with `Bad` if the file is missing or damaged.
+    UploadLocal(Box<Manifest>),
     /// Read the manifests of an incarnation: those that the bucket lists, and those that votes and salvages
     /// name.
     ReadCatalogue {
@@ -172,6 +208,7 @@ pub enum DataEffect {
 
 /// Work on a restore that is not committed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum DraftEffect {
     /// Download the draft's snapshot, restore it into `.requorum/new/<draft>`, and compare the result with the
     /// snapshot. Leaves a tenth of the volume free.
@@ -180,16 +217,21 @@ pub enum DraftEffect {
     Discard {
         /// The plan whose member stays.
         keep: Option<Digest>,
+        /// Also delete the local salvages.
+        with_local: bool,
     },
 }
 
 /// Reads and changes of etcd's members and alarms.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum EtcdEffect {
     /// Read etcd's member list after a linearizable read.
     ListMembers,
     /// Count the members at these client URLs that answer.
     Ping(Vec<String>),
+    /// Ask whether this member answers at this client URL. The own member is stopped.
+    PingMember(String, ExpectedMember),
     /// Remove a member. The cluster record must already name the intended voters.
     RemoveMember(MemberId),
     /// Add a learner with this peer URL, unless etcd lists one already.
@@ -201,6 +243,9 @@ pub enum EtcdEffect {
     Promote(MemberId),
     /// Commit a raft entry that changes nothing, to see which members receive it.
     CommitEmptyEntry,
+    /// Seal the voters (`docs/protocol/witness.md#rules`): commit an update of this node's member that changes nothing,
+    /// then an empty entry.
+    Seal,
     /// Disarm these alarms if all members at these client URLs hold the same data as this one. If no URL is
     /// given, disarm them without a comparison.
     Disarm {
@@ -379,7 +424,8 @@ impl Effect {
             Self::Draft(DraftEffect::Prepare(_)) => "prepare",
             Self::Draft(DraftEffect::Discard { .. }) => "discard",
             Self::Etcd(effect) => effect.name(),
-            Self::ExchangeVotes(_) => "exchange votes",
+            Self::ReadVotes => "read votes",
+            Self::ExchangeVotes(..) => "exchange votes",
             Self::Observe { .. } => "look",
             Self::ReadInstanceStates(_) => "ask the cloud",
         }
@@ -389,7 +435,7 @@ impl Effect {
     pub const fn lane(&self) -> Lane {
         match self {
             Self::Table(_) => Lane::LockTable,
-            Self::ExchangeVotes(_) => Lane::Votes,
+            Self::ReadVotes | Self::ExchangeVotes(..) => Lane::Votes,
             Self::Observe { .. } => Lane::Observe,
             Self::Machine(_) => Lane::Machine,
             // the comparison reads all data of all members
@@ -403,13 +449,23 @@ impl Effect {
 }
 
 impl TableEffect {
+    /// A write of the record alone.
+    pub const fn write(change: Change) -> Self {
+        Self::Write { change, field: None }
+    }
+
+    /// A write of the record and of an attribute.
+    pub fn write_with(change: Change, field: impl Into<Option<FieldChange>>) -> Self {
+        Self::Write { change, field: field.into() }
+    }
+
     /// What the effect does, in a word or two.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::ProbeStores => "prove the stores",
             Self::Discover => "discover",
             Self::ReadRecords => "read the table",
-            Self::Write(change) => change.name,
+            Self::Write { change, .. } => change.name,
             Self::CreateCluster(_) => "found",
         }
     }
@@ -424,30 +480,46 @@ impl MachineEffect {
             Self::RemoveFenceMarker(_) => "unmark",
             Self::Retire(_) => "retire",
             Self::StoreOpened(_) => "remember opened",
-            Self::StoreSeat(..) => "remember seat",
+            Self::StoreSeat(..) | Self::StoreHold(_) => "remember seat",
             Self::StoreRan(_) => "remember ran",
             Self::TakePrepared { .. } => "take prepared",
             Self::Swap { .. } => "swap",
             Self::MoveAside { .. } => "move aside",
-            Self::Start(_) => "start",
+            Self::Start(..) => "start",
             Self::ReadLog => "read log",
         }
     }
 }
 
 impl DataEffect {
+    /// Whether it makes a snapshot from a copy of the member's files.
+    pub const fn is_salvage(&self) -> bool {
+        matches!(
+            self,
+            Self::SalvageCopy { .. } | Self::SalvageRunning { .. } | Self::SalvageDiverged { .. }
+        )
+    }
+
+    /// Whether that snapshot stays on this machine.
+    pub const fn is_local_salvage(&self) -> bool {
+        matches!(
+            self,
+            Self::SalvageCopy { is_local: true, .. } | Self::SalvageRunning { is_local: true, .. }
+        )
+    }
+
     /// What the effect does, in a word or two.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::OpenCopy => "open a copy",
             Self::FetchPlan(_) => "fetch plan",
             Self::PutPlan(_) => "put plan",
-            Self::Restore(..) => "restore",
+            Self::Restore { .. } => "restore",
             Self::Save(_) => "save",
-            Self::SalvageCopy { .. } => "salvage",
+            Self::SalvageCopy { .. } | Self::SalvageDiverged { .. } => "salvage",
             Self::SalvageRunning { .. } => "salvage early",
             Self::ReadCatalogue { .. } => "read catalogue",
-            Self::Verify(_) => "verify",
+            Self::Verify(_) | Self::UploadLocal(_) => "verify",
         }
     }
 }
@@ -462,11 +534,11 @@ impl EtcdEffect {
     pub const fn name(&self) -> &'static str {
         match self {
             Self::ListMembers => "list members",
-            Self::Ping(_) => "ping",
+            Self::Ping(_) | Self::PingMember(..) => "ping",
             Self::RemoveMember(_) => "remove member",
             Self::AddLearner { .. } => "add learner",
             Self::Promote(_) => "promote",
-            Self::CommitEmptyEntry => "commit empty entry",
+            Self::CommitEmptyEntry | Self::Seal => "commit empty entry",
             Self::Disarm { .. } => "disarm alarms",
         }
     }

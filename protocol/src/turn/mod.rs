@@ -1,17 +1,22 @@
-//! What a coordinator returns for an event.
+//! What passes between the agent and its coordinator. In each turn the agent reports one [`Event`], and gets a [`Turn`]
+//! with the effects that it has to begin. The [`Outcome`] of each effect is a later event.
 
-use crate::{
-    coordinator::known::commands::CommandReply,
-    effect::{Effect, Lane},
-    event::Ticket,
-    extension::Addition,
-    reason::Reason,
-    time::Moment,
-};
+mod effect;
+mod command;
+mod event;
+
+use crate::{reason::Reason, time::Moment};
 use alloc::vec::Vec;
+pub use command::{Command, CommandReply, Ticket};
+pub use effect::{
+    DataEffect, DraftEffect, Effect, EtcdEffect, ExpectedMember, Join, Lane, ListedMember,
+    MachineEffect, NewCluster, SaveRequest, StartEtcd, TableEffect,
+};
+pub use event::{DataHistory, Event, Failure, FailureKind, Outcome};
 
 /// An effect that the agent has to begin, and the reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RequestedEffect {
     /// The effect.
     pub effect: Effect,
@@ -19,8 +24,9 @@ pub struct RequestedEffect {
     pub reason: Option<Reason>,
 }
 
-/// The result of one call of [`Coordinator::handle`].
+/// The result of one call of `Coordinator::turn`.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Turn {
     /// Effects to begin now, each in its own lane.
     pub effects: Vec<RequestedEffect>,
@@ -32,19 +38,4 @@ pub struct Turn {
     pub reasons: Vec<Reason>,
     /// Replies to operators' commands that are finished now.
     pub replies: Vec<(Ticket, CommandReply)>,
-}
-
-/// The result of one call of `Coordinator::step`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Output {
-    /// The effects, reasons and replies.
-    pub turn: Turn,
-    pub(crate) additions: Vec<(Lane, Addition)>,
-}
-
-impl Output {
-    /// The addition to the effect that this turn begins in `lane`.
-    pub fn addition(&self, lane: Lane) -> Option<&Addition> {
-        self.additions.iter().find(|(of, _)| *of == lane).map(|(_, addition)| addition)
-    }
 }
