@@ -6,7 +6,7 @@ use crate::{
     driver::messages::AgentView,
     report::{
         checks::ChecksDocument,
-        node::{ReasonDocument, SnapshotDocument},
+        node::{ReasonDocument, RuleDocument, SnapshotDocument},
         overview::OverviewDocument,
     },
 };
@@ -89,6 +89,7 @@ pub(crate) type FullStatus = Extended<StatusDocument, AddedStatus>;
 pub(crate) struct AddedStatus {
     /// Null until the records were read, and from an agent of an earlier release.
     pub(crate) checks: Option<ChecksDocument>,
+    pub(crate) rules: Vec<RuleDocument>,
 }
 
 /// A requested restore.

@@ -98,9 +98,10 @@ impl StatusSource {
         let view = ask_loop(&self.messages, AgentMessage::Status).await?;
         let rehearsed = super::rehearsed::read(&self.state_dir);
         let checks = self.executor.as_ref().and_then(Executor::checks);
+        let rules = self.executor.as_ref().map(Executor::rules).unwrap_or_default();
         Some(FullStatus::new(
             StatusDocument { rehearsed, ..documents::status(&view) },
-            AddedStatus { checks },
+            AddedStatus { checks, rules },
         ))
     }
 }

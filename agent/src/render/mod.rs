@@ -278,10 +278,15 @@ pub(crate) fn full_metrics(status: &FullStatus, output: OutputFormat) {
     show(status, full_metrics_text, output);
 }
 
-/// Like [`explain`], with the checks of the backups.
+/// Like [`explain`], with the checks of the backups and the rules.
 pub(crate) fn full_explain(status: &FullStatus, output: OutputFormat) {
     let text = |it: &FullStatus| {
-        status::explain_with_checks(&it.released, it.added.checks.as_ref(), Colours::of_stdout())
+        status::explain_with_checks(
+            &it.released,
+            it.added.checks.as_ref(),
+            &it.added.rules,
+            Colours::of_stdout(),
+        )
     };
     show(status, text, output);
 }

@@ -14,7 +14,7 @@ use crate::{
     local::documents::{MemberDocument, StatusDocument},
     report::{
         checks::ChecksDocument,
-        node::NextDocument,
+        node::{NextDocument, RuleDocument},
         overview::{MemberOverview, OverviewDocument},
         units::{ago, duration, moment, size},
     },
@@ -186,12 +186,13 @@ fn optional_restore(overview: &OverviewDocument) -> String {
 
 /// `explain` as text.
 pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
-    explain_with_checks(status, None, colours)
+    explain_with_checks(status, None, &[], colours)
 }
 
 pub(super) fn explain_with_checks(
     status: &StatusDocument,
     checks: Option<&ChecksDocument>,
+    rules: &[RuleDocument],
     colours: Colours,
 ) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
@@ -227,6 +228,10 @@ pub(super) fn explain_with_checks(
             .iter()
             .map(|it| ("adopted", format!("{:.12} {}", it.sha256, adopted_text(it)))),
     );
+    if !rules.is_empty() {
+        let rules = Vec::from_iter(rules.iter().map(|it| format!("{} ({})", it.name, it.code)));
+        facts.push(("rules", format!("on this node: {}", rules.join(", "))));
+    }
     parts.push(labelled(&facts));
     paragraphs(parts)
 }

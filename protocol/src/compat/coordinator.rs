@@ -109,16 +109,17 @@ impl Coordinator {
     fn released_output(&mut self, now: Moment, turn: turn::Turn) -> Output {
         let turn::Turn { effects: requested, cancelled, wake_at, reasons, replies, .. } = turn;
         let (mut effects, mut additions) = (Vec::new(), Vec::new());
-        for turn::RequestedEffect { effect, reason, .. } in requested {
+        for turn::RequestedEffect { effect, why } in requested {
             let lane = effect.lane();
             let Some((effect, addition)) = effect::released(effect) else {
                 let text = "this program can't do that: it must call Coordinator::turn";
                 self.take_outcome(now, lane, now, turn::Outcome::unavailable(text));
                 continue;
             };
-            effects.push(RequestedEffect { effect, reason });
+            effects.push(RequestedEffect { effect, reason: why.map(|it| it.reason) });
             additions.extend(addition.map(|it| (lane, it)));
         }
+        let reasons = reasons.into_iter().map(|it| it.reason).collect();
         Output { turn: Turn { effects, cancelled, wake_at, reasons, replies }, additions }
     }
 }

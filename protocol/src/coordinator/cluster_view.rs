@@ -28,13 +28,13 @@ use core::fmt::Display;
 pub(super) const ANOTHERS_VOTER: &str = "the data dir holds the member of another seat, so the agent leaves it alone: \
     mount this node's own volume, or if this is only a copy, move `member` out of the data dir";
 
-/// What a phase wants to do next.
+/// What a rule wants to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Begin this effect.
     Do(Effect, Reason),
 
-    /// Wait; steps further down the list must not run before this.
+    /// Do nothing, for this reason.
     Wait(Reason),
 }
 

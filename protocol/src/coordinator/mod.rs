@@ -1,15 +1,12 @@
-//! The state machine of one agent: it takes one event and returns what the agent has to do.
-//!
-//! In: ticks, outcomes of effects, operators' commands. Out: a [`Turn`] with effects, the reasons for them,
-//! and replies to commands.
+//! The state machine of one agent. It takes one event and returns what the agent has to do: see [`crate::turn`].
 //!
 //! Each turn decides from the present records and observations alone. So a crash, a lost answer or a new
 //! leader needs no code of its own: the next turn finds the same work to do.
 //!
-//! `known/` is what an agent remembers, and `cluster_view` what a turn decides from. `member/` runs this machine's
-//! etcd, `leading` holds the lease, `restore/` restores the whole cluster, `replace/` replaces one member, `saving`
-//! takes snapshots, `checking` tests them, and `pacing` sets how often the stores are polled. `witness/` lets half
-//! of the voters go on alone.
+//! Begin with `rules`, which lists all rules in their order, and `turns`, which applies them. `known/` is what an agent
+//! remembers, and `cluster_view` what the rules decide from. `member/` runs this machine's etcd, `leading` holds the
+//! lease, `restore/` restores the whole cluster, `replace/` replaces one member, `saving` takes snapshots, `checking`
+//! tests them, and `pacing` sets how often the stores are polled. `witness/` lets half of the voters go on alone.
 
 mod policy;
 pub(crate) mod known;
@@ -35,6 +32,7 @@ pub(crate) mod member;
 pub(crate) mod restore;
 pub(crate) mod replace;
 mod witness;
+mod rules;
 mod turns;
 
 #[allow(deprecated)]

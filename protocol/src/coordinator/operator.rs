@@ -11,6 +11,7 @@ use crate::{
         known::commands::{CommandState, PendingCommand},
         outlook::ClusterState,
         restore::unopened::ADOPT_AND_ROLL_BACK,
+        rules::COMMAND,
         state::Coordinator,
     },
     divergence::named_node,
@@ -96,7 +97,7 @@ impl Coordinator {
                 Some(Step::Do(read, reason))
                     if now.since(pending.received_at) < COMMAND_TIMEOUT.half() =>
                 {
-                    self.begin(now, read, Some(&reason), turn);
+                    self.begin(now, read, Some((COMMAND, &reason)), turn);
                     return None;
                 }
                 Some(Step::Do(..)) | None => {}
@@ -116,7 +117,7 @@ impl Coordinator {
         if self.begin(
             now,
             TableEffect::write_with(change.clone(), shown).into(),
-            Some(&reason),
+            Some((COMMAND, &reason)),
             turn,
         ) {
             pending.state = CommandState::Writing(change, reason);

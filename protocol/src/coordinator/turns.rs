@@ -21,7 +21,8 @@ use crate::{
     registry::WriteOutcome,
     time::Moment,
     turn::{
-        Effect, EtcdEffect, Event, Lane, MachineEffect, Outcome, RequestedEffect, TableEffect, Turn,
+        Effect, EtcdEffect, Event, Explanation, Lane, MachineEffect, Outcome, RequestedEffect,
+        TableEffect, Turn,
     },
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -174,11 +175,11 @@ impl Coordinator {
             |why: Reason| matches!(why.code, ReasonCode::NoSeat | ReasonCode::Foreign);
         let sees = self.view(now).err().is_none_or(is_excluded);
         self.known.update_blind_since(now, sees);
-        for step in self.steps(now) {
+        for (rule, step) in self.steps(now).0 {
             let (effect, reason) = match step {
                 Step::Do(effect, reason) => (effect, reason),
                 Step::Wait(reason) => {
-                    turn.reasons.push(reason);
+                    turn.reasons.push(Explanation { rule, reason });
                     continue;
                 }
             };
@@ -187,12 +188,13 @@ impl Coordinator {
                 continue;
             }
             let failed = self.why_retried(&effect, &reason);
-            let begins = self.begin(now, effect, Some(&reason), &mut turn);
+            let begins = self.begin(now, effect, Some((rule, &reason)), &mut turn);
             // A reason that needs an operator is reported even while its effect's lane is busy or backing off.
             let is_shown = begins || reason.code.needs_operator();
-            turn.reasons.extend(failed.or_else(|| is_shown.then_some(reason)));
+            let shown = failed.or_else(|| is_shown.then_some(reason));
+            turn.reasons.extend(shown.map(|reason| Explanation { rule, reason }));
         }
-        turn.reasons.sort_by_key(|reason| !reason.code.needs_operator());
+        turn.reasons.sort_by_key(|it| !it.reason.code.needs_operator());
         self.begin_reads(now, periods, &mut turn);
         self.begin_exchange(now, periods, &mut turn);
         turn.wake_at = self.next_wake(now, periods);
@@ -249,7 +251,7 @@ impl Coordinator {
         &mut self,
         now: Moment,
         effect: Effect,
-        reason: Option<&Reason>,
+        why: Option<(&'static str, &Reason)>,
         turn: &mut Turn,
     ) -> bool {
         let free = self.lanes.is_free(effect.lane(), now);
@@ -260,76 +262,10 @@ impl Coordinator {
             }
             self.known.local.began(&effect, self.known.table.ctrl().map(|it| it.attempt));
             self.lanes.begin(&effect);
-            turn.effects.push(RequestedEffect { effect, reason: reason.cloned() });
+            let why = why.map(|(rule, reason)| Explanation { rule, reason: reason.clone() });
+            turn.effects.push(RequestedEffect { effect, why });
         }
         free
-    }
-
-    /// Comes before everything else: proof that the stores honour conditional writes, and a cluster in them.
-    pub(super) fn prepare_stores(&self) -> Option<Step> {
-        self.prove_stores().or_else(|| self.before_founding())
-    }
-
-    /// All steps of this turn: those of the member, the leader, the saver, and whoever compares etcd's
-    /// members with the records.
-    fn steps(&self, now: Moment) -> Vec<Step> {
-        if self.observes {
-            return self.observer_steps(now);
-        }
-        let view = match (self.prepare_stores(), self.view(now)) {
-            (None, Ok(view)) => view,
-            (first, view) => {
-                let reason = view.err();
-                let alone = reason.as_ref().and_then(|reason| self.without_view(now, reason));
-                let outdated =
-                    reason.as_ref().filter(|reason| reason.code == ReasonCode::RegistryOutdated);
-                let older = outdated.and_then(|_| self.last_view(now).ok());
-                let stated = older.and_then(|older| older.record_member_again());
-                let seatless = self.view_without_seat(now).map(|view| view.seatless_steps());
-                let steps = [self.stop_clone(), alone, stated]
-                    .into_iter()
-                    .chain(seatless.into_iter().flatten());
-                let steps = steps.chain([first, reason.map(Step::Wait)]);
-                return steps.flatten().collect();
-            }
-        };
-        let mut steps = Vec::new();
-        steps.extend(view.overdue_upload());
-        steps.extend(view.member_part());
-        steps.extend(view.keep_hold(true));
-        steps.extend(view.examine_unreadable_log());
-        steps.extend(view.ask_for_original());
-        steps.extend(view.pace_part());
-        steps.extend(view.ask_cloud());
-        steps.extend(view.attest_silent());
-        steps.extend(view.leader_part());
-        steps.extend(view.wait_beside_renewal());
-        steps.extend(view.record_stop());
-        steps.extend(view.record_volume());
-        steps.extend(view.record_origin());
-        steps.extend(view.record_progress());
-        steps.extend(view.list_for_last_survivor().or_else(|| view.list_for_rewind()));
-        steps.extend(view.saver_part());
-        steps.extend(view.local_part());
-        steps.extend(view.draft_part());
-        steps.extend(view.prepare_part());
-        steps.extend(view.open_choice().map(Step::Wait));
-        steps.extend(view.report_single_disk().map(Step::Wait));
-        steps.extend(view.report_alarms());
-        steps.extend(view.report_doubtful_snapshot());
-        steps.extend(view.report_etcd_refusal());
-        steps.extend(view.report_conflicts());
-        steps.extend(view.report_shortages());
-        steps.extend(view.report_old_versions());
-        steps.extend(view.report_etcd_errors());
-        steps.extend(view.report_addresses());
-        steps.extend(view.report_changed_machines());
-        steps.extend(view.report_unattended_members());
-        steps.extend(view.comparer_part());
-        steps.extend(view.absence_part());
-        steps.extend(view.ping_for_test());
-        steps.extend(self.bucket_lost());
-        steps
     }
 
     /// The view, if everything in it was read and is recent enough to act on.

@@ -80,15 +80,6 @@ impl Coordinator {
 }
 
 impl<'a> ClusterView<'a> {
-    /// The steps of a node without a seat.
-    pub(crate) fn seatless_steps(&self) -> [Option<Step>; 3] {
-        [
-            self.stop_former_member(),
-            self.core.wake_for_command(self.now, self.ctrl),
-            self.add_own_seat().or_else(|| self.join_unattended()),
-        ]
-    }
-
     /// The seat that this machine had, whatever `ETCD_NAME` says.
     pub(crate) fn held_seat(&self) -> Option<&'a Seat> {
         self.records.seat_of(&self.core.me.instance, &self.observation.persistent_state)
@@ -101,7 +92,7 @@ impl<'a> ClusterView<'a> {
 
     /// Applies boot rule 1 to a machine that has lost its seat, and stops a member that was removed. A partitioned
     /// member does not learn of its removal, and goes on serving old data.
-    fn stop_former_member(&self) -> Option<Step> {
+    pub(crate) fn stop_former_member(&self) -> Option<Step> {
         let (ran, inc) = (self.observation.persistent_state.ran.as_ref()?, self.ctrl.inc);
         let mut attestations = self.records.seats.iter().filter_map(|(_, it)| it.attest.as_ref());
         let attested = attestations.any(|it| it.inc == inc && it.instance == self.core.me.instance);
@@ -120,7 +111,7 @@ impl<'a> ClusterView<'a> {
 
     /// Adds a seat for this node if etcd lists a member for it: a voter whose data it holds, or one at its URL that
     /// never started. The new seat does not change how a voter is counted until its agent has recorded the member.
-    fn add_own_seat(&self) -> Option<Step> {
+    pub(crate) fn add_own_seat(&self) -> Option<Step> {
         let (ctrl, configured) = (self.ctrl, self.configured_seat()?);
         let at_rest = matches!(ctrl.phase, Phase::Idle | Phase::Healing)
             && ctrl.op.is_none()

@@ -14,14 +14,24 @@ pub use effect::{
 };
 pub use event::{DataHistory, Event, Failure, FailureKind, Outcome};
 
-/// An effect that the agent has to begin, and the reason.
+/// Why the coordinator acts or waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// The name of the rule in `protocol/src/coordinator/rules.rs`. A later release may have other rules.
+    pub rule: &'static str,
+    /// Its reason.
+    pub reason: Reason,
+}
+
+/// An effect that the agent has to begin.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RequestedEffect {
     /// The effect.
     pub effect: Effect,
-    /// The reason. Regular reads and votes have none.
-    pub reason: Option<Reason>,
+    /// Which rule asks for it. None does for the regular reads and votes.
+    pub why: Option<Explanation>,
 }
 
 /// The result of one call of `Coordinator::turn`.
@@ -35,7 +45,7 @@ pub struct Turn {
     /// Call again at this moment at the latest.
     pub wake_at: Moment,
     /// The reasons; those that need an operator's help come first.
-    pub reasons: Vec<Reason>,
+    pub reasons: Vec<Explanation>,
     /// Replies to operators' commands that are finished now.
     pub replies: Vec<(Ticket, CommandReply)>,
 }

@@ -195,7 +195,7 @@ fn no_cluster_is_created_if_the_data_can_not_be_read() {
             )
         };
         assert!(!turn.effects.iter().any(creates), "{:?}", turn.effects);
-        let texts: Vec<&str> = turn.reasons.iter().map(|note| &*note.text).collect();
+        let texts: Vec<&str> = turn.reasons.iter().map(|note| &*note.reason.text).collect();
         assert!(texts.iter().any(|text| text.contains("its log is elsewhere")), "{texts:?}");
         assert!(!texts.iter().any(|text| text.contains("--bootstrap")), "{texts:?}");
     }

@@ -8,7 +8,7 @@ use crate::{
         snapshot::{SnapshotConfig, SnapshotPorts, SnapshotStore, format::keys::SnapshotKeys},
         unused_seats::UnusedSeats,
     },
-    report::{checks::ChecksDocument, progress::ProgressMeter},
+    report::{checks::ChecksDocument, node::RuleDocument, progress::ProgressMeter},
 };
 use agent_ports::{
     clock::Clock,
@@ -145,6 +145,11 @@ impl Executor {
     /// The state of the checks when the agent last answered `AgentMessage::Status`.
     pub fn checks(&self) -> Option<ChecksDocument> {
         self.reports.lock().checks.clone()
+    }
+
+    /// The rules that gave the agent's present reasons.
+    pub fn rules(&self) -> Vec<RuleDocument> {
+        self.reports.lock().rules.clone()
     }
 
     /// Makes the agent report why the control plane's bundle can't be saved; `None` ends that.

@@ -3,7 +3,9 @@
 use crate::report::{
     checks::ChecksDocument,
     history::HistoryEvent,
-    node::{DecisionDocument, DiskReport, NodeReport, ReasonDocument, SnapshotDocument},
+    node::{
+        DecisionDocument, DiskReport, NodeReport, ReasonDocument, RuleDocument, SnapshotDocument,
+    },
     overview,
     storage::StorageReport,
 };
@@ -38,6 +40,8 @@ pub(crate) struct ReportState {
     pub(crate) check_inputs: Vec<CheckInput>,
     /// The state of the checks in the last view.
     pub(crate) checks: Option<ChecksDocument>,
+    /// The rules of the last turn that had reasons.
+    pub(crate) rules: Vec<RuleDocument>,
     pub(crate) disk: DiskReport,
     /// Reasons that the coordinator can't know, such as an expired certificate.
     pub(crate) local_reasons: Vec<Reason>,

@@ -15,7 +15,7 @@ use crate::{
     report::{
         cost::{RequestCounter, RequestWindow},
         history::{EventKind, HistoryEvent},
-        node::NodeReport,
+        node::{NodeReport, RuleDocument},
         overview::{OverviewDocument, OverviewSources, agent_reports},
     },
 };
@@ -30,7 +30,8 @@ use protocol::{
     skew,
     time::{Moment, Span},
     turn::{
-        CommandReply, Effect, Event, Lane, MachineEffect, Outcome, RequestedEffect, Ticket, Turn,
+        CommandReply, Effect, Event, Explanation, Lane, MachineEffect, Outcome, RequestedEffect,
+        Ticket, Turn,
     },
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -255,17 +256,19 @@ impl Agent {
         let status = self.core.status(self.now()).ok();
         let seat_id = status.as_ref().and_then(|status| self.seat_in(status));
         let context = EffectContext { uid: self.core.uid().map(ToOwned::to_owned), seat_id };
-        for RequestedEffect { effect, reason, .. } in &turn.effects {
+        for RequestedEffect { effect, why, .. } in &turn.effects {
             if matches!(effect, Effect::ExchangeVotes(..)) {
                 let outlook = self.core.outlook(self.now()).ok();
                 let report = self.report(status.as_ref().zip(outlook.as_ref()));
                 self.executor.reports.lock().own = Some(report);
             }
-            let event = status.as_ref().zip(reason.as_ref()).and_then(|(status, reason)| {
-                let event =
-                    self.event(status, &self.identity.name, events::of_effect(effect, reason)?);
-                Some(HistoryEvent { code: Some(reason.code.name().into()), ..event })
-            });
+            let event = status.as_ref().zip(why.as_ref()).and_then(
+                |(status, Explanation { reason, .. })| {
+                    let event =
+                        self.event(status, &self.identity.name, events::of_effect(effect, reason)?);
+                    Some(HistoryEvent { code: Some(reason.code.name().into()), ..event })
+                },
+            );
             self.start_effect(effect.clone(), context.clone(), event);
         }
     }
@@ -409,9 +412,9 @@ impl Agent {
 
     /// Logs the reasons that are worth a line. `Blind` is left out: it only tells that a read is
     /// under way.
-    fn log_reasons(&mut self, reasons: &[Reason]) {
-        let mut shown: Vec<Reason> =
-            reasons.iter().filter(|reason| reason.code != ReasonCode::Blind).cloned().collect();
+    fn log_reasons(&mut self, reasons: &[Explanation]) {
+        let reasons = reasons.iter().filter(|it| it.reason.code != ReasonCode::Blind);
+        let mut shown = Vec::from_iter(reasons.clone().map(|it| it.reason.clone()));
         match skew::clock_reason(self.executor.ports.clock.ahead()) {
             // so that it is logged again if the clock is wrong again
             None => self.reason_log.forget(ReasonCode::ClockWrong),
@@ -419,6 +422,7 @@ impl Agent {
             Some(reason) => shown.push(reason),
         }
         if !shown.is_empty() {
+            self.executor.reports.lock().rules = reasons.map(RuleDocument::from).collect();
             shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
             shown.extend(self.core.findings(self.now()));
             shown.sort_by_key(|reason| !reason.code.needs_operator());

@@ -9,6 +9,7 @@ use protocol::{
     limits::{BECAUSE_MAX, VOTE_BYTES},
     manifest::Manifest,
     reason::{Reason, ReasonCode},
+    turn::Explanation,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -100,6 +101,22 @@ impl From<&Reason> for ReasonDocument {
     fn from(reason: &Reason) -> Self {
         let needs_operator = reason.code.needs_operator();
         Self { code: reason.code.name().into(), text: reason.text.to_string(), needs_operator }
+    }
+}
+
+/// A rule of the coordinator that acts or waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RuleDocument {
+    /// Its name.
+    pub name: String,
+    /// The code of its reason.
+    pub code: String,
+}
+
+impl From<&Explanation> for RuleDocument {
+    fn from(why: &Explanation) -> Self {
+        Self { name: why.rule.into(), code: why.reason.code.name().into() }
     }
 }
 

@@ -246,7 +246,7 @@ impl<'a> ClusterView<'a> {
 
     /// Stops a recorded member that can have quorum only with peers that serve another log. raft would mix the two,
     /// and the mixture would be saved as the backup.
-    pub(super) fn leave_diverged_peers(&self) -> Option<Step> {
+    pub(crate) fn leave_diverged_peers(&self) -> Option<Step> {
         if self.is_stopped() || self.pause().is_some() {
             return None;
         }

@@ -1,7 +1,4 @@
 //! Claims the agent's seat, and enforces the fences that apply to this machine in every phase.
-//!
-//! The order of the steps matters: first what must not run (retire, stop), then what may run again (remove a
-//! fence marker), then the steps of the phase (docs/protocol/starting-etcd.md#boot-rule).
 
 use crate::{
     change,
@@ -132,29 +129,15 @@ fn holds_its_own(
 }
 
 impl ClusterView<'_> {
-    /// The steps for this machine's member.
-    pub(crate) fn member_part(&self) -> Option<Step> {
-        if let Some(effect) = self.core.lanes.running(Lane::Machine) {
-            let text = alloc::format!(
-                "waits for the current operation on this machine to finish: {}",
-                effect.name()
-            );
-            return Step::wait(ReasonCode::Blind, text);
-        }
-        self.enforce_fence_markers()
-            .or_else(|| self.record_forgotten_member())
-            .or_else(|| self.take_seat())
-            .or_else(|| self.remember())
-            .or_else(|| self.diverged_part())
-            .or_else(|| self.take_over_member())
-            .or_else(|| self.own_phase_part())
-            .or_else(|| self.replacement_part())
-            .or_else(|| self.leave_diverged_peers())
-            .or_else(|| self.keep_removed_member_down())
-            .or_else(|| self.keep_running())
+    /// Waits while an effect changes this machine, because the observation may not show its result.
+    pub(crate) fn await_machine(&self) -> Option<Step> {
+        let effect = self.core.lanes.running(Lane::Machine)?.name();
+        let text =
+            alloc::format!("waits for the current operation on this machine to finish: {effect}");
+        Step::wait(ReasonCode::Blind, text)
     }
 
-    fn own_phase_part(&self) -> Option<Step> {
+    pub(crate) fn own_phase_part(&self) -> Option<Step> {
         match self.ctrl.phase {
             Phase::Genesis | Phase::Idle => self.adopt_my_member(),
             Phase::Fencing => self.fencing_part(),
@@ -170,7 +153,7 @@ impl ClusterView<'_> {
 
     /// Retires old incarnations, stops etcd if a fence marker forbids its data, and removes markers of
     /// aborted attempts.
-    fn enforce_fence_markers(&self) -> Option<Step> {
+    pub(crate) fn enforce_fence_markers(&self) -> Option<Step> {
         if let Some(step) = self.retire(self.this_machine_is_attested()) {
             return Some(step);
         }
@@ -247,7 +230,7 @@ impl ClusterView<'_> {
         Step::act(MachineEffect::RemoveFenceMarker(marker), ReasonCode::Recoverable, text)
     }
 
-    fn take_seat(&self) -> Option<Step> {
+    pub(crate) fn take_seat(&self) -> Option<Step> {
         // A fence binds the owner of the seat, and also the fenced machine before it owns the seat, so its
         // marker comes first (boot rule 3).
         if (self.owner().is_some() || self.ran_here())
@@ -413,7 +396,7 @@ impl ClusterView<'_> {
         )
     }
 
-    fn remember(&self) -> Option<Step> {
+    pub(crate) fn remember(&self) -> Option<Step> {
         let memory = &self.observation.persistent_state;
         if memory.uid.is_none() || memory.seat_id != Some(self.seat_id) {
             let effect =

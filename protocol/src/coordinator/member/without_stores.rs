@@ -147,30 +147,10 @@ impl Coordinator {
         }
     }
 
-    /// The steps of a command on a machine without an agent: finds the cluster and reports its state.
-    pub(crate) fn observer_steps(&self, now: Moment) -> alloc::vec::Vec<Step> {
-        let find = self.known.cluster.discovered.is_none().then(|| {
-            let text = "looks for a cluster under this prefix";
-            Step::Do(Effect::Table(TableEffect::Discover), Reason::new(ReasonCode::Blind, text))
-        });
-        let mut steps: alloc::vec::Vec<Step> = find.into_iter().collect();
-        match self.view(now) {
-            Ok(view) => {
-                steps.extend(view.report_cluster_state());
-                steps.extend(view.open_choice().map(Step::Wait));
-                steps.extend(view.report_alarms());
-                steps.extend(view.report_doubtful_snapshot());
-                steps.extend(view.report_conflicts());
-                steps.extend(view.report_shortages());
-                steps.extend(view.report_old_versions());
-                steps.extend(view.report_etcd_errors());
-                steps.extend(view.report_addresses());
-                steps.extend(view.report_unattended_members());
-            }
-            Err(reason) => steps.push(Step::Wait(reason)),
-        }
-        let text = "no agent is running on this machine; this status comes from the lock table and the votes";
-        steps.extend(Step::wait(ReasonCode::Observing, text));
-        steps
+    /// Finds the cluster for a command on a machine without an agent.
+    pub(crate) fn look_for_cluster(&self) -> Option<Step> {
+        let text = "looks for a cluster under this prefix";
+        Step::act(TableEffect::Discover, ReasonCode::Blind, text)
+            .filter(|_| self.known.cluster.discovered.is_none())
     }
 }

@@ -200,7 +200,8 @@ impl Sim {
         let process = agent.process;
         let wait = self.machines[machine].global_duration(wake_at.since(now).0.max(1));
         let asleep_until = std::mem::replace(&mut agent.wake_at, self.now + wait);
-        let before = std::mem::replace(&mut agent.reasons, notes);
+        let before =
+            std::mem::replace(&mut agent.reasons, notes.into_iter().map(|it| it.reason).collect());
         if agent.uid.as_deref() != agent.coordinator.uid() {
             agent.uid = agent.coordinator.uid().map(Rc::from);
         }
@@ -214,9 +215,9 @@ impl Sim {
         for (_, reply) in told {
             self.log_reply(&reply);
         }
-        for RequestedEffect { effect, reason, .. } in effects {
+        for RequestedEffect { effect, why, .. } in effects {
             self.check_request(index, &effect);
-            self.check_pace(index, now, &effect, reason.map(|reason| reason.code));
+            self.check_pace(index, now, &effect, why.map(|it| it.reason.code));
             self.check_window(index, now, &effect);
             let lane = effect.lane();
             let after = self.one_way_delay(machine, &effect);

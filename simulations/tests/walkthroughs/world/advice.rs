@@ -22,7 +22,8 @@ impl World {
             agents.map(|it| (it, self.machines[it.machine].moment(self.now))).collect();
         let mut reports = AgentReports { unix_time: self.now / 1000, ..AgentReports::default() };
         for (agent, now) in &agents {
-            let reasons = agent.notes.iter().cloned().chain(agent.core.findings(*now));
+            let reasons =
+                agent.notes.iter().map(|it| it.reason.clone()).chain(agent.core.findings(*now));
             reports
                 .reasons
                 .extend(reasons.map(|it| (self.machines[agent.machine].name.clone(), it)));

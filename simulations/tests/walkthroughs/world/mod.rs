@@ -27,10 +27,9 @@ use protocol::{
     coordinator::{Coordinator, Policy},
     limits::Timers,
     observation::{Alarm, ProbeResult},
-    reason::Reason,
     registry::ClusterRecord,
     time::{Moment, Span},
-    turn::{DataEffect, DraftEffect, Effect, Event, Lane, Outcome, RequestedEffect},
+    turn::{DataEffect, DraftEffect, Effect, Event, Explanation, Lane, Outcome, RequestedEffect},
     version::EtcdVersion,
 };
 use simulations::world::{
@@ -44,7 +43,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// An event that waits in the queue.
 enum QueuedEvent {
     Wake,
-    Perform { lane: Lane, asked: Moment, effect: Box<Effect>, reason: Option<Reason> },
+    Perform { lane: Lane, asked: Moment, effect: Box<Effect>, why: Option<Explanation> },
     Answer { lane: Lane, asked: Moment, outcome: Box<Outcome> },
 }
 
@@ -56,7 +55,7 @@ struct Agent {
     paused: bool,
     held: Vec<QueuedEvent>,
     wake_at: u64,
-    notes: Vec<Reason>,
+    notes: Vec<Explanation>,
     /// The cluster record that it read last, for the checks.
     read: Option<ClusterRecord>,
     /// Neither the lock table nor the bucket answers this agent.
@@ -233,9 +232,9 @@ impl World {
         match what {
             QueuedEvent::Wake if self.now < self.agents[index].wake_at => {}
             QueuedEvent::Wake => self.handle(index, Event::Tick),
-            QueuedEvent::Perform { lane, asked, effect, reason } => {
+            QueuedEvent::Perform { lane, asked, effect, why } => {
                 let after = self.delay(&effect);
-                let mut outcome = self.perform(index, *effect, reason.as_ref());
+                let mut outcome = self.perform(index, *effect, why.as_ref());
                 self.hide_other_regions(index, &mut outcome);
 
                 let process = self.agents[index].process;
@@ -272,12 +271,12 @@ impl World {
             self.print_reply(told);
         }
         self.push(wait, process, QueuedEvent::Wake);
-        for RequestedEffect { effect, reason, .. } in turn.effects {
+        for RequestedEffect { effect, why, .. } in turn.effects {
             self.check_fence_marker(index, &effect);
             let lane = effect.lane();
             let effect = Box::new(effect);
             let after = self.delay(&effect) + self.agents[index].machine as u64 * 7;
-            self.push(after, process, QueuedEvent::Perform { lane, asked: now, effect, reason });
+            self.push(after, process, QueuedEvent::Perform { lane, asked: now, effect, why });
         }
     }
 

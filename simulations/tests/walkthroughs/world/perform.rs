@@ -6,12 +6,11 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{InstanceState, ProbeResult, TableState},
     plan::Plan,
-    reason::Reason,
     registry::{Change, RecordChange, Records, RestoreSource, WriteOutcome, added::FieldChange},
     time::Span,
     turn::{
-        DataEffect, DataHistory, DraftEffect, Effect, EtcdEffect, Failure, FailureKind,
-        MachineEffect, Outcome, StartEtcd, TableEffect,
+        DataEffect, DataHistory, DraftEffect, Effect, EtcdEffect, Explanation, Failure,
+        FailureKind, MachineEffect, Outcome, StartEtcd, TableEffect,
     },
     vote::Vote,
     wire,
@@ -34,7 +33,7 @@ impl World {
         &mut self,
         agent: usize,
         effect: Effect,
-        reason: Option<&Reason>,
+        why: Option<&Explanation>,
     ) -> Outcome {
         if self.agents[agent].cancelled.contains(&effect.lane()) {
             self.print_cancelled(agent, &effect);
@@ -50,7 +49,7 @@ impl World {
             return Outcome::unavailable("the bucket does not answer");
         }
         let machine = self.agents[agent].machine;
-        self.print_effect(agent, &effect, reason);
+        self.print_effect(agent, &effect, why);
         let moves = matches!(
             effect,
             Effect::Data(
@@ -66,11 +65,11 @@ impl World {
             let text = "/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned();
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
         }
-        self.execute(agent, effect, reason)
+        self.execute(agent, effect, why)
     }
 
     /// Performs an effect if the stores answer and the disk has space.
-    fn execute(&mut self, agent: usize, effect: Effect, reason: Option<&Reason>) -> Outcome {
+    fn execute(&mut self, agent: usize, effect: Effect, why: Option<&Explanation>) -> Outcome {
         let uid = self.agents[agent].core.uid().unwrap_or_default().to_owned();
         let machine = self.agents[agent].machine;
         let has_other_prefix = self.faults[machine].has_other_prefix;
@@ -82,7 +81,7 @@ impl World {
             }
             Effect::Table(TableEffect::ReadRecords) => self.read_records(machine, &uid),
             Effect::Table(TableEffect::Write { change, field }) => {
-                self.write(agent, &uid, &change, field.as_ref(), reason)
+                self.write(agent, &uid, &change, field.as_ref(), why)
             }
             Effect::Table(TableEffect::CreateCluster(founding)) => {
                 Outcome::ClusterCreated { uid: self.bucket.write_uid(&founding) }
@@ -261,7 +260,7 @@ impl World {
         uid: &str,
         change: &Change,
         field: Option<&FieldChange>,
-        reason: Option<&Reason>,
+        why: Option<&Explanation>,
     ) -> Outcome {
         let uid = match &*change.record {
             RecordChange::Ctrl { before: None, after } => after.uid.clone(),
@@ -273,7 +272,7 @@ impl World {
         let tag = self.table.tag();
 
         let written = self.table.write_field(&uid, change, field, &tag);
-        self.print_write(agent, change, written, &before, reason);
+        self.print_write(agent, change, written, &before, why);
         Outcome::Written(written)
     }
 

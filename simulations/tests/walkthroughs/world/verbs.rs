@@ -10,7 +10,7 @@ use protocol::{
     reason::ReasonCode,
     registry::{Evidence, Phase, RestoreRequest, SeatRecord},
     time::Span,
-    turn::{Command, Event, Ticket},
+    turn::{Command, Event, Explanation, Ticket},
     version::EtcdVersion,
 };
 use simulations::world::{
@@ -393,7 +393,7 @@ impl World {
             Some(("said", code)) => self
                 .agents
                 .iter()
-                .any(|agent| agent.notes.iter().any(|note| note.code.name() == code)),
+                .any(|agent| agent.notes.iter().any(|note| note.reason.code.name() == code)),
             Some(_) => panic!("no such condition: {what}"),
         }
     }
@@ -475,8 +475,8 @@ impl World {
         let machine = self.machine(name);
         let agent = self.agents.iter().find(|agent| agent.machine == machine);
         let notes = agent.expect("an agent runs there").notes.clone();
-        for note in notes {
-            self.lines.push(format!("{name} {}: {}", note.code.name(), note.text));
+        for Explanation { rule, reason, .. } in notes {
+            self.lines.push(format!("{name} {} [{rule}]: {}", reason.code.name(), reason.text));
         }
     }
 
@@ -485,7 +485,7 @@ impl World {
         let machine = self.machine(name);
         let lacks = |world: &Self| {
             let agents = world.agents.iter().filter(|agent| agent.machine == machine);
-            let mut codes = agents.flat_map(|agent| &agent.notes).map(|note| note.code);
+            let mut codes = agents.flat_map(|agent| &agent.notes).map(|note| note.reason.code);
             !codes.any(|it| it.name() == code || it == ReasonCode::Blind)
         };
         assert!(!self.run(seconds(span), lacks), "{name} lacks {code} at {} ms", self.now);
@@ -550,6 +550,11 @@ impl World {
         };
         let command =
             if rest.contains(&"dry-run") { Command::DryRun(command.into()) } else { command };
+        self.send(at, command);
+    }
+
+    /// Gives a command to the agent on this machine, or to the first that runs.
+    fn send(&mut self, at: Option<&str>, command: Command) {
         let machine = at.map(|name| self.machine(name));
         let index = self
             .agents
@@ -558,8 +563,9 @@ impl World {
         self.count += 1;
         let ticket = Ticket(self.count);
         let index = index.expect("an agent runs");
-        let is_blind =
-            |world: &Self| world.agents[index].notes.iter().any(|it| it.code == ReasonCode::Blind);
+        let is_blind = |world: &Self| {
+            world.agents[index].notes.iter().any(|it| it.reason.code == ReasonCode::Blind)
+        };
         let was_blind = is_blind(self);
         self.handle(index, Event::Operator(ticket, command));
         // A refusal waits for a read of the lock table.

@@ -5,12 +5,11 @@ use super::World;
 use protocol::{
     cluster::{ClusterId, MemberId, quorum},
     observation::AttemptId,
-    reason::Reason,
     registry::{
         Change, ClusterRecord, Evidence, Phase, RecordChange, Records, Row, SeatRecord,
         WriteOutcome,
     },
-    turn::{CommandReply, DataEffect, Effect, EtcdEffect, MachineEffect},
+    turn::{CommandReply, DataEffect, Effect, EtcdEffect, Explanation, MachineEffect},
     wire,
 };
 use simulations::world::etcd::MemberState;
@@ -24,12 +23,13 @@ pub(super) struct Watch {
     latest: (u64, Option<ClusterId>),
 }
 
-/// A line of output. Names and figures come first and stay the same. The sentence after the colon may change.
-fn line(name: &str, figures: &str, reason: Option<&Reason>) -> String {
-    let code = reason.map_or("", |note| note.code.name());
-    let words = [name, code, figures].into_iter().filter(|word| !word.is_empty());
+/// A line of output. Names, figures and the rule come first and stay the same. The sentence after the colon may change.
+fn line(name: &str, figures: &str, why: Option<&Explanation>) -> String {
+    let (code, rule) =
+        why.map(|it| (it.reason.code.name(), format!("[{}]", it.rule))).unwrap_or_default();
+    let words = [name, code, figures, &rule].into_iter().filter(|word| !word.is_empty());
     let head = words.collect::<Vec<_>>().join(" ");
-    reason.map_or_else(|| head.clone(), |note| format!("{head}: {}", note.text))
+    why.map_or_else(|| head.clone(), |it| format!("{head}: {}", it.reason.text))
 }
 
 fn ctrl_figures(name: &str, after: &ClusterRecord, before: &Records) -> String {
@@ -64,7 +64,12 @@ impl World {
     }
 
     /// Prints an effect that changes a machine, its etcd or the bucket.
-    pub(super) fn print_effect(&mut self, agent: usize, effect: &Effect, reason: Option<&Reason>) {
+    pub(super) fn print_effect(
+        &mut self,
+        agent: usize,
+        effect: &Effect,
+        why: Option<&Explanation>,
+    ) {
         let figures = match effect {
             Effect::Machine(MachineEffect::Stop)
                 if self.machines[self.agents[agent].machine].etcd.is_some() =>
@@ -115,7 +120,7 @@ impl World {
             _ => return,
         };
         let who = self.name(agent);
-        self.print(&who, &line(effect.name(), &figures, reason));
+        self.print(&who, &line(effect.name(), &figures, why));
     }
 
     pub(super) fn print_cancelled(&mut self, agent: usize, effect: &Effect) {
@@ -132,7 +137,7 @@ impl World {
             }
             CommandReply::Refused(note) => ("refused", note),
         };
-        self.lines.push(line(answer, "", Some(note)));
+        self.lines.push(format!("{answer} {}: {}", note.code.name(), note.text));
     }
 
     /// Prints a write to the lock table that was applied, and checks it.
@@ -142,7 +147,7 @@ impl World {
         change: &Change,
         written: WriteOutcome,
         before: &Records,
-        reason: Option<&Reason>,
+        why: Option<&Explanation>,
     ) {
         if written != WriteOutcome::Applied || matches!(change.name, "renew" | "progress") {
             return;
@@ -164,7 +169,7 @@ impl World {
             }
         };
         let who = self.name(agent);
-        self.print(&who, &line(change.name, &figures, reason));
+        self.print(&who, &line(change.name, &figures, why));
     }
 
     fn slot_figures(&self, agent: usize, name: &str, after: &SeatRecord) -> String {
