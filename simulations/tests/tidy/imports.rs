@@ -16,7 +16,7 @@ pub(crate) fn cyclic(files: &[(String, String)], shares: bool) -> Vec<String> {
         files.iter().map(|(name, text)| (module_of(name), without_tests(text))).collect();
     let mut imports: BTreeSet<(Module, Module)> = BTreeSet::new();
     for (module, text) in &modules {
-        for path in used(text) {
+        for path in used(text).into_iter().chain(spelled_out(text)) {
             let target = resolve(module, &path);
             let file = (1..=target.len()).rev().map(|length| target[..length].to_vec());
             let file = file.into_iter().find(|file| modules.contains_key(file));
@@ -62,6 +62,24 @@ pub(crate) fn used(text: &str) -> Vec<String> {
         whole.split_once(';').map(|(statement, _)| statement.to_owned())
     });
     statements.flat_map(|statement| expand("", &statement)).collect()
+}
+
+/// The paths from `crate` or `super` that the code spells out instead of importing them.
+fn spelled_out(text: &str) -> Vec<String> {
+    let mut is_import = false;
+    let code = text.lines().map(str::trim_start).filter(|line| {
+        is_import |=
+            line.starts_with("use ") || (line.starts_with("pub") && line.contains(" use "));
+        let is_code = !is_import && !line.starts_with("//");
+        is_import &= !line.ends_with(';');
+        is_code
+    });
+    let words =
+        code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_' && c != ':'));
+    words
+        .filter(|it| it.starts_with("crate::") || it.starts_with("super::"))
+        .map(Into::into)
+        .collect()
 }
 
 /// Expands `a::{b, c::{d}}` to `a::b` and `a::c::d`.
@@ -116,6 +134,10 @@ fn a_cycle_is_found() {
     assert!(cyclic(&files, false).is_empty(), "{:?}", cyclic(&files, false));
     files[3] = file("d.rs", "use super::a::A;\n\n#[cfg(test)]\nmod tests {\nuse crate::x;");
     assert_eq!(cyclic(&files, false), ["a imports a::b", "a::b imports d", "d imports a"]);
+    files[3] = file("d.rs", "fn f() -> Vec<super::a::A> {}");
+    assert_eq!(cyclic(&files, false).len(), 3);
+    files[3] = file("d.rs", "pub use crate::a::A;\n/// See [`crate::a`].");
+    assert!(cyclic(&files, false).is_empty(), "{:?}", cyclic(&files, false));
     files[3] = file("d.rs", "");
     files[2] = file("a/b.rs", "use super::A;");
     assert_eq!(cyclic(&files, false), ["a imports a::b", "a::b imports a"]);

@@ -1,5 +1,8 @@
 //! Lists everything that can happen in a state.
 
+use super::machine::seat_name;
+use protocol::{cluster::SeatId, registry::RestoreRequest, turn::Command};
+
 /// One thing that can happen. Machines are numbered: first the original ones by seat, then their
 /// replacements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -93,5 +96,23 @@ impl TurnConditions {
     /// Whether no timeout has passed.
     pub(super) const fn is_patient(self) -> bool {
         matches!(self, Self::Patient)
+    }
+}
+
+/// The command as the coordinator receives it.
+pub(super) fn command(command: OperatorCommand) -> Command {
+    let (by, because) = ("an operator".to_owned(), "because".to_owned());
+    match command {
+        OperatorCommand::Attest(seat) => {
+            Command::Attest { seat_id: SeatId(seat as u8), by, because }
+        }
+        OperatorCommand::RestoreWithout(gone) => {
+            let (source, scope, attempt) = (None, Vec::new(), None);
+            let request = RestoreRequest { rollback: false, source, scope, by, because, attempt };
+            Command::RestoreWithout { names: (0..gone).map(seat_name).collect(), request }
+        }
+        OperatorCommand::Remove(seat) => Command::Remove { name: seat_name(seat), because },
+        OperatorCommand::Pause => Command::Pause { because, until: None },
+        OperatorCommand::Resume => Command::Resume,
     }
 }

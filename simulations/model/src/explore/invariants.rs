@@ -1,30 +1,26 @@
-//! Checks the invariants of states and turns (`docs/protocol.md#invariants`); `writes` checks those of
-//! single writes.
+//! Checks the invariants of states (`docs/protocol.md#invariants`). `turn_invariants` checks those of turns, and
+//! `writes` those of single writes.
 //!
-//! In: a state or a turn. Out: the name of the invariant that it breaks. All quorums are counted here again
+//! In: a state. Out: the name of the invariant that it breaks. All quorums are counted here again
 //! from the machines themselves, without the coordinator's own functions, which may be wrong.
 
 use super::{
-    agent::{TurnState, TurnView},
     coverage::{Coverage, bit_if},
     etcd::Member,
     machine::ModelMachine,
-    world::{MACHINES, State, World},
+    world::{Facts, State, World},
 };
 use protocol::{
     boot::StartDecision,
     cluster::{MemberId, quorum},
     registry::{ClusterRecord, Evidence, Fence, Phase, Records, SeatRecord},
     start::{self, StartFacts, Starter, Table, Verdict},
-    turn::{Effect, MachineEffect, TableEffect},
-    vote::Health,
 };
 
 pub(super) const OLD_QUORUM: &str = "S1 no old quorum";
 pub(super) const LOG_COVERAGE: &str = "S2 every committed entry is in a fenced log";
 pub(super) const SINGLE_DECISION: &str = "S4 an attempt has one outcome";
 pub(super) const EVIDENCE: &str = "S5 a fenced member is stopped and can't start again";
-pub(super) const FORBIDDEN_START: &str = "S6 a fence marker holds until its attempt is aborted";
 pub(super) const THRESHOLD: &str = "S7 the fences block the recorded voters";
 pub(super) const RECOVERABLE: &str = "S8 no restore while a plain restart suffices";
 pub(super) const TOKEN: &str = "S9 no write of an earlier leader is applied";
@@ -33,23 +29,9 @@ pub(super) const MONOTONE: &str = "S11 incarnations and attempts never fall";
 pub(super) const SOURCE: &str = "S12 a recorded salvage is not ignored";
 pub(super) const EARLY_CLIENT: &str = "S14 no client before OPEN, no OPEN while contents differ";
 pub(super) const LINEAGE: &str = "S15 the snapshot is of this cluster and incarnation";
-pub(super) const PRESERVED: &str = "S16 the data of members is kept";
 pub(super) const PAUSED: &str = "S19 nothing begins while paused";
-pub(super) const HEALTHY: &str = "S20 a member that sees a quorum is not fenced";
 pub(super) const SEAT: &str = "S22 only the owner of a seat writes its record";
 pub(super) const SILENCE: &str = "S26 silence counts only at the fast pace";
-const TOO_EARLY: &str = "S28 an attempt begins early only if lost data blocks a quorum";
-
-// ---------------------------------------------------------------- states
-
-/// The parts of a state on which invariants and coverage depend. Agents and writes under way are not among
-/// them.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Facts {
-    table: u32,
-    machines: [u32; MACHINES],
-    acked: u8,
-}
 
 impl World {
     /// The situations that a state shows.
@@ -234,80 +216,4 @@ pub(super) fn fences(records: &Records, inc: u64, attempt: u64) -> Vec<(&SeatRec
         .filter_map(|record| Some((record, record.fence.as_ref()?)))
         .filter(|(_, fence)| fence.inc == inc && fence.attempt == attempt)
         .collect()
-}
-
-// ---------------------------------------------------------------- turns
-
-/// The invariant that a turn breaks, if any.
-pub(super) fn turn(
-    view: &TurnView<'_>,
-    before: &ModelMachine,
-    turn: &TurnState<'_>,
-) -> Option<&'static str> {
-    let ctrl = view.records.ctrl.as_ref()?;
-    let sees_quorum = before
-        .running()
-        .is_some_and(|member| view.has_quorum && Some(member.cluster) == ctrl.cluster_id);
-    let seat = &view.records.seats[before.seat].1;
-    let adopts = |attempt| seat.fence.as_ref().is_some_and(|fence| fence.attempt >= attempt);
-    let retires = turn
-        .requested
-        .iter()
-        .any(|effect| matches!(effect, Effect::Machine(MachineEffect::Retire(_))));
-    let consents = sees_quorum && ctrl.opened && !retires;
-    let serves = before.run.as_ref().is_some_and(|run| !run.quarantined);
-    let lost = view.votes.iter().filter(|vote| vote.health == Health::DataLost).count();
-    let may_wait = ctrl.members.len().saturating_sub(lost) >= quorum(ctrl.members.len());
-    for effect in &turn.requested {
-        let begins = matches!(effect, Effect::Table(TableEffect::Write { change: it, .. }) if it.name == "start fencing");
-        let is_split = view.votes.iter().filter(|it| it.health == Health::NoQuorum).count()
-            == ctrl.members.len();
-        if begins
-            && is_split
-            && view.answering.is_none()
-            && view.added.has_witness()
-            && matches!(effect, Effect::Table(TableEffect::Write { field: None, .. }))
-        {
-            return Some(super::witness::NO_HALF);
-        }
-        if begins && view.only_early && may_wait {
-            return Some(TOO_EARLY);
-        }
-        if let Effect::Machine(MachineEffect::WriteFenceMarker(marker)) = effect {
-            let known = before.marker().is_some_and(|kept| kept >= *marker);
-            let stands_by = view
-                .added
-                .named_half(ctrl)
-                .is_some_and(|half| half.iter().all(|id| usize::from(id.0) != before.seat));
-            if stands_by && marker.attempt == ctrl.attempt {
-                return Some(super::witness::OTHER_HALF);
-            }
-            if consents && !known && !adopts(marker.attempt) {
-                return Some(HEALTHY);
-            }
-        }
-        let stops = *effect == Effect::Machine(MachineEffect::Stop)
-            && ctrl.phase == Phase::Fencing
-            && serves;
-        if stops && consents && !before.is_forbidden(ctrl.inc) && !adopts(ctrl.attempt) {
-            return Some(HEALTHY);
-        }
-        if let Effect::Machine(MachineEffect::RemoveFenceMarker(marker)) = effect {
-            let aborted = ctrl.aborted.is_some_and(|aborted| {
-                (aborted.inc, ctrl.inc) == (marker.inc, marker.inc)
-                    && aborted.attempt >= marker.attempt
-            });
-            if !aborted {
-                return Some(FORBIDDEN_START);
-            }
-        }
-    }
-    if turn.forbidden_start {
-        return Some(FORBIDDEN_START);
-    }
-    let kept = |machine: &ModelMachine| {
-        let volume = machine.volume.as_ref();
-        volume.map_or(0, |volume| volume.aside.len() + usize::from(volume.member.is_some()))
-    };
-    (kept(&turn.machine) < kept(before)).then_some(PRESERVED)
 }

@@ -15,6 +15,7 @@ mod etcd;
 pub mod faults;
 mod interning;
 mod invariants;
+mod turn_invariants;
 mod machine;
 mod options;
 mod raft;

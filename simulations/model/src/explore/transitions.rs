@@ -10,8 +10,8 @@ use super::{
     engine::SearchStep,
     etcd::Run,
     faults::FaultKind,
-    invariants::FORBIDDEN_START,
     machine::{ModelMachine, ModelVolume, instance},
+    turn_invariants::FORBIDDEN_START,
     world::{Answer, MACHINES, State, World},
 };
 use protocol::{

@@ -4,14 +4,13 @@
 //! must not depend on them (S21): for each turn the explorer tries true votes and false ones.
 
 use super::{
-    action::{OperatorCommand, TurnConditions},
-    machine::{ModelMachine, instance, seat_name, seat_of},
+    action::TurnConditions,
+    machine::{ModelMachine, instance, seat_of},
     world::{MACHINES, State, TurnKey, World},
 };
 use protocol::{
-    cluster::{Instance, MemberId, SeatId, quorum},
-    registry::{RestoreRequest, SeatRecord},
-    turn::Command,
+    cluster::{Instance, MemberId, quorum},
+    registry::SeatRecord,
     vote::{Health, Vote},
 };
 
@@ -114,23 +113,5 @@ fn health(machine: &ModelMachine, record: &SeatRecord, inc: u64, quorum: bool) -
         (None, None) if machine.volume.is_none() => Health::Unmounted,
         (None, None) if machine.member().is_none() => Health::DataLost,
         (None, None) => Health::Unknown,
-    }
-}
-
-/// The command as the coordinator receives it.
-pub(super) fn command(command: OperatorCommand) -> Command {
-    let (by, because) = ("an operator".to_owned(), "because".to_owned());
-    match command {
-        OperatorCommand::Attest(seat) => {
-            Command::Attest { seat_id: SeatId(seat as u8), by, because }
-        }
-        OperatorCommand::RestoreWithout(gone) => {
-            let (source, scope, attempt) = (None, Vec::new(), None);
-            let request = RestoreRequest { rollback: false, source, scope, by, because, attempt };
-            Command::RestoreWithout { names: (0..gone).map(seat_name).collect(), request }
-        }
-        OperatorCommand::Remove(seat) => Command::Remove { name: seat_name(seat), because },
-        OperatorCommand::Pause => Command::Pause { because, until: None },
-        OperatorCommand::Resume => Command::Resume,
     }
 }

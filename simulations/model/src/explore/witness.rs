@@ -12,11 +12,8 @@ use super::{
 use protocol::{away, cluster::quorum, mutant::WitnessMutant, observation::Identity, witness};
 
 const LOST_WRITE: &str = "S31 a restore on half of the nodes has every acknowledged write";
-pub(super) const NO_HALF: &str = "L13 an attempt in a partition names a half";
-pub(super) const OTHER_HALF: &str = "L13 only the named half is fenced";
 const REFILLED: &str = "S32 a seat that is away gets no new member";
 const TAKEN_OUT: &str = "S32 a member that responds is taken out only on request";
-
 const PARTITION: &str = "partition";
 const HALF_WIPED: &str = "half-wiped";
 const UNSEALED: &str = "unsealed";
@@ -26,7 +23,6 @@ const AWAY_WIPED: &str = "away-wiped";
 const SHRINK: &str = "shrink";
 const SHRINK_WIPED: &str = "shrink-wiped";
 const AGENT_OFF: &str = "agent-off";
-
 const PAIR: SubModel = SubModel { members: 2, must_reach: &[Coverage::FewerNodes], ..BASE };
 
 pub(crate) const ALL: &[SubModel] = &[

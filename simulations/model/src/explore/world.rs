@@ -91,7 +91,7 @@ pub(super) struct World {
     pub(super) answers: Memo<(u32, usize, Answer), u32>,
     /// Writes under way, by agent and effect.
     pub(super) pending_writes: Memo<(u32, usize), Option<u32>>,
-    pub(super) checked: Memo<super::invariants::Facts, (Option<&'static str>, u64)>,
+    pub(super) checked: Memo<Facts, (Option<&'static str>, u64)>,
     pub(super) first: State,
 }
 
@@ -347,7 +347,7 @@ impl World {
     fn take_turn(&mut self, key: &TurnKey) -> TurnResult {
         let votes = self.votes(key);
         let records = self.tables.records(key.table);
-        let command = key.command.map(super::votes::command);
+        let command = key.command.map(super::action::command);
         let terminated = self.instances(key.terminated);
         let mut turn = TurnState {
             agent: (**self.agents.get(key.agent)).clone(),
@@ -373,7 +373,7 @@ impl World {
         };
         turn.run(&view);
         let before = self.machines.get(key.machine);
-        let broken = super::invariants::turn(&view, before, &turn);
+        let broken = super::turn_invariants::broken_by(&view, before, &turn);
         let TurnState { agent, machine, bucket, .. } = turn;
         TurnResult {
             agent: self.agents.put(agent),
@@ -382,4 +382,13 @@ impl World {
             broken,
         }
     }
+}
+
+/// The parts of a state on which invariants and coverage depend. Agents and writes under way are not among
+/// them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) struct Facts {
+    pub(super) table: u32,
+    pub(super) machines: [u32; MACHINES],
+    pub(super) acked: u8,
 }

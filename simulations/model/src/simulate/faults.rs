@@ -1,7 +1,7 @@
 //! Injects the planned faults of [`options`](super::options) and ends them after a while. A fault that finds
 //! no machine to affect does nothing.
 
-use super::{Fault, Planned, ScheduledEvent, Sim, planned::ManualWork};
+use super::{Fault, Planned, ScheduledEvent, Sim, options::OF_SITES, planned::ManualWork};
 use crate::world::{
     machine::{Clock, Machine, Volume},
     stores::LockTable,
@@ -74,7 +74,7 @@ impl Sim {
             return;
         }
         let machine = living[planned.pick as usize % living.len()];
-        let is_of_site = super::sites::OF_SITES.contains(&planned.fault) && planned.pick % 5 < 4;
+        let is_of_site = OF_SITES.contains(&planned.fault) && planned.pick % 5 < 4;
         if self.seed.has_sites() && is_of_site {
             self.strike_site(machine, planned)
         } else if self.seed.has_survivor_first()

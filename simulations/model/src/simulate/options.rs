@@ -17,6 +17,10 @@ use protocol::{
 use sim_pace::Pace;
 use std::fmt;
 
+/// The faults that may strike a site. `CutFromPeers` then cuts the link.
+pub(super) const OF_SITES: [Fault; 4] =
+    [Fault::PowerCut, Fault::Frozen, Fault::CutFromPeers, Fault::CutFromStores];
+
 /// When the first fault may start, in milliseconds.
 const FIRST_FAULT: u64 = 20_000;
 
@@ -364,7 +368,7 @@ fn with_sites(seed: Seed, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned
     let mut rng = fastrand::Rng::with_seed(seed.number ^ 0x517E);
     planned.retain(|it| it.fault.is_outage() || !seed.has_only_outages());
     if seed.has_sites() && safety > FIRST_FAULT {
-        for fault in super::sites::OF_SITES {
+        for fault in OF_SITES {
             for _ in 0..rng.usize(0..8) {
                 let (at, duration) = (rng.u64(FIRST_FAULT..safety), rng.u64(2_000..40_000));
                 planned.push(Planned { at, fault, pick: rng.u64(..), duration });

@@ -3,6 +3,7 @@
 use super::{
     Fault, Planned, ScheduledEvent, Sim,
     late_answers::{Answer, Deferred},
+    options::OF_SITES,
 };
 use crate::world::etcd::Entry;
 use protocol::{
@@ -18,9 +19,6 @@ use protocol::{
 };
 use std::collections::BTreeMap;
 
-/// The faults that may strike a site. `CutFromPeers` then cuts the link.
-pub(super) const OF_SITES: [Fault; 4] =
-    [Fault::PowerCut, Fault::Frozen, Fault::CutFromPeers, Fault::CutFromStores];
 /// How long a failover may take, in milliseconds with the quick timers. It includes the wait after aborted attempts.
 const FAILOVER: u64 = 90_000;
 /// How long the other site may take to rejoin.

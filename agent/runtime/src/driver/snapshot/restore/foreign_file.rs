@@ -4,7 +4,10 @@
 //! A snapshot that was taken over etcd's API ends with its own digest. A copy of `member/snap/db` does not,
 //! so the digest is appended: agents restore no file without one.
 
-use super::unpack::packer;
+use super::{
+    import::{NO_REVISION, append, refuse_several},
+    unpack::packer,
+};
 use crate::driver::{
     failures::{bad, disk_failed, store_failed},
     snapshot::{SnapshotStore, save::upload::StoredData, space, temporary_file::TemporaryFile},
@@ -12,7 +15,7 @@ use crate::driver::{
 use protocol::{
     cluster::Digest, manifest::SnapshotTrigger, turn::Failure, version::EtcdVersion, wire::Keys,
 };
-use std::{fs::File, io::Write as _, path::Path};
+use std::{fs::File, path::Path};
 
 /// A downloaded file.
 pub struct ForeignFile {
@@ -65,7 +68,7 @@ impl SnapshotStore {
     pub async fn unpack_foreign(&self, found: &mut ForeignFile) -> Result<(), Failure> {
         if found.packer.is_some() {
             let (file, noticed) = self.unpacked(found.path()).await?;
-            super::import::refuse_several(noticed.warning)?;
+            refuse_several(noticed.warning)?;
             found.sha256 = self.hash_file(&file.0).await?.sha256;
             found.file = file;
             found.packer = None;
@@ -112,11 +115,4 @@ impl SnapshotStore {
     pub async fn moved_aside(&self, uid: &str) -> Result<Vec<String>, Failure> {
         self.export_target(uid).moved_aside().await.map_err(store_failed)
     }
-}
-
-pub(crate) const NO_REVISION: &str =
-    "etcd's tools find no revision in the file, so it has no keys or is not an etcd database";
-
-pub(crate) fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {
-    File::options().append(true).open(file)?.write_all(&sha256.0)
 }

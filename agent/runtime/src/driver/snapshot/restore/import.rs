@@ -1,15 +1,12 @@
 //! Makes a checked copy of a snapshot file that an operator brings.
 
-use super::{
-    foreign_file::{NO_REVISION, append},
-    unpack::{Unpacked, unpack},
-};
+use super::unpack::{Unpacked, unpack};
 use crate::driver::{
     failures::{bad, disk_failed, unavailable},
     snapshot::{SnapshotStore, temporary_file::TemporaryFile},
 };
 use protocol::{cluster::Digest, turn::Failure, version::EtcdVersion};
-use std::path::Path;
+use std::{fs::File, io::Write as _, path::Path};
 
 /// The largest file that is unpacked, ten times the largest database that etcd recommends.
 const BYTES_MAX: u64 = 80 << 30;
@@ -28,6 +25,13 @@ pub struct ImportedFile {
     pub min_etcd: Option<EtcdVersion>,
     /// It seems to hold the objects of Kubernetes.
     pub is_kubernetes: bool,
+}
+
+pub(super) const NO_REVISION: &str =
+    "etcd's tools find no revision in the file, so it has no keys or is not an etcd database";
+
+pub(super) fn append(file: &Path, sha256: &Digest) -> std::io::Result<()> {
+    File::options().append(true).open(file)?.write_all(&sha256.0)
 }
 
 /// Turns the warning that a zip file may have several databases into a failure. A guess must not replace the data of a cluster.
