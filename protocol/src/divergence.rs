@@ -21,10 +21,6 @@ use alloc::{format, string::String, vec::Vec};
 /// The value of `etcd_version` that marks a manifest of diverged data.
 pub const DIVERGED: &str = "diverged";
 
-/// The prefix of messages that ask the operator to choose a history. They have no reason code of their own, because the
-/// released `ReasonCode` is exhaustive.
-pub(crate) const HAS_DIVERGED: &str = "data has diverged from the cluster's history";
-
 /// The prefix of a restore request's source that names a node. Older agents take such a source for a missing manifest,
 /// and wait.
 const NODE: &str = "node:";

@@ -48,6 +48,7 @@ pub mod turn;
 pub mod divergence;
 pub mod start;
 pub mod reason;
+pub mod detail;
 pub mod away;
 pub mod witness;
 pub mod skew;

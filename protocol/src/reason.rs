@@ -2,6 +2,7 @@
 //! appear in the log, in `requorum status` and in `requorum explain`. `docs/reference/reason-codes.md` has a section
 //! for each code.
 
+use crate::detail::Detail;
 use alloc::{borrow::Cow, format};
 
 /// Why something is done or not done.
@@ -13,21 +14,19 @@ pub struct Reason {
     pub text: Cow<'static, str>,
 }
 
-const UNSAVED_BUNDLE: &str = "the control plane's bundle can't be saved";
-
 impl Reason {
     /// A reason with its sentence.
     pub fn new(code: ReasonCode, text: impl Into<Cow<'static, str>>) -> Self {
         Self { code, text: text.into() }
     }
 
-    /// That a node can't save its bundle. It shares its code with snapshots, because [`ReasonCode`] is exhaustive.
+    /// That a node can't save its bundle.
     pub fn unsaved_bundle(why: &str) -> Self {
-        Self::new(ReasonCode::SaveFailed, format!("{UNSAVED_BUNDLE}: {why}"))
+        Detail::UnsavedBundle.reason(why)
     }
 
     pub(crate) fn is_unsaved_snapshot(&self) -> bool {
-        self.code == ReasonCode::SaveFailed && !self.text.contains(UNSAVED_BUNDLE)
+        self.code == ReasonCode::SaveFailed && self.detail() != Some(Detail::UnsavedBundle)
     }
 
     /// The refusal of a command that names an unknown seat. Older commands recognize it by its text.

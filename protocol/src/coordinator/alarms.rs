@@ -17,6 +17,7 @@
 use crate::{
     cluster::{MemberId, member_id},
     coordinator::cluster_view::{ClusterView, Step},
+    detail::Detail,
     mutant::{self, Mutant},
     observation::{Alarm, AlarmKind, EtcdStatus},
     reason::ReasonCode,
@@ -36,9 +37,6 @@ pub struct RaisedAlarm {
     /// Whether only an operator can disarm it.
     pub by_hand: bool,
 }
-
-/// Begins the reason of an agent that disarms alarms. It has their code, but needs no operator.
-pub(crate) const DISARMS: &str = "disarms";
 
 /// For a CORRUPT alarm that came with the snapshot.
 const CAME_WITH_SNAPSHOT: &str = "the alarm was part of the snapshot that this incarnation was restored from, \
@@ -73,9 +71,12 @@ impl ClusterView<'_> {
             AlarmKind::NoSpace if !compared => "NOSPACE, because space is available again",
             AlarmKind::NoSpace | AlarmKind::Corrupt => "CORRUPT if all members have the same data",
         };
-        let text = alloc::format!("{DISARMS} {what}");
+
         let same_as = if compared { self.ctrl.peers_of(self.seat_id) } else { Vec::new() };
-        Step::act(EtcdEffect::Disarm { alarms: over, same_as }, ReasonCode::EtcdAlarm, text)
+        Some(Step::Do(
+            EtcdEffect::Disarm { alarms: over, same_as }.into(),
+            Detail::Disarming.reason(what),
+        ))
     }
 
     /// Whether the cause of an alarm is gone as far as this agent can tell. For CORRUPT, whether the members'

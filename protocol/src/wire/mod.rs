@@ -32,6 +32,7 @@ mod plan_v1;
 mod predecessor_v1;
 mod registry_v1;
 mod save_v1;
+mod sentences;
 mod slot_v1;
 mod stores_v1;
 mod table;

@@ -6,12 +6,13 @@
 use super::{cost::RequestReport, progress::ProgressDocument, storage::StorageReport};
 use protocol::{
     coordinator::BackupState,
+    detail::Detail,
     limits::{BECAUSE_MAX, VOTE_BYTES},
     manifest::Manifest,
     reason::{Reason, ReasonCode},
     turn::Explanation,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap as _};
 use serde_json::{Map, Value};
 
 const FIELD: &str = "report";
@@ -85,8 +86,8 @@ pub struct NextDocument {
     pub condition: Option<String>,
 }
 
-/// A reason why an agent acts or waits.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A reason why an agent acts or waits. Its JSON also has `detail`, if the reason has one.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct ReasonDocument {
     /// The reason code; `docs/reference/reason-codes.md` explains them.
     pub code: String,
@@ -95,6 +96,19 @@ pub struct ReasonDocument {
     /// It ends only if an operator helps.
     #[serde(default)]
     pub needs_operator: bool,
+}
+
+impl Serialize for ReasonDocument {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        object.serialize_entry("code", &self.code)?;
+        if let Some(detail) = Detail::parse(&self.code, &self.text) {
+            object.serialize_entry("detail", detail.name())?;
+        }
+        object.serialize_entry("text", &self.text)?;
+        object.serialize_entry("needs_operator", &self.needs_operator)?;
+        object.end()
+    }
 }
 
 impl From<&Reason> for ReasonDocument {

@@ -274,14 +274,14 @@ impl ClusterView<'_> {
     fn for_unknown_members(&self) -> impl Iterator<Item = OperatorAction> {
         let unattended = self
             .listed_unattended()
-            .map(|it| (ReasonCode::UnattendedMember, it.id.to_string(), &*it.peer_url));
+            .map(|it| (ReasonCode::UnattendedMember, it.id, it.peer_url.clone()));
         let added = self.unrecorded_voters();
-        let added = added.map(|(id, url)| (ReasonCode::MembershipDrift, id.into(), url));
+        let added = added.map(|(id, url)| (ReasonCode::MembershipDrift, id, url));
         unattended.chain(added).filter_map(|(code, id, url)| {
             let text = format!(
                 "etcd member {id} at {url} has no agent; start one there, or remove the member"
             );
-            let action = self.etcdctl(code, text, &["member", "remove", &id])?;
+            let action = self.etcdctl(code, text, &["member", "remove", &id.to_string()])?;
             Some(action.only_if(PreconditionKind::MemberUnwanted, None, "it is no longer needed"))
         })
     }

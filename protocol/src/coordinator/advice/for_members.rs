@@ -6,10 +6,8 @@ use super::{
 };
 use crate::{
     cluster::{Seat, SeatId},
-    coordinator::{
-        cluster_view::ClusterView, outlook::MemberState, policy::Mode,
-        replace::replacing::ATTESTED_STATE,
-    },
+    coordinator::{cluster_view::ClusterView, outlook::MemberState, policy::Mode},
+    detail::Detail,
     reason::ReasonCode,
     registry::{Phase, RestoreRequest},
     vote::{Health, Vote},
@@ -52,8 +50,10 @@ impl ClusterView<'_> {
         if self.is_attested_with_data(seat.id) && !self.quorum_is_proven() {
             return vec![look_for_writes(name)];
         }
-        let has_attested_state =
-            reports.reasons.iter().any(|(node, it)| node == name && it.text == ATTESTED_STATE);
+        let has_attested_state = reports
+            .reasons
+            .iter()
+            .any(|(node, it)| node == name && it.detail() == Some(Detail::AttestedState));
         if self.is_attested_away(seat.id) || has_attested_state {
             return vec![new_machine(name, "restart")];
         }

@@ -20,7 +20,7 @@ mod stalls;
 
 use crate::{
     coordinator::state::Coordinator,
-    divergence::HAS_DIVERGED,
+    detail::Detail,
     reason::{Reason, ReasonCode},
     time::{Moment, Span},
 };
@@ -57,10 +57,11 @@ impl Coordinator {
         actions.extend(view.cluster_actions(reports));
         actions.extend(others.into_iter().flat_map(for_member));
         actions.extend(view.for_missing_machines());
-        reported::add_remedies(&mut actions, &reports.reasons);
-        actions.extend(view.check_actions(reports));
         // The choices come from the records. Reports lag behind them, and may still ask for one that was made.
-        actions.retain(|action| !action.text.starts_with(HAS_DIVERGED));
+        let mut reasons = reports.reasons.clone();
+        reasons.retain(|(_, it)| it.detail() != Some(Detail::ChoiceNeeded));
+        reported::add_remedies(&mut actions, &reasons);
+        actions.extend(view.check_actions(reports));
         actions.extend(view.stall_actions(reports));
         actions.sort_by_key(OperatorAction::only_diagnoses);
         Advice { protection: view.protection(reports), actions }

@@ -5,7 +5,8 @@ use super::{
     backup::BackupState,
 };
 use crate::{
-    coordinator::{alarms::DISARMS, state::Coordinator},
+    coordinator::state::Coordinator,
+    detail::Detail,
     observation::LogState,
     reason::{EndedBy, Reason, ReasonCode, Remedy},
 };
@@ -41,9 +42,11 @@ impl AgentReports {
 /// Adds the command that each reason's code declares, unless there is a more specific action for that code.
 pub(super) fn add_remedies(actions: &mut Vec<OperatorAction>, reasons: &[(String, Reason)]) {
     let covered: Vec<ReasonCode> = actions.iter().map(|action| action.code).collect();
-    for (node, Reason { code, text }) in reasons.iter().filter(|it| !covered.contains(&it.1.code)) {
+    for (node, reason @ Reason { code, text }) in
+        reasons.iter().filter(|it| !covered.contains(&it.1.code))
+    {
         let EndedBy::Operator(remedy) = code.ended_by() else { continue };
-        if text.starts_with(DISARMS) {
+        if reason.detail() == Some(Detail::Disarming) {
             continue;
         }
         // Each node has its own credentials for etcd.

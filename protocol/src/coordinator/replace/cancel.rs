@@ -16,6 +16,7 @@ use crate::{
         operator::CommandResult,
         replace::compare_members::unrecorded,
     },
+    detail::Drift,
     mutant::{self, Mutant},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Operation, Stage},
@@ -75,7 +76,7 @@ impl ClusterView<'_> {
     /// the record. A learner that was promoted by hand meanwhile is recorded as a change made by hand.
     pub(crate) fn take_back(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
         self.remove_learner(at_seat).or_else(|| {
-            let drift = at_seat.map(unrecorded).or_else(|| self.ctrl.drift.clone());
+            let drift = Drift::encode(at_seat.map(unrecorded)).or_else(|| self.ctrl.drift.clone());
             let after = ClusterRecord { op: None, intent: None, drift, ..self.ctrl.clone() };
             self.write_operation(after, "the replacement is cancelled")
         })

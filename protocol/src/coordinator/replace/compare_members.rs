@@ -10,6 +10,7 @@ use crate::{
     closure::ids_of,
     cluster::{Member, MemberId, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
+    detail::Drift,
     fence,
     mutant::{self, Mutant},
     reason::ReasonCode,
@@ -228,17 +229,15 @@ impl ClusterView<'_> {
         let stays = members.iter().filter(|member| !moves(member.id));
         let gone = stays.filter(|member| !listed_as(member.id));
         let gone = gone.map(|member| self.unlisted(member));
-        let all: Vec<String> = unknown.chain(gone).collect();
-        (!all.is_empty()).then(|| all.join("; "))
+        Drift::encode(unknown.chain(gone))
     }
 
-    fn unlisted(&self, member: &Member) -> String {
-        alloc::format!("etcd no longer lists {} as {}", self.name(member.seat_id), member.id)
+    fn unlisted(&self, member: &Member) -> Drift {
+        Drift::Unlisted { name: self.name(member.seat_id), id: member.id }
     }
 
-    /// The entries of `ctrl.drift`. All releases store the differences only in these words.
-    fn differences(&self) -> impl Iterator<Item = &str> {
-        self.ctrl.drift.iter().flat_map(|drift| drift.split("; "))
+    fn differences(&self) -> impl Iterator<Item = Drift> {
+        self.ctrl.drift.iter().flat_map(|drift| Drift::parse(drift))
     }
 
     /// Whether a seat's voter was removed from etcd by hand.
@@ -247,10 +246,11 @@ impl ClusterView<'_> {
         member.is_some_and(|member| self.differences().any(|it| it == self.unlisted(member)))
     }
 
-    /// The id and the peer URL of each voter that [`unrecorded`] describes.
-    pub(crate) fn unrecorded_voters(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.differences().filter_map(|it| {
-            it.strip_prefix("etcd lists voter ")?.rsplit_once(", ")?.0.split_once(" at ")
+    /// The id and the peer URL of each voter that etcd lists and the records do not.
+    pub(crate) fn unrecorded_voters(&self) -> impl Iterator<Item = (MemberId, String)> {
+        self.differences().filter_map(|it| match it {
+            Drift::Unrecorded { id, peer_url } => Some((id, peer_url)),
+            Drift::Unlisted { .. } => None,
         })
     }
 
@@ -265,8 +265,6 @@ impl ClusterView<'_> {
     }
 }
 
-/// Describes a voter that etcd lists and the records do not.
-pub(crate) fn unrecorded(member: &ListedMember) -> String {
-    let (id, url) = (member.id, &member.peer_url);
-    alloc::format!("etcd lists voter {id} at {url}, which is not on record")
+pub(super) fn unrecorded(member: &ListedMember) -> Drift {
+    Drift::Unrecorded { id: member.id, peer_url: member.peer_url.clone() }
 }

@@ -9,6 +9,7 @@ use crate::{
     boot, change,
     cluster::{Member, MemberId, Seat, SeatId},
     coordinator::cluster_view::{ANOTHERS_VOTER, ClusterView, Step},
+    detail::Detail,
     mutant::{self, Mutant, WitnessMutant},
     observation::{LogState, MemberHost},
     reason::{Reason, ReasonCode},
@@ -20,9 +21,6 @@ use crate::{
     vote::Health,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
-
-pub(crate) const ATTESTED_STATE: &str = "this node still has the state of a machine that was attested to be gone: \
-    stop its agent, move the contents of its state and data directories aside, and start the agent again";
 
 impl ClusterView<'_> {
     /// Replaces a learner that can't be promoted: it has no usable log, its machine is gone, or its etcd does not
@@ -506,7 +504,7 @@ impl ClusterView<'_> {
         if self.observation.persistent_state.retired >= self.ctrl.inc
             && !self.this_machine_is_attested()
         {
-            return Step::wait(ReasonCode::SettingsConflict, ATTESTED_STATE);
+            return Some(Step::Wait(Detail::AttestedState.reason("")));
         }
         self.conflict_here().or_else(|| self.await_own_url())
     }

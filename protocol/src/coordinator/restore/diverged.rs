@@ -8,7 +8,8 @@ use crate::{
         cluster_view::{ClusterView, Step},
         outlook::MemberState,
     },
-    divergence::{DIVERGED, HAS_DIVERGED, named_node},
+    detail::Detail,
+    divergence::{DIVERGED, named_node},
     plan::loss_text,
     reason::{Reason, ReasonCode},
     registry::{
@@ -87,12 +88,11 @@ impl<'a> ClusterView<'a> {
     /// Why no restore may begin, be committed or open.
     pub(crate) fn why_choice_is_needed(&self) -> Option<Reason> {
         self.diverged_seats().find(|(_, it)| !self.is_chosen(it))?;
-        let text = format!(
-            "{HAS_DIVERGED} on {}, so nothing is restored until you choose what to keep; `requorum status` \
-             shows the commands",
+        let rest = format!(
+            "{}, so nothing is restored until you choose what to keep; `requorum status` shows the commands",
             self.describe_diverged()?
         );
-        Some(Reason::new(ReasonCode::Foreign, text))
+        Some(Detail::ChoiceNeeded.reason(&rest))
     }
 
     /// Keeps a prepared restore, which opens before any etcd runs, from beginning a second history.

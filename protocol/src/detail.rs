@@ -1,0 +1,28 @@
+//! What the sentences in records and reports mean, where code depends on that. Older agents write and read only the
+//! sentences, so the words are a stored format: `wire/sentences.rs` alone knows them.
+
+use crate::cluster::MemberId;
+use alloc::string::String;
+
+/// A cause that shares its [`ReasonCode`](crate::reason::ReasonCode) with others, and needs other advice than they do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Detail {
+    /// It is the control plane's bundle that can't be saved, and not a snapshot.
+    UnsavedBundle,
+    /// The node still has the state of a machine that was attested to be gone.
+    AttestedState,
+    /// The agent disarms an alarm, so no operator is needed.
+    Disarming,
+    /// Data has diverged, and an operator must choose what to keep.
+    ChoiceNeeded,
+}
+
+/// One difference between etcd's voters and the recorded ones.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Drift {
+    /// etcd lists a voter that is not on record.
+    Unrecorded { id: MemberId, peer_url: String },
+    /// etcd no longer lists the voter of the seat with this name.
+    Unlisted { name: String, id: MemberId },
+}
