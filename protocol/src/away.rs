@@ -8,10 +8,7 @@ use crate::{
     cluster::SeatId,
     observation::Identity,
     reason::{Reason, ReasonCode},
-    registry::{
-        Change, ClusterRecord, Records,
-        added::{AddedFields, FieldChange, Witness},
-    },
+    registry::{AddedFields, Change, ClusterRecord, FieldChange, Records, Witness},
     witness::switch,
 };
 use alloc::format;

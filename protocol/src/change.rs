@@ -16,9 +16,9 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     registry::{
-        Change, ClusterRecord, Guard, Lease, ObjectRef, Owner, Phase, Predecessor, Question,
-        RecordChange, Records, Row, Salvage, Saver, Scalar, SeatRecord, UnattendedMember,
-        WaitingFor, added::Listing,
+        Change, ClusterRecord, Guard, Lease, Listing, ObjectRef, Owner, Phase, Predecessor,
+        Question, RecordChange, Records, Row, Salvage, Saver, Scalar, SeatRecord, UnattendedMember,
+        WaitingFor,
     },
 };
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};

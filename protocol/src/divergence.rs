@@ -1,7 +1,7 @@
 //! Decides whether a node's data has left the cluster's history (`docs/protocol/diverged-data.md#diverged-data`). The coordinator,
 //! the gate and `setup` ask the same rule.
 
-pub use crate::registry::added::{Diverged, OtherDataDir};
+pub use crate::registry::{Diverged, OtherDataDir};
 use crate::{
     boot::StartDecision,
     change,
@@ -11,8 +11,8 @@ use crate::{
     observation::{EtcdStatus, MemberData, MemberHost},
     provenance::{LogSamples, Origin, Provenance},
     registry::{
-        Change, ClusterRecord, Records,
-        added::{AddedFields, Cause, DivergedData, FieldChange, RecordedOrigin},
+        AddedFields, Cause, Change, ClusterRecord, DivergedData, FieldChange, RecordedOrigin,
+        Records,
     },
     snapshot_checks,
 };

@@ -4,14 +4,19 @@
 //! The coordinator reads them as [`Records`] and asks for changes as [`Change`], which carries the new record
 //! and the condition under which it may be written (`docs/protocol/records.md#records`).
 
-pub mod added;
 pub mod adoption;
+mod attributes;
 mod conditional;
+mod diverged;
+mod local_salvage;
 mod membership;
 mod predecessor;
 mod question;
 mod records;
+mod witness;
 
+#[allow(deprecated)]
+pub use crate::compat::added;
 pub use crate::plan::{ObjectRef, RestoreSource};
 use crate::{
     cluster::{ClusterId, Digest, Instance, Member, MemberId, Nonce, Seat, SeatId},
@@ -24,11 +29,17 @@ use crate::{
 };
 pub use adoption::Adoption;
 use alloc::{boxed::Box, string::String, vec::Vec};
+pub use attributes::{AddedFields, FieldChange};
+pub(crate) use attributes::{Confirmation, Field, Listing};
 pub use conditional::{Change, Guard, RecordChange, Row, Scalar, WriteOutcome};
+pub(crate) use diverged::{Cause, DivergedData, RecordedOrigin};
+pub use diverged::{Diverged, OtherDataDir};
+pub(crate) use local_salvage::{LocalSalvage, SkippedSave, Upload};
 pub(crate) use membership::seat_numbers;
 pub use predecessor::{Predecessor, Survivor};
 pub use question::{Proposal, Question};
 pub use records::{Records, Saver};
+pub(crate) use witness::{NamedHalf, Witness};
 
 /// What the cluster is doing (`docs/protocol.md#phases`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

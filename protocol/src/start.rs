@@ -12,10 +12,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{EtcdStatus, LogState, MemberData, PersistentState},
     provenance::{PeerCheck, Provenance},
-    registry::{
-        Change, Records,
-        added::{AddedFields, FieldChange},
-    },
+    registry::{AddedFields, Change, FieldChange, Records},
     turn::StartEtcd,
 };
 use alloc::{boxed::Box, format, string::String, vec::Vec};

@@ -8,10 +8,7 @@ use crate::{
     lock::LockKind,
     pace::AgentPace,
     reason::{Reason, ReasonCode},
-    registry::{
-        Change, ClusterRecord, Phase,
-        added::{AddedFields, Field, FieldChange, Witness},
-    },
+    registry::{AddedFields, Change, ClusterRecord, Field, FieldChange, Phase, Witness},
 };
 use alloc::{
     collections::{BTreeMap, BTreeSet},

@@ -8,9 +8,8 @@ pub use agent_runtime::commands::stores::store_problem;
 use crate::{
     bundle::saving::BundleSaver,
     config::{
-        Settings, SourcedValues,
-        added::{rehearsal_interval, survivor_first},
-        boot_id,
+        Settings, SourcedValues, boot_id,
+        restores::{rehearsal_interval, survivor_first},
     },
     driver::{
         Executor, NodeConfig, Ports,

@@ -10,7 +10,7 @@ use super::{
     waking::wake_agents,
 };
 use crate::{
-    config::added::rehearsal_interval,
+    config::restores::rehearsal_interval,
     driver::{
         Executor,
         background::with_probes,

@@ -19,7 +19,7 @@ use agent_runtime::commands::stores;
 use protocol::{
     boot::StartDecision,
     observation::{MemberData, PersistentState},
-    registry::{Records, added::AddedFields},
+    registry::{AddedFields, Records},
     restart::RestartMeans,
     start::{self, StartFacts, Starter, Table},
 };

@@ -25,7 +25,7 @@ mod tools;
 mod spelling;
 mod operating;
 pub(crate) mod snapshots;
-pub(crate) mod added;
+pub(crate) mod restores;
 
 use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};

@@ -4,8 +4,8 @@
 //! Passwords are not shown.
 
 use super::{
-    added::{rehearsal_interval, survivor_first},
     etcd_tls::USER,
+    restores::{rehearsal_interval, survivor_first},
     snapshots::REHEARSAL_INTERVAL,
     table::{self, SETTINGS, Secret},
 };

@@ -4,8 +4,8 @@ use super::{number, text};
 use crate::{
     cluster::SeatId,
     registry::{
-        Change, ClusterRecord, Guard, RecordChange, Records, Row,
-        added::{AddedFields, Diverged, Field, FieldChange, RecordedOrigin},
+        AddedFields, Change, ClusterRecord, Diverged, Field, FieldChange, Guard, RecordChange,
+        RecordedOrigin, Records, Row,
     },
 };
 use alloc::{boxed::Box, format, vec, vec::Vec};

@@ -13,7 +13,7 @@ use crate::{
     turn::{self, CommandReply, DataHistory, Lane, Ticket},
 };
 #[cfg(debug_assertions)]
-use crate::{observation::NodeObservation, registry::added::AddedFields, turn::Command};
+use crate::{observation::NodeObservation, registry::AddedFields, turn::Command};
 use alloc::{sync::Arc, vec::Vec};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,7 +93,9 @@ impl Coordinator {
             (Outcome::Records(it), Some(Reading::Fields(added))) => {
                 turn::Outcome::Records(it, added)
             }
-            (Outcome::Records(it), _) => turn::Outcome::Records(it, Arc::clone(&self.known.added)),
+            (Outcome::Records(it), _) => {
+                turn::Outcome::Records(it, Arc::clone(&self.known.attributes))
+            }
             (Outcome::Observed(it), Some(Reading::Provenance(found))) => {
                 turn::Outcome::Observed(it, Some(DataHistory::Provenance(found)))
             }

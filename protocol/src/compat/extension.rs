@@ -5,10 +5,7 @@ use crate::{
     checks::{CheckInput, CheckReport},
     manifest::Manifest,
     provenance::{PeerCheck, Provenance},
-    registry::{
-        ObjectRef,
-        added::{AddedFields, FieldChange, OtherDataDir},
-    },
+    registry::{AddedFields, FieldChange, ObjectRef, OtherDataDir},
 };
 use alloc::{boxed::Box, sync::Arc};
 

@@ -7,6 +7,7 @@
 #![allow(deprecated)]
 #![expect(missing_docs, reason = "see the items of the same names")]
 
+pub mod added;
 pub mod effect;
 pub mod event;
 pub mod extension;

@@ -7,10 +7,7 @@ use crate::{
     divergence::SeatHistory,
     observation::Identity,
     reason::Reason,
-    registry::{
-        Change, ClusterRecord, Records,
-        added::{AddedFields, Diverged, FieldChange},
-    },
+    registry::{AddedFields, Change, ClusterRecord, Diverged, FieldChange, Records},
     witness,
 };
 use alloc::string::String;

@@ -13,10 +13,7 @@ use crate::{
     pace::AgentPace,
     plan::Plan,
     reason::{Reason, ReasonCode},
-    registry::{
-        ClusterRecord, Owner, Records, SeatRecord,
-        added::{AddedFields, Diverged},
-    },
+    registry::{AddedFields, ClusterRecord, Diverged, Owner, Records, SeatRecord},
     time::Moment,
     turn::Effect,
     vote::Health,
@@ -71,7 +68,7 @@ pub(crate) struct ClusterView<'a> {
 
 impl<'a> ClusterView<'a> {
     pub(crate) fn timers(&self) -> &'a Timers {
-        let is_short = self.added().has_witness() && self.policy().confirms_early;
+        let is_short = self.attributes().has_witness() && self.policy().confirms_early;
         if is_short { &self.core.witness_timers } else { &self.core.policy.timers }
     }
 
@@ -79,8 +76,8 @@ impl<'a> ClusterView<'a> {
         &self.core.policy
     }
 
-    pub(crate) fn added(&self) -> &'a AddedFields {
-        &self.core.known.added
+    pub(crate) fn attributes(&self) -> &'a AddedFields {
+        &self.core.known.attributes
     }
 
     pub(crate) fn data(&self) -> &'a MemberData {

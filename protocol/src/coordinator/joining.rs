@@ -15,7 +15,7 @@ use crate::{
     limits::SLOTS_MAX,
     observation::LogState,
     reason::{Reason, ReasonCode},
-    registry::{ClusterRecord, added::OtherDataDir},
+    registry::{ClusterRecord, OtherDataDir},
     turn::TableEffect,
 };
 use alloc::{format, string::String, vec::Vec};

@@ -438,7 +438,7 @@ impl ClusterView<'_> {
         }
         if failing.is_empty() {
             if let Some(seats) =
-                self.about_seats(|id| self.added().is_away(id).then_some("it is away"))
+                self.about_seats(|id| self.attributes().is_away(id).then_some("it is away"))
             {
                 return Step::wait(
                     ReasonCode::Degraded,

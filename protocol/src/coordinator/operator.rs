@@ -22,8 +22,8 @@ use crate::{
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{
-        Attestation, Change, ClusterRecord, Phase, RestoreRequest, Row,
-        added::{Confirmation, Field, FieldChange},
+        Attestation, Change, ClusterRecord, Confirmation, Field, FieldChange, Phase,
+        RestoreRequest, Row,
         adoption::{self, Adoption},
     },
     source,

@@ -238,7 +238,7 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn member_state(&self, seat_id: SeatId) -> MemberState {
-        let is_out = self.added().is_away_on_request(seat_id) && !self.ctrl.is_member(seat_id);
+        let is_out = self.attributes().is_away_on_request(seat_id) && !self.ctrl.is_member(seat_id);
         if is_out && !self.is_vacant(seat_id) {
             MemberState::Stopped
         } else {

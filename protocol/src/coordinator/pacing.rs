@@ -130,7 +130,7 @@ impl Coordinator {
             None => "records that all running agents are at the fast pace".into(),
         };
         Step::act(
-            TableEffect::write_with(change::pace(ctrl, next), known.added.kept_layout()),
+            TableEffect::write_with(change::pace(ctrl, next), known.attributes.kept_layout()),
             ReasonCode::Pace,
             text,
         )
@@ -175,7 +175,7 @@ impl ClusterView<'_> {
         let poll = poll.min(self.timers().longest_slow_poll()).max(self.timers().poll);
         let change = change::pace(self.ctrl, AgentPace::Slow(poll));
         Step::act(
-            TableEffect::write_with(change, self.added().kept_layout()),
+            TableEffect::write_with(change, self.attributes().kept_layout()),
             ReasonCode::Pace,
             "the cluster is healthy, so the agents switch to the slow pace",
         )

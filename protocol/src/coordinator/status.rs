@@ -149,7 +149,10 @@ impl Coordinator {
     pub fn has_set_history_aside(&self, now: Moment) -> bool {
         self.last_view(now).is_ok_and(|view| {
             let ended = view.ctrl.predecessor().map_or(0..0, |it| it.inc..view.ctrl.inc);
-            view.added().diverged.values().any(|it| ended.contains(&it.inc) && it.saved.is_some())
+            view.attributes()
+                .diverged
+                .values()
+                .any(|it| ended.contains(&it.inc) && it.saved.is_some())
         })
     }
 

@@ -12,7 +12,7 @@ use crate::{
     pack::{self, ExtendedChain},
     plan::Plan,
     provenance::PeerCheck,
-    registry::{Adoption, Change, ObjectRef, RestoreSource, added::FieldChange},
+    registry::{Adoption, Change, FieldChange, ObjectRef, RestoreSource},
     vote::Vote,
 };
 use alloc::{boxed::Box, string::String, vec::Vec};

@@ -11,10 +11,7 @@ use crate::{
     observation::{InstanceState, LogSummary, NodeObservation},
     plan::Plan,
     provenance::Provenance,
-    registry::{
-        ObjectRef, Records, WriteOutcome,
-        added::{AddedFields, OtherDataDir},
-    },
+    registry::{AddedFields, ObjectRef, OtherDataDir, Records, WriteOutcome},
     time::{Moment, Span},
     version::EtcdVersion,
     vote::Vote,

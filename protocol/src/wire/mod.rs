@@ -17,7 +17,7 @@
 //! Numbers are whole and between 0 and 2^63-1, because etcd's are int64. So two of them can be added in 64
 //! bits. Optional fields without a value are left out; `null` is never written.
 
-mod added_v1;
+mod attributes_v1;
 mod checks_v1;
 mod cluster_v1;
 mod ctrl_v1;
@@ -38,8 +38,8 @@ mod stores_v1;
 mod table;
 mod vote_v1;
 
-pub use added_v1::parse_added;
 use alloc::{borrow::Cow, string::String, vec::Vec};
+pub use attributes_v1::parse_added;
 pub use checks_v1::{parse_checks, with_checks};
 pub use cluster_v1::{ClusterFile, encode_cluster, is_later_cluster, parse_cluster};
 use core::fmt;

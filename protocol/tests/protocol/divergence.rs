@@ -6,7 +6,7 @@ use protocol::{
     example,
     observation::{LogState, MemberData, MemberHost},
     provenance::{Origin, Provenance},
-    registry::{ClusterRecord, Records, SeatRecord, added::AddedFields},
+    registry::{AddedFields, ClusterRecord, Records, SeatRecord},
 };
 
 #[test]

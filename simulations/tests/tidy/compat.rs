@@ -30,7 +30,7 @@ fn other_code_only_exports_compat() {
             |line: &str| line.trim_start().starts_with('#') && line.contains("allow(deprecated");
         let exports = |line: &str| line.starts_with("pub use ") && line.contains("compat::");
         let is_released = |path: &String| {
-            ["effect", "event", "extension"]
+            ["effect", "event", "extension", "registry::added"]
                 .iter()
                 .any(|it| path.starts_with(&format!("protocol::{it}::")))
         };

@@ -11,7 +11,7 @@ use crate::{
 use futures_util::future::BoxFuture;
 use protocol::{
     manifest::Manifest,
-    registry::{ClusterRecord, Records, RestoreSource, added::AddedFields},
+    registry::{AddedFields, ClusterRecord, Records, RestoreSource},
     snapshot_checks, source,
     turn::{DataEffect, Effect, Outcome},
     version::EtcdVersion,

@@ -11,10 +11,7 @@ use protocol::{
     cluster::Digest,
     limits::PLAN_BYTES,
     plan::Plan,
-    registry::{
-        Change, ClusterRecord, ObjectRef, Records, WriteOutcome,
-        added::{AddedFields, FieldChange},
-    },
+    registry::{AddedFields, Change, ClusterRecord, FieldChange, ObjectRef, Records, WriteOutcome},
     turn::{DataEffect, Effect, Failure, FailureKind, Outcome, TableEffect},
     vote::Vote,
     wire::{Keys, parse_plan},

@@ -9,7 +9,7 @@ use crate::{
 use protocol::{
     away,
     observation::{Identity, TableState},
-    registry::{Change, ClusterRecord, added::FieldChange},
+    registry::{Change, ClusterRecord, FieldChange},
     witness,
 };
 

@@ -12,10 +12,7 @@ use protocol::{
     limits::{CLUSTER_BYTES, PLAN_BYTES},
     lock::LockKind,
     observation::TableState,
-    registry::{
-        Change, ClusterRecord, Records, Row,
-        added::{AddedFields, FieldChange},
-    },
+    registry::{AddedFields, Change, ClusterRecord, FieldChange, Records, Row},
     turn::{Failure, NewCluster, Outcome},
     wire::{
         ClusterFile, Keys, changed, encode_cluster, is_later_cluster, is_record_of, parse_added,

@@ -6,7 +6,7 @@ use crate::{
     coordinator::cluster_view::ClusterView,
     manifest::Manifest,
     reason::ReasonCode,
-    registry::added::{Cause, Diverged, OtherDataDir},
+    registry::{Cause, Diverged, OtherDataDir},
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};

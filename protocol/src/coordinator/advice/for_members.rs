@@ -26,7 +26,7 @@ impl ClusterView<'_> {
         reports: &AgentReports,
     ) -> Vec<OperatorAction> {
         let name = &seat.name;
-        if self.added().is_away_on_request(seat.id)
+        if self.attributes().is_away_on_request(seat.id)
             && self.quorum_is_proven()
             && !self.is_vacant(seat.id)
         {

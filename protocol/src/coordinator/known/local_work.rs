@@ -3,7 +3,7 @@
 use crate::{
     cluster::Digest,
     manifest::Manifest,
-    registry::added::Upload,
+    registry::Upload,
     time::Moment,
     turn::{DataEffect, DraftEffect, Effect},
 };

@@ -24,8 +24,8 @@ use crate::{
     provenance::Provenance,
     received_votes::ReceivedVotes,
     registry::{
-        ApprovalReason, Change, ClusterRecord, RecordChange, Records, WaitingFor, WriteOutcome,
-        added::{AddedFields, Upload},
+        AddedFields, ApprovalReason, Change, ClusterRecord, RecordChange, Records, Upload,
+        WaitingFor, WriteOutcome,
     },
     snapshot_checks,
     time::Moment,
@@ -52,7 +52,7 @@ pub(crate) struct VolatileState {
     pub(crate) asked: LastAsked,
     pub(crate) table: LastRead,
     /// The attributes that the record types lack, from the same read as `table`.
-    pub(crate) added: Arc<AddedFields>,
+    pub(crate) attributes: Arc<AddedFields>,
     pub(crate) since: RecordAges,
     /// Since when there is no view to act on.
     pub(crate) blind_since: Option<Moment>,
@@ -126,14 +126,15 @@ impl VolatileState {
         }
     }
 
-    fn take_added(&mut self, added: Arc<AddedFields>) {
-        if let Some(before) = self.added.local_salvage().filter(|_| self.added.local != added.local)
+    fn take_attributes(&mut self, added: Arc<AddedFields>) {
+        if let Some(before) =
+            self.attributes.local_salvage().filter(|_| self.attributes.local != added.local)
         {
             // It may be in the bucket now.
             self.snapshots.bad.retain(|(_, it)| *it != before.sha256);
             (self.snapshots.catalogue, self.snapshots.ended) = (None, None);
         }
-        self.added = added;
+        self.attributes = added;
     }
 
     /// Records the outcome of work on a local salvage. Returns false if it is left to the rules for its effect.
@@ -199,7 +200,7 @@ impl VolatileState {
                 self.table.must_read = true;
             }
             (_, Outcome::Records(records, added)) => {
-                self.take_added(added);
+                self.take_attributes(added);
                 self.read(now, asked, records, timers);
             }
             (Effect::Table(TableEffect::Write { change, .. }), Outcome::Written(written)) => {

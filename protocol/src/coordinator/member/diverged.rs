@@ -11,10 +11,7 @@ use crate::{
     observation::LogState,
     provenance::{Origin, Provenance},
     reason::ReasonCode,
-    registry::{
-        Phase,
-        added::{Cause, Diverged, DivergedData, RecordedOrigin},
-    },
+    registry::{Cause, Diverged, DivergedData, Phase, RecordedOrigin},
     source,
     turn::{DataEffect, MachineEffect, TableEffect},
 };
@@ -25,7 +22,7 @@ impl<'a> ClusterView<'a> {
         SeatHistory {
             ctrl: self.ctrl,
             records: self.records,
-            added: self.added(),
+            added: self.attributes(),
             seat_id: self.seat_id,
         }
     }
@@ -69,7 +66,7 @@ impl<'a> ClusterView<'a> {
             // The other directory may only be unmounted, so an operator has to give it up.
             if is_deleted && recorded.data.missing.is_some() {
                 recorded.data.members.clear();
-                return (!self.added().is_confirmed(&recorded)).then_some(recorded);
+                return (!self.attributes().is_confirmed(&recorded)).then_some(recorded);
             }
             return (!is_deleted).then_some(recorded);
         };
@@ -188,7 +185,7 @@ impl<'a> ClusterView<'a> {
 
     /// This machine's part of the restore or the replacement that an operator has chosen.
     fn set_aside(&self, diverged: &Diverged) -> Option<Step> {
-        if self.pause().is_some() || !self.added().is_confirmed(diverged) {
+        if self.pause().is_some() || !self.attributes().is_confirmed(diverged) {
             return None;
         }
         let saved = diverged.saved.as_ref().filter(|(attempt, _)| *attempt == self.ctrl.attempt);
@@ -251,7 +248,8 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         // Older copies have a recorded origin. This member may be one of them, which it finds out only while it runs.
-        let is_new = |origin| self.added().origins.values().all(|it| it.digest != Some(origin));
+        let is_new =
+            |origin| self.attributes().origins.values().all(|it| it.digest != Some(origin));
         let history = self.history();
         let serves = history
             .other_logs()

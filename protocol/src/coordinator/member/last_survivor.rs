@@ -7,7 +7,7 @@ use crate::{
     manifest::{Manifest, SnapshotTrigger},
     mutant::DivergenceMutant,
     provenance::Provenance,
-    registry::added::Cause,
+    registry::Cause,
     time::{Moment, Span},
     vote::Health,
 };

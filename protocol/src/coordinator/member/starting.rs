@@ -54,7 +54,7 @@ impl Coordinator {
             other_dir: known.other_data_dir.as_ref(),
             name: &self.me.name,
             configured: &self.policy.seats,
-            table: records.map_or(Table::Unread, |(_, it)| Table::Read(it, &known.added)),
+            table: records.map_or(Table::Unread, |(_, it)| Table::Read(it, &known.attributes)),
             had_quorum: known
                 .etcd
                 .reached

@@ -86,7 +86,8 @@ impl ClusterView<'_> {
 
     fn is_gone_with(&self, machine: &Instance, trust: CloudTrust) -> bool {
         let history = &self.core.known.instance_history;
-        let was_listed = self.added().why_not_gone_if_unlisted(machine, history.scope()).is_none();
+        let was_listed =
+            self.attributes().why_not_gone_if_unlisted(machine, history.scope()).is_none();
         let trust = if was_listed { trust } else { trust.min(CloudTrust::Terminated) };
         history.is_gone(machine, self.now, trust)
     }

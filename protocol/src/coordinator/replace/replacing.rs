@@ -131,7 +131,7 @@ impl ClusterView<'_> {
         let candidates = || self.candidates();
         let next = candidates().find(|candidate| self.has_room(candidate, listed));
         let Candidate { seat_id, removed, because } = next.or_else(|| candidates().next())?;
-        let (does, done) = if self.added().is_away(seat_id) {
+        let (does, done) = if self.attributes().is_away(seat_id) {
             ("takes out", "taken out")
         } else {
             ("replaces", "replaced")
@@ -259,7 +259,7 @@ impl ClusterView<'_> {
         if op.stage == Stage::Leaving {
             return self.finish_removal(op, listed);
         }
-        if self.added().is_away(op.seat_id) {
+        if self.attributes().is_away(op.seat_id) {
             return self.finish_departure(op);
         }
         let members = self.others(op).collect();

@@ -189,7 +189,7 @@ impl ClusterView<'_> {
 
     /// The revision and loss that `restore --without` showed the operator for the restore in progress.
     fn shown_restore(&self) -> Option<Proposal> {
-        let confirmed = self.added().confirmed.as_ref()?;
+        let confirmed = self.attributes().confirmed.as_ref()?;
         let is_under_way = !self.ctrl.opened || self.ctrl.request.is_some();
         confirmed.proposal.filter(|_| {
             is_under_way && self.served_last().is_some_and(|(inc, _)| inc == confirmed.inc)

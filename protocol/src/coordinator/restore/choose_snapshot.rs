@@ -444,7 +444,7 @@ impl ClusterView<'_> {
             let unknown = self.describe_unknown_loss(&plan.source);
             let text = unknown.into_iter().fold(text, |text, more| text + "; " + &more);
             let commit = change::commit(self.ctrl, self.records, plan, pin, &counted);
-            let commit = change::unless_diverged_since(commit, self.ctrl, self.added());
+            let commit = change::unless_diverged_since(commit, self.ctrl, self.attributes());
             return Step::act(
                 TableEffect::write_with(
                     change::with_predecessor(commit, self.predecessor_of(plan, standing)),

@@ -14,7 +14,7 @@ use crate::{
     limits::REVISION_END,
     plan::loss_text,
     reason::{Reason, ReasonCode},
-    registry::{ClusterRecord, Phase, Proposal, RestoreRequest, added::Upload},
+    registry::{ClusterRecord, Phase, Proposal, RestoreRequest, Upload},
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};

@@ -57,7 +57,8 @@ impl ClusterView<'_> {
         let (healthy, others): (Vec<_>, Vec<_>) =
             seats.partition(|id| ctrl.is_member(*id) && self.is_healthy(*id));
         let ([_, _], &[third]) = (&healthy[..], &others[..]) else { return None };
-        (is_allowed && self.vote(third).is_none() && !self.added().is_away(third)).then_some(third)
+        (is_allowed && self.vote(third).is_none() && !self.attributes().is_away(third))
+            .then_some(third)
     }
 
     /// Rule 8. The healthy peer must answer, which shows that this agent's requests get through at all.
@@ -90,12 +91,15 @@ impl ClusterView<'_> {
     }
 
     fn stays(&self, seat_id: SeatId) -> bool {
-        self.ctrl.is_member(seat_id) && self.is_healthy(seat_id) && !self.added().is_away(seat_id)
+        self.ctrl.is_member(seat_id)
+            && self.is_healthy(seat_id)
+            && !self.attributes().is_away(seat_id)
     }
 
     /// Whether a seat is away, and a voter that stays can remove its member.
     pub(crate) fn is_departing(&self, seat_id: SeatId) -> bool {
-        self.added().is_away(seat_id) && self.ctrl.members.iter().any(|it| self.stays(it.seat_id))
+        self.attributes().is_away(seat_id)
+            && self.ctrl.members.iter().any(|it| self.stays(it.seat_id))
     }
 
     /// Rule 9: a removal can't be cancelled, so it must not begin on the last vote of a machine that has just failed.
@@ -109,7 +113,7 @@ impl ClusterView<'_> {
         let late = others
             .filter(|id| ![leaving, self.seat_id].contains(id) && self.is_healthy(*id))
             .find(is_old);
-        let name = self.name(late.filter(|_| self.added().is_away_on_request(leaving))?);
+        let name = self.name(late.filter(|_| self.attributes().is_away_on_request(leaving))?);
         Step::wait(
             ReasonCode::Replacing,
             format!("waits for a new vote of {name} before a member is taken out"),
@@ -120,7 +124,7 @@ impl ClusterView<'_> {
     pub(crate) fn call_off_if_away(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let is_promoted = listed.iter().any(|it| Some(it.id) == op.added && !it.learner);
         let is_adding = op.stage == Stage::Removed || (op.stage.may_start() && !is_promoted);
-        (is_adding && self.added().is_away(op.seat_id)).then_some(())?;
+        (is_adding && self.attributes().is_away(op.seat_id)).then_some(())?;
         let text = format!("cancels the new member of {}, which is away", self.name(op.seat_id));
         self.write_operation(self.called_off(op), text)
     }

@@ -11,10 +11,7 @@ use crate::{
     mutant::WitnessMutant,
     plan::RestoreSource,
     reason::ReasonCode,
-    registry::{
-        ApprovalReason, Phase, WaitingFor,
-        added::{FieldChange, NamedHalf, Witness},
-    },
+    registry::{ApprovalReason, FieldChange, NamedHalf, Phase, WaitingFor, Witness},
     time::Span,
     turn::TableEffect,
     vote::Health,
@@ -24,7 +21,7 @@ use alloc::{format, string::String, vec::Vec};
 
 impl<'a> ClusterView<'a> {
     pub(crate) fn witness(&self) -> Option<&'a Witness> {
-        self.added().witness.as_ref()
+        self.attributes().witness.as_ref()
     }
 
     /// Whether one half may be restored without the other.
@@ -59,7 +56,7 @@ impl<'a> ClusterView<'a> {
     /// Rule 1: the half that fails over in the open attempt, or that would in the next one.
     pub(crate) fn winning_half(&self) -> Option<Vec<SeatId>> {
         if self.ctrl.phase == Phase::Fencing {
-            return self.added().named_half(self.ctrl).map(Into::into);
+            return self.attributes().named_half(self.ctrl).map(Into::into);
         }
         self.half_to_name().filter(|_| allows_failover(self.ctrl))
     }
@@ -124,13 +121,13 @@ impl<'a> ClusterView<'a> {
 
     /// Rule 2: whether a seat takes no part in the open attempt.
     pub(crate) fn stands_by(&self, seat_id: SeatId) -> bool {
-        self.added().named_half(self.ctrl).is_some_and(|half| !half.contains(&seat_id))
+        self.attributes().named_half(self.ctrl).is_some_and(|half| !half.contains(&seat_id))
             && !WitnessMutant::BothHalvesFence.is_on()
     }
 
     /// Rule 2: lets all voters fence if the named half can't finish alone.
     pub(crate) fn withdraw_half(&self, standing: &FenceStatus) -> Option<Step> {
-        let half = self.added().named_half(self.ctrl)?;
+        let half = self.attributes().named_half(self.ctrl)?;
         let is_fenced = half.iter().all(|id| !standing.missing.contains(id));
         let lacks_data = match self.ctrl.parked {
             None | Some(WaitingFor::Approval(ApprovalReason::Ask)) => false,
@@ -200,7 +197,7 @@ impl<'a> ClusterView<'a> {
         let half = match self.is_failover() {
             true => Some(fence::fence_status(self.ctrl, self.records).intact),
             false if self.ctrl.phase == Phase::Fencing => {
-                self.added().half_of_attempt(self.ctrl).map(Into::into)
+                self.attributes().half_of_attempt(self.ctrl).map(Into::into)
             }
             false => self.winning_half(),
         };
@@ -214,7 +211,7 @@ impl<'a> ClusterView<'a> {
         };
         let is_inside =
             |id| half.as_ref().map_or_else(|| self.ctrl.is_member(id), |it| it.contains(&id));
-        let is_present = |id| !self.added().is_away_on_request(id);
+        let is_present = |id| !self.attributes().is_away_on_request(id);
         for stays in [&has_not_failed as &dyn Fn(SeatId) -> bool, &is_inside, &is_present] {
             if seats.iter().filter(|it| stays(it.id)).count() >= self.members_needed() {
                 seats.retain(|it| stays(it.id));

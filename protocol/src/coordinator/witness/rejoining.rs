@@ -5,7 +5,7 @@ use crate::{
     closure::ids_of,
     coordinator::cluster_view::{ClusterView, Step},
     reason::{Reason, ReasonCode},
-    registry::{ClusterRecord, Phase, Stage, added::Witness},
+    registry::{ClusterRecord, Phase, Stage, Witness},
     turn::{EtcdEffect, TableEffect},
 };
 use alloc::{format, vec::Vec};

@@ -22,7 +22,7 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{EntryId, InstanceState, NodeObservation},
     plan::Plan,
-    registry::{Change, ClusterRecord, RecordChange, Records, RestoreSource, added::AddedFields},
+    registry::{AddedFields, Change, ClusterRecord, RecordChange, Records, RestoreSource},
     source,
     time::Span,
     turn::{

@@ -8,10 +8,7 @@ use protocol::{
     cluster::Digest,
     manifest::Manifest,
     plan::Plan,
-    registry::{
-        Change, Guard, ObjectRef, Records, WriteOutcome,
-        added::{AddedFields, FieldChange},
-    },
+    registry::{AddedFields, Change, FieldChange, Guard, ObjectRef, Records, WriteOutcome},
     wire,
 };
 use std::sync::Arc;

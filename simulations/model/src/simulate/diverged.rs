@@ -9,7 +9,7 @@ use crate::world::{
 use protocol::{
     cluster::{ClusterId, Digest, MemberId, SeatId, blocking},
     divergence::{DIVERGED, node_source},
-    registry::{Change, ClusterRecord, RecordChange, Records, added::AddedFields},
+    registry::{AddedFields, Change, ClusterRecord, RecordChange, Records},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},

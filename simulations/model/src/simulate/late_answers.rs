@@ -4,7 +4,7 @@
 use super::Sim;
 use protocol::{
     cluster::ClusterId,
-    registry::{Records, added::AddedFields},
+    registry::{AddedFields, Records},
     turn::Outcome,
 };
 use std::sync::Arc;

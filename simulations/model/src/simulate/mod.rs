@@ -68,7 +68,7 @@ use protocol::{
     coordinator::Policy,
     limits::SLOTS_MAX,
     observation::{Alarm, TableState},
-    registry::{Change, Records, added::FieldChange},
+    registry::{Change, FieldChange, Records},
     time::Moment,
     turn::{Effect, Lane},
 };

@@ -15,7 +15,7 @@ use protocol::{
     lock::LockKind,
     observation::{EtcdStatus, ProbeResult},
     provenance::PeerCheck,
-    registry::{Change, RecordChange, WriteOutcome, added::FieldChange},
+    registry::{Change, FieldChange, RecordChange, WriteOutcome},
     start::{self, PeerAnswer, StartFacts, Starter, Table},
     turn::{
         DataEffect, DataHistory, Effect, EtcdEffect, MachineEffect, Outcome, StartEtcd, TableEffect,

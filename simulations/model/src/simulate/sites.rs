@@ -12,7 +12,7 @@ use protocol::{
     coordinator::Mode,
     observation::Identity,
     reason::Reason,
-    registry::{Change, ClusterRecord, added::FieldChange},
+    registry::{Change, ClusterRecord, FieldChange},
     time::{Moment, Span},
     turn::{EtcdEffect, Lane, Outcome},
     witness,

@@ -10,7 +10,7 @@ use crate::world::etcd::MemberState;
 use protocol::{
     cluster::Digest,
     manifest::{Manifest, SnapshotTrigger},
-    registry::{ClusterRecord, Phase, Records, RestoreSource, added::AddedFields},
+    registry::{AddedFields, ClusterRecord, Phase, Records, RestoreSource},
     turn::Outcome,
 };
 use std::collections::BTreeMap;

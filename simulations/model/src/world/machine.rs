@@ -13,7 +13,7 @@ use protocol::{
         AttemptId, DataIncarnation, EntryId, Identity, LogState, MemberData, MemberDatabase,
         MemberHost, MemberLocation, NodeObservation, PersistentState, ProbeResult, Process,
     },
-    registry::{ClusterRecord, Records, added::AddedFields},
+    registry::{AddedFields, ClusterRecord, Records},
     start::{self, StartFacts, Starter, Table},
     time::Moment,
     turn::{DataEffect, MachineEffect, Outcome, StartEtcd},

@@ -8,10 +8,7 @@ use protocol::{
     manifest::{Manifest, SnapshotTrigger},
     observation::{Alarm, TableState},
     plan::Plan,
-    registry::{
-        Change, ClusterRecord, ObjectRef, Records, WriteOutcome,
-        added::{AddedFields, FieldChange},
-    },
+    registry::{AddedFields, Change, ClusterRecord, FieldChange, ObjectRef, Records, WriteOutcome},
     turn::{DataEffect, DraftEffect, Effect, NewCluster, TableEffect},
     vote::Vote,
     wire,

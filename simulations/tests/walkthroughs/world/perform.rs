@@ -6,7 +6,7 @@ use protocol::{
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{InstanceState, ProbeResult, TableState},
     plan::Plan,
-    registry::{Change, RecordChange, Records, RestoreSource, WriteOutcome, added::FieldChange},
+    registry::{Change, FieldChange, RecordChange, Records, RestoreSource, WriteOutcome},
     time::Span,
     turn::{
         DataEffect, DataHistory, DraftEffect, Effect, EtcdEffect, Explanation, Failure,

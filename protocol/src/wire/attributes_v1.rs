@@ -13,11 +13,9 @@ use crate::{
     cluster::{Instance, Nonce},
     provenance::LogSamples,
     registry::{
-        Proposal, Row,
-        added::{
-            AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, FieldChange, Listing,
-            LocalSalvage, NamedHalf, OtherDataDir, RecordedOrigin, SkippedSave, Upload, Witness,
-        },
+        AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, FieldChange, Listing,
+        LocalSalvage, NamedHalf, OtherDataDir, Proposal, RecordedOrigin, Row, SkippedSave, Upload,
+        Witness,
     },
 };
 use alloc::{

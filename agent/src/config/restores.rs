@@ -1,5 +1,5 @@
-//! Reads the settings for which the released [`Settings`](super::Settings) has no field. Making that has already refused
-//! invalid values.
+//! The settings for how a cluster is restored, and how often that is tested. Making the [`Settings`](super::Settings) has
+//! already refused invalid values.
 
 use super::{
     snapshots::{DAY, REHEARSAL_INTERVAL, rehearsals},

@@ -1,0 +1,3 @@
+//! The released path of these types.
+
+pub use crate::registry::{AddedFields, Diverged, FieldChange, OtherDataDir};
