@@ -257,7 +257,7 @@ impl ClusterView<'_> {
 
     /// Waits if fence markers of an earlier cluster would forbid this machine to run its member once this cluster is
     /// created or adopted.
-    pub(crate) fn refuse_earlier_state(&self, inc: u64) -> Option<Step> {
+    fn refuse_earlier_state(&self, inc: u64) -> Option<Step> {
         let text = alloc::format!(
             "this machine's stored state is from an earlier cluster and forbids incarnation {inc}: if that \
              cluster is permanently gone, delete the directory `.requorum` in the data dir and memory.json \

@@ -269,7 +269,7 @@ impl ClusterView<'_> {
     }
 
     /// Begins an attempt, unless an operator paused automation or something must be waited for.
-    pub(crate) fn begin_fencing(&self) -> Option<Step> {
+    fn begin_fencing(&self) -> Option<Step> {
         if !self.wants_fencing() {
             return None;
         }

@@ -237,7 +237,7 @@ impl ClusterView<'_> {
             && fence.is_some_and(|it| (it.inc, it.attempt) == (ctrl.inc, ctrl.attempt))
     }
 
-    pub(crate) fn member_state(&self, seat_id: SeatId) -> MemberState {
+    fn member_state(&self, seat_id: SeatId) -> MemberState {
         let is_out = self.attributes().is_away_on_request(seat_id) && !self.ctrl.is_member(seat_id);
         if is_out && !self.is_vacant(seat_id) {
             MemberState::Stopped

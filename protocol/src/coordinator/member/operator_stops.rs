@@ -15,7 +15,7 @@ use crate::{
 impl ClusterView<'_> {
     /// Whether an operator's stop has just ended and a rollback is requested. Clients would lose the cluster
     /// again at once, so etcd stays stopped for at most `timers.confirm`.
-    pub(crate) fn is_left_for_a_restore(&self) -> bool {
+    pub(super) fn is_left_for_a_restore(&self) -> bool {
         let lately = |at| self.now.since(at) < self.timers().confirm;
         self.is_rollback()
             && !self.quorum_is_proven()

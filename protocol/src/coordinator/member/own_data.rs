@@ -46,7 +46,7 @@ impl ClusterView<'_> {
 
     /// Whether the data dir's file system and the presence of a log have been unchanged for `timers.permanent`. Until
     /// then, another volume may yet be mounted.
-    pub(crate) fn is_data_unchanged_for_long(&self) -> bool {
+    pub(super) fn is_data_unchanged_for_long(&self) -> bool {
         let since =
             self.core.known.machine.data_since.as_ref().map_or(self.now, |(_, since)| *since);
         self.now.since(since) >= self.timers().permanent
@@ -108,12 +108,12 @@ impl ClusterView<'_> {
     }
 
     /// Whether etcd was started several times without ever answering.
-    pub(crate) fn starts_in_vain(&self) -> bool {
+    pub(super) fn starts_in_vain(&self) -> bool {
         self.core.known.etcd.starts >= STARTS_IN_VAIN
     }
 
     /// Why etcd is not started although there is data.
-    pub(crate) fn refuse_data(&self) -> Option<Step> {
+    pub(super) fn refuse_data(&self) -> Option<Step> {
         let text = match self.data_condition() {
             DataCondition::CutLog => {
                 let why = why_log_is_cut(self.data(), self.mine.ran.as_ref())?;

@@ -24,7 +24,7 @@ impl ClusterView<'_> {
     }
 
     /// Resets the recorded raft index before the first start of a member whose log was recreated and holds no writes.
-    pub(crate) fn forget_progress(&self) -> Option<Step> {
+    pub(super) fn forget_progress(&self) -> Option<Step> {
         let change = boot::forget_progress(self.seat_id, self.mine, self.data())?;
         let text = "records that its member's log has been reset";
         Step::act(TableEffect::write(change), ReasonCode::Restarting, text)

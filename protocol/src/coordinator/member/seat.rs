@@ -362,13 +362,13 @@ impl ClusterView<'_> {
     }
 
     /// For how long an owner must be silent before another machine takes its seat.
-    pub(crate) fn abandoned_after(&self) -> Span {
+    fn abandoned_after(&self) -> Span {
         let timers = self.timers();
         (timers.lease_ttl + timers.lease_margin).max(timers.lin)
     }
 
     /// The fence in force for this seat: it belongs to the present incarnation, and its attempt was not aborted.
-    pub(crate) fn binding_fence(&self) -> Option<AttemptId> {
+    pub(super) fn binding_fence(&self) -> Option<AttemptId> {
         let fence = self.mine.fence.as_ref().filter(|fence| fence.inc == self.ctrl.inc)?;
         let over = self
             .ctrl

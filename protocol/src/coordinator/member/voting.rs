@@ -78,7 +78,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether etcd is still reading its database, before which it answers nothing.
-    pub(crate) fn is_starting(&self) -> bool {
+    pub(super) fn is_starting(&self) -> bool {
         let since = self.core.known.etcd.unanswered;
         since.is_some_and(|since| self.now.since(since) < time_to_start(self.data().size))
     }

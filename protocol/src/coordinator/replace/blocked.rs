@@ -62,7 +62,7 @@ impl ClusterView<'_> {
     }
 
     /// Why etcd would refuse a learner once the voter of `leaving` is removed, and what to do.
-    pub(crate) fn why_no_learner(&self, leaving: Option<SeatId>) -> Option<String> {
+    fn why_no_learner(&self, leaving: Option<SeatId>) -> Option<String> {
         let advice = |voter: Member| {
             let name = self.name(voter.seat_id);
             match (self.ctrl.seat(voter.seat_id), self.vote(voter.seat_id)) {
@@ -109,7 +109,7 @@ impl ClusterView<'_> {
     }
 
     /// Cancels an operation whose learner etcd has refused, if another voter is due to be replaced.
-    pub(crate) fn give_way_to_removal(
+    pub(super) fn give_way_to_removal(
         &self,
         op: &Operation,
         listed: &[ListedMember],

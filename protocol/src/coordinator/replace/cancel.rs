@@ -32,7 +32,7 @@ const STANDSTILL: u64 = 6;
 impl ClusterView<'_> {
     /// Cancels a stalled replacement if another seat could get a new member. It has stalled if the learner's machine is
     /// gone, its agent is silent for `timers.replace`, or no etcd runs there for `STANDSTILL` times as long.
-    pub(crate) fn give_way(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
+    pub(super) fn give_way(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let (known, patience) = (&self.core.known, self.timers().replace);
         let since = known.since.version.map(|(_, since)| since);
         let stands_still =
@@ -57,7 +57,7 @@ impl ClusterView<'_> {
     }
 
     /// Another seat that could get a new member now.
-    pub(crate) fn next_beside(&self, op: &Operation, listed: &[ListedMember]) -> Option<Candidate> {
+    pub(super) fn next_beside(&self, op: &Operation, listed: &[ListedMember]) -> Option<Candidate> {
         let mut others = self.candidates().filter(|candidate| candidate.seat_id != op.seat_id);
         others.find(|candidate| self.has_room(candidate, listed))
     }
@@ -74,7 +74,7 @@ impl ClusterView<'_> {
 
     /// The last stage of a cancelled replacement: removes the learner from etcd, then the replacement from
     /// the record. A learner that was promoted by hand meanwhile is recorded as a change made by hand.
-    pub(crate) fn take_back(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
+    pub(super) fn take_back(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
         self.remove_learner(at_seat).or_else(|| {
             let drift = Drift::encode(at_seat.map(unrecorded)).or_else(|| self.ctrl.drift.clone());
             let after = ClusterRecord { op: None, intent: None, drift, ..self.ctrl.clone() };
@@ -84,7 +84,7 @@ impl ClusterView<'_> {
 
     /// The record follows a last survivor only between operations. A learner that was added before that would receive
     /// the forced log, and count as diverged.
-    pub(crate) fn await_following(&self, listed: &[ListedMember]) -> Option<Step> {
+    pub(super) fn await_following(&self, listed: &[ListedMember]) -> Option<Step> {
         self.own_record().filter(|_| listed.len() == 1 && self.ctrl.members.len() > 1)?;
         self.ctrl.older_agents(self.records).next().is_none().then_some(())?;
         let Some(op) = &self.ctrl.op else {
@@ -102,7 +102,7 @@ impl ClusterView<'_> {
 
     /// Ends the operation after all other voters were removed by hand. An agent calls only its own member, so no other
     /// agent's call can still succeed.
-    pub(crate) fn end_as_last_voter(&self, listed: &[ListedMember], text: String) -> Option<Step> {
+    pub(super) fn end_as_last_voter(&self, listed: &[ListedMember], text: String) -> Option<Step> {
         // An older list may lack a promotion, and only a later observation shows that etcd was not forced.
         if self.current_list().is_none_or(|(asked, _)| asked > self.observed_at) {
             return Step::wait(ReasonCode::Replacing, text);
@@ -113,7 +113,7 @@ impl ClusterView<'_> {
     }
 
     /// Removes a seat's learner, or waits for a call that may still add one.
-    pub(crate) fn remove_learner(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
+    pub(super) fn remove_learner(&self, at_seat: Option<&ListedMember>) -> Option<Step> {
         if let Some(learner) = at_seat.filter(|member| member.learner) {
             let effect = Effect::Etcd(EtcdEffect::RemoveMember(learner.id));
             return Step::act(effect, ReasonCode::Replacing, "removes the learner again");
@@ -130,7 +130,7 @@ impl ClusterView<'_> {
 
     /// Whether this is a learner at one of the seats that was never started, or is stopped according to its agent. A
     /// replacement of the same seat reuses the learner if it never started; otherwise it is removed first.
-    pub(crate) fn is_stray(&self, listed: &ListedMember) -> bool {
+    pub(super) fn is_stray(&self, listed: &ListedMember) -> bool {
         let seat = self.ctrl.seats.iter().find(|seat| seat.peer_url == listed.peer_url);
         let is_idle = |seat_id| self.vote(seat_id).is_some_and(|vote| vote.health.is_stopped());
         listed.learner && seat.is_some_and(|seat| !listed.started || is_idle(seat.id))

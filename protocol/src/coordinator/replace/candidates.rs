@@ -120,7 +120,7 @@ impl ClusterView<'_> {
 
     /// Whether the member on record has been stopped for `timers.replace`. Time spent failing is not used here: it
     /// includes a learner's catch-up, after which a single stop must not restart the replacement.
-    pub(crate) fn was_stopped_long(&self, seat_id: SeatId) -> bool {
+    pub(super) fn was_stopped_long(&self, seat_id: SeatId) -> bool {
         let stopped = self.core.known.votes.stopped_since(seat_id, self.now, self.timers());
         self.is_long_ago(seat_id, stopped)
     }
@@ -143,7 +143,7 @@ impl ClusterView<'_> {
 
     /// Waits before a voter that may be alive is removed, if too few of the others are healthy by now (S18).
     /// The replacement is not cancelled, because the removal may already be under way.
-    pub(crate) fn await_room(
+    pub(super) fn await_room(
         &self,
         op: &Operation,
         leaves: MemberId,
@@ -193,7 +193,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether a seat's learner receives no entries, although the quorum would depend on it after its promotion.
-    pub(crate) fn would_be_missed(&self, seat_id: SeatId) -> bool {
+    pub(super) fn would_be_missed(&self, seat_id: SeatId) -> bool {
         let voters = &self.ctrl.members;
         let healthy = voters.iter().filter(|voter| self.is_healthy(voter.seat_id)).count();
         // Check that the index advances, whatever its value: without writes, even a partitioned learner has all

@@ -217,7 +217,7 @@ impl ClusterView<'_> {
     }
 
     /// How etcd's voters differ from `members`, apart from those that the present replacement changes.
-    pub(crate) fn drift_of(&self, members: &[Member], listed: &[ListedMember]) -> Option<String> {
+    pub(super) fn drift_of(&self, members: &[Member], listed: &[ListedMember]) -> Option<String> {
         let op = self.ctrl.op.as_ref();
         let moves = |id: MemberId| op.is_some_and(|op| [op.removed, op.added].contains(&Some(id)));
         let voters = || listed.iter().filter(|member| !member.learner && !moves(member.id));

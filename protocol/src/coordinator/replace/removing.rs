@@ -109,7 +109,7 @@ impl ClusterView<'_> {
     }
 
     /// Ends a removal once etcd no longer lists the member.
-    pub(crate) fn finish_removal(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
+    pub(super) fn finish_removal(&self, op: &Operation, listed: &[ListedMember]) -> Option<Step> {
         let after = if op.removed.is_some() {
             self.ctrl.with_voters(self.records, self.others(op).collect())
         } else {

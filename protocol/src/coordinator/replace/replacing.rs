@@ -76,7 +76,7 @@ impl ClusterView<'_> {
 
     /// The cluster record with the replacement reset to its first stage, and the learner as the member to remove. If
     /// its promotion may still succeed, it counts as a voter until etcd no longer lists it.
-    pub(crate) fn begun_again(&self, op: &Operation, added: MemberId) -> ClusterRecord {
+    pub(super) fn begun_again(&self, op: &Operation, added: MemberId) -> ClusterRecord {
         let again =
             Operation { removed: Some(added), added: None, stage: Stage::Intent, ..op.clone() };
         let learner = Member { seat_id: op.seat_id, id: added };
@@ -416,7 +416,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the present stage has lasted longer than a few rounds of votes take.
-    pub(crate) fn is_overdue(&self) -> bool {
+    pub(super) fn is_overdue(&self) -> bool {
         let since = self.core.known.since.version;
         since.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin.times(2))
     }

@@ -67,12 +67,12 @@ impl ClusterView<'_> {
     }
 
     /// Whether an operator approved a restore without this survivor's data.
-    pub(crate) fn is_approved_without(&self, survivor: SeatId) -> bool {
+    pub(super) fn is_approved_without(&self, survivor: SeatId) -> bool {
         self.ctrl.approved.contains(&self.without(survivor))
     }
 
     /// Asks whether to restore without a survivor's data.
-    pub(crate) fn ask_about_survivor(&self, survivor: SeatId, why: &str) -> Step {
+    pub(super) fn ask_about_survivor(&self, survivor: SeatId, why: &str) -> Step {
         let name = self.name(survivor);
         let text = format!("{why}, so writes that only {name} has are lost");
         self.ask(
@@ -115,7 +115,7 @@ impl ClusterView<'_> {
 
     /// Asks if a newer snapshot is doubtful, or if only one from another cluster is left. Without an answer, a
     /// restore could lose acknowledged writes or bring back data that clients never wrote.
-    pub(crate) fn ask_about_doubtful(
+    pub(super) fn ask_about_doubtful(
         &self,
         catalogue: &[Manifest],
         chosen: &RestoreSource,
@@ -206,7 +206,7 @@ impl ClusterView<'_> {
 
     /// Asks if more is lost than an operator has confirmed, or if the settings require it: always, or above a certain
     /// loss. After a commit, only if the loss grew.
-    pub(crate) fn ask_about_loss(&self, proposal: Proposal) -> Option<Step> {
+    pub(super) fn ask_about_loss(&self, proposal: Proposal) -> Option<Step> {
         let committed = self.committed_source();
         let is_accepted = committed.map_or_else(
             || self.is_rollback() || self.ctrl.named_source().is_some(),

@@ -61,19 +61,19 @@ impl ClusterView<'_> {
     }
 
     /// When the manifests that a restore chooses from were last listed.
-    pub(crate) fn listed_at(&self) -> Option<Moment> {
+    pub(super) fn listed_at(&self) -> Option<Moment> {
         let known = &self.core.known;
         let has_ended = source::lineage(self.ctrl) < self.ctrl.inc;
         let read = if has_ended { &known.snapshots.ended } else { &known.snapshots.catalogue };
         Some(read.as_ref()?.asked)
     }
 
-    pub(crate) fn list_snapshots(&self) -> DataEffect {
+    pub(super) fn list_snapshots(&self) -> DataEffect {
         DataEffect::ReadCatalogue { inc: source::lineage(self.ctrl), pointers: self.pointers() }
     }
 
     /// Snapshots that this attempt could not restore.
-    pub(crate) fn bad_snapshots(&self) -> Vec<Digest> {
+    pub(super) fn bad_snapshots(&self) -> Vec<Digest> {
         self.core.known.bad_in(self.ctrl.attempt)
     }
 
@@ -107,7 +107,7 @@ impl ClusterView<'_> {
 
     /// Manifest keys in votes, salvages and the request. The bucket's LIST may not show them yet
     /// (docs/protocol/records.md#conditional-writes).
-    pub(crate) fn pointers(&self) -> Vec<String> {
+    pub(super) fn pointers(&self) -> Vec<String> {
         let salvages = self.records.salvages().map(|(_, salvage)| salvage);
         let named = self.ctrl.request.as_ref().and_then(|request| request.source.clone());
         let mut keys = self.core.known.votes.manifests();
@@ -119,7 +119,7 @@ impl ClusterView<'_> {
 
     /// The steps after enough members are fenced: choose and test a snapshot, ask an operator, count the
     /// nodes, write the plan, commit.
-    pub(crate) fn choose_and_commit(&self, standing: &FenceStatus) -> Option<Step> {
+    pub(super) fn choose_and_commit(&self, standing: &FenceStatus) -> Option<Step> {
         if let Some(step) = self.await_salvage(standing) {
             return Some(step);
         }
@@ -194,7 +194,7 @@ impl ClusterView<'_> {
     }
 
     /// The source that would be restored now, and the keys of the next older snapshots.
-    pub(crate) fn best_source(
+    pub(super) fn best_source(
         &self,
         catalogue: &[Manifest],
     ) -> Option<(RestoreSource, Vec<String>)> {
@@ -362,7 +362,7 @@ impl ClusterView<'_> {
     }
 
     /// The seats of the new members.
-    pub(crate) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
+    pub(super) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
         let alone = source.and_then(|it| self.restores_alone(it));
         match alone.filter(|_| !SurvivorMutant::OthersPlanned.is_on()) {
             Some(only) => self.able_seats(None).into_iter().filter(|it| it.id == only).collect(),
@@ -499,11 +499,11 @@ impl ClusterView<'_> {
         })
     }
 
-    pub(crate) fn new_token(&self, inc: u64) -> String {
+    pub(super) fn new_token(&self, inc: u64) -> String {
         alloc::format!("{}-{inc}-{}", self.ctrl.uid, self.core.fresh("token"))
     }
 
-    pub(crate) fn new_plan(
+    pub(super) fn new_plan(
         &self,
         source: RestoreSource,
         fallbacks: Vec<String>,

@@ -89,7 +89,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The result of `why_left_out` for every excluded node, as one message.
-    pub(crate) fn left_out(&self, source: Option<&RestoreSource>) -> String {
+    pub(super) fn left_out(&self, source: Option<&RestoreSource>) -> String {
         let lines = self.ctrl.seats.iter().filter_map(|seat| {
             let why = self.why_left_out(seat.id, source)?;
             self.unreadable_vote(seat.id).or_else(|| Some(alloc::format!("{}: {why}", seat.name)))

@@ -75,12 +75,12 @@ impl<'a> ClusterView<'a> {
         named_node(self.ctrl.named_source()?)
     }
 
-    pub(crate) fn kept_data(&self, name: &str) -> Option<&'a Diverged> {
+    pub(super) fn kept_data(&self, name: &str) -> Option<&'a Diverged> {
         self.diverged_at(self.ctrl.seat_named(name)?.id)
     }
 
     /// `name (state), name (state)` for all diverged data.
-    pub(crate) fn describe_diverged(&self) -> Option<String> {
+    pub(super) fn describe_diverged(&self) -> Option<String> {
         let all = self.diverged_seats().map(|(seat, it)| format!("{} ({it})", seat.name));
         all.reduce(|list, next| list + ", " + &next)
     }
@@ -247,7 +247,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The leader's steps between the fences and the choice of the snapshot.
-    pub(crate) fn await_diverged_data(&self) -> Option<Step> {
+    pub(super) fn await_diverged_data(&self) -> Option<Step> {
         self.diverged_seats()
             .find_map(|(seat, it)| self.await_saved(seat, it))
             .or_else(|| self.name_kept_snapshot())
@@ -326,12 +326,12 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The manifest keys of diverged data.
-    pub(crate) fn diverged_manifests(&self) -> impl Iterator<Item = &String> {
+    pub(super) fn diverged_manifests(&self) -> impl Iterator<Item = &String> {
         self.diverged_seats().filter_map(|(_, it)| it.manifest())
     }
 
     /// What a commit sets aside, if data has diverged. The revisions of two histories can't be compared.
-    pub(crate) fn describe_choice(&self, loss: u64) -> Option<String> {
+    pub(super) fn describe_choice(&self, loss: u64) -> Option<String> {
         let names = Vec::from_iter(self.diverged_seats().map(|(seat, _)| seat.name.as_str()));
         let keeps = self.diverged_manifests().any(|key| Some(key) == self.ctrl.named_source());
         names.first()?;

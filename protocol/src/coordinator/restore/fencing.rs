@@ -557,7 +557,7 @@ impl ClusterView<'_> {
 
     /// The time elapsed since `since`, or since the last pause ended if that is later. No machine fences during a
     /// pause.
-    pub(crate) fn waited_since(&self, since: Option<Moment>) -> Span {
+    pub(super) fn waited_since(&self, since: Option<Moment>) -> Span {
         let since =
             since.map(|since| self.core.known.since.paused_at.map_or(since, |at| at.max(since)));
         since.map_or(Span(0), |since| self.now.since(since))

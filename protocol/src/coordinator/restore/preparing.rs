@@ -44,7 +44,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Given the time of each voter's failure, the moment at which too few voters were left for a quorum.
-    pub(crate) fn blocked_since(&self, failed: impl Iterator<Item = Moment>) -> Option<Moment> {
+    pub(super) fn blocked_since(&self, failed: impl Iterator<Item = Moment>) -> Option<Moment> {
         let mut since: Vec<Moment> = failed.collect();
         since.sort_unstable();
         since.get(blocking(self.ctrl.members.len()).checked_sub(1)?).copied()
@@ -205,7 +205,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The draft's token, if a plan with it and this source would restore the data that is being prepared.
-    pub(crate) fn drafted_token(&self, source: &RestoreSource) -> Option<String> {
+    pub(super) fn drafted_token(&self, source: &RestoreSource) -> Option<String> {
         let draft = self.draft()?;
         let is_same = has_source(draft, source) && draft.seats == self.new_seats(Some(source));
         is_same.then(|| draft.token.clone())
@@ -214,7 +214,7 @@ impl<'a> ClusterView<'a> {
     /// Succeeds if this snapshot is [proven](Self::proven). Otherwise the leader has all agents restore it at once, which
     /// takes no longer than its own test.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
-    pub(crate) fn prepared_or_proven(
+    pub(super) fn prepared_or_proven(
         &self,
         source: &RestoreSource,
         since: Moment,
@@ -282,7 +282,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether this machine has restored this snapshot for the draft, which has tested it too.
-    pub(crate) fn has_prepared(&self, source: &RestoreSource) -> bool {
+    pub(super) fn has_prepared(&self, source: &RestoreSource) -> bool {
         self.draft().is_some_and(|draft| {
             draft.source.object == source.object && self.prepared_for(draft).is_some()
         })
@@ -291,7 +291,7 @@ impl<'a> ClusterView<'a> {
     /// Whether this machine has yet to restore this snapshot for the draft, so that a test would only slow that down.
     /// If the preparation fails, the draft is no longer wanted. A snapshot that was found bad is tested again all the
     /// same.
-    pub(crate) fn preparation_replaces_test(&self, source: &RestoreSource) -> bool {
+    pub(super) fn preparation_replaces_test(&self, source: &RestoreSource) -> bool {
         let is_bad =
             source.object.as_ref().is_some_and(|it| self.bad_snapshots().contains(&it.sha256));
         let is_wanted =
@@ -322,13 +322,13 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The digest of the key space that this machine has prepared for the plan.
-    pub(crate) fn prepared_content(&self, plan: &Plan) -> Option<Digest> {
+    pub(super) fn prepared_content(&self, plan: &Plan) -> Option<Digest> {
         let prepared = self.core.known.preparation.prepared?;
         (prepared.draft == plan.draft_digest()).then_some(prepared.content)
     }
 
     /// After the commit: uses what was prepared for the plan on record, whose digest is `digest` (S25).
-    pub(crate) fn take_prepared(&self, plan: &Plan, digest: Digest) -> Option<Step> {
+    pub(super) fn take_prepared(&self, plan: &Plan, digest: Digest) -> Option<Step> {
         if self.core.lanes.running(Lane::Draft).is_some() {
             return Step::wait(
                 ReasonCode::Restoring,

@@ -26,7 +26,7 @@ impl ClusterView<'_> {
     }
 
     /// Why a node can't read this snapshot, if that is known.
-    pub(crate) fn cannot_read(&self, reader: SeatId, source: &RestoreSource) -> Option<String> {
+    pub(super) fn cannot_read(&self, reader: SeatId, source: &RestoreSource) -> Option<String> {
         let report = self.checks()?.report_of(self, reader)?;
         let (known, data) = (&self.core.known, &source.object.as_ref()?.key);
         let listed = known.snapshots.catalogue.iter().chain(&known.snapshots.ended);

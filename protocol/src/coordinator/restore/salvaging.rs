@@ -139,7 +139,7 @@ impl ClusterView<'_> {
     /// Waits for the salvage if the best log ends later than any snapshot. If the data can't be saved, an operator
     /// decides whether to restore without it. Only a machine that stopped voting is given up after `timers.fence`, and
     /// not in a rollback, a failover or a restore for changed addresses.
-    pub(crate) fn await_salvage(&self, standing: &FenceStatus) -> Option<Step> {
+    pub(super) fn await_salvage(&self, standing: &FenceStatus) -> Option<Step> {
         if mutant::is(Mutant::SalvageSkipped) {
             return None;
         }
@@ -255,7 +255,7 @@ impl ClusterView<'_> {
 
     /// The member whose data an attempt asks an operator about: its machine has recorded in this attempt that
     /// the data was saved or can't be.
-    pub(crate) fn asked_about(&self) -> Option<SeatId> {
+    pub(super) fn asked_about(&self) -> Option<SeatId> {
         let standing = fence::fence_status(self.ctrl, self.records);
         let tried =
             |seat_id: &SeatId| self.salvage_of(*seat_id).is_some() && !self.is_given_up(*seat_id);
@@ -290,7 +290,7 @@ impl ClusterView<'_> {
     }
 
     /// The last incarnation that served clients, and its id in etcd.
-    pub(crate) fn served_last(&self) -> Option<(u64, ClusterId)> {
+    pub(super) fn served_last(&self) -> Option<(u64, ClusterId)> {
         if self.ctrl.opened {
             return Some((self.ctrl.inc, self.ctrl.cluster_id?));
         }
@@ -298,7 +298,7 @@ impl ClusterView<'_> {
     }
 
     /// The survivors whose data this attempt has not given up, the best first.
-    pub(crate) fn kept_survivors(&self, standing: &FenceStatus) -> Vec<Survivor> {
+    pub(super) fn kept_survivors(&self, standing: &FenceStatus) -> Vec<Survivor> {
         let mut kept: Vec<Survivor> = Vec::new();
         while let Some((seat_id, log)) = self.best_among(standing, |seat_id| {
             !self.is_given_up(*seat_id) && kept.iter().all(|it| it.seat_id != *seat_id)
@@ -310,7 +310,7 @@ impl ClusterView<'_> {
     }
 
     /// A seat whose remaining database was given up, although no snapshot contains its last entry.
-    pub(crate) fn lost_database(&self) -> Option<SeatId> {
+    pub(super) fn lost_database(&self) -> Option<SeatId> {
         let is_lost = |seat_id: &SeatId| self.ctrl.opened && self.is_given_up(*seat_id);
         let (seat_id, last) = fence::best_database(self.ctrl, self.records, is_lost)?;
         let (log, bad) = (LogSummary::of_database(last), self.bad_snapshots());
@@ -401,7 +401,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the attempt is a rollback or a failover, or restores members only because they have moved.
-    pub(crate) fn ends_an_intact_quorum(&self) -> bool {
+    pub(super) fn ends_an_intact_quorum(&self) -> bool {
         if !self.ctrl.opened {
             return self.ctrl.predecessor().is_some_and(|it| it.was_intact);
         }
@@ -412,7 +412,7 @@ impl ClusterView<'_> {
 
     /// Whether a recorded salvage was neither listed nor asked for by name. The bucket's LIST may not show it
     /// yet, so the snapshots have to be read again.
-    pub(crate) fn lacks_salvage(&self, read: &Catalogue) -> bool {
+    pub(super) fn lacks_salvage(&self, read: &Catalogue) -> bool {
         let recorded = self.records.salvages().map(|(_, salvage)| salvage);
         let current = recorded.filter(|salvage| salvage.attempt == self.ctrl.attempt);
         let is_listed = |key: &String| read.manifests.iter().any(|m| m.key() == *key);

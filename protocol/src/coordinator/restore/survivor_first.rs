@@ -38,7 +38,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Rule 1: the one voter with data, if it may go first. Votes stand in for the fences that are still to come.
-    pub(crate) fn sole_survivor(&self) -> Option<SeatId> {
+    pub(super) fn sole_survivor(&self) -> Option<SeatId> {
         let ctrl = self.ctrl;
         let applies = self.all_agree()
             && ctrl.is_guarded()

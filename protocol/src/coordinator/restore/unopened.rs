@@ -21,18 +21,18 @@ pub(crate) const ADOPT_AND_ROLL_BACK: &str = "to go back to a snapshot from befo
 
 impl<'a> ClusterView<'a> {
     /// The source of the restore that is under way.
-    pub(crate) fn committed_source(&self) -> Option<&'a RestoreSource> {
+    pub(super) fn committed_source(&self) -> Option<&'a RestoreSource> {
         self.ctrl.source.as_ref().filter(|_| !self.ctrl.opened)
     }
 
     /// The snapshot of the committed restore, if this agent found that it can't be restored.
-    pub(crate) fn unreadable_source(&self) -> Option<&'a ObjectRef> {
+    pub(super) fn unreadable_source(&self) -> Option<&'a ObjectRef> {
         let object = self.committed_source()?.object.as_ref();
         object.filter(|object| self.bad_snapshots().contains(&object.sha256))
     }
 
     /// Why the committed snapshot can't be used.
-    pub(crate) fn describe_lost_source(&self, lost: &str) -> String {
+    pub(super) fn describe_lost_source(&self, lost: &str) -> String {
         self.not_uploaded().unwrap_or_else(|| format!("{lost} can't be read"))
     }
 
@@ -43,7 +43,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// What the commit of `plan` records for a later attempt.
-    pub(crate) fn predecessor_of(
+    pub(super) fn predecessor_of(
         &self,
         plan: &Plan,
         standing: &FenceStatus,
@@ -86,7 +86,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// A seat whose data an earlier commit left out, and whose agent may be running now.
-    pub(crate) fn returned_seat(&self) -> Option<SeatId> {
+    pub(super) fn returned_seat(&self) -> Option<SeatId> {
         let predecessor = self.ctrl.predecessor().filter(|_| !self.ctrl.opened)?;
         let votes = &self.core.known.votes;
         let is_back = |id: &SeatId| {
@@ -99,7 +99,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Offers the copy of the committed snapshot that a node has restored and not put in place. The next plan deletes it.
-    pub(crate) fn last_copy(&self) -> Option<String> {
+    pub(super) fn last_copy(&self) -> Option<String> {
         let plan = self.committed_source().and(self.ctrl.plan.as_ref())?.sha256;
         let holder = self.ctrl.seats.iter().find(|seat| {
             let record = self.records.seat(seat.id);
@@ -117,13 +117,13 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Begins an attempt against the unopened incarnation.
-    pub(crate) fn attempt_again(&self, code: ReasonCode, trouble: &str) -> Option<Step> {
+    pub(super) fn attempt_again(&self, code: ReasonCode, trouble: &str) -> Option<Step> {
         self.paused().or_else(|| self.begin_attempt(code, trouble))
     }
 
     /// Keeps testing and listing snapshots while a question is open, because somebody may put the committed snapshot
     /// back or add a better one.
-    pub(crate) fn keep_looking(&self, question: Step) -> Step {
+    pub(super) fn keep_looking(&self, question: Step) -> Step {
         let lost = self.unreadable_source().and_then(|_| self.committed_source());
         let (Step::Wait(reason), Some(lost)) = (&question, lost) else { return question };
         let is_listed =

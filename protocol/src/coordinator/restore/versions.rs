@@ -26,7 +26,7 @@ impl ClusterView<'_> {
     }
 
     /// The source with the minimum etcd version that a test read from its file. Manifests of earlier agents lack it.
-    pub(crate) fn as_tested(&self, source: RestoreSource) -> RestoreSource {
+    pub(super) fn as_tested(&self, source: RestoreSource) -> RestoreSource {
         let tested = source
             .object
             .as_ref()
@@ -35,14 +35,14 @@ impl ClusterView<'_> {
     }
 
     /// Why a node can't open a snapshot that needs this version.
-    pub(crate) fn too_old(&self, seat_id: SeatId, needed: Option<EtcdVersion>) -> Option<String> {
+    pub(super) fn too_old(&self, seat_id: SeatId, needed: Option<EtcdVersion>) -> Option<String> {
         let versions =
             if seat_id == self.seat_id { self.my_versions() } else { self.vote(seat_id)?.versions };
         versions.too_old_for(needed)
     }
 
     /// Why a rollback to a snapshot that needs this etcd version may not begin.
-    pub(crate) fn refuse_rollback(&self, needed: Option<EtcdVersion>) -> Option<Reason> {
+    pub(super) fn refuse_rollback(&self, needed: Option<EtcdVersion>) -> Option<Reason> {
         if let Some(nodes) = self.about_seats(|seat_id| self.missing_keys(seat_id)) {
             return Some(Reason::new(ReasonCode::SettingsConflict, nodes));
         }
@@ -75,7 +75,7 @@ impl ClusterView<'_> {
 
     /// Tests the file of a rollback before this node stops its etcd, if the manifest names no version and a newer etcd
     /// than this node's took the snapshot. Call it after [`Self::check_rollback`].
-    pub(crate) fn check_rollback_file(
+    pub(super) fn check_rollback_file(
         &self,
         request: &RestoreRequest,
         since: Moment,
