@@ -46,8 +46,8 @@ impl Output {
 }
 
 impl Coordinator {
-    /// [`Self::step`] without readings and additions, so diverged data goes unnoticed. A command is refused in the same
-    /// turn, without another read of the lock table.
+    /// [`Self::step`] without readings and additions, so diverged data goes unnoticed, and no survivor may go first. A
+    /// command is refused in the same turn, without another read of the lock table.
     pub fn handle(&mut self, now: Moment, event: Event) -> Turn {
         let event = self.current_event(now, event.into());
         let turn = self.turn_at_once(now, event);
@@ -78,6 +78,7 @@ impl Coordinator {
             }
             (event, Some(Reading::Checks(input))) => {
                 self.take_check_input(now, input);
+                self.advance_checks(now);
                 self.current_event(now, event.into())
             }
             (Event::Tick, _) => turn::Event::Tick,
