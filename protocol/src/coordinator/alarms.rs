@@ -71,7 +71,6 @@ impl ClusterView<'_> {
             AlarmKind::NoSpace if !compared => "NOSPACE, because space is available again",
             AlarmKind::NoSpace | AlarmKind::Corrupt => "CORRUPT if all members have the same data",
         };
-
         let same_as = if compared { self.ctrl.peers_of(self.seat_id) } else { Vec::new() };
         Some(Step::Do(
             EtcdEffect::Disarm { alarms: over, same_as }.into(),

@@ -30,7 +30,6 @@ pub(super) const ANOTHERS_VOTER: &str = "the data dir holds the member of anothe
 pub(crate) enum Step {
     /// Begin this effect.
     Do(Effect, Reason),
-
     /// Do nothing, for this reason.
     Wait(Reason),
 }

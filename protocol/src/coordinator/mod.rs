@@ -42,7 +42,6 @@ pub use advice::{
     Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Protection,
 };
 pub use alarms::RaisedAlarm;
-
 pub use member::takeover::THE_CLOUD;
 pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
 pub use policy::{CloudTrust, Mode, Policy, Threshold};

@@ -24,8 +24,8 @@ enum Rules {
 const AGENT: &[Rules] = &[
     // Other work in the data lane keeps failing, and would never let the upload begin.
     Rule("overdue-upload", |view| view.overdue_upload()),
-    // The own member. First what must not run, then what the records must show before anything runs, then the work
-    // of the phase. etcd is started only if none of that is left (docs/protocol/starting-etcd.md#boot-rule).
+    // The own member. Fences come first, because nothing may start against them, and the seat before all work that
+    // needs it. A plain restart comes last, so that it undoes no stop (docs/protocol/starting-etcd.md#boot-rule).
     FirstOf(&[
         Rule("await-machine", |view| view.await_machine()),
         Rule("enforce-fences", |view| view.enforce_fence_markers()),
@@ -43,11 +43,11 @@ const AGENT: &[Rules] = &[
     Rule("hold-starts", |view| view.keep_hold(true)),
     Rule("examine-log", |view| view.examine_unreadable_log()),
     Rule("ask-for-original", |view| view.ask_for_original()),
-    // The leader needs what these write: the fast pace, and the attestations.
+    // Before the leader, which may wait for the fast pace or for an attestation.
     Rule("pace", |view| view.pace_part()),
     Rule("ask-cloud", |view| view.ask_cloud()),
     Rule("attest-silent", |view| view.attest_silent()),
-    // Before all routine writes, which must not delay a restore or let the lease expire.
+    // Before the member's own records, which must not delay a restore or let the lease expire.
     Rule("lead", |view| view.leader_part()),
     Rule("lead", |view| view.wait_beside_renewal()),
     Rule("record-stop", |view| view.record_stop()),
@@ -164,7 +164,7 @@ impl Coordinator {
             steps.add("observe", Step::wait(ReasonCode::Observing, text));
             return steps;
         }
-        // Nothing is written to stores that may ignore conditions, or that have no cluster.
+        // The agent's rules wait until the stores are proven to honour conditions, and have a cluster.
         let proof = self.prove_stores().map(|step| ("prove-stores", step));
         let unready = proof.or_else(|| Some(("find-cluster", self.before_founding()?)));
         if let (None, Ok(view)) = (&unready, &view) {
@@ -172,7 +172,7 @@ impl Coordinator {
             return steps;
         }
         let why = view.err();
-        // The boot rule must not start the member of a clone.
+
         steps.add("stop-clone", self.stop_clone());
         steps.add("boot-rule", why.as_ref().and_then(|why| self.without_view(now, why)));
         if why.as_ref().is_some_and(|why| why.code == ReasonCode::RegistryOutdated) {

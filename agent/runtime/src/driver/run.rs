@@ -44,7 +44,6 @@ struct EffectAnswer {
     lane: Lane,
     asked: Moment,
     outcome: Outcome,
-
     is_start: bool,
 }
 
@@ -305,7 +304,6 @@ impl Agent {
     fn start_effect(
         &mut self,
         effect: Effect,
-
         context: EffectContext,
         event: Option<HistoryEvent>,
     ) {

@@ -290,7 +290,6 @@ async fn the_log_of_another_cluster_is_not_salvaged() {
     for is_local in [false, true] {
         let fakes = FakePorts::new(4);
         fakes.add_log();
-
         let salvaged =
             fakes.snapshots().salvage(UID, SeatId(0), 1, ClusterId(8), is_local, false).await;
         assert!(salvaged.is_err_and(|it| it.text.contains("holds a member of cluster")));

@@ -72,7 +72,6 @@ pub(crate) struct VolatileState {
     pub(crate) rewind: RewindWatch,
     /// Whether this process has seen the original of this machine at work, at another address.
     pub(crate) has_seen_original: bool,
-
     /// When the last save of diverged data began, and its manifest's key.
     pub(crate) diverged_copy: Option<(Moment, String)>,
     pub(crate) etcd: EtcdHistory,
@@ -231,7 +230,6 @@ impl VolatileState {
                 self.pinged(now, asked, answers.into(), timers);
             }
             (Effect::Table(TableEffect::ProbeStores), Outcome::Ok) => self.cluster.proven = true,
-
             (_, Outcome::Members(listed)) => self.etcd.listed = Some((asked, listed)),
             (_, Outcome::InstanceStates(answers, scope)) => {
                 if let Some(scope) = scope {

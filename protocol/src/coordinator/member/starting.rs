@@ -91,7 +91,6 @@ impl ClusterView<'_> {
             }
             (_, Hold::NotKept | Hold::Absent | Hold::Because(_)) => return None,
         };
-
         let code = if is_current { ReasonCode::Restarting } else { ReasonCode::WithoutStores };
         Step::act(MachineEffect::StoreHold(hold), code, text)
     }

@@ -46,7 +46,6 @@ impl ModelAgent {
     pub(super) fn with_outcome(&self, index: usize, outcome: Outcome) -> Self {
         let mut answered = self.clone();
         let effect = answered.pending.remove(index);
-
         answered.core.answer_between_turns(effect.lane(), outcome);
         answered
     }

@@ -12,7 +12,6 @@ use std::sync::Arc;
 /// An answer on its way.
 pub(super) struct Answer {
     pub(super) result: Deferred,
-
     /// The call is a seal, whose empty entry is proposed once its update is committed.
     pub(super) lacks_empty_entry: bool,
     /// Whether the machine held diverged data when the call was carried out.

@@ -54,12 +54,10 @@ fn rests_on_silence(change: &Change) -> bool {
 fn changes_something(effect: &Effect, why: Option<ReasonCode>) -> bool {
     match effect {
         Effect::Table(effect) => matches!(effect, TableEffect::Write { .. }),
-
         Effect::Machine(
             MachineEffect::Start(..) | MachineEffect::StoreSeat(..) | MachineEffect::StoreHold(_),
         ) => why != Some(ReasonCode::WithoutStores),
         Effect::Machine(MachineEffect::Stop) => why != Some(ReasonCode::Fenced),
-
         Effect::Etcd(effect) => !matches!(
             effect,
             EtcdEffect::ListMembers | EtcdEffect::Ping(_) | EtcdEffect::PingMember(..)

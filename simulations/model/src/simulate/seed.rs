@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-/// Without a profile, the first seed in which the agents get the readings of `protocol::extension`.
+/// Without a profile, the first seed that [is extended](Seed::is_extended).
 const EXTENDED_FROM: u64 = 1_000_000_000;
 /// The first in which the agents check their backups.
 pub(super) const CHECKS_FROM: u64 = 1_000_840_000;
@@ -65,7 +65,7 @@ impl Seed {
         self.profile.is_some()
     }
 
-    /// Whether the agents get the readings of `protocol::extension`. Otherwise they run as `Coordinator::handle` does.
+    /// Whether the agents read all attributes of the lock table, the history of their data, and the reports on backups.
     pub(super) const fn is_extended(self) -> bool {
         self.has_profile() || self.number >= EXTENDED_FROM
     }

@@ -236,7 +236,6 @@ impl World {
                 let after = self.delay(&effect);
                 let mut outcome = self.perform(index, *effect, why.as_ref());
                 self.hide_other_regions(index, &mut outcome);
-
                 let process = self.agents[index].process;
                 self.push(
                     after,

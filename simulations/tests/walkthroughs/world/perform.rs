@@ -60,7 +60,6 @@ impl World {
                     | DataEffect::SalvageDiverged { .. }
             ) | Effect::Draft(DraftEffect::Prepare(_))
         );
-
         if moves && self.machines[machine].disk_full {
             let text = "/var/lib/etcd has 12 MB free, and 171 MB are needed".to_owned();
             return Outcome::Failed(Failure { kind: FailureKind::NoSpace, text });
@@ -270,7 +269,6 @@ impl World {
         };
         let before = self.table.records(&uid);
         let tag = self.table.tag();
-
         let written = self.table.write_field(&uid, change, field, &tag);
         self.print_write(agent, change, written, &before, why);
         Outcome::Written(written)

@@ -31,7 +31,6 @@ impl SnapshotStore {
         self.cancel_exports().await; // a restore needs the link
         let file = self.scratch();
         let _work = self.begin_work("makes a snapshot from a copy of its data", 0);
-
         // only these steps may fail as `Bad`, which means that etcd's tools refuse the data itself
         let (salvaged, member, checked) =
             match self.salvage_log(inc, cluster_id, takes_database, &file.0).await? {
