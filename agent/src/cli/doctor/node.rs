@@ -71,7 +71,7 @@ pub(super) fn peer_certificate(context: &Context<'_>, settings: &Settings) -> Op
         Err(why) => {
             let says = format!("the other members may refuse this one, also in a restore: {why}");
             Finding::new("peer tls", CheckOutcome::Warning, says)
-                .next("correct etcd's --peer-cert-file or --peer-trusted-ca-file")
+                .next("correct etcd's --peer-cert-file, --peer-key-file or --peer-trusted-ca-file")
         }
     })
 }
@@ -131,7 +131,10 @@ fn data_dir(dir: &Path, disks: &DiskFacts) -> Finding {
         }
         (_, None) => {
             let says = format!("cannot check as this user whether {dir} is writable");
-            finding(CheckOutcome::Unknown, says).next("run it as root")
+            let next = format!(
+                "run it as root; if you did, look for an immutable flag with `lsattr -d {dir}`"
+            );
+            finding(CheckOutcome::Unknown, says).next(next)
         }
     }
 }

@@ -11,7 +11,7 @@ use rustls::{
     AlertDescription, Error,
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
-    sign::{CertifiedKey, SingleCertAndKey},
+    sign::{CertifiedKey, SigningKey, SingleCertAndKey},
 };
 use std::{
     io,
@@ -91,19 +91,29 @@ impl Certificates {
 
 /// The client certificate with its key. Whether it is valid is for etcd to decide; rustls would refuse X.509 v1.
 async fn identity(certificate: &Path, key: &Path) -> Result<SingleCertAndKey, String> {
-    let (chain, name) = (read_certificates(certificate).await?, key.display());
-    let key = PrivateKeyDer::from_pem_slice(read(key).await?.as_bytes())
+    let chain = read_certificates(certificate).await?;
+    let key = signing_key((certificate, &chain[0]), (key, &read(key).await?))?;
+    Ok(CertifiedKey::new(chain, key).into())
+}
+
+/// The private key of a certificate. Each is given as its file and its content.
+pub(super) fn signing_key(
+    (certificate, der): (&Path, &[u8]),
+    (file, pem): (&Path, &str),
+) -> Result<Arc<dyn SigningKey>, String> {
+    let name = file.display();
+    let key = PrivateKeyDer::from_pem_slice(pem.as_bytes())
         .map_err(|_| format!("{name} contains no unencrypted PEM private key"))?;
     let key = ring::sign::any_supported_type(&key)
         .map_err(|_| format!("{name}: unsupported private key; use {KEY_TYPES}"))?;
-    let certified = X509::parse(&chain[0]).ok().and_then(|own| own.public_key());
+    let certified = X509::parse(der).ok().and_then(|own| own.public_key());
     if certified.zip(key.public_key()).is_some_and(|(certified, own)| certified != own) {
         return Err(format!(
             "{name} does not match the first certificate in {}",
             certificate.display()
         ));
     }
-    Ok(CertifiedKey::new(chain, key).into())
+    Ok(key)
 }
 
 /// The certificates in a file: at least one. Like Go, it skips invalid PEM blocks.

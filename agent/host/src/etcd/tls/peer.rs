@@ -1,5 +1,6 @@
 //! Checks etcd's peer certificate as the other members would.
 
+use super::certificates::signing_key;
 use agent_ports::limits;
 use agent_tls::{verifier::Verifier, x509::X509};
 use protocol::url::MemberUrl;
@@ -7,6 +8,8 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as 
 use std::path::Path;
 
 const CERTIFICATE: &str = "ETCD_PEER_CERT_FILE";
+const KEY: &str = "ETCD_PEER_KEY_FILE";
+const CLIENT_CERTIFICATE: &str = "ETCD_PEER_CLIENT_CERT_FILE";
 const AUTHORITIES: &str = "ETCD_PEER_TRUSTED_CA_FILE";
 
 /// The names in the peer certificate of an etcd with these variables.
@@ -23,7 +26,18 @@ pub fn verify(environment: &[(String, String)], peer_url: &str) -> Option<Result
     Some(read(own).and_then(|chain| {
         Verifier::like_etcdctl(read(trusted)?)
             .verify(&chain[0], &chain[1..], &name, UnixTime::now())
-            .map_err(|why| format!("{own} can't be verified with {trusted}: {why}"))
+            .map_err(|why| format!("{own} can't be verified with {trusted}: {why}"))?;
+        // Perhaps only etcd's user can read the key.
+        if let Some(key) = file(environment, KEY).map(Path::new)
+            && let Ok(pem) = limits::read_pem(key)
+        {
+            signing_key((Path::new(own), &chain[0]), (key, &pem))?;
+        }
+        // A member that has authorities demands a certificate from each peer that connects to it.
+        let client = file(environment, CLIENT_CERTIFICATE).unwrap_or(own);
+        X509::parse(&read(client)?[0])
+            .and_then(|it| it.check_client(UnixTime::now()))
+            .map_err(|why| format!("{client}: {why}"))
     }))
 }
 

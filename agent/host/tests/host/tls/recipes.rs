@@ -249,14 +249,18 @@ fn the_expiry_of_a_version_1_certificate_is_known() {
 fn a_peer_certificate_that_other_members_would_refuse_is_named() {
     let dir = tempfile::tempdir().expect("a directory");
     shell(dir.path(), USUAL);
-    let environment = [("CERT", "server.pem"), ("TRUSTED_CA", "ca.pem")].map(|(name, file)| {
-        (format!("ETCD_PEER_{name}_FILE"), dir.path().join(file).display().to_string())
-    });
+    let environment = [("CERT", "server.pem"), ("KEY", "server.key"), ("TRUSTED_CA", "ca.pem")]
+        .map(|(name, file)| {
+            (format!("ETCD_PEER_{name}_FILE"), dir.path().join(file).display().to_string())
+        });
     for (recipe, cause) in [
         ("true", None),
         ("through $CA", None),
         ("sign server clients $SAN", Some("not signed by a CA in that file")),
         ("sign server ca subjectAltName=IP:127.0.0.2", Some("does not include 127.0.0.1")),
+        ("sign server ca $SAN extendedKeyUsage=serverAuth", Some("lacks clientAuth")),
+        ("sign server ca $SAN extendedKeyUsage=serverAuth,clientAuth", None),
+        ("ec server prime256v1", Some("server.key does not match")),
         ("rm server.pem", Some("server.pem")),
     ] {
         shell(dir.path(), recipe);
