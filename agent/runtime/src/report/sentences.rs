@@ -210,7 +210,7 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
             waits("await-request", "REQUORUM_MODE is off, so the agents repair only on request")
         }
         NextStep::AwaitOperator => waits("await-operator", "the agents wait for you"),
-        NextStep::Unknown(_) => waits("unknown", "this node's agent only keeps its etcd running"),
+        NextStep::Unknown(_) => waits("unknown", "this node's agent can't tell what comes next"),
     }
 }
 

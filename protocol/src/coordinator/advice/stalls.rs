@@ -27,7 +27,10 @@ impl ClusterView<'_> {
         let stalled = self.current_operation().filter(|(_, since)| self.now.since(*since) >= limit);
         let Some((operation, _)) = stalled else { return Vec::new() };
         let errors = self.about_seats(|id| self.last_error(self.ctrl.seat(id)?, reports));
-        let no_error = if matches!(self.ctrl.phase, Phase::Starting | Phase::Verifying) {
+        let no_error = if matches!(
+            self.ctrl.phase,
+            Phase::Starting | Phase::Verifying | Phase::Open
+        ) {
             "no etcd has reported an error, so check the links between the members, and their certificates with \
              `requorum doctor`"
         } else {

@@ -158,7 +158,7 @@ impl ChangeWatcher {
             adoption::loss_text(&status.adopted, &plan.source, lost)
         };
         let text = format!(
-            "the cluster was restored from revision {revision} and accepts clients; {loss} ({})",
+            "the cluster was restored from revision {revision} and opened to clients; {loss} ({})",
             plan.because
         );
         let event = event(status, EventKind::Restored, &self.name, text, overview.now);

@@ -51,7 +51,7 @@ pub(super) async fn run(test: &mut TestCluster) -> Result<(), Trouble> {
         &[
             "approves attempt 1",
             "commits restore attempt 1",
-            "and accepts clients",
+            "and opened to clients",
             "clients with all",
         ],
     )
