@@ -134,6 +134,7 @@ impl ClusterView<'_> {
         let loss = self.loss(&chosen.0);
         let proposal = Proposal { revision: chosen.0.revision, loss };
         self.ask_about_returned_data(standing)
+            .or_else(|| self.ask_about_unfenced(standing))
             .or_else(|| self.ask_about_doubtful(&self.with_offered(catalogue), &chosen.0, proposal))
             .or_else(|| self.ask_about_doubtful(self.went_back_to(&chosen.0)?, &chosen.0, proposal))
             .or_else(|| self.ask_about_copies(standing, proposal))

@@ -25,7 +25,7 @@ use crate::{
     source,
     time::Moment,
     turn::{DataEffect, Effect, TableEffect},
-    vote::Vote,
+    vote::{Health, Vote},
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
@@ -171,6 +171,12 @@ impl ClusterView<'_> {
             text += &alloc::format!(
                 ": bring it back, or if it is permanently gone, run `requorum attest {name} --because ...`"
             );
+        } else if self.vote(seat_id).is_none() {
+            text += &alloc::format!(
+                ": check that its agent runs and reaches the bucket, because after {} s without a vote the restore \
+                 goes on without that data",
+                self.timers().fence.0 / 1000
+            );
         }
         if self.ctrl.parked.is_some() {
             let withdrawn = change::park(self.ctrl, None); // the question is out of date
@@ -189,6 +195,31 @@ impl ClusterView<'_> {
             }
             Some(_) | None => Step::wait(ReasonCode::Salvaging, text),
         }
+    }
+
+    /// Asks before a member is given up that has its data and a running agent, but no fence. An agent that can't write
+    /// its fence marker gets there. Without a fence nobody saves that data.
+    pub(super) fn ask_about_unfenced(&self, standing: &FenceStatus) -> Option<Step> {
+        let has_data = |id: &&SeatId| {
+            let ran = self.records.seat(**id).ran.as_ref();
+            self.vote(**id).zip(ran).is_some_and(|(vote, ran)| {
+                (vote.inc, &vote.instance) == (self.ctrl.inc, &ran.instance)
+                    && matches!(
+                        vote.health,
+                        Health::NoQuorum | Health::Stopped | Health::StoppedByOperator
+                    )
+            })
+        };
+        let mut unfenced = standing.missing.iter().filter(has_data);
+        let seat_id =
+            *unfenced.find(|id| self.ctrl.is_member(**id) && !self.is_approved_without(**id))?;
+        let is_covered = fence::is_intact_half(self.ctrl, self.records) || standing.recoverable;
+        if !self.ctrl.opened || is_covered || self.ctrl.named_source().is_some() {
+            return None;
+        }
+        let why =
+            alloc::format!("{} has data, but its agent has not fenced it", self.name(seat_id));
+        Some(self.ask_about_survivor(seat_id, &why))
     }
 
     /// If the salvaged snapshot can't be read, an operator decides whether to restore without it. Until then

@@ -37,6 +37,8 @@ pub(super) struct Faults {
     /// None of its snapshots reaches the bucket.
     pub(super) mute: bool,
     pub(super) fails_seals: bool,
+    /// Its disks can be read, but not written.
+    pub(super) is_read_only: bool,
     /// Its next agent has `REQUORUM_LOCK_NOT_ATOMIC=allow`, and finds the lock table in the bucket.
     pub(super) allows_not_atomic: bool,
     /// Its etcd still reads a large database and does not answer.

@@ -109,6 +109,9 @@ impl World {
                 }
             }
             Effect::Machine(MachineEffect::ReadLog) => self.read_log(machine),
+            Effect::Machine(_) if self.faults[machine].is_read_only => {
+                Outcome::unavailable("read-only file system")
+            }
             Effect::Data(effect) => self.work_on_data(machine, &uid, effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Etcd(EtcdEffect::PingMember(url, member)) => {

@@ -33,6 +33,8 @@ const DISTURBANCES: &[&str] = &[
     "obey",
     "fill-disk",
     "free-disk",
+    "read-only",
+    "writable",
     "lock",
     "unlock",
     "let-in",
@@ -201,6 +203,9 @@ impl World {
             }
             if matches!(verb, "override" | "obey") {
                 self.machines[machine].overridden = verb == "override";
+            }
+            if matches!(verb, "read-only" | "writable") {
+                self.faults[machine].is_read_only = verb == "read-only";
             }
             if matches!(verb, "fill-disk" | "free-disk") {
                 self.machines[machine].disk_full = verb == "fill-disk";
