@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::{Member, MemberId, Seat, SeatId},
-    coordinator::{policy::Policy, state::Coordinator},
+    coordinator::{policy::Policy, restore::terms::Decided, state::Coordinator},
     limits::Timers,
     member_data::DataCondition,
     mutant::{self, Mutant},
@@ -63,6 +63,8 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) mine: &'a SeatRecord,
     /// This machine's data, if it has diverged.
     pub(crate) diverged: Option<Box<Diverged>>,
+    /// A view that is made from another one must not inherit this.
+    pub(crate) restore: Decided,
 }
 
 impl<'a> ClusterView<'a> {

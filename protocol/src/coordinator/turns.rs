@@ -6,6 +6,7 @@ use super::known::{
     volatile_state::VolatileState,
 };
 use super::pacing::Periods;
+use super::restore::terms::Decided;
 use super::{
     cluster_view::{ClusterView, Step},
     policy::Policy,
@@ -351,8 +352,10 @@ impl Coordinator {
             seat_id: seat.id,
             mine,
             diverged: None,
+            restore: Decided::default(),
         };
-        Ok(ClusterView { diverged: view.find_diverged().map(Box::new), ..view })
+        let diverged = view.find_diverged().map(Box::new);
+        Ok(ClusterView { diverged, restore: Decided::default(), ..view })
     }
 
     pub(super) fn registry_lost(&self) -> Reason {

@@ -1,6 +1,7 @@
 //! What a node does if its `ETCD_NAME` matches no seat (docs/protocol/membership.md#membership): it stops a member that was
 //! removed, adds a seat for one that was added with `etcdctl`, or renames its seat. `joining` makes it a new member.
 
+use super::restore::terms::Decided;
 use crate::{
     change,
     cluster::{Seat, SeatId},
@@ -75,6 +76,7 @@ impl Coordinator {
             seat_id: NO_SEAT,
             mine: records.seat(NO_SEAT),
             diverged: None,
+            restore: Decided::default(),
         })
     }
 }

@@ -92,7 +92,7 @@ impl ClusterView<'_> {
             .argv
             .extend(self.ctrl.question().into_iter().flat_map(|id| ["--question".into(), id]));
         let loses_nothing = parked == WaitingFor::Approval(ApprovalReason::Ask)
-            && self.is_failover()
+            && self.terms().is_failover()
             && self.ctrl.asked_loss() == Some(0);
         Some(if loses_nothing { action } else { action.losing(UNSAVED, self.ctrl.asked_loss()) })
     }

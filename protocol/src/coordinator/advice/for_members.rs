@@ -128,7 +128,7 @@ impl ClusterView<'_> {
             || self.unsaved_survivor() == Some(seat.id)
             || self.diverged_successor(seat.id).is_some();
         // A failover waits for a silent machine only to save its fenced log.
-        let is_needless = self.expects_failover() && !self.is_fenced(seat.id);
+        let is_needless = self.terms().ends_in_failover() && !self.is_fenced(seat.id);
         if (self.ctrl.is_member(seat.id) && !is_needless) || is_awaited {
             let then =
                 self.too_few_nodes(None).map_or("", |_| "; a restore then waits for new nodes");

@@ -1,5 +1,6 @@
 //! Decides what an attempt must ask an operator, and takes the answer (docs/protocol/attempts.md#approvals).
 
+use super::terms::Terms;
 use crate::{
     change,
     cluster::SeatId,
@@ -238,21 +239,18 @@ impl ClusterView<'_> {
             let why = format!("{}, and the next snapshot is older", lost());
             return self.propose(proposal, ApprovalReason::Loss, &why, self.way_back());
         }
-        let (reason, why) = if self.is_failover()
-            && !self.reaches(proposal.revision, self.core.known.votes.highest_revision())
-        {
+        let Terms { max_loss, min_revision, .. } = *self.terms();
+        let (reason, why) = if min_revision.is_some_and(|it| !self.reaches(proposal.revision, it)) {
             (ApprovalReason::Loss, "a member has reported writes that the logs of this site lack")
         } else if self.policy().mode != Mode::Automatic && !is_requested {
             (ApprovalReason::Ask, "REQUORUM_MODE requires approval")
-        } else if self.policy().max_loss.is_some_and(|limit| proposal.loss > limit) {
+        } else if max_loss.is_some_and(|limit| proposal.loss > limit) {
             (ApprovalReason::Loss, "the loss exceeds REQUORUM_MAX_LOSS")
-        } else if self.policy().max_loss.is_some()
+        } else if max_loss.is_some()
             && self.ctrl.members.iter().any(|it| self.unreadable_vote(it.seat_id).is_some())
         {
             (ApprovalReason::Loss, "a vote can't be read, so the loss may exceed REQUORUM_MAX_LOSS")
-        } else if self.policy().max_loss.is_some()
-            && (self.lost_database().is_some() || self.gives_up_a_log())
-        {
+        } else if max_loss.is_some() && (self.lost_database().is_some() || self.gives_up_a_log()) {
             (
                 ApprovalReason::Loss,
                 "a damaged member may have newer data that can't be saved, so the loss may exceed REQUORUM_MAX_LOSS",

@@ -378,7 +378,7 @@ impl ClusterView<'_> {
         let mut seats = self.present_seats();
         seats.retain(|seat| self.why_left_out(seat.id, source).is_none());
         self.keep_one_side(&mut seats);
-        if seats.len() > self.members_needed() {
+        if seats.len() > self.terms().min_nodes {
             seats.retain(|seat| self.ctrl.leaving() != Some(seat.id));
         }
         seats
@@ -390,7 +390,7 @@ impl ClusterView<'_> {
     }
 
     pub(crate) fn too_few_nodes(&self, source: Option<&RestoreSource>) -> Option<Reason> {
-        let needed = self.members_needed();
+        let needed = self.terms().min_nodes;
         let live = self.able_seats(source).len();
         if live >= needed && (needed == 1 || !self.lacks_a_half(source)) {
             return None;

@@ -5,11 +5,11 @@
 //! begins if too few others are left. The node keeps running etcd and saving snapshots.
 
 use crate::{
-    cluster::{SeatId, quorum},
+    cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
     mutant::{self, Mutant},
     reason::ReasonCode,
-    registry::{RestoreRequest, RestoreSource},
+    registry::RestoreSource,
     vote::{Health, Vote},
     witness::NOT_ATOMIC,
 };
@@ -97,27 +97,11 @@ impl<'a> ClusterView<'a> {
         lines.collect::<Vec<String>>().join("; ")
     }
 
-    /// How many nodes a restore needs. A seat whose machine is gone counts until the cluster has gone on without it, or
-    /// an operator says that it should.
-    pub(crate) fn members_needed(&self) -> usize {
-        let ctrl = self.ctrl;
-        if ctrl.request.as_ref().is_some_and(RestoreRequest::accepts_fewer)
-            || self.is_one_node_enough()
-        {
-            return 1;
-        }
-        let has_diverged = self.diverged_seats().next().is_some();
-        let is_out = |id| self.is_vacant(id) && (has_diverged || !ctrl.is_member(id));
-        let seats = ctrl.seats.iter().filter(|seat| !is_out(seat.id)).count();
-        let configured = self.policy().min_members;
-        configured.map_or_else(|| quorum(seats), |least| least.min(ctrl.seats.len())).max(1)
-    }
-
     /// Waits if too few nodes could take part. Otherwise their etcds would be stopped and stay down until
     /// somebody changes the settings.
     pub(crate) fn conflicts_prevent_a_restore(&self) -> Option<Step> {
         let conflicts = self.conflicts()?;
-        let (able, needed) = (self.new_seats(None).len(), self.members_needed());
+        let (able, needed) = (self.new_seats(None).len(), self.terms().min_nodes);
         if able >= needed {
             return None;
         }

@@ -1,5 +1,7 @@
 //! Restores the whole cluster: from the fences to the last member that serves clients again.
 
+pub(crate) mod terms;
+mod kind;
 pub(crate) mod salvaging;
 pub(crate) mod approvals;
 pub(crate) mod unopened;

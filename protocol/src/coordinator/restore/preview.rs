@@ -1,6 +1,7 @@
 //! Answers `requorum restore --dry-run`: which nodes would take part in a requested restore, and what would keep it
 //! from beginning or ending. It asks the same rules as the restore, and records nothing.
 
+use super::terms::Decided;
 use crate::{
     cluster::{Seat, SeatId, blocking},
     coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
@@ -40,7 +41,8 @@ impl Coordinator {
         let recorded = view.ctrl.request.as_ref().filter(|it| it.accepts_fewer());
         let ctrl =
             ClusterRecord { request: recorded.or(Some(request)).cloned(), ..view.ctrl.clone() };
-        let requested = ClusterView { ctrl: &ctrl, ..self.last_view(now)? };
+        let requested =
+            ClusterView { ctrl: &ctrl, restore: Decided::default(), ..self.last_view(now)? };
         let obstacles = [
             blind,
             view.decide_restore(request.clone()).err(),

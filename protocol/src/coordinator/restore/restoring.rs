@@ -5,6 +5,7 @@
 //! A member follows only the plan that the cluster record names. The leader reads the members' reports from
 //! the lock table and never connects to them.
 
+use super::terms::RestoreKind;
 use crate::{
     change,
     cluster::{Digest, SeatId, quorum},
@@ -421,7 +422,7 @@ impl ClusterView<'_> {
         }
         let seats = self.new_seats(Some(&source));
         let usual = quorum(self.ctrl.seats.len()).min(self.ctrl.members.len());
-        if seats.len() < if self.is_one_node_enough() { 1 } else { usual } {
+        if seats.len() < if self.terms().kind == RestoreKind::Ordinary { usual } else { 1 } {
             let text = alloc::format!(
                 "too few nodes can restore the plan. {}",
                 self.left_out(Some(&source))

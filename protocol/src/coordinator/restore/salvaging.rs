@@ -438,7 +438,7 @@ impl ClusterView<'_> {
         }
         self.is_rollback()
             || fence::fence_status(self.ctrl, self.records).recoverable
-            || (self.is_failover() && !WitnessMutant::SilentLogGivenUp.is_on())
+            || (self.terms().is_failover() && !WitnessMutant::SilentLogGivenUp.is_on())
     }
 
     /// Whether a recorded salvage was neither listed nor asked for by name. The bucket's LIST may not show it

@@ -38,7 +38,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Rule 1: the one voter with data, if it may go first. Votes stand in for the fences that are still to come.
-    pub(super) fn sole_survivor(&self) -> Option<SeatId> {
+    pub(super) fn find_sole_survivor(&self) -> Option<SeatId> {
         let ctrl = self.ctrl;
         let applies = self.all_agree()
             && ctrl.is_guarded()
@@ -59,7 +59,9 @@ impl<'a> ClusterView<'a> {
             _ if half.as_ref().is_some_and(|it| !it.contains(id)) => false,
             _ if self.records.is_attested(*id, ctrl.inc) => false,
             (_, Some(vote)) => !matches!(vote.health, Health::DataLost | Health::NeverRan),
-            (_, None) => !standing.as_ref().is_some_and(|it| it.blocks) && !self.expects_failover(),
+            (_, None) => {
+                !standing.as_ref().is_some_and(|it| it.blocks) && !self.terms().ends_in_failover()
+            }
         };
         let with_data =
             Vec::from_iter(ctrl.members.iter().map(|it| it.seat_id).filter(may_have_data));

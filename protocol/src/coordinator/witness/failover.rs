@@ -144,7 +144,7 @@ impl<'a> ClusterView<'a> {
             "an agent there is not voting"
         } else if !is_fenced && self.in_phase() >= self.timers().gather.times(patience) {
             "a member there is not fenced yet"
-        } else if is_fenced && !self.is_failover() {
+        } else if is_fenced && !self.terms().is_failover() {
             "its logs may lack acknowledged writes"
         } else if lacks_data {
             "its data can't be restored"
@@ -162,7 +162,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Rule 3: whether the fenced logs hold every write that is ever acknowledged, and none was given up.
-    pub(crate) fn is_failover(&self) -> bool {
+    pub(crate) fn fences_prove_failover(&self) -> bool {
         self.ctrl.phase == Phase::Fencing
             && self.may_fail_over()
             && self.ctrl.approved.iter().all(|it| it.about.is_none())
@@ -172,21 +172,18 @@ impl<'a> ClusterView<'a> {
     /// Rule 3: whether no further fence is to be expected, or needed.
     pub(crate) fn awaits_nobody(&self, standing: &FenceStatus) -> bool {
         standing.missing.iter().all(|id| self.vote(*id).is_none() || self.stands_by(*id))
-            && self.is_failover()
+            && self.terms().is_failover()
     }
 
-    /// Whether the outage ends in a failover: by the fences once they allow a commit, and until then by the votes.
-    pub(crate) fn expects_failover(&self) -> bool {
-        if self.witness().is_none() {
-            return false;
-        }
+    /// Whether the votes show a half that can go on alone, and the fences do not allow a commit yet.
+    pub(crate) fn votes_promise_failover(&self) -> bool {
         if self.ctrl.phase != Phase::Fencing {
             return self.winning_half().is_some() || self.is_half_alone();
         }
         let standing = fence::fence_status(self.ctrl, self.records);
         let is_coming = standing.missing.iter().any(|id| self.vote(*id).is_some());
         let has_half = || self.winning_half().is_some() || self.is_half_alone();
-        self.is_failover() || (!standing.blocks && is_coming && has_half())
+        !standing.blocks && is_coming && has_half()
     }
 
     /// Rule 6: leaves the nodes that are away or may be behind a broken link out of a plan, if enough remain.
@@ -194,7 +191,7 @@ impl<'a> ClusterView<'a> {
         if self.witness().is_none() || WitnessMutant::LoserRestored.is_on() {
             return;
         }
-        let half = match self.is_failover() {
+        let half = match self.terms().is_failover() {
             true => Some(fence::fence_status(self.ctrl, self.records).intact),
             false if self.ctrl.phase == Phase::Fencing => {
                 self.attributes().half_of_attempt(self.ctrl).map(Into::into)
@@ -213,15 +210,10 @@ impl<'a> ClusterView<'a> {
             |id| half.as_ref().map_or_else(|| self.ctrl.is_member(id), |it| it.contains(&id));
         let is_present = |id| !self.attributes().is_away_on_request(id);
         for stays in [&has_not_failed as &dyn Fn(SeatId) -> bool, &is_inside, &is_present] {
-            if seats.iter().filter(|it| stays(it.id)).count() >= self.members_needed() {
+            if seats.iter().filter(|it| stays(it.id)).count() >= self.terms().min_nodes {
                 seats.retain(|it| stays(it.id));
             }
         }
-    }
-
-    /// Whether a restore needs no minimum of nodes, because no absent one has anything that is wanted.
-    pub(crate) fn is_one_node_enough(&self) -> bool {
-        self.witness().is_some() && (!self.ctrl.is_guarded() || self.expects_failover())
     }
 
     /// Rule 3: whether the absent voters have every acknowledged write. Nodes without a voter can't make up for them.
@@ -283,7 +275,7 @@ impl<'a> ClusterView<'a> {
 
     /// What the commit of a failover adds to the record.
     pub(crate) fn count_failover(&self) -> Option<FieldChange> {
-        let witness = self.witness().filter(|_| self.is_failover())?;
+        let witness = self.witness().filter(|_| self.terms().is_failover())?;
         Some(
             Witness { failovers: witness.failovers.saturating_add(1), ..witness.clone() }.written(),
         )
