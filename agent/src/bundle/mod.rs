@@ -4,3 +4,4 @@ pub(crate) mod format;
 pub(crate) mod saving;
 pub(crate) mod versions;
 pub(crate) mod new_node;
+pub(crate) mod kubeadm;

@@ -85,10 +85,7 @@ impl SnapshotCatalog {
         let found = executor.cluster_in_bucket().await;
         let found = found.map_err(|failure| failed(failure, "looking for the cluster"))?;
         let Some((uid, incs)) = found else { return Ok(None) };
-        let ctrl = ClusterRecord { opened: true, ..ClusterRecord::new(uid.clone(), Vec::new()) };
-        let notices = Arc::new(|text: &str| tracing::info!("{text}"));
-        let mut catalog =
-            Self { executor, uid, records: Arc::default(), added: Arc::default(), ctrl, notices };
+        let mut catalog = Self::without_records(executor, uid);
         for inc in incs {
             catalog.ctrl.inc = inc;
             if !catalog.manifests(inc, 1).await?.0.is_empty() {
@@ -96,6 +93,12 @@ impl SnapshotCatalog {
             }
         }
         Ok(Some(catalog))
+    }
+
+    pub(super) fn without_records(executor: Executor, uid: String) -> Self {
+        let ctrl = ClusterRecord { opened: true, ..ClusterRecord::new(uid.clone(), Vec::new()) };
+        let notices = Arc::new(|text: &str| tracing::info!("{text}"));
+        Self { executor, uid, records: Arc::default(), added: Arc::default(), ctrl, notices }
     }
 
     /// Like [`Self::find`], but `latest` and an age pass over snapshots with missing objects. In a replicated bucket

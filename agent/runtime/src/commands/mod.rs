@@ -16,5 +16,6 @@ pub mod restore;
 mod origin;
 pub mod new_cluster;
 pub mod lost_cluster;
+pub mod rebuild;
 pub mod lock_table;
 pub mod witness;

@@ -1,11 +1,17 @@
-//! Runs the commands of docs/guides/protect-kubeadm.md#all-machines-are-gone. Each can be repeated.
+//! Builds a control plane with the commands of docs/guides/protect-kubeadm.md#all-machines-are-gone. Each can be repeated.
 
 use crate::{
-    bundle::new_node::{KUBELET_FILE, NewNode},
+    bundle::{
+        format::Bundle,
+        new_node::{self, KUBELET_FILE, NewNode},
+    },
     config::StaticPod,
     exit::{Code, Problem},
     render::{self, OutputFormat},
 };
+use agent_runtime::commands::rebuild::ControlPlane;
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{path::Path, process::Stdio, time::Duration};
 use tokio::{
@@ -20,10 +26,59 @@ const SKIPPED: &str =
     "preflight,certs,kubeconfig,control-plane,etcd,kubelet-start,addon,show-join-command";
 /// How many of the last lines of a failed command are shown.
 const ERROR_LINES: usize = 12;
+/// It exists until the rebuild is complete. It is beside the keys, so that `kubeadm reset` deletes it with them.
+const BEGUN: &str = "/etc/kubernetes/pki/requorum-rebuild.json";
 
-pub(super) struct Steps<'a> {
-    pub(super) node: &'a NewNode,
-    pub(super) output: OutputFormat,
+/// The choices of the first run, which later ones keep. Their progress is never recorded, but looked up.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Begun {
+    pub(crate) flags: String,
+    pub(crate) snapshot: String,
+    pub(crate) bundle: String,
+}
+
+impl Begun {
+    pub(crate) fn read() -> Option<Self> {
+        serde_json::from_slice(&std::fs::read(BEGUN).ok()?).ok()
+    }
+}
+
+pub(crate) struct Kubeadm<'a> {
+    pub(crate) node: &'a NewNode,
+    pub(crate) bundle: &'a Bundle,
+    /// The lines to add to the agent's settings.
+    pub(crate) settings: Vec<String>,
+    /// The old cluster's URI.
+    pub(crate) from: String,
+    pub(crate) begun: Begun,
+    pub(crate) is_resumed: bool,
+    pub(crate) temporary_dir: &'a Path,
+    pub(crate) output: OutputFormat,
+}
+
+#[async_trait]
+impl ControlPlane for Kubeadm<'_> {
+    async fn prepare(&self) -> Result<(), Problem> {
+        if self.is_resumed {
+            self.node.remove_unfinished();
+            return Ok(());
+        }
+        let file = self.temporary_dir.join("kubeadm.yaml");
+        std::fs::write(&file, self.node.kubeadm().1)
+            .map_err(|why| stopped(format!("{}: {why}", file.display())))?;
+        self.run("kubeadm init phase preflight --config", &[&file.to_string_lossy()]).await
+    }
+
+    async fn check_endpoint(&self) -> Result<(), Problem> {
+        self.node.check_endpoint(self.bundle).await
+    }
+
+    async fn build(&self) -> Result<(), Problem> {
+        new_node::create(Path::new(BEGUN), serde_json::json!(self.begun).to_string().as_bytes())?;
+        self.node.write(self.settings.clone())?;
+        self.start(&self.from, &self.begun.snapshot).await?;
+        new_node::remove(Path::new(BEGUN))
+    }
 }
 
 /// Our own commands get the agent's settings alone, so that they fail where it would.
@@ -47,7 +102,7 @@ fn stopped(sentence: String) -> Problem {
         .next("fix the cause, and run this command again; it goes on where it stopped")
 }
 
-impl Steps<'_> {
+impl Kubeadm<'_> {
     async fn run(&self, line: &str, more: &[&str]) -> Result<(), Problem> {
         render::notice(&format!("running `{}`", [&[line], more].concat().join(" ")), self.output);
         let failed = stopped(format!("`{}` failed", line.split(" --").next().unwrap_or(line)));
@@ -82,16 +137,8 @@ impl Steps<'_> {
         )))
     }
 
-    /// Lets kubeadm check this machine and pull the images. `dir`: a temporary directory.
-    pub(super) async fn preflight(&self, dir: &Path) -> Result<(), Problem> {
-        let file = dir.join("kubeadm.yaml");
-        std::fs::write(&file, self.node.kubeadm().1)
-            .map_err(|why| stopped(format!("{}: {why}", file.display())))?;
-        self.run("kubeadm init phase preflight --config", &[&file.to_string_lossy()]).await
-    }
-
     /// The kubelet starts only once etcd's manifest has the gate, which holds etcd back until the snapshot is restored.
-    pub(super) async fn start(&self, from: &str, snapshot: &str) -> Result<(), Problem> {
+    async fn start(&self, from: &str, snapshot: &str) -> Result<(), Problem> {
         let config = ["--config", self.node.kubeadm().0];
         let is_started = Path::new(KUBELET_FILE).exists();
         if !is_started {

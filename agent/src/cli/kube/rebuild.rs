@@ -1,10 +1,9 @@
-//! `kube rebuild`: checks the bundle, the old cluster and this machine, shows the plan, and asks.
-
-mod steps;
+//! `kube rebuild`: reads the flags and the bundle, shows the plan, and asks.
 
 use crate::{
     bundle::{
         format::INHERITED,
+        kubeadm::{Begun, Kubeadm},
         new_node::{self, NewNode, NodeFlags},
         versions::{Credentials, Versions},
     },
@@ -16,16 +15,11 @@ use crate::{
     exit::{Code, Problem},
     render::{self, kube::RebuildDocument},
 };
-use agent_runtime::commands::{
-    catalog::SnapshotCatalog, lost_cluster::LastVotes, stores::discover,
-};
+use agent_runtime::commands::{catalog::SnapshotCatalog, rebuild::Successor, stores::discover};
 use clap::{ArgGroup, Args};
-use serde::{Deserialize, Serialize};
-use std::path::{Path, PathBuf};
-use steps::Steps;
 
-/// It exists until the rebuild is complete. It is beside the keys, so that `kubeadm reset` deletes it with them.
-const BEGUN: &str = "/etc/kubernetes/pki/requorum-rebuild.json";
+use std::path::PathBuf;
+
 const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";
 
 #[derive(Debug, Args)]
@@ -89,14 +83,6 @@ fn fingerprint(text: &str) -> Result<String, &'static str> {
     let hex = text.trim().to_lowercase().trim_start_matches("sha256:").replace(':', "");
     let is_valid = hex.len() == 64 && hex.chars().all(|it| it.is_ascii_hexdigit());
     is_valid.then(|| format!("sha256:{hex}")).ok_or("expected sha256: and 64 hexadecimal digits")
-}
-
-/// The choices of the first run, which later ones keep. Their progress is never recorded, but looked up.
-#[derive(Serialize, Deserialize)]
-struct Begun {
-    flags: String,
-    snapshot: String,
-    bundle: String,
 }
 
 /// The old cluster's snapshots, with its table and keys once the bundles are known.
@@ -175,8 +161,7 @@ async fn earlier_run(
     context: &Context<'_>,
     flags: &RebuildFlags,
 ) -> Result<Option<Begun>, Problem> {
-    let begun: Option<Begun> =
-        std::fs::read(BEGUN).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let begun = Begun::read();
     if let Some(other) = begun.as_ref().filter(|it| it.flags != flags.fixed()) {
         return Err(Problem::new(
             Code::Refused,
@@ -204,47 +189,6 @@ async fn earlier_run(
     new_node::check_unused(None, begun.is_some()).map(|()| begun)
 }
 
-async fn await_silence<'a>(
-    context: &Context<'_>,
-    old: &'a SnapshotCatalog,
-    is_begun: bool,
-) -> Result<LastVotes<'a>, Problem> {
-    let (timers, output) = (&context.settings()?.timers, context.output);
-    let votes = old.last_votes().await?;
-    if !votes.time_left(None, timers).is_zero() {
-        render::notice("checking that the old cluster's agents are silent", output);
-        wake_agents(context, &old.executor).await?;
-        votes.await_silence(timers).await.map_err(|why| {
-            match is_begun && why.code == Code::Held {
-                true => {
-                    why.because("an earlier run may have started a second cluster on this machine")
-                }
-                false => why,
-            }
-        })?;
-    }
-    Ok(votes)
-}
-
-/// The new cluster as `BUCKET/PREFIX`, unless another one has taken the place of the old.
-async fn successor(
-    context: &Context<'_>,
-    flags: &RebuildFlags,
-    old: &SnapshotCatalog,
-) -> Result<String, Problem> {
-    let Settings { bucket, prefix, .. } = context.settings()?;
-    let own = format!("{bucket}/{prefix}").trim_end_matches('/').to_owned();
-    match old.successors().await?.into_iter().find(|it| *it != own && !flags.again) {
-        None => Ok(own),
-        Some(other) => Err(Problem::new(
-            Code::Refused,
-            format!("a rebuild of this cluster was begun in s3://{}", other.escape_debug()),
-        )
-        .because("that cluster may be running, or have later writes")
-        .next("give --from that prefix; if that rebuild was abandoned, add --again")),
-    }
-}
-
 pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(), Problem> {
     let output = context.output;
     let credentials = Credentials::read(
@@ -255,8 +199,13 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let earlier = earlier_run(context, flags).await?;
     let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
     let old = open_old(context, flags, Some(&versions)).await?;
-    successor(context, flags, &old).await?;
-    let votes = await_silence(context, &old, earlier.is_some()).await?;
+    let Settings { bucket, prefix, timers, .. } = context.settings()?;
+    let successor = Successor::new(&old, &format!("{bucket}/{prefix}"), flags.again);
+    let silent = successor.await_silence(timers, wake_agents(context, &old.executor)).await;
+    let rebuild = silent.map_err(|why| match earlier.is_some() && why.code == Code::Held {
+        true => why.because("an earlier run may have started a second cluster on this machine"),
+        false => why,
+    })?;
     let (snapshot, bundle) = earlier.as_ref().map(|it| (&*it.snapshot, &*it.bundle)).unzip();
     let (manifest, _, of_snapshot) =
         old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
@@ -265,7 +214,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         versions.choose(&old, &manifest, bundle.or(flags.bundle.as_deref())).await?;
     let node = NewNode::new(&version.bundle, identities, &flags.node, &context.values)?;
     let lines = setting_lines(context, flags, &node)?;
-    warnings.extend(votes.later_writes(manifest.revision).await);
+    warnings.extend(rebuild.votes().later_writes(manifest.revision).await);
     warnings
         .extend(of_snapshot.into_iter().chain(node.warnings.clone()).chain([TWO_CLUSTERS.into()]));
     let plan = RebuildDocument {
@@ -289,21 +238,17 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         if !flags.yes {
             confirm(question, "nothing was written", output).await?;
         }
-        let steps = Steps { node: &node, output };
-        match earlier {
-            Some(_) => node.remove_unfinished(),
-            None => steps.preflight(&context.state_dir).await?,
-        }
-        node.check_endpoint(&version.bundle).await?;
-        votes.check().await?;
-        // Another rebuild may have begun meanwhile. Each lists again after its write, so one sees the other.
-        old.add_successor(&successor(context, flags, &old).await?).await;
-        successor(context, flags, &old).await?;
-        let begun = Begun { flags: flags.fixed(), snapshot: manifest.key(), bundle: version.name };
-        new_node::create(Path::new(BEGUN), serde_json::json!(begun).to_string().as_bytes())?;
-        node.write(lines)?;
-        steps.start(&flags.source(), &begun.snapshot).await?;
-        new_node::remove(Path::new(BEGUN))?;
+        let machine = Kubeadm {
+            node: &node,
+            bundle: &version.bundle,
+            settings: lines,
+            from: flags.source(),
+            begun: Begun { flags: flags.fixed(), snapshot: manifest.key(), bundle: version.name },
+            is_resumed: earlier.is_some(),
+            temporary_dir: &context.state_dir,
+            output,
+        };
+        rebuild.run(&machine).await?;
     }
     render::rebuilt(&plan, output);
     Ok(())
