@@ -207,7 +207,7 @@ fn the_paths_of_conditions_exist() {
     }
 }
 
-/// `protocol/src/change.rs` can't use `wire`, so its conditions contain paths as texts. Each of them must be
+/// `protocol/src/records/change.rs` can't use `wire`, so its conditions contain paths as texts. Each of them must be
 /// in the list, or be a text in one of the added attributes.
 #[test]
 fn the_conditions_in_change_rs_name_known_paths() {
@@ -219,7 +219,7 @@ fn the_conditions_in_change_rs_name_known_paths() {
         ("flag(\"", Some(Attribute::Flag)),
         ("Guard::Absent(\"", None),
     ];
-    let source = include_str!("../../src/change.rs");
+    let source = include_str!("../../src/records/change.rs");
     let added: Map<String, Value> =
         serde_json::from_str(include_str!("../golden/added_v1.json")).expect("JSON");
     let mut seen = 0;

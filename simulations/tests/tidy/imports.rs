@@ -15,9 +15,13 @@ pub(crate) fn cyclic(files: &[(String, String)], shares: bool) -> Vec<String> {
     let modules: BTreeMap<Module, &str> =
         files.iter().map(|(name, text)| (module_of(name), without_tests(text))).collect();
     let mut imports: BTreeSet<(Module, Module)> = BTreeSet::new();
+    let exported = exported_modules(&modules);
     for (module, text) in &modules {
         for path in used(text).into_iter().chain(spelled_out(text)) {
-            let target = resolve(module, &path);
+            let mut target = resolve(module, &path);
+            if let Some(defined) = target.first().and_then(|name| exported.get(name)) {
+                target.splice(..1, defined.clone());
+            }
             let file = (1..=target.len()).rev().map(|length| target[..length].to_vec());
             let file = file.into_iter().find(|file| modules.contains_key(file));
             let is_apart = |file: &Module| file != module && !(shares && module.starts_with(file));
@@ -36,6 +40,14 @@ pub(crate) fn cyclic(files: &[(String, String)], shares: bool) -> Vec<String> {
             return imports.iter().map(line).collect();
         }
     }
+}
+
+/// The modules that the root of the crate exports from its folders, by their names there.
+fn exported_modules(modules: &BTreeMap<Module, &str>) -> BTreeMap<String, Module> {
+    let root = modules.get(&Module::new()).copied().unwrap_or_default().replace("pub use ", "use ");
+    let paths = used(&root).into_iter().map(|path| resolve(&Module::new(), &path));
+    let exported = paths.filter(|path| modules.contains_key(path));
+    exported.filter_map(|path| Some((path.last()?.clone(), path))).collect()
 }
 
 /// Tests may import what they like.
@@ -138,6 +150,9 @@ fn a_cycle_is_found() {
     assert_eq!(cyclic(&files, false).len(), 3);
     files[3] = file("d.rs", "pub use crate::a::A;\n/// See [`crate::a`].");
     assert!(cyclic(&files, false).is_empty(), "{:?}", cyclic(&files, false));
+    files[0] = file("lib.rs", "pub use a::b;");
+    files[3] = file("d.rs", "use crate::b::B;");
+    assert_eq!(cyclic(&files, false), ["a::b imports d", "d imports a::b"]);
     files[3] = file("d.rs", "");
     files[2] = file("a/b.rs", "use super::A;");
     assert_eq!(cyclic(&files, false), ["a imports a::b", "a::b imports a"]);

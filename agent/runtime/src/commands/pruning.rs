@@ -1,4 +1,4 @@
-//! Deletes the snapshots that retention no longer needs (`protocol/src/retention.rs`).
+//! Deletes the snapshots that retention no longer needs (`protocol/src/backups/retention.rs`).
 //!
 //! It deletes manifests first, and then the data that no remaining manifest needs. So if it is killed, it
 //! leaves unused data, but never a snapshot without its data. If anything can't be read, nothing more is

@@ -7,8 +7,7 @@
 
 use crate::{
     change,
-    closure::ids_of,
-    cluster::{Member, MemberId, SeatId},
+    cluster::{Member, MemberId, SeatId, ids_of},
     coordinator::cluster_view::{ClusterView, Step},
     detail::Drift,
     fence,

@@ -2,7 +2,7 @@
 
 use crate::{
     change,
-    closure::ids_of,
+    cluster::ids_of,
     coordinator::cluster_view::{ClusterView, Step},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase, Stage, Witness},

@@ -1,7 +1,7 @@
 //! Finds the objects of a chain of incremental snapshots.
 //!
 //! A chain is a whole file, the base, and packs. A pack holds the blocks that changed and names the object
-//! before it, so a restore finds the whole chain from its newest object (`protocol/src/pack.rs`).
+//! before it, so a restore finds the whole chain from its newest object (`protocol/src/backups/pack.rs`).
 //!
 //! The names of a chain's objects begin alike and sort by position, so one listing shows them all. That only saves
 //! requests: a listing may be incomplete, and earlier releases chose unrelated names.

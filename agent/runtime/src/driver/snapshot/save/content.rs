@@ -1,5 +1,5 @@
 //! Reads what members hold at a snapshot's revision, so that the new snapshot can be judged
-//! (`protocol/src/snapshot_checks.rs`).
+//! (`protocol/src/backups/snapshot_checks.rs`).
 //!
 //! If a member does not answer, or no longer has a hash for that revision, its content counts as unknown and
 //! never as different.

@@ -92,7 +92,7 @@ pub enum Doubt {
     /// etcd reports a CORRUPT alarm.
     Corrupt,
     /// It holds the whole log of a stopped member, whose last entries were perhaps never committed. A restore
-    /// still chooses it, unless another snapshot ends in a later term (`source.rs`).
+    /// still chooses it, unless another snapshot ends in a later term (`recovery/source.rs`).
     Uncommitted,
 }
 

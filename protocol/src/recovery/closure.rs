@@ -10,7 +10,7 @@
 //! committed that the other log does not have.
 
 use crate::{
-    cluster::{Member, MemberId},
+    cluster::{MemberId, ids_of},
     mutant::{self, Mutant, WitnessMutant},
     observation::LogSummary,
     registry::ClusterRecord,
@@ -78,10 +78,4 @@ fn latest<'a>(
     let telling =
         logs.iter().copied().filter(|log| log.settled && recorded.contains(&log.in_force));
     telling.max_by_key(|log| log.commit)
-}
-
-/// The sorted ids of a configuration's members.
-pub(crate) fn ids_of(members: &[Member]) -> Vec<MemberId> {
-    let set: BTreeSet<MemberId> = members.iter().map(|member| member.id).collect();
-    set.into_iter().collect()
 }

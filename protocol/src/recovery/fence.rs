@@ -8,9 +8,9 @@
 //! member that ran there. F3 Further fence records never unblock a configuration, but one of them may reveal another
 //! configuration.
 
+use super::closure::Closure;
 use crate::{
-    closure::{Closure, ids_of},
-    cluster::{Member, MemberId, SeatId, quorum},
+    cluster::{Member, MemberId, SeatId, ids_of, quorum},
     mutant::{self, Mutant, WitnessMutant},
     observation::{EntryId, LogSummary},
     registry::{ClusterRecord, Evidence, Fence, Records, Survivor},

@@ -2,8 +2,7 @@
 
 use super::{ClusterRecord, Records, RestoreRequest, SeatRecord, Stage};
 use crate::{
-    closure::ids_of,
-    cluster::{Instance, Member, MemberId, Seat, SeatId},
+    cluster::{Instance, Member, MemberId, Seat, SeatId, ids_of},
     limits::SLOTS_MAX,
     observation::PersistentState,
 };

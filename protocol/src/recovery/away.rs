@@ -4,8 +4,7 @@
 #[allow(deprecated)]
 pub use crate::compat::writes::{cancel, request};
 use crate::{
-    closure::ids_of,
-    cluster::SeatId,
+    cluster::{SeatId, ids_of},
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::{AddedFields, Change, ClusterRecord, FieldChange, Records, Witness},

@@ -4,7 +4,7 @@
 //! possible without a fenced member.
 
 use crate::url::MemberUrl;
-use alloc::{string::String, vec::Vec};
+use alloc::{collections::BTreeSet, string::String, vec::Vec};
 use core::fmt;
 use sha1::Digest as _;
 
@@ -189,6 +189,11 @@ impl fmt::Display for Instance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
+}
+
+/// The sorted ids of a configuration's members.
+pub(crate) fn ids_of(members: &[Member]) -> Vec<MemberId> {
+    Vec::from_iter(BTreeSet::from_iter(members.iter().map(|member| member.id)))
 }
 
 #[cfg(test)]
