@@ -12,6 +12,7 @@ pub mod logging;
 mod bundle;
 pub mod cli;
 pub mod render;
+mod compat;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod readers;
 

@@ -17,9 +17,9 @@ use agent::{
         webhook::HttpWebhook,
     },
     cli::{
-        self, AddedFlags, Cli, Context, LogFormat, PortFactory, Verb,
+        self, Context, LogFormat, PortFactory, Verb,
         agent::AgentParts,
-        etcdadm::{self, ParsedCommandLine},
+        etcdadm::{self, CommandLine},
     },
     config::{self, EtcdOwner, Settings, SourcedValue, flags::Flags},
     driver::{
@@ -79,8 +79,7 @@ fn main() -> ExitCode {
 }
 
 async fn start() -> ExitCode {
-    let (ParsedCommandLine { cli, new_name }, added) = match etcdadm::parse_all(std::env::args_os())
-    {
+    let cli = match CommandLine::parse(std::env::args_os()) {
         Ok(parsed) => parsed,
         Err(error) => {
             // --help and --version end with 0, a wrong command line with 2
@@ -94,10 +93,10 @@ async fn start() -> ExitCode {
     // if the files can't be read, `run` reports it
     let mut missing =
         config::missing_variables(&cli.flags, std::env::vars_os()).unwrap_or_default();
-    let region = if let Verb::Setup(flags) = &cli.verb {
+    let region = if let Some(Verb::Setup(flags)) = &cli.verb {
         flags.region().map(String::from)
     } else {
-        added.region()
+        cli.arguments.region()
     };
     if let Some(region) = region.as_deref().filter(|region| !region.trim().is_empty())
         && std::env::var_os("AWS_REGION").is_none_or(|set| set != region)
@@ -112,11 +111,12 @@ async fn start() -> ExitCode {
             cli.output,
         );
     }
-    if let Some(name) = new_name {
+    if let Some(name) = &cli.new_name {
         render::notice(&format!("this verb is now called `{name}`"), cli.output);
     }
-    let (output, gate) = (cli.output, matches!(cli.verb, Verb::Reconfigure { gate: true, .. }));
-    match run(cli, &added).await {
+    let (output, gate) =
+        (cli.output, matches!(cli.verb, Some(Verb::Reconfigure { gate: true, .. })));
+    match run(cli).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             let problem = if gate { cli::as_gate_problem(problem) } else { problem };
@@ -137,10 +137,11 @@ fn restart_with(more: &config::Environment) -> std::io::Error {
     }
 }
 
-async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
-    let gate = matches!(cli.verb, Verb::Reconfigure { .. });
+async fn run(cli: CommandLine) -> Result<(), Problem> {
+    let gate = matches!(cli.verb, Some(Verb::Reconfigure { .. }));
+    let is_agent = matches!(cli.verb, Some(Verb::Agent { .. }));
     // the SDK's warnings contain whole responses; the agent logs the same failures in one sentence
-    let level = if matches!(cli.verb, Verb::Agent { .. }) {
+    let level = if is_agent {
         "info,aws_config=error"
     } else if gate && cli.output == OutputFormat::Table {
         "warn,aws_config=error,agent_runtime::driver=error" // the gate names the same causes
@@ -148,7 +149,7 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
         "error" // the answer is the output, and with `-o json` stderr has one document
     };
     start_logging(cli.log, level);
-    if let Verb::Setup(flags) = &cli.verb {
+    if let Some(Verb::Setup(flags)) = &cli.verb {
         return set_up(flags, &cli).await;
     }
     let mut values = config::merge_settings(&cli.flags, std::env::vars_os(), !gate)?;
@@ -160,23 +161,27 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
             Err(_) | Ok(()) => {} // the gate reports what it lacks
         }
     }
-    if let Verb::Agent { listen: Some(address), .. } = &cli.verb {
+    if let Some(Verb::Agent { listen: Some(address), .. }) = &cli.verb {
         values.insert(config::LISTEN.into(), SourcedValue::new(address.clone(), "flag"));
     }
     let env = values.iter().map(|(name, sourced)| (name.clone(), sourced.value.clone())).collect();
-    let needs_dir = (cli.verb.only_reads_the_bucket() && config::is_workstation(&values))
-        || added.runs_as_on_a_workstation(&values);
+    let needs_dir = (cli.verb.as_ref().is_some_and(Verb::only_reads_the_bucket)
+        && config::is_workstation(&values))
+        || cli.arguments.runs_as_on_a_workstation(&values);
     let dir = needs_dir.then(workstation_dir).transpose()?;
     let settings = match &dir {
         Some(dir) => config::workstation_settings(&cli.flags, &values, dir.path()),
         None => config::settings_for(&cli.flags, &values, gate),
     };
-    if let (Verb::Agent { .. }, Some(warning)) = (&cli.verb, config::empty_yaml(&values)) {
+    if let Some(warning) = config::empty_yaml(&values)
+        && is_agent
+    {
         tracing::warn!("{}", warning.sentence);
     }
-    let factory =
-        RealPortFactory::new(settings.as_ref().ok(), matches!(cli.verb, Verb::Agent { .. }));
-    if let (Verb::Agent { .. }, Ok(settings)) = (&cli.verb, &settings) {
+    let factory = RealPortFactory::new(settings.as_ref().ok(), is_agent);
+    if let Ok(settings) = &settings
+        && is_agent
+    {
         // held until the process ends, so that no second agent starts while this one aborts its uploads or
         // writes to its disks
         std::mem::forget(cli::agent::lock_state_dir(settings)?);
@@ -196,13 +201,13 @@ async fn run(cli: Cli, added: &AddedFlags) -> Result<(), Problem> {
         factory: &factory,
         progress: ProgressMeter::default(),
     };
-    let done = act(cli, added, &context, &factory).await;
+    let done = act(cli, &context, &factory).await;
     factory.unfinished.wait_until_done().await;
     done
 }
 
 /// `setup` reads the settings as they will be, not as they are.
-async fn set_up(flags: &cli::setup::SetupFlags, cli: &Cli) -> Result<(), Problem> {
+async fn set_up(flags: &cli::setup::SetupFlags, cli: &CommandLine) -> Result<(), Problem> {
     let factory_of =
         |settings: &Settings| Box::new(RealPortFactory::new(Some(settings), false)) as _;
     if cli::setup::pod::applies(flags)? {
@@ -240,13 +245,12 @@ fn workstation_dir() -> Result<TempDir, Problem> {
 }
 
 async fn act(
-    cli: Cli,
-    added: &AddedFlags,
+    cli: CommandLine,
     context: &Context<'_>,
     factory: &RealPortFactory,
 ) -> Result<(), Problem> {
-    let Verb::Agent { bootstrap, create_table, .. } = cli.verb else {
-        return cli::run_with(cli.verb, added, context).await;
+    let Some(Verb::Agent { bootstrap, create_table, .. }) = cli.verb else {
+        return cli::execute(cli.verb, &cli.arguments, context).await;
     };
     let settings = &context.settings.clone()?;
     let agent = async {

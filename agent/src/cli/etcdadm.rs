@@ -3,64 +3,68 @@
 //! The old verbs are aliases of the new ones. The program prints the new name of the verb on stderr, so that
 //! scripts can be changed.
 
-use super::{Cli, added_flags::AddedFlags};
-use crate::exit::{Code, Problem};
-use clap::{Command, CommandFactory as _, FromArgMatches as _};
+use super::{LogFormat, Verb, arguments::AddedFlags};
+use crate::{
+    config::flags::Flags,
+    exit::{Code, Problem},
+    render::OutputFormat,
+};
+use clap::{Command, FromArgMatches as _};
 use std::{ffi::OsString, path::Path};
+
+#[allow(deprecated)]
+pub use crate::compat::{ParsedCommandLine, parse, parse_all};
 
 /// A command line that was parsed.
 #[derive(Debug)]
-pub struct ParsedCommandLine {
-    /// The verb, its flags and settings.
-    pub cli: Cli,
+#[non_exhaustive]
+pub struct CommandLine {
+    /// The verb. `None`: that of a feature, which is among the `arguments`.
+    pub verb: Option<Verb>,
+    /// The groups of flags, and the verb of a feature.
+    pub arguments: AddedFlags,
+    /// The format of output and errors.
+    pub output: OutputFormat,
+    /// The format of log lines.
+    pub log: LogFormat,
+    /// Settings that are given as flags.
+    pub flags: Flags,
     /// The new name of the verb, if the program was called as `etcdadm`.
     pub new_name: Option<String>,
 }
 
-/// Parses a command line that begins with the program's name. Added flags are refused, because the result has no
-/// place for them.
-///
-/// # Errors
-/// The message of clap. `--help` and `--version` are returned as errors too.
-pub fn parse(arguments: impl Iterator<Item = OsString>) -> Result<ParsedCommandLine, clap::Error> {
-    parse_as(Cli::command(), arguments).map(|(parsed, _)| parsed)
-}
-
-/// Like [`parse`], and accepts the added flags too.
-///
-/// # Errors
-/// As [`parse`].
-pub fn parse_all(
-    arguments: impl Iterator<Item = OsString>,
-) -> Result<(ParsedCommandLine, AddedFlags), clap::Error> {
-    parse_as(super::command(), arguments)
-}
-
-fn parse_as(
-    command: Command,
-    arguments: impl Iterator<Item = OsString>,
-) -> Result<(ParsedCommandLine, AddedFlags), clap::Error> {
-    let mut arguments: Vec<OsString> = arguments.collect();
-    let program = arguments.first().and_then(|argument| Path::new(argument).file_name());
-    let old = program.is_some_and(|name| name == "etcdadm");
-    let verb = verb(&arguments);
-    if old && needs_reason(verb.as_deref(), &arguments) {
-        arguments.extend(["--because".into(), "asked for as etcdadm".into()]);
+impl CommandLine {
+    /// Parses a command line that begins with the program's name.
+    ///
+    /// # Errors
+    /// The message of clap. `--help` and `--version` are returned as errors too.
+    pub fn parse(words: impl Iterator<Item = OsString>) -> Result<Self, clap::Error> {
+        Self::parse_as(super::command(), words)
     }
-    let matches = command.try_get_matches_from(arguments)?;
-    let added = AddedFlags::of(&matches);
-    let cli = match added.verb::<super::AddedVerb>() {
-        None => Cli::from_arg_matches(&matches)?,
-        // The verb that does nothing stands in for it.
-        Some(_) => Cli {
-            verb: super::Verb::MemberStatusSetStarted,
+
+    pub(crate) fn parse_as(
+        command: Command,
+        words: impl Iterator<Item = OsString>,
+    ) -> Result<Self, clap::Error> {
+        let mut words: Vec<OsString> = words.collect();
+        let program = words.first().and_then(|word| Path::new(word).file_name());
+        let old = program.is_some_and(|name| name == "etcdadm");
+        let verb = verb(&words);
+        if old && needs_reason(verb.as_deref(), &words) {
+            words.extend(["--because".into(), "asked for as etcdadm".into()]);
+        }
+        let matches = command.try_get_matches_from(words)?;
+        let arguments = AddedFlags::of(&matches);
+        let is_basic = arguments.verb::<super::FeatureVerb>().is_none();
+        Ok(Self {
+            verb: is_basic.then(|| Verb::from_arg_matches(&matches)).transpose()?,
+            arguments,
             output: *matches.get_one("output").expect("it has a default"),
             log: *matches.get_one("log").expect("it has a default"),
-            flags: clap::FromArgMatches::from_arg_matches(&matches)?,
-        },
-    };
-    let new_name = verb.filter(|_| old).map(|verb| format!("requorum {verb}"));
-    Ok((ParsedCommandLine { cli, new_name }, added))
+            flags: Flags::from_arg_matches(&matches)?,
+            new_name: verb.filter(|_| old).map(|verb| format!("requorum {verb}")),
+        })
+    }
 }
 
 /// A wrong command line as a failure for `-o json`; `None` if it does not ask for JSON, or asks for help.
@@ -106,10 +110,9 @@ fn needs_reason(verb: Option<&str>, arguments: &[OsString]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Verb;
 
-    fn parsed(line: &str) -> ParsedCommandLine {
-        parse(line.split_whitespace().map(OsString::from)).expect("a sound line")
+    fn parsed(line: &str) -> CommandLine {
+        CommandLine::parse(line.split_whitespace().map(OsString::from)).expect("a sound line")
     }
 
     #[test]
@@ -126,12 +129,12 @@ mod tests {
 
     #[test]
     fn only_the_old_name_may_restore_without_a_reason() {
-        let Verb::Restore(flags) = parsed("etcdadm restore").cli.verb else {
+        let Some(Verb::Restore(flags)) = parsed("etcdadm restore").verb else {
             unreachable!("the verb is restore");
         };
         assert_eq!(flags.because.as_deref(), Some("asked for as etcdadm"));
         let arguments = ["requorum", "restore"].map(OsString::from);
-        assert!(parse(arguments.into_iter()).is_err());
+        assert!(CommandLine::parse(arguments.into_iter()).is_err());
         assert_eq!(parsed("requorum check").new_name, None);
         let old = parsed("etcdadm -o json restore");
         assert_eq!(old.new_name.as_deref(), Some("requorum restore"));

@@ -6,7 +6,7 @@
 //! may start. [`etcdadm`] accepts the verbs by their old names.
 
 pub mod etcdadm;
-mod added_flags;
+mod arguments;
 mod help;
 mod times;
 mod confirm;
@@ -36,6 +36,8 @@ pub mod snapshot;
 pub mod setup;
 pub mod agent;
 
+#[allow(deprecated)]
+pub use crate::compat::{run, run_with};
 use crate::{
     config::{Settings, SourcedValues, flags::Flags, shown},
     driver::{Executor, NodeConfig, Ports},
@@ -53,7 +55,7 @@ use crate::{
     render::{self, OutputFormat},
     report::progress::ProgressMeter,
 };
-pub use added_flags::AddedFlags;
+pub use arguments::AddedFlags;
 use async_trait::async_trait;
 use clap::{
     CommandFactory as _, Parser, Subcommand,
@@ -85,8 +87,8 @@ pub struct Cli {
     pub flags: Flags,
 }
 
-/// The flags that [`Verb`] has no fields for. [`run_with`] passes them to their verbs.
-const ADDED_FLAGS: &[added_flags::Addition] = &[
+/// Which verb takes which group of flags.
+const FLAG_GROUPS: &[arguments::FlagGroup] = &[
     ("restore", <restore::KeepFlag as clap::Args>::augment_args),
     ("restore", <wait::WaitFlags as clap::Args>::augment_args),
     ("snapshot", <snapshot::ForAgentFlag as clap::Args>::augment_args),
@@ -98,9 +100,9 @@ const ADDED_FLAGS: &[added_flags::Addition] = &[
     ("replace", <wait::WaitFlags as clap::Args>::augment_args),
 ];
 
-// The verbs that `Verb` has no variants for. clap would describe the program with a doc comment.
+// The verbs of optional features. clap would describe the program with a doc comment.
 #[derive(Debug, Subcommand)]
-enum AddedVerb {
+enum FeatureVerb {
     /// Let either of two nodes or two sites go on without the other
     #[command(subcommand)]
     Witness(witness::WitnessVerb),
@@ -112,9 +114,9 @@ enum AddedVerb {
 }
 
 impl AddedFlags {
-    /// Whether an added verb takes only the settings of the stores, and a temporary directory.
+    /// Whether the verb of a feature takes only the settings of the stores, and a temporary directory.
     pub fn runs_as_on_a_workstation(&self, values: &SourcedValues) -> bool {
-        let Some(AddedVerb::Kube(verb)) = self.verb() else { return false };
+        let Some(FeatureVerb::Kube(verb)) = self.verb() else { return false };
         match verb {
             kube::KubeVerb::Deleted(_) => crate::config::is_workstation(values),
             kube::KubeVerb::Undelete(_) => false,
@@ -123,18 +125,18 @@ impl AddedFlags {
         }
     }
 
-    /// The `--region` of an added verb.
+    /// The `--region` of the verb of a feature.
     pub fn region(&self) -> Option<String> {
-        let Some(AddedVerb::Kube(kube::KubeVerb::Rebuild(flags))) = self.verb() else {
+        let Some(FeatureVerb::Kube(kube::KubeVerb::Rebuild(flags))) = self.verb() else {
             return None;
         };
         flags.region
     }
 }
 
-/// The definition of the whole command line: [`Cli`], and the added verbs and flags.
+/// The definition of the whole command line: [`Cli`], the verbs of features, and the groups of flags.
 pub fn command() -> clap::Command {
-    help::arrange(added_flags::add(AddedVerb::augment_subcommands(Cli::command()), ADDED_FLAGS))
+    help::arrange(arguments::add(FeatureVerb::augment_subcommands(Cli::command()), FLAG_GROUPS))
 }
 
 /// How log lines are written.
@@ -444,32 +446,34 @@ impl Context<'_> {
     }
 }
 
-/// Runs any verb except `agent` and `setup`, which `main` runs.
-///
-/// # Errors
-/// Why the verb failed, with its exit code.
-pub async fn run(verb: Verb, context: &Context<'_>) -> Result<(), Problem> {
-    run_with(verb, &AddedFlags::default(), context).await
+fn show_settings(context: &Context<'_>, origin: bool) -> Result<(), Problem> {
+    let rows = shown(context.settings()?, &context.values);
+    if let Some(warning) = crate::config::empty_yaml(&context.values) {
+        render::notice(&warning.sentence, context.output);
+    }
+    render::settings(&rows, origin, context.output);
+    Ok(())
 }
 
-/// Like [`run`], with the verb's added flags.
+/// Runs any verb except `agent` and `setup`, which `main` runs. `verb`: `None` for that of a feature.
 ///
 /// # Errors
 /// Why the verb failed, with its exit code.
-pub async fn run_with(
-    verb: Verb,
-    added: &AddedFlags,
+pub async fn execute(
+    verb: Option<Verb>,
+    arguments: &AddedFlags,
     context: &Context<'_>,
 ) -> Result<(), Problem> {
-    match added.verb() {
-        Some(AddedVerb::Witness(verb)) => return witness::run(context, &verb).await,
-        Some(AddedVerb::Away(flags)) => return away::run(context, &flags).await,
-        Some(AddedVerb::Kube(verb)) => {
+    match arguments.verb() {
+        Some(FeatureVerb::Witness(verb)) => return witness::run(context, &verb).await,
+        Some(FeatureVerb::Away(flags)) => return away::run(context, &flags).await,
+        Some(FeatureVerb::Kube(verb)) => {
             return context.with_progress(kube::run(context, &verb)).await;
         }
         None => {}
     }
-    let wait = wait::Wait::prepare(context, &verb, added).await?;
+    let verb = verb.ok_or_else(|| Problem::new(Code::Usage, "no verb was given"))?;
+    let wait = wait::Wait::prepare(context, &verb, arguments).await?;
     let mut source = None;
     match verb {
         Verb::Agent { .. } => Err(Problem::new(Code::Usage, "`main` runs the agent")),
@@ -490,26 +494,19 @@ pub async fn run_with(
         Verb::Reconfigure { gate: true, .. } => gate::decide_start(context).await,
         Verb::Reconfigure { .. } => gate::report(context).await,
         Verb::Doctor => doctor::run(context).await,
-        Verb::Config(Config::Show { origin }) => {
-            let rows = shown(context.settings()?, &context.values);
-            if let Some(warning) = crate::config::empty_yaml(&context.values) {
-                render::notice(&warning.sentence, context.output);
-            }
-            render::settings(&rows, origin, context.output);
-            Ok(())
-        }
-        Verb::Generate(what) => generating::run(context, &what, added),
+        Verb::Config(Config::Show { origin }) => show_settings(context, origin),
+        Verb::Generate(what) => generating::run(context, &what, arguments),
         Verb::CreateTable => lock::create_table(context).await,
-        Verb::MoveLock { to } => lock::move_lock(context, to, added.get()?).await,
-        Verb::RepairTable => repair_table::repair_table(context, added.get()?).await,
+        Verb::MoveLock { to } => lock::move_lock(context, to, arguments.get()?).await,
+        Verb::RepairTable => repair_table::repair_table(context, arguments.get()?).await,
         Verb::MemberStatusSetStarted => Ok(()),
         Verb::Save { timer } => context.with_progress(without_agent::save(context, timer)).await,
         Verb::Snapshot(what) => {
-            context.with_progress(snapshot::run(context, what, added.get()?)).await
+            context.with_progress(snapshot::run(context, what, arguments.get()?)).await
         }
         Verb::Keys(what) => context.with_progress(keys::run(context, what)).await,
         Verb::Restore(flags) => {
-            source = context.with_progress(restore::run(context, flags, added.get()?)).await?;
+            source = context.with_progress(restore::run(context, flags, arguments.get()?)).await?;
             Ok(())
         }
         Verb::Replace { .. }

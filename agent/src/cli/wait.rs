@@ -48,12 +48,12 @@ impl Wait {
     pub(super) async fn prepare(
         context: &Context<'_>,
         verb: &Verb,
-        added: &super::AddedFlags,
+        arguments: &super::AddedFlags,
     ) -> Result<Option<Self>, Problem> {
         let acts = matches!(verb, Verb::Replace { .. })
             || matches!(verb, Verb::Restore(flags) if !flags.dry_run)
             || matches!(verb, Verb::Join { flags, .. } | Verb::Remove { flags, .. } if !flags.dry_run);
-        let flags: WaitFlags = if acts { added.get()? } else { WaitFlags::default() };
+        let flags: WaitFlags = if acts { arguments.get()? } else { WaitFlags::default() };
         if !flags.wait {
             return Ok(None);
         }

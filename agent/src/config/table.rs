@@ -1,4 +1,4 @@
-//! The table of settings. To add one, add a row here and read its value into [`Settings`].
+//! The table of settings. To add one, add a row here, and read its value where the part that needs it is set up.
 //!
 //! Variables of etcd and etcdctl need a row only if a column applies to them.
 

@@ -81,12 +81,12 @@ pub struct StatusDocument {
     pub overview: Option<OverviewDocument>,
 }
 
-/// The status with the fields that were added to it.
-pub(crate) type FullStatus = Extended<StatusDocument, AddedStatus>;
+/// The whole status.
+pub(crate) type FullStatus = Extended<StatusDocument, StatusDetails>;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct AddedStatus {
+pub(crate) struct StatusDetails {
     /// Null until the records were read, and from an agent of an earlier release.
     pub(crate) checks: Option<ChecksDocument>,
     pub(crate) rules: Vec<RuleDocument>,

@@ -6,7 +6,7 @@
 
 use super::{
     AgentRequest, ReplyDocument, SavedDocument, SignedRequest,
-    documents::{self, AddedStatus, FullStatus, StatusDocument},
+    documents::{self, FullStatus, StatusDetails, StatusDocument},
     preview::PreviewAnswer,
 };
 use crate::{
@@ -101,7 +101,7 @@ impl StatusSource {
         let rules = self.executor.as_ref().map(Executor::rules).unwrap_or_default();
         Some(FullStatus::new(
             StatusDocument { rehearsed, ..documents::status(&view) },
-            AddedStatus { checks, rules },
+            StatusDetails { checks, rules },
         ))
     }
 }

@@ -328,6 +328,7 @@ fn unknown(command: &str, targets: &[String]) -> Option<String> {
         ("drill", Some(name)) => {
             let exists = matches!(*name, "up" | "stores" | "random")
                 || scenarios::named(name).is_ok()
+                || scenarios::standalone::Standalone::named(name).is_some()
                 || hosts::named(name).is_ok();
             return (!exists).then(|| format!("no drill is called {name}"));
         }
@@ -338,7 +339,7 @@ fn unknown(command: &str, targets: &[String]) -> Option<String> {
         return None;
     }
     let arguments = words.iter().map(|word| OsString::from(word.trim_matches(['[', ']'])));
-    let error = etcdadm::parse_all(arguments).err()?;
+    let error = etcdadm::CommandLine::parse(arguments).err()?;
     let by_name = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
     by_name.then(|| format!("{program}: {}", error.to_string().lines().next().unwrap_or_default()))
 }

@@ -6,7 +6,7 @@
 pub mod iam;
 mod units;
 
-use super::{Context, added_flags::AddedFlags, command};
+use super::{Context, arguments::AddedFlags, command};
 use crate::{
     exit::{Code, Problem},
     render,
@@ -63,7 +63,7 @@ fn account(text: &str) -> Result<String, String> {
 pub(super) fn run(
     context: &Context<'_>,
     what: &Generate,
-    added: &AddedFlags,
+    arguments: &AddedFlags,
 ) -> Result<(), Problem> {
     let failed =
         |why: std::io::Error| Problem::new(Code::Failed, "the files can't be written").because(why);
@@ -89,7 +89,7 @@ pub(super) fn run(
             let configured =
                 context.values.get("REQUORUM_S3_SSE_KMS_KEY_ID").map(|key| key.value.as_str());
             let key = kms_key.as_deref().or(configured);
-            let previous = added.below_verb().get()?;
+            let previous = arguments.below_verb().get()?;
             render::raw(&iam::policy(*policy, settings, key, &previous, region, account)?);
             return Ok(());
         }

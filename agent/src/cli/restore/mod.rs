@@ -75,12 +75,12 @@ pub struct RestoreFlags {
 pub(super) async fn run(
     context: &Context<'_>,
     flags: RestoreFlags,
-    added: KeepFlag,
+    choice: KeepFlag,
 ) -> Result<Option<String>, Problem> {
-    if added.keep.is_some() || flags.goes_back() {
+    if choice.keep.is_some() || flags.goes_back() {
         render::warnings(&keep::displaced_members(context), context.output);
     }
-    match added.keep {
+    match choice.keep {
         Some(name) if flags.dry_run => return keep::preview(context, &name).await.map(|()| None),
         Some(name) => {
             return keep::request(context, &name, flags.because.unwrap_or_default())

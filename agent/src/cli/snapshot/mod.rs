@@ -114,9 +114,9 @@ impl SnapshotVerb {
 pub(super) async fn run(
     context: &Context<'_>,
     what: SnapshotVerb,
-    added: ForAgentFlag,
+    caller: ForAgentFlag,
 ) -> Result<(), Problem> {
-    if let (Some(depth), SnapshotVerb::Rehearse { key: Some(key) }) = (added.for_agent, &what) {
+    if let (Some(depth), SnapshotVerb::Rehearse { key: Some(key) }) = (caller.for_agent, &what) {
         return unless_interrupted(
             test_for_agent(context, key, depth == "verify"),
             "its temporary files are removed",

@@ -1,18 +1,18 @@
-//! Flags of verbs whose released types can't gain a field.
+//! Groups of flags that one or more verbs take besides their own, such as `--wait`.
 //!
-//! Such flags are a `clap::Args` struct of their own. They are parsed together with the verb's other flags, so
-//! `requires` and `conflicts_with` may name those.
+//! A group is a `clap::Args` struct. It is parsed together with the verb, so `requires` and `conflicts_with` may name
+//! the verb's other flags.
 
 use crate::exit::{Code, Problem};
 use clap::{ArgMatches, Command, FromArgMatches};
 
-/// The name of a verb, and `augment_args` of the flags that it gains.
-pub(super) type Addition = (&'static str, fn(Command) -> Command);
+/// The name of a verb, and `augment_args` of a group that it takes.
+pub(super) type FlagGroup = (&'static str, fn(Command) -> Command);
 
 /// Adds flags to the verbs of `command`.
-pub(super) fn add(command: Command, additions: &[Addition]) -> Command {
+pub(super) fn add(command: Command, groups: &[FlagGroup]) -> Command {
     command.mut_subcommands(|mut verb| {
-        for (name, augment) in additions {
+        for (name, augment) in groups {
             if verb.get_name() == *name {
                 // clap would describe the verb with the doc comment of the struct
                 let about = verb.get_about().cloned().unwrap_or_default();
@@ -23,7 +23,7 @@ pub(super) fn add(command: Command, additions: &[Addition]) -> Command {
     })
 }
 
-/// The added flags on a command line. The default has none.
+/// The arguments that [`Cli`](super::Cli) does not hold. The default has none.
 #[derive(Clone, Debug, Default)]
 pub struct AddedFlags(Option<ArgMatches>);
 
@@ -37,7 +37,7 @@ impl AddedFlags {
         V::from_arg_matches(self.0.as_ref()?).ok()
     }
 
-    /// The flags `F`, which must have been added to this verb.
+    /// The flags `F`, which must be a group of this verb.
     ///
     /// # Errors
     /// [`Code::Usage`]: a required value is missing.
@@ -48,7 +48,7 @@ impl AddedFlags {
         F::from_arg_matches(verb).map_err(|error| Problem::new(Code::Usage, error.to_string()))
     }
 
-    /// Those that were added one level down, such as to the `iam` of `generate iam`.
+    /// The groups one level down, such as those of the `iam` of `generate iam`.
     pub(super) fn below_verb(&self) -> Self {
         Self(self.0.as_ref().and_then(ArgMatches::subcommand).map(|(_, verb)| verb.clone()))
     }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_added_flag_is_parsed_and_shown_with_the_released_ones() {
+    fn a_group_is_parsed_and_shown_with_the_flags_of_its_verb() {
         let command = add(crate::cli::command(), &[("restore", Example::augment_args)]);
         let parse = |line: &str| command.clone().try_get_matches_from(line.split(' '));
         let given = parse("requorum restore --dry-run --example 7").expect("valid");
