@@ -18,7 +18,10 @@ use sim_drill::{
     process::interrupted,
     report::{self, Report},
     rig,
-    scenarios::{self, OperatorDrill, Scenario, random},
+    scenarios::{
+        self, OperatorDrill, Scenario, random,
+        standalone::{self, Standalone},
+    },
     small_disk::SmallDisk,
     stores::{Client, Stores},
     timeline::{Tell, TimelineEntry},
@@ -198,8 +201,8 @@ async fn run_command(cli: Cli) -> Result<ExitCode, Trouble> {
         return Ok(ExitCode::SUCCESS);
     }
     if cli.list {
-        for scenario in scenarios::ALL.map(Drill::Local).into_iter().chain([Drill::PatroniOnSites])
-        {
+        let standalone = standalone::ALL.iter().copied().map(Drill::Standalone);
+        for scenario in scenarios::ALL.map(Drill::Local).into_iter().chain(standalone) {
             println!("{:<32} {}", scenario.name(), scenario.shows());
         }
         return Ok(ExitCode::SUCCESS);
@@ -231,7 +234,7 @@ enum Drill {
     Local(Scenario),
     OnHosts(HostScenario),
     OnSites(hosts::SiteDrill),
-    PatroniOnSites,
+    Standalone(Standalone),
 }
 
 impl Drill {
@@ -240,7 +243,7 @@ impl Drill {
             Self::Local(scenario) => scenario.name(),
             Self::OnHosts(scenario) => format!("hosts:{}", scenario.name()),
             Self::OnSites(drill) => format!("hosts:{}", drill.name()),
-            Self::PatroniOnSites => scenarios::PATRONI_ON_SITES.0.into(),
+            Self::Standalone(drill) => drill.name.into(),
         }
     }
 
@@ -249,7 +252,7 @@ impl Drill {
             Self::Local(scenario) => scenario.shows(),
             Self::OnHosts(scenario) => scenario.shows(),
             Self::OnSites(drill) => drill.shows(),
-            Self::PatroniOnSites => scenarios::PATRONI_ON_SITES.1,
+            Self::Standalone(drill) => drill.shows,
         }
     }
 
@@ -258,7 +261,7 @@ impl Drill {
             Self::Local(scenario) => scenarios::run(scenario, options, print_progress()).await,
             Self::OnHosts(scenario) => hosts::run(scenario, options, print_progress()).await,
             Self::OnSites(drill) => drill.run(options, print_progress()).await,
-            Self::PatroniOnSites => scenarios::patroni_on_sites(options, print_progress()).await,
+            Self::Standalone(drill) => drill.run(options, print_progress()).await,
         }
     }
 }
@@ -275,10 +278,10 @@ fn chosen(cli: &Cli) -> Result<Vec<Drill>, Trouble> {
         (None, all, true) => {
             Ok(on_hosts(hosts::ALL.into_iter().filter(|drill| all || !drill.is_extra()).collect()))
         }
-        (Some(name), _, false) if name == scenarios::PATRONI_ON_SITES.0 => {
-            Ok(vec![Drill::PatroniOnSites])
-        }
         (Some(name), _, false) => {
+            if let Some(drill) = Standalone::named(name) {
+                return Ok(vec![Drill::Standalone(drill)]);
+            }
             let mut found = scenarios::named(name)?;
             if found.len() > 1
                 && found.iter().any(|drill| drill.mounts())
@@ -292,7 +295,16 @@ fn chosen(cli: &Cli) -> Result<Vec<Drill>, Trouble> {
             }
             Ok(scenarios(found))
         }
-        (None, true, false) => Ok(scenarios(scenarios::ALL.into_iter().filter(can_run).collect())),
+        (None, true, false) => {
+            let standalone =
+                standalone::ALL.iter().copied().filter(|it| it.is_in_all).map(Drill::Standalone);
+            Ok(scenarios::ALL
+                .into_iter()
+                .filter(can_run)
+                .map(Drill::Local)
+                .chain(standalone)
+                .collect())
+        }
         (None, false, false) => {
             Err(Trouble("give the name of a drill, or use --all, --hosts or --list".into()))
         }

@@ -30,14 +30,14 @@ mod strangers;
 mod too_old;
 mod twice;
 mod upgrade;
+pub mod standalone;
+
+#[allow(deprecated)]
+pub use crate::compat::{PATRONI_ON_SITES, patroni_on_sites};
 
 pub use self::{
-    downgrade::DowngradeSurvivor,
-    mixed_agents::LeadingAgent,
-    moved::MembersChange,
-    operator::OperatorDrill,
-    patroni::{PATRONI_ON_SITES, PatroniDrill, patroni_on_sites},
-    prepared::Preparation,
+    downgrade::DowngradeSurvivor, mixed_agents::LeadingAgent, moved::MembersChange,
+    operator::OperatorDrill, patroni::PatroniDrill, prepared::Preparation,
 };
 use super::{cluster::DrillOptions, report::Report, timeline::Tell, trouble::Trouble};
 use crate::scenarios::test_cluster::TestCluster;

@@ -6,12 +6,10 @@
 use crate::{
     cluster::{Cluster, DrillOptions},
     host::{Host, Wipe},
-    report::Report,
     scenarios::{
         postgres::{NODES, PatroniSettings, Postgres},
         test_cluster::{LOAD, Loss, TestCluster},
     },
-    timeline::Tell,
     trouble::Trouble,
     writer::connect,
 };
@@ -117,23 +115,8 @@ pub(super) async fn run(test: &mut TestCluster, drill: PatroniDrill) -> Result<(
     test.check_writes(Loss::Nothing).await
 }
 
-/// The name of the drill [`patroni_on_sites`], and what it shows.
-pub const PATRONI_ON_SITES: (&str, &str) =
-    ("patroni-sites", "each of two sites loses power and returns; Patroni ends with one primary");
-
 /// Runs Patroni on four members in witness mode. pg1 and pg2 stand at the first site, and pg3 at the second.
-pub async fn patroni_on_sites(options: &DrillOptions, tell: Tell) -> Report {
-    let options = DrillOptions { members: 4, ..options.clone() };
-    let report = Report::empty(PATRONI_ON_SITES.0.into(), PATRONI_ON_SITES.1, &options);
-    let mut test = match TestCluster::open(&options, tell).await {
-        Ok(test) => test,
-        Err(trouble) => return report.not_started(&trouble),
-    };
-    let ended = lose_sites(&mut test).await;
-    test.report(&ended, report, options.keep)
-}
-
-async fn lose_sites(test: &mut TestCluster) -> Result<(), Trouble> {
+pub(super) async fn lose_sites(test: &mut TestCluster) -> Result<(), Trouble> {
     let mut postgres = start(test, PatroniDrill::Failsafe.settings()).await?;
     test.check_command(0, "witness on --prefer etcd1,etcd2", 0, "witness mode is on").await?;
     for (hosts, nodes) in [(2..4, 2..3), (0..2, 0..2)] {
