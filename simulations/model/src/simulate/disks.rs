@@ -63,15 +63,6 @@ impl Sim {
             Fault::SecondCluster => self.add_second_cluster(machine, duration),
             Fault::VolumeReplaced => self.replace_volume(machine, duration, pick % 3 == 0),
             Fault::PutBack => self.copy_disks(machine, pick % 2 == 0, duration),
-            _ if self.seed.has_profile() && pick % 2 == 0 && !self.hides_a_branch(machine) => {
-                // One cause, such as a faulty controller, often strikes several machines.
-                let all = (0..self.machines.len()).filter(|_| pick % 8 == 0);
-                for at in all.chain([machine]) {
-                    if !self.hides_a_branch(at) {
-                        self.machines[at].damage_log();
-                    }
-                }
-            }
             _ => {
                 let here = &mut self.machines[machine];
                 here.etcd = None;

@@ -107,6 +107,9 @@ impl Sim {
         if self.would_hide_old_table(planned.fault) {
             return;
         }
+        if let Some(fault) = self.draw_profile_fault(machine, planned) {
+            return self.inject_profile_fault(fault, machine, planned);
+        }
         let name = self.machines[machine].instance.0.clone();
         self.say(&name, &format!("!! {:?} for {} ms", planned.fault, planned.duration));
         match planned.fault {

@@ -21,6 +21,7 @@ mod perform;
 mod remote;
 mod late_answers;
 mod faults;
+mod profile_faults;
 mod disks;
 mod backups;
 mod alarms;
