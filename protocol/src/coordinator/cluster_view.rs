@@ -63,7 +63,7 @@ pub(crate) struct ClusterView<'a> {
     pub(crate) mine: &'a SeatRecord,
     /// This machine's data, if it has diverged.
     pub(crate) diverged: Option<Box<Diverged>>,
-    /// A view that is made from another one must not inherit this.
+    /// The kind of restore, once it is decided. Reset it in a view that is made from another.
     pub(crate) restore: Decided,
 }
 

@@ -256,35 +256,23 @@ pub enum EtcdEffect {
     },
 }
 
-impl From<TableEffect> for Effect {
-    fn from(effect: TableEffect) -> Self {
-        Self::Table(effect)
-    }
+macro_rules! into_effect {
+    ($($lane:ident($kind:ty)),+) => {$(
+        impl From<$kind> for Effect {
+            fn from(effect: $kind) -> Self {
+                Self::$lane(effect)
+            }
+        }
+    )+};
 }
 
-impl From<MachineEffect> for Effect {
-    fn from(effect: MachineEffect) -> Self {
-        Self::Machine(effect)
-    }
-}
-
-impl From<DataEffect> for Effect {
-    fn from(effect: DataEffect) -> Self {
-        Self::Data(effect)
-    }
-}
-
-impl From<DraftEffect> for Effect {
-    fn from(effect: DraftEffect) -> Self {
-        Self::Draft(effect)
-    }
-}
-
-impl From<EtcdEffect> for Effect {
-    fn from(effect: EtcdEffect) -> Self {
-        Self::Etcd(effect)
-    }
-}
+into_effect!(
+    Table(TableEffect),
+    Machine(MachineEffect),
+    Data(DataEffect),
+    Draft(DraftEffect),
+    Etcd(EtcdEffect)
+);
 
 /// How a snapshot is saved, and what it is compared with (see [`snapshot_checks`](crate::snapshot_checks)).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -18,6 +18,15 @@ use crate::{
     },
 };
 use alloc::vec::Vec;
+use core::mem::discriminant;
+
+/// Whether two effects of the data lane are of one kind, so that the outcome of the later one replaces that of the earlier.
+fn is_same_work(one: &Effect, other: &Effect) -> bool {
+    match (one, other) {
+        (Effect::Data(one), Effect::Data(other)) => discriminant(one) == discriminant(other),
+        _ => discriminant(one) == discriminant(other),
+    }
+}
 
 impl VolatileState {
     /// The reason if the last call to the store behind `lane` failed; `so` adds the consequence.
@@ -44,7 +53,7 @@ impl VolatileState {
             return self.failures.get(&effect.lane());
         }
         let mut unfinished = self.unfinished.iter();
-        unfinished.find(|(failed, _)| failed.name() == effect.name()).map(|(_, failure)| failure)
+        unfinished.find(|(failed, _)| is_same_work(failed, effect)).map(|(_, failure)| failure)
     }
 
     /// The error of the last change of members that failed, unless the operation has made progress since.
@@ -77,7 +86,7 @@ impl VolatileState {
         let ctrl = self.table.ctrl();
         let restores = ctrl.is_some_and(|ctrl| ctrl.phase != Phase::Idle || ctrl.request.is_some());
         if restores && !matches!(effect, Effect::Data(DataEffect::Restore { .. })) {
-            self.unfinished.retain(|(failed, _)| failed.name() != effect.name());
+            self.unfinished.retain(|(failed, _)| !is_same_work(failed, effect));
         } else {
             self.unfinished.clear(); // the rest is not tried again, or has enough space now
         }
@@ -167,7 +176,7 @@ impl VolatileState {
             }
         }
         if effect.lane() == Lane::Data {
-            self.unfinished.retain(|(failed, _)| failed.name() != effect.name());
+            self.unfinished.retain(|(failed, _)| !is_same_work(failed, effect));
             self.unfinished.push((effect.clone(), failure.clone()));
         }
         self.failures.insert(effect.lane(), failure);

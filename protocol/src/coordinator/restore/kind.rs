@@ -12,9 +12,11 @@ impl ClusterView<'_> {
         self.restore.terms.get_or_init(|| {
             let kind = self.decide_kind();
             let highest = || self.core.known.votes.highest_revision();
+            let usual = quorum(self.ctrl.seats.len()).min(self.ctrl.members.len());
             Terms {
                 kind,
                 min_nodes: self.min_nodes(kind),
+                min_nodes_to_replan: if kind == RestoreKind::Ordinary { usual } else { 1 },
                 max_loss: self.policy().max_loss,
                 min_revision: (kind == RestoreKind::Failover).then(highest),
             }

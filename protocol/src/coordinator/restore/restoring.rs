@@ -5,7 +5,6 @@
 //! A member follows only the plan that the cluster record names. The leader reads the members' reports from
 //! the lock table and never connects to them.
 
-use super::terms::RestoreKind;
 use crate::{
     change,
     cluster::{Digest, SeatId, quorum},
@@ -421,8 +420,7 @@ impl ClusterView<'_> {
             return Some(test);
         }
         let seats = self.new_seats(Some(&source));
-        let usual = quorum(self.ctrl.seats.len()).min(self.ctrl.members.len());
-        if seats.len() < if self.terms().kind == RestoreKind::Ordinary { usual } else { 1 } {
+        if seats.len() < self.terms().min_nodes_to_replan {
             let text = alloc::format!(
                 "too few nodes can restore the plan. {}",
                 self.left_out(Some(&source))

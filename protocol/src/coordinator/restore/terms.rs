@@ -5,8 +5,8 @@ use core::cell::OnceCell;
 
 /// The kind of the restore that is under way, or that would begin now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RestoreKind {
-    /// Absent nodes may have data that is wanted, so a majority of the nodes must take part.
+pub(super) enum RestoreKind {
+    /// Absent nodes may have data that is wanted, so by default a majority of the nodes must take part.
     Ordinary,
     /// Witness mode, and no absent node has anything that is wanted, as in a rollback.
     AnySite,
@@ -16,12 +16,14 @@ pub(crate) enum RestoreKind {
     Failover,
 }
 
-/// What a restore demands before it is committed without an operator.
+/// What a restore demands.
 pub(crate) struct Terms {
-    pub(crate) kind: RestoreKind,
+    pub(super) kind: RestoreKind,
     /// How many nodes must take part.
     pub(crate) min_nodes: usize,
-    /// How many revisions it may lose. `None`: any number.
+    /// How many nodes must take part if a committed plan is replaced.
+    pub(crate) min_nodes_to_replan: usize,
+    /// How many revisions it may lose, unless an operator has named the snapshot. `None`: any number.
     pub(crate) max_loss: Option<u64>,
     /// The revision that its source must reach, whatever `max_loss` permits.
     pub(crate) min_revision: Option<u64>,
@@ -41,6 +43,6 @@ impl Terms {
 #[derive(Default)]
 pub(crate) struct Decided {
     pub(super) terms: OnceCell<Terms>,
-    /// The survivor that goes first. That is possible in each kind, and depends on the terms.
+    /// The survivor that goes first. It is decided after the terms, on which it depends.
     pub(super) survivor: OnceCell<Option<SeatId>>,
 }
