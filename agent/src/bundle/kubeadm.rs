@@ -1,4 +1,5 @@
-//! Builds a control plane with the commands of docs/guides/protect-kubeadm.md#all-machines-are-gone. Each can be repeated.
+//! Builds a control plane with the commands of docs/guides/protect-kubeadm.md#all-machines-are-gone.
+//! Each command can be repeated.
 
 use crate::{
     bundle::{
@@ -26,7 +27,7 @@ const SKIPPED: &str =
     "preflight,certs,kubeconfig,control-plane,etcd,kubelet-start,addon,show-join-command";
 /// How many of the last lines of a failed command are shown.
 const ERROR_LINES: usize = 12;
-/// It exists until the rebuild is complete. It is beside the keys, so that `kubeadm reset` deletes it with them.
+/// Marks a rebuild as unfinished. The file is beside the keys, so that `kubeadm reset` deletes it with them.
 const BEGUN: &str = "/etc/kubernetes/pki/requorum-rebuild.json";
 
 /// The choices of the first run, which later ones keep. Their progress is never recorded, but looked up.

@@ -19,7 +19,7 @@ pub use crate::compat::{ParsedCommandLine, parse, parse_all};
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct CommandLine {
-    /// The verb. `None`: that of a feature, which is among the `arguments`.
+    /// The verb. It is `None` for `witness`, `away` and `kube`, which are in `arguments`.
     pub verb: Option<Verb>,
     /// The groups of flags, and the verb of a feature.
     pub arguments: AddedFlags,

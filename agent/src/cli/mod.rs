@@ -455,7 +455,7 @@ fn show_settings(context: &Context<'_>, origin: bool) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Runs any verb except `agent` and `setup`, which `main` runs. `verb`: `None` for that of a feature.
+/// Runs any verb except `agent` and `setup`, which `main` runs. `verb` is `None` if `arguments` has the verb.
 ///
 /// # Errors
 /// Why the verb failed, with its exit code.

@@ -49,6 +49,12 @@ impl<'a> Successor<'a> {
         .next("give --from that prefix; if that rebuild was abandoned, add --again"))
     }
 
+    /// Each rebuild lists the successors after its own write, so of two at least one sees the other.
+    async fn claim(&self) -> Result<(), Problem> {
+        self.old.add_successor(&self.place).await;
+        self.check_alone().await
+    }
+
     /// Waits until the old agents count as silent. `wake` brings them to the fast pace.
     ///
     /// # Errors
@@ -80,10 +86,9 @@ impl Rebuild<'_> {
         machine.prepare().await?;
         machine.check_endpoint().await?;
         self.votes.check().await?;
-        // Each rebuild lists the successors again after its write, so of two at least one sees the other.
+        // Without this check a refused rebuild would leave its mark, and the other one could not be resumed.
         self.successor.check_alone().await?;
-        self.successor.old.add_successor(&self.successor.place).await;
-        self.successor.check_alone().await?;
+        self.successor.claim().await?;
         machine.build().await
     }
 }
@@ -151,6 +156,15 @@ mod tests {
         assert_eq!(rebuild(machine(&old, None), "bucket/one", false).await, Ok(()));
         assert_eq!(rebuild(machine(&old, None), "bucket/two", false).await, Err(Code::Refused));
         assert_eq!(rebuild(machine(&old, None), "bucket/two", true).await, Ok(()));
+    }
+
+    #[tokio::test]
+    async fn the_second_of_two_simultaneous_claims_fails() {
+        let old = lost_cluster();
+        let [one, two] = ["bucket/one", "bucket/two"].map(|it| Successor::new(&old, it, false));
+        assert!(one.check_alone().await.is_ok() && two.check_alone().await.is_ok());
+        assert!(one.claim().await.is_ok());
+        assert_eq!(two.claim().await.map_err(|it| it.code), Err(Code::Refused));
     }
 
     #[tokio::test]

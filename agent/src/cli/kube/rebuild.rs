@@ -17,7 +17,6 @@ use crate::{
 };
 use agent_runtime::commands::{catalog::SnapshotCatalog, rebuild::Successor, stores::discover};
 use clap::{ArgGroup, Args};
-
 use std::path::PathBuf;
 
 const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";
