@@ -34,7 +34,7 @@ impl Sim {
         planned: Planned,
     ) {
         let name = self.machines[machine].instance.0.clone();
-        self.say(&name, &format!("!! {:?} for {} ms", planned.fault, planned.duration));
+        self.say(&name, &format!("!! {fault:?}"));
         match fault {
             ProfileFault::DamagedLog => {
                 // One cause, such as a faulty controller, often strikes several machines.
