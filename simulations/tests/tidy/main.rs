@@ -175,14 +175,16 @@ fn no_files_import_each_other() {
 
 #[test]
 fn the_map_names_files_that_exist() {
-    let map = fs::read_to_string(root().join("ARCHITECTURE.md")).expect("ARCHITECTURE.md is there");
+    let read = |page: &str| fs::read_to_string(root().join(page)).expect(page);
+    let map = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/internals/code.md"].map(read).concat();
     let named = map.split('`').filter(|word| {
         let roots = ["protocol/", "agent/", "simulations/", "deploy/"];
-        roots.iter().any(|root| word.starts_with(root)) && !word.contains(char::is_whitespace)
+        let is_plain = !word.contains(char::is_whitespace) && !word.contains("NAME");
+        roots.iter().any(|root| word.starts_with(root)) && is_plain
     });
     let lost: Vec<String> =
         named.filter(|name| !root().join(name).exists()).map(ToOwned::to_owned).collect();
-    all_hold("mend ARCHITECTURE.md", &lost);
+    all_hold("correct the path", &lost);
 }
 
 /// The anchors that GitHub makes of a page's headings.
