@@ -72,6 +72,11 @@ impl ClusterView<'_> {
         self.ctrl.approved.contains(&self.without(survivor))
     }
 
+    /// Whether the last question of this attempt, under any leader, was about this survivor's data.
+    pub(super) fn was_asked_about(&self, survivor: SeatId) -> bool {
+        self.ctrl.asked.as_ref().is_some_and(|it| it.approval == self.without(survivor))
+    }
+
     /// Asks whether to restore without a survivor's data.
     pub(super) fn ask_about_survivor(&self, survivor: SeatId, why: &str) -> Step {
         let name = self.name(survivor);

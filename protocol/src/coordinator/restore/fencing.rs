@@ -532,7 +532,7 @@ impl ClusterView<'_> {
         self.waited_since(known.since.blocking.map(|(_, since)| returned.fold(since, Moment::max)))
     }
 
-    fn votes_with_data(&self, seat_id: SeatId) -> bool {
+    pub(super) fn votes_with_data(&self, seat_id: SeatId) -> bool {
         self.vote(seat_id).is_some_and(|vote| {
             !matches!(vote.health, Health::DataLost | Health::NeverRan | Health::Unmounted)
         })

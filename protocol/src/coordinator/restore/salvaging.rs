@@ -25,7 +25,7 @@ use crate::{
     source,
     time::Moment,
     turn::{DataEffect, Effect, TableEffect},
-    vote::{Health, Vote},
+    vote::Vote,
 };
 use alloc::{borrow::Cow, string::String, vec::Vec};
 
@@ -197,28 +197,36 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Asks before a member is given up that has its data and a running agent, but no fence. An agent that can't write
-    /// its fence marker gets there. Without a fence nobody saves that data.
+    /// Asks before giving up a member that has data and a running agent but no fence, as on a read-only disk. Nobody
+    /// saves such data. The question stays while an operator repairs the cause, and for that stops the agent or
+    /// unmounts the volume.
     pub(super) fn ask_about_unfenced(&self, standing: &FenceStatus) -> Option<Step> {
-        let has_data = |id: &&SeatId| {
-            let ran = self.records.seat(**id).ran.as_ref();
-            self.vote(**id).zip(ran).is_some_and(|(vote, ran)| {
+        let has_data = |id: SeatId| {
+            let both = self.vote(id).zip(self.records.seat(id).ran.as_ref());
+            let ran_here = both.is_some_and(|(vote, ran)| {
                 (vote.inc, &vote.instance) == (self.ctrl.inc, &ran.instance)
-                    && matches!(
-                        vote.health,
-                        Health::NoQuorum | Health::Stopped | Health::StoppedByOperator
-                    )
-            })
+            });
+            ran_here && standing.missing.contains(&id) && self.votes_with_data(id)
         };
-        let mut unfenced = standing.missing.iter().filter(has_data);
+        let had_data = |id: SeatId| {
+            self.was_asked_about(id)
+                && !standing.survivors.contains(&id)
+                && self.salvage_of(id).is_none()
+                && !self.records.is_attested(id, self.ctrl.inc)
+                && self.diverged_at(id).is_none()
+        };
+        let mut voters = self.ctrl.members.iter().map(|it| it.seat_id);
         let seat_id =
-            *unfenced.find(|id| self.ctrl.is_member(**id) && !self.is_approved_without(**id))?;
+            voters.find(|id| (has_data(*id) || had_data(*id)) && !self.is_approved_without(*id))?;
         let is_covered = fence::is_intact_half(self.ctrl, self.records) || standing.recoverable;
         if !self.ctrl.opened || is_covered || self.ctrl.named_source().is_some() {
             return None;
         }
-        let why =
-            alloc::format!("{} has data, but its agent has not fenced it", self.name(seat_id));
+        let name = self.name(seat_id);
+        let why = match has_data(seat_id) {
+            true => alloc::format!("{name} has data, but its agent has not fenced it"),
+            false => alloc::format!("{name} had data during this attempt, but it was not saved"),
+        };
         Some(self.ask_about_survivor(seat_id, &why))
     }
 
