@@ -219,7 +219,8 @@ impl ClusterView<'_> {
         let seat_id =
             voters.find(|id| (has_data(*id) || had_data(*id)) && !self.is_approved_without(*id))?;
         let is_covered = fence::is_intact_half(self.ctrl, self.records) || standing.recoverable;
-        if !self.ctrl.opened || is_covered || self.ctrl.named_source().is_some() {
+        let is_mutated = mutant::is(Mutant::LastLogUnawaited) && standing.survivors.is_empty();
+        if !self.ctrl.opened || is_covered || self.ctrl.named_source().is_some() || is_mutated {
             return None;
         }
         let name = self.name(seat_id);
