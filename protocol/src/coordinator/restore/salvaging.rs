@@ -223,11 +223,10 @@ impl ClusterView<'_> {
         if !self.ctrl.opened || is_covered || self.ctrl.named_source().is_some() || is_mutated {
             return None;
         }
+        // The text must not follow the vote: each new text is a write, and a question with another id.
         let name = self.name(seat_id);
-        let why = match has_data(seat_id) {
-            true => alloc::format!("{name} has data, but its agent has not fenced it"),
-            false => alloc::format!("{name} had data during this attempt, but it was not saved"),
-        };
+        let why =
+            alloc::format!("{name} had data during this attempt, but its agent has not saved it");
         Some(self.ask_about_survivor(seat_id, &why))
     }
 
