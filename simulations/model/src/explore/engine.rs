@@ -10,6 +10,11 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// Five times the depth of any sub-model. A deeper search repeats steps that each give a new state, such as two writes
+/// that undo each other, and would fill the memory.
+const MAX_DEPTH: u32 = 200;
+const ENDLESS: &str = "the search must end";
+
 /// A model that can be explored.
 pub(super) trait Model {
     /// Everything that influences what can happen next.
@@ -171,6 +176,7 @@ pub(super) fn explore<M: Model>(model: &mut M, bound: u64) -> Search<M::Action> 
         }
         let state = visited.states[at].clone();
         let (broken, coverage) = model.check(&state);
+        let broken = broken.or_else(|| (found.depth > MAX_DEPTH).then_some(ENDLESS));
         found.coverage |= coverage;
         if let Some((name, last)) = broken
             .map(|name| (name, None))
@@ -240,8 +246,9 @@ fn steps<M: Model>(
 mod tests {
     use super::*;
 
-    /// Two counters, each from 0 to 99, of which one rises in each step.
+    /// Two counters, each from 0 to below `end`, of which one rises in each step.
     struct Counters {
+        end: u8,
         forbidden: (u8, u8),
     }
 
@@ -261,7 +268,7 @@ mod tests {
         fn next(&mut self, state: &(u8, u8), second: bool) -> Option<SearchStep<(u8, u8)>> {
             let (first, second) = (state.0 + u8::from(!second), state.1 + u8::from(second));
             let step = SearchStep { state: (first, second), coverage: 0, broken: None };
-            (first.max(second) < 100).then_some(step)
+            (first.max(second) < self.end).then_some(step)
         }
 
         fn check(&mut self, state: &(u8, u8)) -> (Option<&'static str>, u64) {
@@ -274,22 +281,29 @@ mod tests {
 
     #[test]
     fn every_state_is_visited_once() {
-        let search = explore(&mut Counters { forbidden: NONE }, u64::MAX);
+        let search = explore(&mut Counters { end: 100, forbidden: NONE }, u64::MAX);
         assert_eq!((search.unique, search.depth, search.coverage), (10_000, 198, 1));
         assert!(search.exhausted && search.broken.is_none());
     }
 
     #[test]
     fn the_shortest_way_to_a_broken_property_is_found() {
-        let search = explore(&mut Counters { forbidden: (1, 2) }, u64::MAX);
+        let search = explore(&mut Counters { end: 100, forbidden: (1, 2) }, u64::MAX);
         let (name, steps) = search.broken.expect("the state can be reached");
         assert_eq!((name, steps.len()), ("forbidden", 3));
         assert_eq!(steps.into_iter().filter(|second| *second).count(), 2);
     }
 
     #[test]
+    fn a_search_that_goes_too_deep_shows_its_steps() {
+        let search = explore(&mut Counters { end: 200, forbidden: (200, 200) }, u64::MAX);
+        let (name, steps) = search.broken.expect("the counters need 398 steps");
+        assert_eq!((name, steps.len()), (ENDLESS, 201));
+    }
+
+    #[test]
     fn a_bound_is_said_to_be_one() {
-        let search = explore(&mut Counters { forbidden: NONE }, 100);
+        let search = explore(&mut Counters { end: 100, forbidden: NONE }, 100);
         assert!(!search.exhausted && search.unique >= 100);
     }
 }
