@@ -72,6 +72,8 @@ pub(super) enum OperatorCommand {
     Pause,
     /// Resume after a pause.
     Resume,
+    /// Approve what the attempt with this number asks.
+    Approve(u64),
 }
 
 /// What is true in one turn, beside the records and the machine.
@@ -114,5 +116,6 @@ pub(super) fn command(command: OperatorCommand) -> Command {
         OperatorCommand::Remove(seat) => Command::Remove { name: seat_name(seat), because },
         OperatorCommand::Pause => Command::Pause { because, until: None },
         OperatorCommand::Resume => Command::Resume,
+        OperatorCommand::Approve(attempt) => Command::Approve { attempt },
     }
 }

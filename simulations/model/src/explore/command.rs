@@ -28,15 +28,15 @@ use std::{
 
 /// The number of states with three members, so that an unintended change of the model is noticed.
 const STATES: [(&str, u64); 9] = [
-    ("wipes", 65_707),
+    ("wipes", 83_164),
     ("lies", 93_193),
-    ("leaders", 85_977),
-    ("late", 264_982),
-    ("twice", 197_870),
-    ("gates", 132_705),
-    ("waking", 75_034),
-    ("pauses", 9_632),
-    ("perjury", 11_441),
+    ("leaders", 136_076),
+    ("late", 267_151),
+    ("twice", 198_743),
+    ("gates", 140_665),
+    ("waking", 80_179),
+    ("pauses", 10_320),
+    ("perjury", 42_543),
 ];
 
 /// Searches exhaustively for a way to break an invariant of the real coordinator.

@@ -80,7 +80,13 @@ impl World {
         let gone = blocking(self.sub.members);
         may(state.left.has(FaultKind::RestoreWithout), OperatorCommand::RestoreWithout(gone));
         may(state.left.has(FaultKind::Remove), OperatorCommand::Remove(0));
-        let paused = self.ctrl(state).paused.is_some();
+        let ctrl = self.ctrl(state);
+        // Unanswered, this question would keep the search from a commit beside a running member, which S1 is about.
+        let open = ctrl.parked_question().filter(|it| !ctrl.approved.contains(&it.approval));
+        let seat = open.and_then(|it| it.approval.about).map(|id| self.records(state).seat(id));
+        let fenced_in = seat.map(|it| it.fence.as_ref().map_or(0, |fence| fence.attempt));
+        may(fenced_in.is_some_and(|it| it < ctrl.attempt), OperatorCommand::Approve(ctrl.attempt));
+        let paused = ctrl.paused.is_some();
         may(!paused && state.left.has(FaultKind::Pause), OperatorCommand::Pause);
         may(paused, OperatorCommand::Resume);
     }

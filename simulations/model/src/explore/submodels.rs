@@ -69,6 +69,8 @@ impl Bounds {
             "draft" => ctrl.version <= self.drafts,
             "advance" | "report" => self.restores,
             "replan" => false,
+            // After an approval, each vote that comes or goes may change what the attempt waits for.
+            "park" => ctrl.approved.is_empty(),
             // A voter may be removed, and a new member is not followed beyond its first stage.
             "membership" => ctrl.op.as_ref().is_none_or(|op| op.removed.is_some()),
             _other => true,

@@ -140,5 +140,6 @@ fn order(command: OperatorCommand) -> String {
         OperatorCommand::Remove(seat) => format!("remove {}", seat_name(seat)),
         OperatorCommand::Pause => "pause".to_owned(),
         OperatorCommand::Resume => "resume".to_owned(),
+        OperatorCommand::Approve(attempt) => format!("approve attempt {attempt}"),
     }
 }

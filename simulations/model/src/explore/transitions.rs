@@ -112,7 +112,9 @@ impl World {
                 (spend(before, FaultKind::Remove)?, TurnConditions::Hasty)
             }
             OperatorCommand::Pause => (spend(before, FaultKind::Pause)?, TurnConditions::Hasty),
-            OperatorCommand::Resume => (before.clone(), TurnConditions::Hasty),
+            OperatorCommand::Resume | OperatorCommand::Approve(_) => {
+                (before.clone(), TurnConditions::Hasty)
+            }
         };
         self.take(&state, at, conditions, Some(command))
     }
