@@ -65,16 +65,21 @@ pub(super) async fn run(test: &mut TestCluster, leading: LeadingAgent) -> Result
     check_leader(test, leading);
     test.check_writes(Loss::AfterSnapshot { saved }).await?;
     let old = if leading == LeadingAgent::Released { LEADER } else { LEADER + 1 };
-    refuse_witness(test, old).await?;
-    if test.cluster.hosts[old].run(&["move-lock", "--help"]).await?.status.success() {
+    switch_witness(test, old).await?;
+    if has_verb(&test.cluster.hosts[old], "move-lock").await? {
         follow_lock(test, leading, &all).await
     } else {
         move_lock(test, &released).await
     }
 }
 
-/// Witness mode is refused beside the released agent on `old`, which in turn refuses a cluster in that mode.
-async fn refuse_witness(test: &mut TestCluster, old: usize) -> Result<(), Trouble> {
+async fn has_verb(host: &Host, verb: &str) -> Result<bool, Trouble> {
+    Ok(host.run(&[verb, "--help"]).await?.status.success())
+}
+
+/// `witness on` is refused beside the released agent on `old`. Once the mode is on, that agent follows it, or refuses
+/// the cluster if it predates `witness`.
+async fn switch_witness(test: &mut TestCluster, old: usize) -> Result<(), Trouble> {
     const ON: &str = "witness on --prefer etcd1 --shrink";
     if test.cluster.hosts.len() != 3 {
         return Ok(()); // five nodes have no witness mode
@@ -92,7 +97,11 @@ async fn refuse_witness(test: &mut TestCluster, old: usize) -> Result<(), Troubl
         .iter_mut()
         .zip(&mixed)
         .try_for_each(|(host, binary)| restart_with(host, binary))?;
-    check_refusal(test, old, "a released agent refuses a cluster in witness mode").await?;
+    if has_verb(&test.cluster.hosts[old], "witness").await? {
+        test.healed_without_restore().await?;
+    } else {
+        check_refusal(test, old, "a released agent refuses a cluster in witness mode").await?;
+    }
     test.check_command(new, "witness off", 0, "witness mode is off").await?;
     let all_vote = async |it: &Cluster| {
         let status = it.statuses().await?.swap_remove(new);
