@@ -201,6 +201,26 @@ async fn a_regular_export_keeps_a_foreign_file() {
 }
 
 #[tokio::test]
+async fn a_save_by_hand_succeeds_beside_another_agents_export() {
+    // A file that is not recorded yet is copied aside first, and then that copy is overtaken.
+    for (request, has_file) in [
+        (chained(), false),
+        (chained(), true),
+        (SaveRequest::whole(SnapshotTrigger::Hand, 1), true),
+    ] {
+        let fakes = FakePorts::new(4);
+        if has_file {
+            fakes.put("p/snapshot.db".into(), b"not recorded yet".to_vec());
+        }
+        fakes.fail_next(Fault::OtherExport);
+        let request = SaveRequest { reason: SnapshotTrigger::Hand, export: true, ..request };
+        saved(&fakes.snapshots(), &request).await;
+        assert_eq!(fakes.object("p/snapshot.db"), fakes.file());
+        assert_eq!(fakes.object(&fakes.listed("p/snapshot-")[0]), b"another export");
+    }
+}
+
+#[tokio::test]
 async fn the_longest_chain_is_checked_with_few_requests_and_can_be_restored() {
     let fakes = FakePorts::new(200);
     let snapshots = fakes.snapshots();

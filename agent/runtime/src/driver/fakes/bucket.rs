@@ -38,6 +38,8 @@ pub(crate) enum Fault {
     Put,
     /// The write of `snapshot.db` is refused.
     Export,
+    /// Another agent replaces `snapshot.db` while it is being copied or written.
+    OtherExport,
 }
 
 #[derive(Default)]
@@ -108,6 +110,15 @@ impl Bucket {
         let etag = Digest::of(&bytes).to_string();
         self.put(key.to_owned(), bytes);
         PutOutcome::Done { etag }
+    }
+
+    /// Whether another agent has just replaced this object.
+    fn is_overtaken(&self, key: &str) -> bool {
+        let is_overtaken = key.ends_with("/snapshot.db") && self.takes_fault(Fault::OtherExport);
+        if is_overtaken {
+            self.put(key.to_owned(), b"another export".to_vec());
+        }
+        is_overtaken
     }
 
     pub(crate) fn takes_fault(&self, fault: Fault) -> bool {
@@ -198,6 +209,9 @@ impl ObjectStore for Bucket {
                 return Err(refused());
             }
         }
+        if self.is_overtaken(key) {
+            return Ok(PutOutcome::Conflict);
+        }
         Ok(self.put_over(key, bytes, over))
     }
 
@@ -210,6 +224,9 @@ impl ObjectStore for Bucket {
         // the test whether a store honours `If-Match` on copies is not an export
         if !to.contains("/probe/") && self.takes_fault(Fault::Export) {
             return Err(refused());
+        }
+        if self.is_overtaken(&from.key) {
+            return Err(StoreError::Unavailable("the source was replaced".into()));
         }
         let bytes = self.state().objects.get(&from.key).cloned().ok_or_else(refused)?;
         Ok(self.put_over(to, bytes, over))

@@ -20,7 +20,7 @@ use agent_ports::{
 use protocol::{turn::Failure, wire::Keys};
 
 /// How often a write is tried if others write the same object at the same time.
-const TRIES: usize = 3;
+pub(super) const TRIES: usize = 3;
 /// How many of this cluster's exports are recorded: more than its agents can make at the same time.
 const RECORDED_LINES: usize = 8;
 /// The largest record of exports, in bytes: ten times what its lines take.

@@ -4,6 +4,7 @@
 //! The object is used only if etcd's own digest matches.
 
 use super::{
+    export::TRIES,
     export_stream::not_exported,
     publish::{ComparedWith, SnapshotOrigin},
 };
@@ -17,6 +18,7 @@ use protocol::{
     manifest::{Manifest, SnapshotTrigger},
     observation::{AlarmKind, EntryId, EtcdStatus, ProbeResult},
     turn::{Failure, Outcome, SaveRequest},
+    wire::Keys,
 };
 
 impl SnapshotStore {
@@ -28,22 +30,25 @@ impl SnapshotStore {
         save: &SaveRequest,
     ) -> EffectResult {
         self.remove_cached_file().await; // the live member may need the space
-        let (is_regular, spares_foreign) =
-            (save.reason == SnapshotTrigger::Timer, save.keeps_foreign_file);
-        if !is_regular {
+        if save.reason != SnapshotTrigger::Timer {
             self.cancel_exports().await; // a restore or an operator waits for the link
         }
         let (manifest, data) = self.save_stream(uid, seat_id, save).await?;
         if !save.exports(manifest.doubt, true) {
             return Ok(Outcome::Saved(manifest));
         }
-        let exported = if self.stores_plain_file(save) {
-            self.export_target(uid).renew(&data, spares_foreign).await.map_err(store_failed)
-        } else if is_regular {
-            self.export_in_background(manifest.clone(), spares_foreign).await;
-            Ok(())
-        } else {
-            self.export_stream(&manifest, spares_foreign).await
+        // Nothing stops another agent's export, and its write must not fail an operator's save.
+        let mut tries_left = if save.reason == SnapshotTrigger::Hand { TRIES } else { 1 };
+        let exported = loop {
+            tries_left -= 1;
+            if tries_left == 0 {
+                break self.export(save, &manifest, &data).await;
+            }
+            let before = self.exported_version().await;
+            let exported = self.export(save, &manifest, &data).await;
+            if exported.is_ok() || self.exported_version().await == before {
+                break exported;
+            }
         };
         self.test_copy_condition(uid, &manifest.key()).await;
         // The snapshot itself is stored already, so only a save by hand fails if its export does.
@@ -53,6 +58,30 @@ impl SnapshotStore {
             Ok(()) => {}
         }
         Ok(Outcome::Saved(manifest))
+    }
+
+    /// Renews `snapshot.db` after a save whose new object is `data`.
+    async fn export(
+        &self,
+        save: &SaveRequest,
+        saved: &Manifest,
+        data: &str,
+    ) -> Result<(), Failure> {
+        let spares_foreign = save.keeps_foreign_file;
+        if self.stores_plain_file(save) {
+            self.export_target(&saved.uid).renew(data, spares_foreign).await.map_err(store_failed)
+        } else if save.reason == SnapshotTrigger::Timer {
+            self.export_in_background(saved.clone(), spares_foreign).await;
+            Ok(())
+        } else {
+            self.export_stream(saved, spares_foreign).await
+        }
+    }
+
+    /// The ETag of `snapshot.db`, if it exists and can be read.
+    async fn exported_version(&self) -> Option<String> {
+        let key = Keys::exported_snapshot(&self.config.prefix);
+        Some(self.ports.store.tail(&key, 1).await.ok()??.etag)
     }
 
     /// Stores etcd's stream. Returns the manifest and the key of the new object. If the same content was published
