@@ -25,6 +25,9 @@ pub struct SelectionFlags {
     /// Only the keys that begin with this
     #[arg(long)]
     prefix: Option<OsString>,
+    /// Only this key
+    #[arg(long, conflicts_with_all = ["prefix", "namespace"])]
+    key: Option<OsString>,
     /// Only this Kubernetes namespace and the objects in it
     #[arg(long, value_name = "NAME", conflicts_with = "prefix", value_parser = namespace_name)]
     namespace: Option<String>,
@@ -32,9 +35,10 @@ pub struct SelectionFlags {
 
 impl SelectionFlags {
     fn keys(&self) -> KeySelection {
-        match &self.namespace {
-            Some(name) => kubernetes::selection(name),
-            None => KeySelection::below(self.prefix.as_deref().unwrap_or_default().as_bytes()),
+        match (&self.key, &self.namespace) {
+            (Some(key), _) => KeySelection::only(key.as_bytes()),
+            (_, Some(name)) => kubernetes::selection(name),
+            _ => KeySelection::below(self.prefix.as_deref().unwrap_or_default().as_bytes()),
         }
     }
 }
@@ -82,7 +86,7 @@ pub enum KeysVerb {
     /// List the keys that were deleted, changed or created since then
     Diff(ListFlags),
     /// Write missing keys back into the running cluster
-    #[command(group = past_is_required(), group = ArgGroup::new("which").args(["prefix", "namespace"]).required(true))]
+    #[command(group = past_is_required(), group = ArgGroup::new("which").args(["prefix", "key", "namespace"]).required(true))]
     Restore {
         /// Which keys.
         #[command(flatten)]

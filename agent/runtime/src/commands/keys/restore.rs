@@ -111,6 +111,7 @@ impl KeyRestorePlan {
 fn selected(keys: &KeySelection) -> String {
     match &keys.argument[..] {
         [] => format!("under \"{}\"", escaped(&keys.prefix)),
+        key if key == keys.prefix => format!("named \"{}\"", escaped(key)),
         name => format!("of namespace {}", escaped(name)),
     }
 }
