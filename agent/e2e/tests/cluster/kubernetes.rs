@@ -1,6 +1,8 @@
 //! Deletes a namespace in a real Kubernetes control plane, and brings it back with `keys restore`.
 
+mod advice;
 mod control_plane;
+mod owners;
 mod undelete;
 
 use crate::cluster::{self, run};

@@ -19,6 +19,7 @@ use agent_runtime::commands::keys::{
     kube::{
         encryption::Encryption,
         names::ObjectName,
+        selector::Selector,
         storage::Storage,
         undelete::{UndeletePlan, UndeleteRequest},
     },
@@ -29,13 +30,18 @@ use std::path::{Path, PathBuf};
 
 const RECENT: Time = Time::Ago(2 * 3600);
 const DAY: Time = Time::Ago(24 * 3600);
+/// The flags that stand for the names of objects.
+const SELECTING: [&str; 2] = ["selector", "since_revision"];
 
 #[derive(Debug, Args)]
 struct CommonFlags {
-    /// The namespace of the objects [default: all for `deleted`, `default` for `undelete`]
+    /// The namespace of the objects [default: `default` for named objects, else all]
     #[arg(short, long, value_name = "NAME", value_parser = namespace_name)]
     namespace: Option<String>,
-    /// Look back to this time, such as 3d or 2026-01-31T12:00:00Z [default: 2h for `deleted`, 1d for `undelete`]
+    /// Only the deletions of objects with such labels, as in kubectl
+    #[arg(short = 'l', long, value_name = "LABELS")]
+    selector: Option<Selector>,
+    /// Look back to this time, such as 3d or 2026-01-31T12:00:00Z [default: 1d for named objects or a revision, else 2h]
     #[arg(long, value_name = "TIME", value_parser = time)]
     since: Option<Time>,
     /// The API server's prefix in etcd [default: from its manifest, or /registry]
@@ -63,8 +69,11 @@ pub(in crate::cli) struct UndeleteFlags {
     #[command(flatten)]
     common: CommonFlags,
     /// The objects, as kubectl names them
-    #[arg(required = true, value_name = "TYPE/NAME")]
+    #[arg(value_name = "TYPE/NAME", required_unless_present_any = SELECTING, conflicts_with_all = SELECTING)]
     objects: Vec<String>,
+    /// Undo all deletions that `kube deleted` lists with this revision or a later one
+    #[arg(long, value_name = "N")]
+    since_revision: Option<u64>,
     /// Undo the deletion that `kube deleted` lists with this revision [default: the last one]
     #[arg(long, value_name = "N")]
     revision: Option<u64>,
@@ -116,7 +125,7 @@ impl CommonFlags {
             }
         };
         let prefix = self.etcd_prefix.as_deref().or_else(|| server.as_ref()?.etcd_prefix());
-        Ok(Storage::new(prefix.unwrap_or("/registry"), encryption))
+        Ok(Storage::new(prefix.unwrap_or("/registry"), encryption).selecting(self.selector.clone()))
     }
 
     fn request(
@@ -129,10 +138,15 @@ impl CommonFlags {
             Problem::new(Code::Usage, "invalid name of an object")
                 .next("write TYPE/NAME, such as deploy/web")
         })?;
-        request.namespace = self.namespace.clone().unwrap_or_else(|| "default".into());
-        let since = self.since.map_or_else(|| vec![RECENT, DAY], |it| vec![it]);
+        let namespace = if request.names.is_empty() { "" } else { "default" };
+        request.namespace = self.namespace.as_deref().unwrap_or(namespace).into();
+        let since = match self.since {
+            Some(time) => vec![time],
+            None if request.names.is_empty() && flags.since_revision.is_none() => vec![RECENT],
+            None => vec![RECENT, DAY],
+        };
         request.since = since.into_iter().map(|it| it.unix(context)).collect();
-        request.revision = flags.revision;
+        (request.revision, request.since_revision) = (flags.revision, flags.since_revision);
         Ok(request)
     }
 }

@@ -222,3 +222,82 @@ async fn encrypted_claims_and_volumes_are_never_parted() {
         assert_eq!(json(host, &format!("{restore}{flag}")).await["written"], 2);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_volume_follows_a_claim_that_is_or_may_be_deleted_again() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    let (set, claim) = ("statefulsets/shop/db", "persistentvolumeclaims/shop/data");
+    let spec = json!({ "claimRef": { "uid": claim }, "persistentVolumeReclaimPolicy": "Delete" });
+    let volume = json!({ "apiVersion": "v1", "kind": "PersistentVolume", "metadata": { "uid": "it" }, "spec": spec });
+    put(&mut etcd, "namespaces/shop", json!({})).await;
+    put(&mut etcd, "configmaps/shop/top", json!({})).await;
+    put(&mut etcd, set, json!({ "ownerReferences": [{ "uid": "configmaps/shop/top" }] })).await;
+    put(&mut etcd, claim, json!({ "ownerReferences": [{ "uid": set }] })).await;
+    etcd.put("/registry/persistentvolumes/data", volume.to_string(), None).await.expect("written");
+    for key in ["configmaps/shop/top", set, claim, "persistentvolumes/data"] {
+        delete(&mut etcd, key).await;
+    }
+    let planned = json(host, "keys restore --prefix /registry/ --revision 6 --dry-run").await;
+    assert_eq!(planned["skipped"], json!({ "storage-at-risk": 1 }));
+    let undelete = "kube undelete cm/top pv/data -n shop --because oops --yes";
+    let collects = async {
+        let is_back = async |_: &_| {
+            let read = client(&cluster).await.get(format!("/registry/{claim}"), None).await.ok()?;
+            (read.count() > 0).then_some(())
+        };
+        cluster.until("the claim is back", is_back).await.expect("it is written");
+        for key in [set, claim] {
+            delete(&mut etcd, key).await;
+        }
+    };
+    let (said, ()) = tokio::join!(exits(host, undelete, 19), collects);
+    assert!(said.contains("-n shop was deleted again"), "{said}");
+    assert_eq!(read(&mut etcd).await.1.len(), 2);
+
+    // Nothing shows that a garbage collector has forgotten the owners, so the volume waits for a third run.
+    let said = exits(host, undelete, 19).await;
+    assert!(said.contains("wrote 2 objects") && said.contains("kube-controller-manager"), "{said}");
+    let said = ok(host, undelete).await;
+    assert!(said.contains("wrote 1 object") && said.contains("keys log --key"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_select_one_key_or_many_deletions() {
+    let cluster = cluster::cluster().await;
+    let (host, mut etcd) = (&cluster.hosts[0], client(&cluster).await);
+    put(&mut etcd, "namespaces/shop", json!({})).await;
+    let keys = ["conf", "conf2", "conf3"].map(|it| format!("configmaps/shop/{it}"));
+    for app in ["old", "new"] {
+        for key in &keys {
+            put(&mut etcd, key, json!({ "labels": { "app": app, "is": &key[16..] } })).await;
+        }
+    }
+    let one = "--key /registry/configmaps/shop/conf";
+    assert_eq!(
+        json(host, &format!("keys log {one}")).await["revisions"].as_array().map(Vec::len),
+        Some(2)
+    );
+    let restore = format!("keys restore {one} --revision 5 --overwrite --because oops --yes");
+    assert_eq!(json(host, &restore).await["written"], 1);
+    let mut last = 0;
+    for key in &keys {
+        last = delete(&mut etcd, key).await;
+    }
+    assert_eq!(names(&json(host, "kube deleted -l app=old").await["deletions"]), ["conf"]);
+    for (flags, expected) in [
+        ("-l app=new", &["conf2", "conf3"][..]),
+        (&format!("--since-revision {last}"), &["conf3"]),
+        (&format!("--since-revision {} -l is!=conf2 -n shop", last - 2), &["conf", "conf3"]),
+    ] {
+        assert_eq!(
+            names(&json(host, &format!("kube undelete {flags} --dry-run")).await["objects"]),
+            expected
+        );
+    }
+    for (flags, code) in
+        [("-l app=none", 10), ("-l app -n other", 10), ("-l app cm/conf", 2), ("-l =", 2)]
+    {
+        exits(host, &format!("kube undelete {flags} --dry-run"), code).await;
+    }
+}

@@ -108,6 +108,15 @@ impl<'a> ControlPlane<'a> {
         printed.await.unwrap_or_else(|_| panic!("kubectl {words}: {last}"))
     }
 
+    pub(super) async fn helm(&self, words: &str) {
+        let output = self.command(program("helm"), words).output().await.expect("helm runs");
+        assert!(
+            output.status.success(),
+            "helm {words}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
+    }
+
     pub(super) async fn has_pods(&self, count: usize) {
         self.eventually("get pods -n shop -o name", |pods| pods.lines().count() == count).await;
     }

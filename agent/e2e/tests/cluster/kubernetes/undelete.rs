@@ -8,10 +8,10 @@ use std::fs;
 
 const PREFIX: &str = "/other/prefix";
 
-struct Shop<'a>(ControlPlane<'a>);
+pub(super) struct Shop<'a>(pub(super) ControlPlane<'a>);
 
 impl<'a> Shop<'a> {
-    async fn open(cluster: &'a Cluster) -> Self {
+    pub(super) async fn open(cluster: &'a Cluster) -> Self {
         let shop = Self(ControlPlane::start(cluster, PREFIX).await);
         shop.write("shop", include_str!("shop.yaml"));
         shop.write("known", ENCRYPTION);
@@ -23,20 +23,26 @@ impl<'a> Shop<'a> {
         shop
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn write(&self, name: &str, text: &str) {
         fs::write(self.0.cluster.dir().join(name), text).expect("written");
     }
 
-    async fn kubectl(&self, words: &str) -> String {
+    pub(super) async fn kubectl(&self, words: &str) -> String {
         self.0.eventually(&format!("-n shop {words}"), |_| true).await
     }
 
-    async fn runs(&self, image: &str) {
+    /// Creates an object that is given as YAML.
+    pub(super) async fn create(&self, object: &str) {
+        self.write("object", &format!("---\n{object}"));
+        self.kubectl("create -f object").await;
+    }
+
+    pub(super) async fn runs(&self, image: &str) {
         let words = "get pods -n shop -o jsonpath={.items[*].spec.containers[0].image}";
         self.0.eventually(words, |it| it == format!("{image} {image}")).await;
     }
 
-    async fn kube(&self, words: &str, code: i32) -> String {
+    pub(super) async fn kube(&self, words: &str, code: i32) -> String {
         let config = self.0.cluster.dir().join("known");
         let line = format!(
             "kube {words} --etcd-prefix {PREFIX} --encryption-provider-config {}",
@@ -45,7 +51,7 @@ impl<'a> Shop<'a> {
         exits(&self.0.cluster.hosts[0], &line, code).await
     }
 
-    async fn undelete(&self, words: &str, code: i32, expected: &str) {
+    pub(super) async fn undelete(&self, words: &str, code: i32, expected: &str) {
         let said = self.kube(&format!("undelete {words} --because oops --yes"), code).await;
         assert!(says(&said, expected), "{words}: {said}");
     }

@@ -98,7 +98,7 @@ impl Claims {
             if self.keep(&Object::parse(&past.value(&it.0).await?)) {
                 kept.push(it);
             } else {
-                let why = "its storage without its claim; restore that first, or use `requorum kube undelete` if either is encrypted";
+                let why = "its storage without its claim; restore that first, or use `requorum kube undelete` if either is encrypted or the claim has an owner";
                 skip(&it.0.key, why, document);
             }
         }
@@ -160,9 +160,10 @@ pub(super) async fn require_claims(
     }
     let then = objects(past, &default_storage(), CLAIMS).await?;
     let mut claims = objects(present, &default_storage(), CLAIMS).await?;
-    claims.extend(
-        plan.iter().filter_map(|(it, _)| Some((it.key.clone(), then.get(&it.key)?.clone()))),
-    );
+    // The garbage collector may delete an owned claim again, if it remembers an owner as missing.
+    let planned =
+        plan.iter().filter_map(|(it, _)| Some((it.key.clone(), then.get(&it.key)?.clone())));
+    claims.extend(planned.filter(|(_, it)| it.owners.is_empty()));
     let are_complete = has_all(&claims, &then);
     plan.extend(Claims::new(&claims, are_complete).filter(volumes, past, document).await?);
     Ok(plan)

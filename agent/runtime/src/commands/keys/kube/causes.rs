@@ -2,10 +2,14 @@
 
 use super::{
     deletions::{Deletion, Deletions},
-    names::{ObjectName, Path},
+    names::{ObjectName, Path, namespace_of},
     object::{Object, Spec},
+    request::UndeleteRequest,
 };
-use crate::exit::{Code, Problem};
+use crate::{
+    exit::{Code, Problem},
+    report::{advice::quoted, keys::escaped},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The deletions as a forest. Each is identified by its index.
@@ -115,19 +119,49 @@ impl Deletions<'_> {
         if !found.is_empty() {
             return Ok(found);
         }
-        let why = if let Some(other) = elsewhere.last() {
-            format!("the namespace is {namespace}, but {} was deleted", label(other))
-        } else if self
-            .objects
-            .iter()
-            .any(|(key, it)| is_here(Path::of(key)) && self.is_named(name, key, it))
+        let missing = Problem::new(Code::NoSnapshot, format!("no deletion of {name} was found"));
+        let mut present = self.objects.iter();
+        let why = if let Some((key, _)) =
+            present.find(|(key, it)| is_here(Path::of(key)) && self.is_named(name, key, it))
         {
-            "the object exists".into()
+            return Err(missing.because("the object exists").next(self.how_to_revert(key)));
+        } else if let Some(other) = elsewhere.last() {
+            format!("the namespace is {namespace}, but {} was deleted", label(other))
         } else if self.replay.missing.is_empty() {
             "no such object existed in that time; Events and Leases are not followed".into()
         } else {
             "no source has such an object, but the history has gaps".into()
         };
-        Err(Problem::new(Code::NoSnapshot, format!("no deletion of {name} was found")).because(why))
+        Err(missing.because(why))
+    }
+
+    /// The way back for an object that was overwritten instead of deleted.
+    pub(super) fn how_to_revert(&self, key: &str) -> String {
+        let key = quoted(&escaped([&self.storage.prefix, key].concat().as_bytes()));
+        format!(
+            "if it was overwritten, find that revision with `requorum keys log --key {key} --since 1d`, and give the \
+             one before it to `requorum keys restore --key {key} --overwrite --revision N --because TEXT`"
+        )
+    }
+
+    /// The deletions that `kube deleted` lists, one for each object: the first from a revision on that was not
+    /// undone, or else the last.
+    pub(super) fn select(&self, causes: &Causes<'_>, request: &UndeleteRequest) -> Vec<usize> {
+        let mut chosen: BTreeMap<&str, usize> = BTreeMap::new();
+        let is_listed = |(at, it): &(usize, &Deletion)| {
+            causes.roots[*at] == *at
+                && it.object.is_selected
+                && !it.object.is_managed
+                && request.since_revision.is_none_or(|first| it.began >= first)
+                && request.revision.is_none_or(|last| it.began <= last)
+                && ["", namespace_of(&it.key).unwrap_or_default()].contains(&&*request.namespace)
+        };
+        for (at, it) in self.all.iter().enumerate().filter(is_listed) {
+            let earlier = chosen.entry(&it.key).or_insert(at);
+            if request.since_revision.is_none() || self.all[*earlier].is_undone {
+                *earlier = at;
+            }
+        }
+        chosen.into_values().collect()
     }
 }

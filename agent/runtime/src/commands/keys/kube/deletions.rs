@@ -82,15 +82,15 @@ impl<'a> Deletions<'a> {
         Ok(found)
     }
 
-    /// The present objects, given those of an earlier revision.
+    /// The present objects and revision, given those of an earlier time.
     pub(super) async fn catch_up(
         sources: &Sources<'_, '_>,
         storage: &'a Storage,
         (objects, revision): (Objects, u64),
-    ) -> Result<Objects, Problem> {
+    ) -> Result<(Objects, u64), Problem> {
         let mut found = Self { objects, ..Self::new(storage) };
-        sources.replay_live(revision, &mut found).await?;
-        Ok(found.objects)
+        let reached = sources.replay_live(revision, &mut found).await?.reached;
+        Ok((found.objects, reached))
     }
 
     /// What limits the history that was read, besides gaps, and which data can still be kept.

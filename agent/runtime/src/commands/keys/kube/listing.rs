@@ -1,6 +1,12 @@
 //! `kube deleted`: one entry for each deletion that no other one caused.
 
-use super::{causes::Causes, deletions::Deletions, names::Path, object::Object, storage::Storage};
+use super::{
+    causes::Causes,
+    deletions::Deletions,
+    names::{Path, namespace_of},
+    object::Object,
+    storage::Storage,
+};
 use crate::{
     commands::keys::past::Sources,
     exit::Problem,
@@ -32,9 +38,9 @@ impl Sources<'_, '_> {
         let found = Deletions::read(self, storage, since).await?;
         let mut families: BTreeMap<usize, Vec<ObjectDocument>> = BTreeMap::new();
         for (at, (it, root)) in found.all.iter().zip(Causes::of(&found.all).roots).enumerate() {
-            let path = Path::of(&it.key);
-            let own = if path.folder == "namespaces" { Some(path.name) } else { path.namespace };
-            if namespace.is_none() || own == namespace {
+            if found.all[root].object.is_selected
+                && (namespace.is_none() || namespace_of(&it.key) == namespace)
+            {
                 families
                     .entry(root)
                     .or_default()

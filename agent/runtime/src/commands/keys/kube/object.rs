@@ -1,5 +1,6 @@
 //! Reads the few fields that matter of a stored object. Built-in kinds are usually protobuf, custom ones JSON.
 
+use super::selector::Selector;
 use prost::Message;
 use serde::{
     Deserialize,
@@ -28,6 +29,10 @@ pub(crate) struct Object {
     /// Kubernetes deletes it once these are gone.
     pub(crate) owners: Box<[Reference]>,
     pub(crate) is_being_deleted: bool,
+    /// Empty unless it is being deleted.
+    pub(super) finalizers: Box<[String]>,
+    /// Its labels are known to match the operator's selector, or there is none.
+    pub(super) is_selected: bool,
     /// A controller deletes it when it sees fit.
     pub(super) is_managed: bool,
     /// Boxed, because all objects of a cluster are in memory and few have one.
@@ -37,10 +42,33 @@ pub(crate) struct Object {
 /// What matters of some kinds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Spec {
-    Service { addresses: BTreeSet<String> },
-    Claim { volume: String },
-    Volume { claim_uid: String, is_reclaimed: bool },
-    Definition { short_names: Vec<String>, versions: Vec<String> },
+    Service {
+        addresses: BTreeSet<String>,
+    },
+    Claim {
+        volume: String,
+    },
+    Volume {
+        claim_uid: String,
+        is_reclaimed: bool,
+    },
+    Definition {
+        short_names: Vec<String>,
+        versions: Vec<String>,
+    },
+    /// The namespace and name of each Service that they call.
+    Webhooks {
+        services: BTreeSet<(String, String)>,
+    },
+    /// That of a CronJob which is not suspended.
+    Schedule(String),
+    /// A Job that is deleted some time after it has finished.
+    TimeToLive,
+    /// The record of Helm, as `helm uninstall` left it.
+    UninstalledRelease {
+        name: String,
+        version: u32,
+    },
 }
 
 /// Defines a message of k8s.io/api or k8s.io/apimachinery that is read from protobuf and from JSON.
@@ -86,6 +114,8 @@ messages! {
         annotations: BTreeMap<String, String>,
         #[prost(message, repeated, tag = 13)]
         owner_references: Vec<Reference>,
+        #[prost(string, repeated, tag = 14)]
+        finalizers: Vec<String>,
     }
     struct ConfigMap {
         #[prost(btree_map = "string, string", tag = 2)]
@@ -121,6 +151,42 @@ messages! {
     struct JobSpec {
         #[prost(int32, optional, tag = 8)]
         ttl_seconds_after_finished: Option<i32>,
+    }
+    struct NodeSpec {
+        #[prost(message, repeated, tag = 5)]
+        taints: Vec<Taint>,
+    }
+    struct Taint {
+        #[prost(string, tag = 1)]
+        key: String,
+        #[prost(string, tag = 2)]
+        value: String,
+        #[prost(string, tag = 3)]
+        effect: String,
+    }
+    struct CronJobSpec {
+        #[prost(string, tag = 1)]
+        schedule: String,
+        #[prost(bool, tag = 4)]
+        suspend: bool,
+    }
+    struct WebhookConfiguration {
+        #[prost(message, repeated, tag = 2)]
+        webhooks: Vec<Webhook>,
+    }
+    struct Webhook {
+        #[prost(message, required, tag = 2)]
+        client_config: WebhookClient,
+    }
+    struct WebhookClient {
+        #[prost(message, optional, tag = 1)]
+        service: Option<ServiceReference>,
+    }
+    struct ServiceReference {
+        #[prost(string, tag = 1)]
+        namespace: String,
+        #[prost(string, tag = 2)]
+        name: String,
     }
     struct DefinitionSpec {
         #[prost(message, required, tag = 3)]
@@ -168,11 +234,18 @@ enum Stored<'a> {
 }
 
 pub(super) fn config_map_data(value: &[u8]) -> Option<BTreeMap<String, String>> {
-    let parsed = match Stored::of(value) {
-        Stored::Protobuf(it) => ConfigMap::decode(&*it.second).ok(),
-        Stored::Json(it) => serde_json::from_slice(it).ok(),
-    };
-    parsed.map(|it| it.data)
+    Stored::of(value).body().map(|it: ConfigMap| it.data)
+}
+
+/// The key, value and effect of each taint of a Node.
+pub(super) fn taints(value: &[u8]) -> Option<Vec<[String; 3]>> {
+    let spec: NodeSpec = Stored::of(value).spec()?;
+    Some(spec.taints.into_iter().map(|it| [it.key, it.value, it.effect]).collect())
+}
+
+/// An object without its envelope; `None` unless it is stored as protobuf.
+pub(super) fn protobuf(value: &[u8]) -> Option<Vec<u8>> {
+    if let Stored::Protobuf(it) = Stored::of(value) { Some(it.second) } else { None }
 }
 
 impl<'a> Stored<'a> {
@@ -192,6 +265,13 @@ impl<'a> Stored<'a> {
         }
     }
 
+    fn body<T: Message + Default + DeserializeOwned>(&self) -> Option<T> {
+        match self {
+            Self::Protobuf(it) => T::decode(&*it.second).ok(),
+            Self::Json(it) => serde_json::from_slice(it).ok(),
+        }
+    }
+
     fn spec<T: Message + Default + DeserializeOwned>(&self) -> Option<T> {
         match self {
             Self::Protobuf(it) => T::decode(&*Pair::decode(&*it.second).ok()?.second).ok(),
@@ -199,8 +279,20 @@ impl<'a> Stored<'a> {
         }
     }
 
-    fn spec_of(&self, group: &str, kind: &str) -> Option<Spec> {
+    fn spec_of(&self, group: &str, kind: &str, metadata: &Metadata) -> Option<Spec> {
         Some(match (group, kind) {
+            ("", "Secret" | "ConfigMap") => metadata.uninstalled_release()?,
+            ("batch", "Job") => {
+                self.spec::<JobSpec>()?.ttl_seconds_after_finished.map(|_| Spec::TimeToLive)?
+            }
+            ("batch", "CronJob") => {
+                Spec::Schedule(self.spec().filter(|it: &CronJobSpec| !it.suspend)?.schedule)
+            }
+            ("admissionregistration.k8s.io", _) if kind.ends_with("WebhookConfiguration") => {
+                let all = self.body::<WebhookConfiguration>()?.webhooks.into_iter();
+                let services = all.filter_map(|it| it.client_config.service);
+                Spec::Webhooks { services: services.map(|it| (it.namespace, it.name)).collect() }
+            }
             ("", "Service") => {
                 let spec: ServiceSpec = self.spec()?;
                 let ports =
@@ -238,6 +330,13 @@ impl Metadata {
         Some(Reference { kind: "ServiceAccount".into(), name: name?, uid: uid?, controller: false })
     }
 
+    fn uninstalled_release(&self) -> Option<Spec> {
+        let label = |name| self.labels.get(name).map(String::as_str);
+        (label("owner")? == "helm" && label("status")? == "uninstalling").then_some(())?;
+        let (name, version) = (label("name")?.into(), label("version")?.parse().ok()?);
+        Some(Spec::UninstalledRelease { name, version })
+    }
+
     fn has_mark(&self, prefix: &str) -> bool {
         self.labels.keys().chain(self.annotations.keys()).any(|it| it.starts_with(prefix))
     }
@@ -245,29 +344,33 @@ impl Metadata {
 
 impl Object {
     pub(crate) fn parse(value: &[u8]) -> Self {
+        Self::selected_by(value, None)
+    }
+
+    /// The labels are compared here and not kept, because all objects of a cluster are in memory.
+    pub(super) fn selected_by(value: &[u8], selector: Option<&Selector>) -> Self {
         let stored = Stored::of(value);
         let (TypeMeta { api_version, kind }, Head { metadata }) = stored.head().unwrap_or_default();
         let (group, version) = api_version.split_once('/').unwrap_or(("", &api_version));
         let has_controller = metadata.owner_references.iter().any(|it| it.controller);
+        let spec = stored.spec_of(group, &kind, &metadata);
         let is_managed = match (group, &*kind) {
             ("", "Namespace" | "PersistentVolumeClaim") | ("apiextensions.k8s.io", _) => false,
             ("", "Endpoints") => metadata.has_mark("endpoints.kubernetes.io/"),
             ("apiregistration.k8s.io", _) => {
                 metadata.has_mark("kube-aggregator.kubernetes.io/automanaged")
             }
-            ("batch", "Job") => {
-                has_controller
-                    || stored
-                        .spec()
-                        .is_some_and(|it: JobSpec| it.ttl_seconds_after_finished.is_some())
-            }
             ("storage.k8s.io", "VolumeAttachment" | "CSIStorageCapacity")
             | ("certificates.k8s.io", "CertificateSigningRequest") => true,
-            _ => has_controller,
+            _ => has_controller || spec == Some(Spec::TimeToLive),
         };
         let account = metadata.service_account().filter(|_| kind == "Secret");
+        let is_being_deleted = metadata.deletion_timestamp.is_some();
         Self {
-            spec: stored.spec_of(group, &kind).map(Box::new),
+            spec: spec.map(Box::new),
+            is_selected: selector
+                .is_none_or(|it| !metadata.uid.is_empty() && it.selects(&metadata.labels)),
+            finalizers: if is_being_deleted { metadata.finalizers.into() } else { [].into() },
             kind: kind.to_lowercase().into(),
             group: group.into(),
             version: version.into(),
@@ -279,7 +382,7 @@ impl Object {
             uid: metadata.uid.into(),
             generation: metadata.generation,
             owners: metadata.owner_references.into_iter().chain(account).collect(),
-            is_being_deleted: metadata.deletion_timestamp.is_some(),
+            is_being_deleted,
             is_managed,
         }
     }

@@ -26,6 +26,8 @@ const WORKLOADS: [&str; 8] = [
 const CLAIMS: &str = "persistentvolumeclaims";
 /// The longest chain of owners that is put in order.
 const DEPTH_MAX: usize = 16;
+/// How many of the objects that delay a deletion are named.
+const HOLDERS_MAX: usize = 5;
 
 /// Why an object is left out: a word for programs, and a clause for operators.
 pub(super) type Why = (&'static str, String);
@@ -78,7 +80,7 @@ pub(super) fn leave_out(candidates: &mut Candidates, present: &Objects) {
     }
 }
 
-fn planned(candidates: &Candidates) -> impl Iterator<Item = (&str, &Object)> + Clone {
+pub(super) fn planned(candidates: &Candidates) -> impl Iterator<Item = (&str, &Object)> + Clone {
     candidates.iter().filter(|(_, it)| it.left_out.is_none()).map(|(key, it)| (&**key, &it.object))
 }
 
@@ -102,6 +104,28 @@ pub(super) fn rescues(present: &Objects) -> impl Iterator<Item = String> {
     })
 }
 
+/// The finalizers of a terminating object, and what is left of its content or of the dependents that it waits for.
+fn what_holds(key: &str, object: &Object, present: &Objects) -> String {
+    let finalizers = |it: &Object| match escaped(it.finalizers.join(", ").as_bytes()) {
+        none if none.is_empty() => none,
+        names => format!(" (finalizers: {names})"),
+    };
+    let waits = Path::of(key).is_container()
+        || object.finalizers.iter().any(|it| it == "foregroundDeletion");
+    let mut left = Vec::from_iter(present.iter().take_while(|_| waits).filter(|(other, it)| {
+        Path::of(other).containers().any(|it| it == key)
+            || it.owners.iter().any(|it| *it.uid == *object.uid)
+    }));
+    left.sort_by_key(|(_, it)| it.finalizers.is_empty());
+    let named =
+        left.iter().take(HOLDERS_MAX).map(|(key, it)| Path::of(key).label(it) + &finalizers(it));
+    let more = left.len().checked_sub(HOLDERS_MAX + 1).map(|it| format!("{} more", it + 1));
+    match Vec::from_iter(named.chain(more)).join(", ") {
+        none if none.is_empty() => finalizers(object),
+        named => format!("{}, and waits for {named}", finalizers(object)),
+    }
+}
+
 fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why> {
     let object = &candidate.object;
     // A pod that can't be read probably has a controller.
@@ -111,7 +135,9 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
             ("made-by-controller", "its controller makes a new one if that is needed")
         }
         Some(now) if now.is_being_deleted => {
-            ("terminating", "it is still being deleted; run this again once it is gone")
+            let held = what_holds(key, now, present);
+            let text = format!("it is still being deleted{held}; run this again once it is gone");
+            return Some(("terminating", text));
         }
         Some(now) if now.is_same(object) => ("exists", "it exists"),
         Some(_) if Path::of(key).is_container() => {

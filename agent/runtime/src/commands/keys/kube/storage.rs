@@ -4,6 +4,7 @@ use super::{
     encryption::Encryption,
     names::Path,
     object::{Object, config_map_data},
+    selector::Selector,
 };
 use agent_ports::keys::{KeyHistory, KeySelection};
 use std::borrow::Cow;
@@ -13,13 +14,21 @@ pub struct Storage {
     pub(crate) prefix: String,
     /// `None`: it is not known.
     pub(super) encryption: Option<Encryption>,
+    selector: Option<Selector>,
 }
 
 impl Storage {
     /// `prefix`: the value of `--etcd-prefix`, with or without its outer slashes.
     pub fn new(prefix: &str, encryption: Option<Encryption>) -> Self {
         let parts = prefix.split('/').filter(|it| !it.is_empty());
-        Self { prefix: parts.fold("/".into(), |all: String, it| all + it + "/"), encryption }
+        let prefix = parts.fold("/".into(), |all: String, it| all + it + "/");
+        Self { prefix, encryption, selector: None }
+    }
+
+    /// Deletions are listed, or undone without being named, only if their object has such labels.
+    #[must_use]
+    pub fn selecting(self, selector: Option<Selector>) -> Self {
+        Self { selector, ..self }
     }
 
     /// The keys of all objects.
@@ -39,7 +48,7 @@ impl Storage {
         str::from_utf8(&key[self.prefix.len()..]).unwrap_or_default()
     }
 
-    fn plain<'v>(&self, key: &[u8], value: &'v [u8]) -> Cow<'v, [u8]> {
+    pub(super) fn plain<'v>(&self, key: &[u8], value: &'v [u8]) -> Cow<'v, [u8]> {
         self.encryption
             .as_ref()
             .and_then(|it| it.decrypt(key, value))
@@ -47,7 +56,7 @@ impl Storage {
     }
 
     pub(crate) fn parse(&self, key: &[u8], value: &[u8]) -> Object {
-        Object::parse(&self.plain(key, value))
+        Object::selected_by(&self.plain(key, value), self.selector.as_ref())
     }
 
     /// False only if the API server is known to fail on this value.

@@ -1,21 +1,23 @@
-//! `kube undelete`: writes objects back as they were before their deletion began. It never changes an existing one,
-//! so it can be repeated after an interruption.
+//! `kube undelete`: plans to write objects back as they were before their deletion began. It never changes an existing
+//! one, so it can be repeated after an interruption.
 
+pub use super::request::UndeleteRequest;
 use super::{
     causes::Causes,
     deletions::Deletions,
     encryption::key_name,
     listing::document,
     names::{ObjectName, Path, namespace_of},
-    object::{Object, Objects, Spec},
+    object::{Object, Objects, protobuf},
     rules::{self, Candidate, Candidates, Why},
+    service,
     storage::Storage,
+    warnings,
 };
 use crate::{
     commands::keys::{
         past::{Past, Sources, problem},
-        volumes::Claims,
-        writer::{Writer, check_permission, record},
+        writer::check_permission,
     },
     exit::{Code, Problem},
     report::{
@@ -24,41 +26,30 @@ use crate::{
         units::moment,
     },
 };
-use agent_ports::keys::{KeySelection, KeyWrite, StoredKey};
+use agent_ports::keys::{KeySelection, StoredKey};
 use protocol::cluster::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an operator asks for.
-#[derive(Clone, Debug, Default)]
-#[non_exhaustive]
-pub struct UndeleteRequest {
-    /// The objects.
-    pub names: Vec<ObjectName>,
-    /// The namespace of those that have one.
-    pub namespace: String,
-    /// How far back to look, in seconds since 1970. Each time is tried until all objects are found.
-    pub since: Vec<u64>,
-    /// Deletions that began after this revision are ignored.
-    pub revision: Option<u64>,
-}
+const LOOK_FURTHER: &str = "`requorum kube deleted` lists the deletions; to look further back, add --since, or after a \
+                            rebuild --snapshots with the old prefix";
 
 /// Where the value of an object is.
-struct Place {
-    source: usize,
-    revision: u64,
-    stored: StoredKey,
+pub(super) struct Place {
+    pub(super) source: usize,
+    pub(super) revision: u64,
+    pub(super) stored: StoredKey,
 }
 
 /// The objects that would be written, and those that are left out.
 #[derive(Default)]
 pub struct UndeletePlan {
-    named: Vec<String>,
-    sources: Vec<Past>,
-    candidates: Candidates,
-    places: BTreeMap<Box<str>, Place>,
+    pub(super) named: Vec<String>,
+    pub(super) sources: Vec<Past>,
+    pub(super) candidates: Candidates,
+    pub(super) places: BTreeMap<Box<str>, Place>,
     warnings: BTreeSet<String>,
     /// The existing objects that the plan was made for, and their revision.
-    basis: (Objects, u64),
+    pub(super) basis: (Objects, u64),
 }
 
 impl UndeletePlan {
@@ -81,9 +72,8 @@ impl UndeletePlan {
             if let Some(why) = found.bucket_failure {
                 return Err(why);
             }
-            let sentence = format!("{} since {}", missing.sentence, moment(*since));
-            *missing = Problem { sentence, ..missing.clone() }
-                .next("`requorum kube deleted` lists the deletions; to look further back, add --since, or after a rebuild --snapshots with the old prefix");
+            missing.sentence += &format!(" since {}", moment(*since));
+            missing.next.get_or_insert_with(|| LOOK_FURTHER.into());
         }
         let plan = result?;
         let keys = rules::order(&plan.candidates)
@@ -103,7 +93,10 @@ impl UndeletePlan {
         let mut plan =
             Self { warnings: found.warnings(sources).into_iter().collect(), ..Self::default() };
         let named = request.names.iter().map(|name| plan.choose(found, &causes, name, request));
-        let named = named.collect::<Result<BTreeSet<(u64, usize)>, Problem>>()?;
+        let mut named = named.collect::<Result<BTreeSet<(u64, usize)>, Problem>>()?;
+        if request.names.is_empty() {
+            named = plan.select(found, &causes, request)?;
+        }
         for &(revision, at) in &named {
             if plan.sources.last().is_none_or(|it| !it.revisions.contains(&revision)) {
                 plan.sources.push(sources.replayed(&found.replay, revision).await?);
@@ -111,12 +104,46 @@ impl UndeletePlan {
             plan.add(found, &causes, at, revision).await?;
         }
         for &(_, at) in &named {
-            plan.candidates.entry(found.all[at].key.clone()).and_modify(|it| it.is_named = true);
+            let key = found.all[at].key.clone();
+            plan.candidates.entry(key).and_modify(|it| it.is_named = !request.names.is_empty());
             plan.mention_others(found, &causes, at);
         }
         rules::leave_out(&mut plan.candidates, &found.objects);
-        plan.warn_of_kinds(found);
+        plan.offer_services(found).await?;
+        plan.warnings.extend(warnings::of_plan(&plan.candidates, &found.objects));
+        for (key, it) in plan.candidates.iter().filter(|(_, it)| it.is_named) {
+            if matches!(it.left_out, Some(("exists", _))) && !Path::of(key).is_container() {
+                let label = Path::of(key).label(&it.object);
+                plan.warnings
+                    .insert(format!("{label} is back already; {}", found.how_to_revert(key)));
+            }
+        }
         Ok(plan)
+    }
+
+    /// As [`Self::choose`], for all deletions that the flags select. One that can't be undone does not stop the others.
+    fn select(
+        &mut self,
+        found: &Deletions<'_>,
+        causes: &Causes<'_>,
+        request: &UndeleteRequest,
+    ) -> Result<BTreeSet<(u64, usize)>, Problem> {
+        if let Some(first) = request.since_revision.filter(|it| *it <= found.replay.known) {
+            let text = format!("revision {first} is not in the history");
+            return Err(Problem::new(Code::NoSnapshot, text));
+        }
+        let (all, mut chosen) = (found.select(causes, request), BTreeSet::new());
+        if all.is_empty() {
+            return Err(Problem::new(Code::NoSnapshot, "no such deletion was found"));
+        }
+        for at in all {
+            match self.revision_before(found, causes, at) {
+                Ok(before) => chosen.insert((before, at)),
+                Err(why) => self.warnings.insert(format!("left out: {}", why.clause())),
+            };
+        }
+        self.named = vec![format!("{} selected deletions", chosen.len())];
+        Ok(chosen)
     }
 
     /// The revision before an object's deletion was caused, and the index of that deletion.
@@ -128,15 +155,33 @@ impl UndeletePlan {
         request: &UndeleteRequest,
     ) -> Result<(u64, usize), Problem> {
         let root = |at: usize| &found.all[causes.roots[at]];
-        let missing = |text: String| Problem::new(Code::NoSnapshot, text);
         let mut all = found.find(name, &request.namespace)?;
         all.retain(|at| request.revision.is_none_or(|last| root(*at).began <= last));
         let last = all.pop().ok_or_else(|| {
-            missing(format!("no deletion of {name} up to that revision was found"))
+            let text = format!("no deletion of {name} up to that revision was found");
+            Problem::new(Code::NoSnapshot, text)
         })?;
         // A controller may have made the object again while its namespace or owner was being deleted.
         let at =
             all.iter().copied().find(|at| causes.roots[*at] == causes.roots[last]).unwrap_or(last);
+        let label = Path::of(&found.all[at].key).label(&found.all[at].object);
+        if let Some(earlier) = all.iter().rfind(|it| **it < at) {
+            let revision = root(*earlier).began;
+            self.warnings.insert(format!(
+                "{label} was deleted before; --revision {revision} undoes that deletion instead"
+            ));
+        }
+        self.named.push(label);
+        Ok((self.revision_before(found, causes, at)?, at))
+    }
+
+    fn revision_before(
+        &mut self,
+        found: &Deletions<'_>,
+        causes: &Causes<'_>,
+        at: usize,
+    ) -> Result<u64, Problem> {
+        let root = &found.all[causes.roots[at]];
         let label = Path::of(&found.all[at].key).label(&found.all[at].object);
         if found.all[at].object.uid.is_empty() && Path::of(&found.all[at].key).is_container() {
             let text =
@@ -144,23 +189,16 @@ impl UndeletePlan {
             return Err(Problem::new(Code::Refused, text)
                 .next("put its key into the API server's encryption configuration, and name that with --encryption-provider-config; with a KMS, use `requorum keys log` and `requorum keys restore`"));
         }
-        let before = root(at).before.or(found.all[at].before);
-        let before = before.ok_or_else(|| {
-            missing(format!("{label} was already being deleted in the oldest revision"))
+        let before = root.before.or(found.all[at].before).ok_or_else(|| {
+            let text = format!("{label} was already being deleted in the oldest revision");
+            Problem::new(Code::NoSnapshot, text)
         })?;
-        if let Some(earlier) = all.iter().rfind(|it| **it < at) {
-            let revision = root(*earlier).began;
-            self.warnings.insert(format!(
-                "{label} was deleted before; --revision {revision} undoes that deletion instead"
-            ));
-        }
-        if before + 1 < root(at).began {
+        if before + 1 < root.began {
             self.warnings.insert(format!(
                 "{label} vanished in a gap of the history, so any change after revision {before} is missing"
             ));
         }
-        self.named.push(label);
-        Ok((before, at))
+        Ok(before)
     }
 
     /// Reads what a deletion took along from the last source.
@@ -189,8 +227,12 @@ impl UndeletePlan {
             } else if is_repeated
                 && !family.contains(&last)
                 && found.all[last].object.uid == object.uid
+                // The garbage collector may have deleted an owned one. Any other was probably unwanted.
+                && (object.owners.is_empty() || found.all[last].object.generation != object.generation)
             {
-                Some(("deleted-separately", "it was deleted again after it had come back".into()))
+                let why =
+                    "it was deleted again after it had come back; to bring it back, name it too";
+                Some(("deleted-separately", why.into()))
             } else {
                 self.warnings.extend(object.uid.is_empty().then(|| opaque(storage, &value)));
                 None
@@ -248,30 +290,23 @@ impl UndeletePlan {
         }
     }
 
-    fn warn_of_kinds(&mut self, found: &Deletions<'_>) {
-        for (key, it) in self.candidates.iter().filter(|(_, it)| it.left_out.is_none()) {
-            if it.object.addresses().next().is_some() {
-                let text = "the API server may need 3 minutes to reserve a Service's addresses and node ports again; until \
-                            then a new Service could get the same";
-                self.warnings.insert(text.into());
-            }
-            let bound = match it.object.spec.as_deref() {
-                Some(Spec::Claim { volume }) => {
-                    found.objects.get(&*format!("persistentvolumes/{volume}"))
-                }
-                _ => None,
-            };
-            let label = Path::of(key).label(&it.object);
-            if bound.map_or(&it.object, |it| it).reclaimed_with().is_some() {
-                self.warnings.insert(format!(
-                    "the storage of {label} may be gone, because its reclaim policy is not Retain"
-                ));
-            } else if rules::needs_its_claim(key, &it.object) {
-                self.warnings.insert(format!(
-                    "{label} can't be read; unless its reclaim policy is Retain, Kubernetes deletes its storage if its claim is missing"
-                ));
+    /// Adds the manifest to each Service that is left out for its address.
+    async fn offer_services(&mut self, found: &Deletions<'_>) -> Result<(), Problem> {
+        let taken = BTreeSet::from_iter(found.objects.values().flat_map(|it| it.addresses()));
+        let is_blocked = |it: &Candidate| matches!(it.left_out, Some(("address-in-use", _)));
+        let blocked = self.candidates.iter().filter(|(_, it)| is_blocked(it));
+        for key in Vec::from_iter(blocked.map(|(key, _)| key.clone())) {
+            let stored = self.read(&key).await?;
+            let manifest = protobuf(&found.storage.plain(&stored.key, &stored.value))
+                .and_then(|it| service::manifest(&it, |it| taken.contains(&it.to_owned())));
+            let why = self.candidates.get_mut(&key).and_then(|it| it.left_out.as_mut());
+            if let Some(((_, why), manifest)) = why.zip(manifest) {
+                *why += &format!(
+                    "; to create it anew without that, pass this to `kubectl create -f -`: {manifest}"
+                );
             }
         }
+        Ok(())
     }
 
     /// The plan as it is shown.
@@ -307,89 +342,14 @@ impl UndeletePlan {
         let rescues = Vec::from_iter(rules::rescues(&self.basis.0));
         Err(if rescues.is_empty() { refusal } else { refusal.next(rescues.join("; ")) })
     }
-
-    /// Applies the rules again, because a download or the prompt may have taken long. Returns what they now leave out.
-    async fn revise(
-        &mut self,
-        sources: &Sources<'_, '_>,
-        storage: &Storage,
-    ) -> Result<Vec<LeftOutDocument>, Problem> {
-        self.basis.0 =
-            Deletions::catch_up(sources, storage, std::mem::take(&mut self.basis)).await?;
-        self.candidates.retain(|_, it| it.left_out.is_none());
-        rules::leave_out(&mut self.candidates, &self.basis.0);
-        self.check().map(|()| self.document(false).left_out)
-    }
-
-    /// Writes the objects. Returns what was done, and the failure if some could not be written.
-    pub async fn execute(
-        mut self,
-        sources: &Sources<'_, '_>,
-        storage: &Storage,
-        by: String,
-        because: &str,
-    ) -> Result<(UndeleteDocument, Option<Problem>), Problem> {
-        let (mut done, live) = (self.document(false), sources.live()?);
-        done.left_out.extend(self.revise(sources, storage).await?);
-        let text = format!("undeletes {}: {because}", self.named.join(", "));
-        done.warnings.extend(record(sources, by, text).await.err());
-        let mut writer = Writer::new(&*live);
-        let mut unclaimed = BTreeSet::new();
-        for mut group in rules::order(&self.candidates) {
-            let object = |key: &str| &self.candidates[key].object;
-            if group.iter().any(|key| rules::needs_its_claim(key, object(key))) {
-                let planned = self.candidates.keys().map(|key| &self.places[key].stored.key);
-                let claims =
-                    Claims::read(sources, storage, &writer, planned, &BTreeMap::new()).await?;
-                unclaimed.extend(group.extract_if(.., |key| !claims.keep(object(key))));
-            }
-            writer.write(group.into_iter().map(|key| self.read(key))).await?;
-        }
-        let mut failure = None;
-        for (key, Place { stored, revision, .. }) in &self.places {
-            let (reason, why) = if writer.changed.contains(&stored.key) {
-                ("created-meanwhile", "an object with its name was created meanwhile")
-            } else if writer.too_large.contains(&stored.key) {
-                failure = writer.finish(*revision).err();
-                ("too-large", "it is too large for a conditional write")
-            } else if unclaimed.contains(&**key) {
-                (
-                    "needs-another",
-                    "Kubernetes could delete its storage, because a claim did not come back",
-                )
-            } else {
-                continue;
-            };
-            let it = &self.candidates[key];
-            if it.is_named && !Path::of(key).is_container() {
-                let text = format!("{} was not brought back", Path::of(key).label(&it.object));
-                failure.get_or_insert_with(|| {
-                    Problem::new(Code::PartlyWritten, text)
-                        .because(why)
-                        .next("run the command again")
-                });
-            }
-            done.left_out.push(LeftOutDocument {
-                object: document(key, &it.object),
-                reason,
-                why: why.into(),
-            });
-        }
-        Ok((UndeleteDocument { written: writer.written, ..done }, failure))
-    }
-
-    async fn read(&self, key: &str) -> Result<KeyWrite, Problem> {
-        let Place { source, revision, stored } = &self.places[key];
-        let value =
-            self.sources[*source].history.value(stored, *revision).await.map_err(problem)?;
-        Ok(KeyWrite { key: stored.key.clone(), value, over: 0 })
-    }
 }
 
 /// Exactly these keys below a prefix. A selection's argument is bytes, so it has their sorted digests.
 fn selection<'a>(prefix: &str, keys: impl Iterator<Item = &'a str>) -> KeySelection {
-    let digests =
-        BTreeSet::from_iter(keys.map(|key| Digest::of([prefix, key].concat().as_bytes()).0));
+    let keys = Vec::from_iter(keys.map(|key| [prefix, key].concat().into_bytes()));
+    let digests = BTreeSet::from_iter(keys.iter().map(|key| Digest::of(key).0));
+    // Most deletions took nothing along, and then only one key is read.
+    let prefix = if let [only] = &keys[..] { only } else { prefix.as_bytes() };
     let test = |key: &[u8], digests: &[u8]| {
         digests.as_chunks().0.binary_search(&Digest::of(key).0).is_ok()
     };
