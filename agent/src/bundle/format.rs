@@ -1,15 +1,21 @@
 //! The content of a bundle, and how it is signed and encrypted (docs/reference/bundle.md#format).
 
+use crate::exit::{Code, Problem};
 use age::x25519::{Identity, Recipient};
-use agent_host::pod::{api_server::ApiServer, control_plane::authority};
+use agent_host::pod::{
+    api_server::ApiServer,
+    control_plane::{authority, placing},
+};
 use agent_ports::limits;
 use agent_runtime::commands::keys::kube::{encryption::Encryption, storage::Storage};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Write as _,
-    path::PathBuf,
+    fs::DirBuilder,
+    io::{self, Write as _},
+    os::unix::fs::DirBuilderExt as _,
+    path::{Path, PathBuf},
 };
 
 /// Where a cluster's bundles are, below its uid.
@@ -133,6 +139,40 @@ impl Bundle {
             return Err(Rejection::OtherSigner);
         }
         serde_json::from_str(&bundle).map_err(|_| Rejection::Damaged)
+    }
+
+    /// The fingerprints of the certificates in `ca.crt`.
+    pub(super) fn authorities(&self) -> Vec<String> {
+        let is_own = |path: &&PathBuf| {
+            path.ends_with("ca.crt") && self.files.contains_key(&path.with_file_name("sa.key"))
+        };
+        self.files
+            .keys()
+            .filter(is_own)
+            .flat_map(|it| authority::fingerprints(&self.files[it].0))
+            .collect()
+    }
+
+    /// Writes the files below a directory, and kubeadm's configuration beside them. Returns their number.
+    pub(crate) fn extract(&self, dir: &Path) -> Result<usize, Problem> {
+        let failed = |path: &Path, why: io::Error| {
+            Problem::new(Code::Failed, format!("{path:?} can't be written"))
+                .because(why)
+                .next("name another directory")
+        };
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+        let dir = made.and_then(|()| dir.canonicalize()).map_err(|why| failed(dir, why))?;
+        let files =
+            self.files.iter().map(|(path, it)| (path.strip_prefix("/").unwrap_or(path), &it.0[..]));
+        for (path, content) in files.chain([("kubeadm.yaml".as_ref(), self.kubeadm.as_bytes())]) {
+            let path = dir.join(path);
+            let written = match placing::is_same(&path, content) {
+                Ok(Some(false)) => Err(io::Error::other("it exists with other content")),
+                Ok(_) | Err(_) => placing::create(&path, content),
+            };
+            written.map_err(|why| failed(&path, why))?;
+        }
+        Ok(self.files.len() + 1)
     }
 
     pub(super) fn api_server(&self) -> Result<ApiServer, String> {

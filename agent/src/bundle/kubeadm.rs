@@ -9,9 +9,11 @@ use crate::{
     config::StaticPod,
     exit::{Code, Problem},
     render::{self, OutputFormat},
+    report::{advice::ActionDocument, overview::OverviewDocument},
 };
 use agent_runtime::commands::rebuild::ControlPlane;
 use async_trait::async_trait;
+use protocol::reason::ReasonCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::{path::Path, process::Stdio, time::Duration};
@@ -36,11 +38,32 @@ pub(crate) struct Begun {
     pub(crate) flags: String,
     pub(crate) snapshot: String,
     pub(crate) bundle: String,
+    /// The arguments of the first run. Version 0.4.0 did not record them.
+    #[serde(default)]
+    pub(crate) arguments: Vec<String>,
 }
 
 impl Begun {
     pub(crate) fn read() -> Option<Self> {
         serde_json::from_slice(&std::fs::read(BEGUN).ok()?).ok()
+    }
+
+    /// Replaces the advice of `status`. The agents take a half-built cluster for one that is to be founded or repaired.
+    pub(crate) fn advise(self, overview: &mut OverviewDocument) {
+        let flags = self.flags.split(' ').map(String::from);
+        let arguments = match self.arguments.is_empty() {
+            true => ["kube".into(), "rebuild".into()].into_iter().chain(flags).collect(),
+            false => self.arguments,
+        };
+        let action = ActionDocument {
+            code: ReasonCode::NotFounded.name().into(),
+            text: "a rebuild on this machine is not complete; unless it still runs, repeat it"
+                .into(),
+            node: Some("this node".into()),
+            argv: ["requorum".into()].into_iter().chain(arguments).collect(),
+            precondition: None,
+        };
+        (overview.asked, overview.actions) = (vec![action.sentence()], vec![action]);
     }
 }
 

@@ -35,6 +35,12 @@ const IDENTITY: (&str, &str) = ("REQUORUM_SNAPSHOT_IDENTITY_FILE", "/etc/requoru
 /// The kubelet starts no pod until this exists.
 pub(crate) const KUBELET_FILE: &str = "/var/lib/kubelet/config.yaml";
 
+const UNKNOWN_TAINTS: &str = "the snapshot does not show the old node's taints, so the new one runs no workloads. If it \
+                              should: kubectl taint nodes --all node-role.kubernetes.io/control-plane-";
+
+/// Its key, value and effect.
+pub(crate) type Taint = [String; 3];
+
 #[derive(Debug, Args)]
 pub(crate) struct NodeFlags {
     /// This machine's address for the API server and etcd [default: that of the default route]
@@ -52,6 +58,21 @@ pub(crate) struct NodeFlags {
     /// Also allow files below this directory, besides /etc/kubernetes
     #[arg(long, value_name = "DIR")]
     allow: Vec<PathBuf>,
+}
+
+impl NodeFlags {
+    /// The name and address that kubeadm chooses without these flags, as far as they can be found.
+    pub(crate) fn defaults() -> (Option<String>, Option<IpAddr>) {
+        let name = fs::read_to_string("/proc/sys/kernel/hostname").ok();
+        // This only looks up the route to an address that is reserved for documentation. Nothing is sent.
+        let source = |(own, remote)| {
+            let socket = UdpSocket::bind((own, 0)).ok()?;
+            socket.connect((remote, 9)).and_then(|()| socket.local_addr()).ok().map(|it| it.ip())
+        };
+        let address =
+            [("0.0.0.0", "198.51.100.1"), ("::", "2001:db8::1")].into_iter().find_map(source);
+        (name.map(|it| it.trim().to_lowercase()), address)
+    }
 }
 
 pub(crate) struct NewNode {
@@ -139,7 +160,14 @@ fn check_machine(bundle: &Bundle, flags: &NodeFlags) -> Result<(), Problem> {
 }
 
 /// The `ClusterConfiguration`, and the whole configuration for this machine.
-fn kubeadm_config(saved: &str, port: Option<u16>, flags: &NodeFlags) -> Option<(Value, String)> {
+fn kubeadm_config(
+    saved: &str,
+    port: Option<u16>,
+    flags: &NodeFlags,
+    taints: Option<&[Taint]>,
+) -> Option<(Value, String)> {
+    let taint =
+        |[key, value, effect]: &Taint| json!({ "key": key, "value": value, "effect": effect });
     let documents =
         saved.split("\n---").filter_map(|text| Some((text, ApiServer::parse_config(text).ok()?)));
     let (texts, parsed): (Vec<_>, Vec<_>) = documents
@@ -152,6 +180,7 @@ fn kubeadm_config(saved: &str, port: Option<u16>, flags: &NodeFlags) -> Option<(
         "localAPIEndpoint": { "advertiseAddress": flags.address, "bindPort": port },
         "nodeRegistration": {
             "name": flags.node_name,
+            "taints": taints.map(|it| Vec::from_iter(it.iter().map(taint))),
             "criSocket": flags.cri_socket,
             "ignorePreflightErrors": flags.ignore_preflight_errors,
         },
@@ -162,9 +191,10 @@ fn kubeadm_config(saved: &str, port: Option<u16>, flags: &NodeFlags) -> Option<(
 }
 
 impl NewNode {
-    /// `identities`: for the snapshots. `own`: this machine's settings.
+    /// `taints`: those of the old node, if they are known. `identities`: for the snapshots. `own`: this machine's settings.
     pub(crate) fn new(
         bundle: &Bundle,
+        taints: Option<&[Taint]>,
         identities: Option<String>,
         flags: &NodeFlags,
         own: &SourcedValues,
@@ -176,7 +206,7 @@ impl NewNode {
             files.partition(|(it, _)| !it.starts_with(KUBERNETES) && it.is_file());
         files.keys().try_for_each(|it| check_path(it, &flags.allow))?;
         let server = bundle.api_server().map_err(refused)?;
-        let (cluster, config) = kubeadm_config(&bundle.kubeadm, server.port(), flags)
+        let (cluster, config) = kubeadm_config(&bundle.kubeadm, server.port(), flags, taints)
             .ok_or_else(|| refused("the bundle has no ClusterConfiguration"))?;
         files.insert(KUBEADM_FILE.into(), config.into());
         let mut settings = bundle.settings.clone();
@@ -196,6 +226,7 @@ impl NewNode {
         }
         identities.map_or(Ok(()), |it| node.add_identities(it, own))?;
         node.warnings = node.what_else(bundle);
+        node.warnings.extend(taints.is_none().then(|| UNKNOWN_TAINTS.into()));
         for (path, content) in of_host {
             if fs::read(&path).is_ok_and(|it| it == content) {
                 node.present.push(path);
@@ -377,7 +408,7 @@ mod tests {
             ignore_preflight_errors: Vec::new(),
             allow,
         };
-        NewNode::new(&bundle, None, &flags, &SourcedValues::new())
+        NewNode::new(&bundle, Some(&[]), None, &flags, &SourcedValues::new())
     }
 
     #[test]

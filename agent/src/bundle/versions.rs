@@ -23,6 +23,10 @@ const READS_AT_ONCE: usize = 8;
 /// A bundle that is so many seconds younger than a snapshot may still show the files of its time.
 const DELAY: u64 = 30;
 
+const OTHER_AUTHORITY: &str = "pass a kubeconfig or fingerprint that you kept of the snapshot's cluster, such as from after \
+                               `setup --keep`; the one in this message comes from the bucket, and proves nothing. For the \
+                               cluster of this bundle, choose a snapshot of its time with --snapshot AGE";
+
 /// What the operator has kept off the cluster.
 pub(crate) struct Credentials {
     identity: String,
@@ -56,6 +60,29 @@ pub(crate) struct Version {
     /// Seconds since 1970.
     pub(crate) saved: u64,
     pub(crate) bundle: Bundle,
+}
+
+impl Version {
+    /// The node that saved it.
+    pub(crate) fn node(&self) -> &str {
+        self.name.split('/').next().unwrap_or_default()
+    }
+
+    /// `None` also if the snapshot's authority can't be read. After a rotation by hand `cluster-info` may be outdated.
+    fn why_other_authority(&self, samples: &Samples) -> Option<String> {
+        let [kubeconfig, certificates] = samples.authorities(&self.bundle.storage().ok()?);
+        let mut published =
+            kubeconfig.and_then(|it| authority::trusted_in(&it, None).ok()).unwrap_or_default();
+        published.extend(certificates.iter().flat_map(|it| authority::fingerprints(it.as_bytes())));
+        let own = self.bundle.authorities();
+        let (snapshots, bundles) = (published.first()?, own.first()?);
+        (!own.iter().any(|it| published.contains(it))).then(|| {
+            format!(
+                "the snapshot belongs to the CA {snapshots}, and the bundle {} to {bundles}",
+                self.name
+            )
+        })
+    }
 }
 
 pub(crate) struct Versions {
@@ -145,8 +172,8 @@ impl Versions {
 
     /// Names the other nodes' bundles of the same time that have other files, such as a manifest without a typo.
     fn alternatives(&self, chosen: &Version) -> Vec<String> {
-        let mut nodes = BTreeSet::from([chosen.name.split('/').next()]);
-        let others = self.all.iter().filter(|it| nodes.insert(it.name.split('/').next()));
+        let mut nodes = BTreeSet::from([chosen.node()]);
+        let others = self.all.iter().filter(|it| nodes.insert(it.node()));
         let warning = |it: &Version| {
             let files = Vec::from_iter(chosen.bundle.differences(&it.bundle));
             (!files.is_empty()).then(|| {
@@ -160,13 +187,25 @@ impl Versions {
         others.take(NAMES_SHOWN).filter_map(warning).collect()
     }
 
+    /// The named bundle, or the last one of this node, or else the last of all.
+    pub(crate) fn last(&self, node: &str, named: Option<&str>) -> Result<&Version, Problem> {
+        let Some(name) = named else {
+            return Ok(self.all.iter().find(|it| it.node() == node).unwrap_or(&self.all[0]));
+        };
+        self.all.iter().find(|it| it.name == name).ok_or_else(|| {
+            let names = Vec::from_iter(self.all.iter().take(NAMES_SHOWN).map(|it| &*it.name));
+            Problem::new(Code::NoSnapshot, "there is no such bundle")
+                .next(format!("name one of these: {}", names.join(", ")))
+        })
+    }
+
     /// The bundle whose keys read the snapshot's objects: the last one before it if possible, or else the first after.
     pub(crate) async fn choose(
         mut self,
         catalog: &SnapshotCatalog,
         manifest: &Manifest,
         named: Option<&str>,
-    ) -> Result<(Version, Vec<String>), Problem> {
+    ) -> Result<(Version, Samples, Vec<String>), Problem> {
         let settings = self.all[0].bundle.settings.clone();
         let until = manifest.taken.map_or(u64::MAX, |it| it.saturating_add(DELAY));
         self.all.sort_by_key(|it| (it.saved.max(until), Reverse(it.saved)));
@@ -179,6 +218,13 @@ impl Versions {
                 .next(format!("name one of those from the snapshot's time: {nearest}")));
         };
         let samples = Samples::of(catalog, manifest, &storage).await?;
+        // `kubeadm init` makes a new authority, and the old one has signed only the bundles from before.
+        let changed = self.all[0].why_other_authority(&samples);
+        self.all.retain(|it| it.why_other_authority(&samples).is_none());
+        if let Some(why) = changed.filter(|_| self.all.is_empty()) {
+            let text = "nothing was written: the cluster's certificate authority (CA) has changed";
+            return Err(Problem::new(Code::Refused, text).because(why).next(OTHER_AUTHORITY));
+        }
         let flaw =
             |it: &Version| it.bundle.storage().map_or_else(Some, |it| samples.why_unreadable(&it));
         let mut chosen =
@@ -199,7 +245,7 @@ impl Versions {
                 self.warnings.extend(
                     why.map(|why| format!("the API server will fail to read some objects: {why}")),
                 );
-                Ok((chosen, self.warnings))
+                Ok((chosen, samples, self.warnings))
             }
         }
     }

@@ -120,8 +120,8 @@ impl AddedFlags {
         match verb {
             kube::KubeVerb::Deleted(_) => crate::config::is_workstation(values),
             kube::KubeVerb::Undelete(_) => false,
-            // It reads two clusters, and the state directory must belong to one.
-            kube::KubeVerb::Rebuild(_) => true,
+            // The node's own files may be missing. A rebuild reads two clusters, and the state directory must belong to one.
+            kube::KubeVerb::Rebuild(_) | kube::KubeVerb::Extract(_) => true,
         }
     }
 

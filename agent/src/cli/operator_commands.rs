@@ -6,6 +6,7 @@ use super::{
     direct::{alarm_problem, connection},
 };
 use crate::{
+    bundle::kubeadm::Begun,
     cli::cluster_client::{ClusterClient, WatchTime},
     exit::{Code, Problem},
     local::{
@@ -41,7 +42,10 @@ pub(super) async fn show(
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let mut is_first = true;
     loop {
-        let status: FullStatus = client.ask(&AgentRequest::Status).await?;
+        let mut status: FullStatus = client.ask(&AgentRequest::Status).await?;
+        if let Some((begun, overview)) = Begun::read().zip(status.released.overview.as_mut()) {
+            begun.advise(overview);
+        }
         if watch.is_some() {
             render::next_round(std::mem::take(&mut is_first), context.output);
         }

@@ -130,6 +130,11 @@ pub(crate) struct RebuildDocument {
     pub(crate) kubernetes: Option<String>,
     pub(crate) node_name: Option<String>,
     pub(crate) address: Option<IpAddr>,
+    /// What kubeadm chooses if those two are null.
+    #[serde(skip)]
+    pub(crate) defaults: (Option<String>, Option<IpAddr>),
+    /// As `kubectl taint` takes them; null if kubeadm chooses.
+    pub(crate) taints: Option<Vec<String>>,
     pub(crate) files: BTreeMap<PathBuf, &'static str>,
     /// Only their names, because a value may be secret.
     pub(crate) settings: Vec<String>,
@@ -139,17 +144,25 @@ pub(crate) struct RebuildDocument {
 pub(super) fn rebuild_text(plan: &RebuildDocument) -> String {
     let mut lines = vec![
         format!("Kubernetes {}", or_dash(plan.kubernetes.as_ref())),
-        format!(
-            "node name: {}",
-            plan.node_name.as_deref().unwrap_or("the host name; --node-name sets another")
-        ),
-        format!(
-            "address: {}",
-            plan.address.map_or_else(
-                || "that of the default route; --address sets another".into(),
-                |it| it.to_string()
-            )
-        ),
+        match &plan.node_name {
+            Some(name) => format!("node name: {name}"),
+            None => format!(
+                "node name: {}, the host name; --node-name sets another",
+                or_dash(plan.defaults.0.as_ref())
+            ),
+        },
+        match plan.address {
+            Some(address) => format!("address: {address}"),
+            None => format!(
+                "address: {}, that of the default route; --address sets another",
+                or_dash(plan.defaults.1)
+            ),
+        },
+        match plan.taints.as_deref() {
+            Some([]) => "taints: none, as on the old node".into(),
+            Some(all) => format!("taints: {}, as on the old node", all.join(", ")),
+            None => "taints: node-role.kubernetes.io/control-plane:NoSchedule".into(),
+        },
         format!(
             "snapshot {}, saved at {}",
             plan.snapshot,

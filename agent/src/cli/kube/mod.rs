@@ -1,6 +1,8 @@
 //! `kube`: the verbs for a Kubernetes control plane.
 
+mod extract;
 mod objects;
+mod old_cluster;
 mod rebuild;
 
 use super::{Context, interrupted::unless_interrupted};
@@ -15,6 +17,8 @@ pub(super) enum KubeVerb {
     Undelete(objects::UndeleteFlags),
     /// Make this new machine the control plane of a cluster that has lost all of its own
     Rebuild(Box<rebuild::RebuildFlags>),
+    /// Write the keys and manifests of a bundle into a directory
+    Extract(extract::ExtractFlags),
 }
 
 pub(super) async fn run(context: &Context<'_>, verb: &KubeVerb) -> Result<(), Problem> {
@@ -30,6 +34,7 @@ pub(super) async fn run(context: &Context<'_>, verb: &KubeVerb) -> Result<(), Pr
             )
             .await
         }
+        KubeVerb::Extract(flags) => extract::run(context, flags).await,
         KubeVerb::Rebuild(flags) => {
             unless_interrupted(
                 rebuild::run(context, flags),

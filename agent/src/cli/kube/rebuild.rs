@@ -1,41 +1,32 @@
 //! `kube rebuild`: reads the flags and the bundle, shows the plan, and asks.
 
+use super::old_cluster::{self, KeyFlags};
 use crate::{
     bundle::{
         format::INHERITED,
         kubeadm::{Begun, Kubeadm},
-        new_node::{self, NewNode, NodeFlags},
-        versions::{Credentials, Versions},
+        new_node::{self, NewNode, NodeFlags, Taint},
+        versions::Versions,
     },
     cli::{
         Context, agent::node_config, confirm::confirm, places::place, setup, waking::wake_agents,
     },
     config::{self, Settings},
-    driver::Executor,
     exit::{Code, Problem},
     render::{self, kube::RebuildDocument},
 };
-use agent_runtime::commands::{catalog::SnapshotCatalog, rebuild::Successor, stores::discover};
-use clap::{ArgGroup, Args};
-use std::path::PathBuf;
+use agent_runtime::commands::{rebuild::Successor, stores::discover};
+use clap::Args;
 
 const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are gone: if one returns, there are two clusters";
 
 #[derive(Debug, Args)]
-#[command(group = ArgGroup::new("signer").args(["kubeconfig", "fingerprint"]).required(true))]
 pub(in crate::cli) struct RebuildFlags {
     /// The old cluster, as s3://BUCKET/PREFIX; --snapshots names the new one
     #[arg(long, value_name = "URI", value_parser = place)]
     from: (String, String),
-    /// The age identity that decrypts the bundle
-    #[arg(long, value_name = "FILE")]
-    identity: PathBuf,
-    /// A kubeconfig of the old cluster, whose certificate authority must have signed the bundle
-    #[arg(long, value_name = "FILE")]
-    kubeconfig: Option<PathBuf>,
-    /// The fingerprint of that authority instead, as `setup` printed it
-    #[arg(long, value_name = "sha256:HEX", value_parser = fingerprint)]
-    fingerprint: Option<String>,
+    #[command(flatten)]
+    keys: KeyFlags,
     /// The snapshot to restore, such as 2h [default: latest]
     #[arg(long, value_name = "NAME")]
     snapshot: Option<String>,
@@ -76,43 +67,16 @@ impl RebuildFlags {
             all.iter().filter_map(|(name, value)| Some(format!(" --{name} {}", value.as_ref()?)));
         format!("--from {}{}", self.source(), String::from_iter(given))
     }
+
+    fn begun(&self, plan: &RebuildDocument) -> Begun {
+        let arguments = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
+        let (snapshot, bundle) = (plan.snapshot.clone(), plan.bundle.clone());
+        Begun { flags: self.fixed(), snapshot, bundle, arguments }
+    }
 }
 
-fn fingerprint(text: &str) -> Result<String, &'static str> {
-    let hex = text.trim().to_lowercase().trim_start_matches("sha256:").replace(':', "");
-    let is_valid = hex.len() == 64 && hex.chars().all(|it| it.is_ascii_hexdigit());
-    is_valid.then(|| format!("sha256:{hex}")).ok_or("expected sha256: and 64 hexadecimal digits")
-}
-
-/// The old cluster's snapshots, with its table and keys once the bundles are known.
-async fn open_old(
-    context: &Context<'_>,
-    flags: &RebuildFlags,
-    known: Option<&Versions>,
-) -> Result<SnapshotCatalog, Problem> {
-    let (bucket, prefix) = flags.from.clone();
-    let mut settings = Settings { bucket, prefix, ..context.settings()?.clone() };
-    if let Some(table) = known.and_then(|it| it.all[0].bundle.settings.get("REQUORUM_TABLE")) {
-        settings.table.clone_from(table);
-    }
-    let mut config = node_config(&settings);
-    if let Some(text) = known.and_then(Versions::snapshot_identities) {
-        config.snapshot_keys = config
-            .snapshot_keys
-            .with_identities(&text)
-            .map_err(|why| Problem::new(Code::Failed, why))?;
-    }
-    let executor = Executor::new(context.factory.ports(&settings).await?, config)
-        .with_progress(context.progress.clone());
-    let catalog = SnapshotCatalog::of_bucket(executor).await?.ok_or_else(|| {
-        Problem::new(
-            Code::NoSnapshot,
-            format!("there is no cluster under s3://{}/{}", settings.bucket, settings.prefix),
-        )
-        .next("give --from the old nodes' ETCDADM_CLUSTER_SNAPSHOTS_S3_URI")
-    })?;
-    let output = context.output;
-    Ok(catalog.with_notices(move |text| render::notice(text, output)))
+fn taint_text([key, value, effect]: &Taint) -> String {
+    if value.is_empty() { format!("{key}:{effect}") } else { format!("{key}={value}:{effect}") }
 }
 
 /// The lines that this machine's settings lack: those of the command line, and the inherited ones.
@@ -190,14 +154,11 @@ async fn earlier_run(
 
 pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(), Problem> {
     let output = context.output;
-    let credentials = Credentials::read(
-        &flags.identity,
-        flags.kubeconfig.as_deref(),
-        flags.fingerprint.as_deref(),
-    )?;
+    let credentials = flags.keys.read()?;
     let earlier = earlier_run(context, flags).await?;
-    let versions = Versions::read(&open_old(context, flags, None).await?, &credentials).await?;
-    let old = open_old(context, flags, Some(&versions)).await?;
+    let open = |known| old_cluster::open(context, flags.from.clone(), known);
+    let versions = Versions::read(&open(None).await?, &credentials).await?;
+    let old = open(Some(&versions)).await?;
     let Settings { bucket, prefix, timers, .. } = context.settings()?;
     let successor = Successor::new(&old, &format!("{bucket}/{prefix}"), flags.again);
     let silent = successor.await_silence(timers, wake_agents(context, &old.executor)).await;
@@ -209,9 +170,11 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let (manifest, _, of_snapshot) =
         old.find_for_new_cluster(snapshot.or(flags.snapshot.as_deref())).await?;
     let identities = versions.snapshot_identities();
-    let (version, mut warnings) =
+    let (version, samples, mut warnings) =
         versions.choose(&old, &manifest, bundle.or(flags.bundle.as_deref())).await?;
-    let node = NewNode::new(&version.bundle, identities, &flags.node, &context.values)?;
+    let taints = samples.taints(version.node());
+    let node =
+        NewNode::new(&version.bundle, taints.as_deref(), identities, &flags.node, &context.values)?;
     let lines = setting_lines(context, flags, &node)?;
     warnings.extend(rebuild.votes().later_writes(manifest.revision).await);
     warnings
@@ -226,6 +189,8 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
         kubernetes: node.configured("/kubernetesVersion").map(Into::into),
         node_name: flags.node.node_name.clone(),
         address: flags.node.address,
+        defaults: NodeFlags::defaults(),
+        taints: taints.map(|all| all.iter().map(taint_text).collect()),
         files: node.check(earlier.is_some())?,
         settings: lines.iter().filter_map(|it| Some(it.split_once('=')?.0.into())).collect(),
         warnings,
@@ -242,7 +207,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
             bundle: &version.bundle,
             settings: lines,
             from: flags.source(),
-            begun: Begun { flags: flags.fixed(), snapshot: manifest.key(), bundle: version.name },
+            begun: flags.begun(&plan),
             is_resumed: earlier.is_some(),
             temporary_dir: &context.state_dir,
             output,

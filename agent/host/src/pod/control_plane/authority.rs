@@ -83,7 +83,16 @@ pub async fn is_served_at(certificate: &[u8], address: &str, except: Option<&Pat
 /// # Errors
 /// What is wrong with the file.
 pub fn trusted_by(kubeconfig: &Path) -> Result<Vec<String>, String> {
-    let config = yaml_as_json(&limits::read_text(kubeconfig).map_err(|why| why.to_string())?)?;
+    let text = limits::read_text(kubeconfig).map_err(|why| why.to_string())?;
+    trusted_in(&text, Some(&kubeconfig.with_file_name("")))
+}
+
+/// The same for the content of a kubeconfig. `dir`: where the files are that it names; `None`: it may name none.
+///
+/// # Errors
+/// What is wrong with it.
+pub fn trusted_in(kubeconfig: &str, dir: Option<&Path>) -> Result<Vec<String>, String> {
+    let config = yaml_as_json(kubeconfig)?;
     let context =
         items(&config, "/contexts").iter().find(|it| it["name"] == config["current-context"]);
     let cluster = match items(&config, "/clusters") {
@@ -94,17 +103,24 @@ pub fn trusted_by(kubeconfig: &Path) -> Result<Vec<String>, String> {
     let cluster = &cluster.ok_or("it has no current cluster")?["cluster"];
     let pem = match (
         cluster["certificate-authority-data"].as_str(),
-        cluster["certificate-authority"].as_str(),
+        cluster["certificate-authority"].as_str().zip(dir),
     ) {
         (Some(data), _) => {
             STANDARD.decode(String::from_iter(data.split_whitespace())).unwrap_or_default()
         }
-        (None, Some(file)) => limits::read_pem(&kubeconfig.with_file_name("").join(file))
-            .map_err(|why| format!("{file}: {why}"))?
-            .into(),
+        (None, Some((file, dir))) => {
+            limits::read_pem(&dir.join(file)).map_err(|why| format!("{file}: {why}"))?.into()
+        }
         (None, None) => Vec::new(),
     };
-    let keys = CertificateDer::pem_slice_iter(&pem).filter_map(|it| {
+    Some(fingerprints(&pem))
+        .filter(|found| !found.is_empty())
+        .ok_or_else(|| "its cluster has no valid certificate authority".into())
+}
+
+/// The fingerprints of the certificates in a PEM file.
+pub fn fingerprints(pem: &[u8]) -> Vec<String> {
+    let keys = CertificateDer::pem_slice_iter(pem).filter_map(|it| {
         CertificateInner::<Raw>::from_der(&it.ok()?)
             .ok()?
             .tbs_certificate
@@ -112,12 +128,7 @@ pub fn trusted_by(kubeconfig: &Path) -> Result<Vec<String>, String> {
             .to_der()
             .ok()
     });
-    let found = Vec::from_iter(keys.map(|it| fingerprint(&it)));
-    if found.is_empty() {
-        Err("its cluster has no valid certificate authority".into())
-    } else {
-        Ok(found)
-    }
+    keys.map(|it| fingerprint(&it)).collect()
 }
 
 #[cfg(test)]
