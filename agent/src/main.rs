@@ -441,7 +441,11 @@ impl PortFactory for RealPortFactory {
 
     fn snapshots(&self, settings: &Settings) -> Arc<dyn Snapshots> {
         let tools = Etcdutl::new(settings.etcd_dir.clone(), settings.data_dir.clone());
-        Arc::new(tools.with_log_dir(settings.exec_config().log_dir()))
+        let tools = tools.with_log_dir(settings.exec_config().log_dir());
+        Arc::new(match &settings.owner {
+            EtcdOwner::StaticPod(pod) => tools.of_pod(&pod.manifest, &settings.state_dir),
+            EtcdOwner::Systemd(_) | EtcdOwner::Exec => tools,
+        })
     }
 
     fn old_members(&self, settings: &Settings) -> Arc<dyn OldMembers> {

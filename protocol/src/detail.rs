@@ -16,6 +16,8 @@ pub enum Detail {
     Disarming,
     /// Data has diverged, and an operator must choose what to keep.
     ChoiceNeeded,
+    /// The manifest of etcd's static pod is missing, as after `kubeadm reset`.
+    ManifestRemoved,
 }
 
 /// One difference between etcd's voters and the recorded ones.

@@ -25,6 +25,11 @@ impl Reason {
         Detail::UnsavedBundle.reason(why)
     }
 
+    /// That the manifest of a static pod is not at this path.
+    pub fn removed_manifest(path: &str) -> Self {
+        Detail::ManifestRemoved.reason(path)
+    }
+
     pub(crate) fn is_unsaved_snapshot(&self) -> bool {
         self.code == ReasonCode::SaveFailed && self.detail() != Some(Detail::UnsavedBundle)
     }

@@ -9,7 +9,7 @@ use crate::{
 use alloc::{format, string::String, vec::Vec};
 
 /// Each detail with its name in JSON, its code, and the words with which its sentence begins.
-const DETAILS: [(Detail, &str, ReasonCode, &str); 4] = [
+const DETAILS: [(Detail, &str, ReasonCode, &str); 5] = [
     (
         Detail::UnsavedBundle,
         "unsaved-bundle",
@@ -30,6 +30,12 @@ const DETAILS: [(Detail, &str, ReasonCode, &str); 4] = [
         "choice-needed",
         ReasonCode::Foreign,
         "data has diverged from the cluster's history on ",
+    ),
+    (
+        Detail::ManifestRemoved,
+        "manifest-removed",
+        ReasonCode::SettingsConflict,
+        "etcd's manifest was removed from ",
     ),
 ];
 
@@ -126,6 +132,12 @@ mod tests {
                 "a",
                 "FOREIGN",
                 "data has diverged from the cluster's history on a",
+            ),
+            (
+                Detail::ManifestRemoved,
+                "/etc",
+                "SETTINGS_CONFLICT",
+                "etcd's manifest was removed from /etc",
             ),
         ];
         assert_eq!(stored.len(), DETAILS.len());

@@ -2,6 +2,7 @@
 //! Running containers are not affected by that.
 
 use crate::{etcd::last_error, systemd::unit_bus::UnitBus};
+use protocol::unit_exit::UnitJob;
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -10,6 +11,7 @@ use std::{
 };
 use tokio::time::sleep;
 
+const UNIT: &str = "kubelet.service";
 const API_SERVER: &str = "kube-apiserver";
 /// An API server that has no etcd ends within this time.
 const WATCHED: Duration = Duration::from_secs(60);
@@ -33,7 +35,7 @@ impl Kubelet {
             *last = Some(Instant::now());
         }
         tracing::info!("restarting the kubelet, because {because}");
-        if let Err(why) = UnitBus::new("kubelet.service").try_restart().await {
+        if let Err(why) = UnitBus::new(UNIT).try_restart().await {
             tracing::warn!(%why, "can't restart the kubelet");
         }
     }
@@ -49,6 +51,14 @@ impl Kubelet {
             sleep(Duration::from_secs(1)).await;
         }
     }
+}
+
+/// Whether its unit is known to be stopped, and not about to start.
+pub(super) async fn is_stopped() -> bool {
+    UnitBus::new(UNIT)
+        .state()
+        .await
+        .is_ok_and(|it| it.active == "inactive" && it.job == UnitJob::None)
 }
 
 fn runs(program: &str) -> bool {

@@ -43,7 +43,8 @@ use async_trait::async_trait;
 use files::{DirId, GateFiles, Permit};
 use kubelet::Kubelet;
 use protocol::{
-    divergence::OtherDataDir, observation::Process, turn::StartEtcd, version::InstalledVersions,
+    divergence::OtherDataDir, observation::Process, reason::Reason, turn::StartEtcd,
+    version::InstalledVersions,
 };
 use sighting::Sightings;
 use static_pod::StaticPod;
@@ -174,7 +175,10 @@ impl Pod {
 impl Service for Pod {
     async fn state(&self) -> Process {
         match self.observe().await {
-            MemberProcess::Stopped if !self.0.pod.manifest.exists() => Process::StoppedByOperator,
+            MemberProcess::Stopped if !self.0.pod.manifest.exists() => {
+                self.0.leave_empty_data_dir();
+                Process::StoppedByOperator
+            }
             MemberProcess::Unknown(why) => {
                 tracing::debug!(why, "can't determine whether etcd is running");
                 Process::Unknown
@@ -196,6 +200,10 @@ impl Service for Pod {
         let file = self.0.pod.manifest.display().to_string();
         match self.0.conflict() {
             Some(conflict) => Some(conflict),
+            // `kubeadm reset` does this first, and may remove the manifest only after a restore would have begun
+            None if !self.0.has_member() && kubelet::is_stopped().await => Some(
+                "etcd's data is gone and the kubelet is stopped: unless `kubeadm reset` is under way, start it".into(),
+            ),
             // after an upgrade the flags may be for a newer etcd than the last one that was copied
             None => self.0.etcd.conflict(&[], &file).await,
         }
@@ -283,6 +291,20 @@ impl Inner {
         }
     }
 
+    fn has_member(&self) -> bool {
+        self.config.data_dir.join("member").exists()
+    }
+
+    /// `kubeadm reset` empties the data directory before it removes the manifest, and `kubeadm init` refuses one that
+    /// has got the agent's directories back meanwhile. Only empty ones are removed.
+    fn leave_empty_data_dir(&self) {
+        if !self.has_member() {
+            for dir in [".requorum/scratch", ".requorum/new", ".requorum"] {
+                drop(std::fs::remove_dir(self.config.data_dir.join(dir)));
+            }
+        }
+    }
+
     /// Why the kubelet could start etcd without the gate. A removed manifest may come back as it was.
     fn missing_gate(&self) -> Option<String> {
         let seen = self.files.seen_in_manifest();
@@ -312,14 +334,10 @@ impl Inner {
     }
 
     fn conflict(&self) -> Option<String> {
-        let (file, name) = (self.pod.manifest.display(), &self.config.name);
+        let file = self.pod.manifest.display();
         let manifest = match self.pod.read() {
             Ok(Some(manifest)) => manifest,
-            Ok(None) => {
-                return Some(format!(
-                    "{file} was removed: put it back, or after `kubeadm reset` run `requorum remove {name}`"
-                ));
-            }
+            Ok(None) => return Some(Reason::removed_manifest(&file.to_string()).text.into()),
             Err(why) => return Some(why),
         };
         let mut others = flags::overriding(manifest.arguments(), &self.config);

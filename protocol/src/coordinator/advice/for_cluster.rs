@@ -47,7 +47,7 @@ impl ClusterView<'_> {
             self.for_overdue_salvage(),
             self.for_silent_kept_node(),
         ];
-        let mut actions = self.choices();
+        let mut actions = self.choices(self.awaits_setup(reports));
         actions.extend(single.into_iter().flatten());
         if self.ctrl.opened && self.quorum_is_proven() {
             actions.extend(self.for_snapshots(reports));

@@ -14,17 +14,19 @@ use core::cmp::Reverse;
 
 const BECAUSE: &str = "the data has diverged";
 const GO_BACK: [&str; 5] = ["requorum", "restore", "--rollback", "--because", BECAUSE];
+const GO_BACK_WITH_GATE: [&str; 3] = ["requorum", "setup", "--rollback"];
 
 impl OperatorAction {
     /// Whether this action sets diverged data aside and restores the backup of the recorded cluster.
     pub fn goes_back_to_backup(&self) -> bool {
-        self.argv == GO_BACK
+        self.argv == GO_BACK || self.argv == GO_BACK_WITH_GATE
     }
 }
 
 impl ClusterView<'_> {
     /// One command for each history. The history that has quorum comes first, and then the highest revision.
-    pub(super) fn choices(&self) -> Vec<OperatorAction> {
+    /// `ungated`: the node on which `setup` has to pass the choice on.
+    pub(super) fn choices(&self, ungated: Option<&Seat>) -> Vec<OperatorAction> {
         if self.open_choice().is_none() {
             return Vec::new();
         }
@@ -59,8 +61,8 @@ impl ClusterView<'_> {
             let is_outdated = it.data.revision < began && !self.serves_diverged(seat, it);
             it.data.missing.is_some() || it.data.revision <= 1 || is_outdated
         });
-        let keep_older = older.into_iter().map(|(seat, it)| keep("or ", seat, it));
-        let keep = newest.into_iter().map(|(seat, it)| keep("", seat, it));
+        let keep_older = older.into_iter().map(|(seat, it)| keep("or ", seat, it, ungated));
+        let keep = newest.into_iter().map(|(seat, it)| keep("", seat, it, ungated));
         let keep = self.stop_forced().into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
@@ -69,7 +71,7 @@ impl ClusterView<'_> {
         let choices = if is_repairing {
             replace // the operator has chosen the cluster that has quorum
         } else if replace.is_empty() {
-            keep.chain([self.go_back()]).chain(keep_older).collect()
+            keep.chain([self.go_back(ungated)]).chain(keep_older).collect()
         } else {
             replace.into_iter().chain(keep).chain(keep_older).collect()
         };
@@ -178,7 +180,7 @@ impl ClusterView<'_> {
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
     }
 
-    fn go_back(&self) -> OperatorAction {
+    fn go_back(&self, ungated: Option<&Seat>) -> OperatorAction {
         // The vote of a forced member may have a revision from after the split.
         let is_forced = |seat: &Seat| {
             self.diverged_at(seat.id).is_some_and(|it| it.data.cause == Cause::Forced)
@@ -214,7 +216,7 @@ impl ClusterView<'_> {
         }
         let condition = "the diverged data and the writes since that backup may be given up, and clients still have the CA and \
                          keys of that cluster";
-        OperatorAction::new(ReasonCode::Foreign, text, &GO_BACK).only_if(
+        choice(text, &GO_BACK, &GO_BACK_WITH_GATE, ungated).only_if(
             PreconditionKind::AcceptsLoss,
             None,
             condition,
@@ -222,12 +224,19 @@ impl ClusterView<'_> {
     }
 }
 
-fn keep(or: &str, seat: &Seat, diverged: &Diverged) -> OperatorAction {
+fn choice(text: String, argv: &[&str], setup: &[&str], ungated: Option<&Seat>) -> OperatorAction {
+    match ungated {
+        Some(seat) => OperatorAction::new(ReasonCode::Foreign, text, setup).on(&seat.name),
+        None => OperatorAction::new(ReasonCode::Foreign, text, argv),
+    }
+}
+
+fn keep(or: &str, seat: &Seat, diverged: &Diverged, ungated: Option<&Seat>) -> OperatorAction {
     let name = &seat.name;
     let text = format!("{or}keep the data of {name} ({diverged}), and restore all members from it");
     let argv = ["requorum", "restore", "--keep", name, "--because", BECAUSE];
     let condition = "all other data may be set aside";
-    OperatorAction::new(ReasonCode::Foreign, text, &argv).only_if(
+    choice(text, &argv, &["requorum", "setup", "--keep", name], ungated).only_if(
         PreconditionKind::DataCorrect,
         Some(name),
         condition,

@@ -57,7 +57,7 @@ impl ClusterView<'_> {
         if self.is_attested_away(seat.id) || has_attested_state {
             return vec![new_machine(name, "restart")];
         }
-        let mut actions = self.for_node(name, vote, reports);
+        let mut actions = self.for_node(seat, vote, reports);
         let ran = self.records.seat(seat.id).ran.as_ref().filter(|ran| ran.inc == self.ctrl.inc);
         if let Some(ran) = ran.filter(|ran| ran.instance != vote.instance)
             && !self.records.is_attested(seat.id, self.ctrl.inc)
@@ -211,7 +211,8 @@ impl ClusterView<'_> {
     }
 
     /// What must be done on the member's own node.
-    fn for_node(&self, name: &str, vote: &Vote, reports: &AgentReports) -> Vec<OperatorAction> {
+    fn for_node(&self, seat: &Seat, vote: &Vote, reports: &AgentReports) -> Vec<OperatorAction> {
+        let name = seat.name.as_str();
         let action =
             |code, text: String, argv: &[&str]| OperatorAction::new(code, text, argv).on(name);
         let doctor = |code, text| action(code, text, &["requorum", "doctor"]);
@@ -232,11 +233,6 @@ impl ClusterView<'_> {
                 Some(name),
                 condition,
             )
-        });
-        let conflict = vote.conflict.as_ref().map(|why| {
-            let text = format!("a restore cannot use {name}: {why}");
-            action(ReasonCode::SettingsConflict, text, &["systemctl", "restart", "requorum"])
-                .once_fixed_on(name)
         });
         let full = vote.full.as_ref().map(|why| {
             // an agent that no longer saves would not notice the free space
@@ -265,7 +261,9 @@ impl ClusterView<'_> {
             let text = format!("{name} does not join the quorum; check its etcd and the network");
             doctor(ReasonCode::Degraded, text)
         });
-        [stopped, unmounted, conflict, full, failed, cut_off].into_iter().flatten().collect()
+        let first =
+            stopped.into_iter().chain(unmounted).chain(self.for_conflict(seat, vote, reports));
+        first.chain([full, failed, cut_off].into_iter().flatten()).collect()
     }
 
     fn is_joining(&self, seat_id: SeatId) -> bool {

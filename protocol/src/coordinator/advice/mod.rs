@@ -3,8 +3,8 @@
 //! In: the latest view and the reports of all agents. Out: [`Advice`]. No decision of the agents depends on it.
 //!
 //! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
-//! from `for_members` and `for_cluster`, which read records and votes, and from `reported`, for what only one agent
-//! knows. `for_checks` covers the checks of the backups. `findings` adds this agent's own problems to its report.
+//! from `for_members`, `for_pods` and `for_cluster`, which read records and votes, and from `reported`, for what only one
+//! agent knows. `for_checks` covers the checks of the backups. `findings` adds this agent's own problems to its report.
 //! `stalls` covers any operation that stops making progress.
 
 mod action;
@@ -14,6 +14,7 @@ mod for_checks;
 mod for_cluster;
 mod for_diverged;
 mod for_members;
+mod for_pods;
 mod protection;
 mod reported;
 mod stalls;
@@ -60,6 +61,9 @@ impl Coordinator {
         // The choices come from the records. Reports lag behind them, and may still ask for one that was made.
         let mut reasons = reports.reasons.clone();
         reasons.retain(|(_, it)| it.detail() != Some(Detail::ChoiceNeeded));
+        if view.awaits_setup(reports).is_some() {
+            reasons.retain(|(_, it)| it.code != ReasonCode::GateMissing); // each choice adds the gate
+        }
         reported::add_remedies(&mut actions, &reasons);
         actions.extend(view.check_actions(reports));
         actions.extend(view.stall_actions(reports));

@@ -266,7 +266,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// The draft that this machine should have restored. One with its seat's former name or URL is of no use. Other work
-    /// that lacks space goes first.
+    /// that lacks space goes first. No plan uses a node with a conflict, and `kubeadm init` needs its directory empty.
     fn wanted_draft(&self) -> Option<&'a Plan> {
         let known = &self.core.known;
         self.draft().filter(|draft| {
@@ -277,6 +277,7 @@ impl<'a> ClusterView<'a> {
                     .any(|it| it.id == self.seat_id && draft.seats.contains(it))
                 && known.preparation.failed != Some(draft.draft_digest())
                 && known.shortage().is_none()
+                && self.observation.conflict.is_none()
                 && !self.is_volume_away()
         })
     }

@@ -56,9 +56,12 @@ impl World {
         self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
     }
 
-    /// Handles `advice`.
-    pub(super) fn show_advice(&mut self) {
-        let (_, Advice { protection, actions }) = self.advice().swap_remove(0);
+    /// Handles `advice` and `advice gate-missing=NAME`.
+    pub(super) fn show_advice(&mut self, words: &[&str]) {
+        let names = words.iter().filter_map(|it| it.strip_prefix("gate-missing="));
+        let reasons = names.map(|it| (it.into(), Reason::new(ReasonCode::GateMissing, "no gate")));
+        let (_, Advice { protection, actions }) =
+            self.advice_with(|it| it.reasons.extend(reasons)).swap_remove(0);
         let gaps: Vec<&str> = protection.gaps.iter().map(|gap| gap.code.name()).collect();
         let unprotected = format!("not protected: {}", gaps.join(", "));
         self.lines.push(if gaps.is_empty() { "protected".into() } else { unprotected });

@@ -24,6 +24,7 @@ pub(super) struct Faults {
     pub(super) unmounted: Option<Volume>,
     /// The files of the log were deleted while etcd has them open. They are gone when etcd ends.
     log_deleted: bool,
+    lacks_manifest: bool,
     /// Its agent finds nothing in the bucket.
     pub(super) has_other_prefix: bool,
     /// etcd ends as soon as it is started.
@@ -138,6 +139,7 @@ impl World {
                     self.end_etcd(machine);
                 }
             }
+            "manifest-removed" => faults.lacks_manifest = true,
             "other-prefix" => faults.has_other_prefix = true,
             "damage-log" => here.damage_log(),
             // the same files on another file system
@@ -187,6 +189,10 @@ impl World {
         let mut observed = self.machines[machine].observe(answer);
         let faults = &self.faults[machine];
         observed.versions.etcd = faults.version;
+        if faults.lacks_manifest {
+            observed.conflict =
+                Some(protocol::reason::Reason::removed_manifest("etcd.yaml").text.into());
+        }
         observed.peer_names.clone_from(&faults.peer_names);
         observed.etcd_error = faults.broken.then(|| "bind: address already in use".to_owned());
         if faults.opening || faults.log_deleted {

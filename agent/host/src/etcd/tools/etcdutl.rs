@@ -64,6 +64,8 @@ pub struct Etcdutl {
     paths: SwapPaths,
     log: LogDir,
     fresh: FreshDigest,
+    /// The manifest of etcd's pod, and the scratch directory for while that is missing.
+    pod: Option<(PathBuf, PathBuf)>,
 }
 
 /// The trailer of a file.
@@ -87,7 +89,14 @@ impl Etcdutl {
         let data_dir = data_dir.into();
         let log = LogDir::new(&data_dir, None);
         let paths = SwapPaths::new(&data_dir, log.clone());
-        Self { etcd_dir: etcd_dir.into(), data_dir, paths, log, fresh: FreshDigest::default() }
+        let (etcd_dir, fresh) = (etcd_dir.into(), FreshDigest::default());
+        Self { etcd_dir, data_dir, paths, log, fresh, pod: None }
+    }
+
+    /// The same for a static pod. While its manifest is missing, an empty data dir stays empty for `kubeadm init`.
+    #[must_use]
+    pub fn of_pod(self, manifest: &Path, state_dir: &Path) -> Self {
+        Self { pod: Some((manifest.into(), state_dir.join("scratch"))), ..self }
     }
 
     /// The same, for a member whose log may be outside its data dir.
@@ -328,7 +337,12 @@ impl Snapshots for Etcdutl {
     }
 
     fn scratch(&self) -> PathBuf {
-        let dir = self.paths.own().join("scratch");
+        let dir = match &self.pod {
+            Some((manifest, spare)) if !manifest.exists() && !self.paths.own().exists() => {
+                spare.clone()
+            }
+            _ => self.paths.own().join("scratch"),
+        };
         if let Err(why) = durable::make_dirs(&dir) {
             tracing::warn!(%why, dir = %dir.display(), "can't create the scratch directory");
         }
@@ -340,7 +354,8 @@ impl Snapshots for Etcdutl {
         if let Err(why) = self.paths.delete_incomplete() {
             tracing::warn!("can't delete the files of an interrupted restore: {why}");
         }
-        blocking(move || clear_scratch(&dir)).await
+        let spare = self.pod.as_ref().map(|it| it.1.clone());
+        blocking(move || spare.iter().chain([&dir]).try_for_each(|it| clear_scratch(it))).await
     }
 }
 

@@ -12,7 +12,7 @@ use agent_host::{
     process::exec::ExecKind,
     service_kind::ServiceKind,
 };
-use agent_ports::{machine::Machine, service::Service};
+use agent_ports::{machine::Machine, service::Service, snapshots::Snapshots as _};
 use protocol::{
     boot::StartDecision,
     cluster::{Instance, SeatId},
@@ -336,6 +336,19 @@ async fn etcd_is_proven_stopped_only_if_the_next_container_has_the_gate() {
     assert_eq!(service.state().await, Process::StoppedByOperator);
     member.write_manifest();
     is_ungated("requorum setup").await;
+}
+
+#[tokio::test]
+async fn without_its_manifest_an_empty_data_dir_stays_empty() {
+    let member = Managed::with_record().await;
+    let (service, manifest) = (member.service(), &member.pod().manifest);
+    let tools = member.dirs.tools().of_pod(manifest, &member.dirs.state());
+    member.becomes(Process::Stopped).await;
+    assert!(tools.scratch().starts_with(member.dirs.data()));
+    fs::remove_file(manifest).expect("removed");
+    assert_eq!(service.state().await, Process::StoppedByOperator);
+    assert!(tools.scratch().is_dir());
+    assert_eq!(fs::read_dir(member.dirs.data()).expect("listed").count(), 0);
 }
 
 #[tokio::test]
