@@ -4,10 +4,12 @@ use super::format::{Base64, Bundle, FOLDER, INHERITED, identities};
 use crate::{
     config::{EtcdOwner, Settings, SourcedValues, StaticPod, snapshots::BUNDLE_RECIPIENTS},
     driver::Executor,
+    report::bundle::BundleDocument,
 };
 use age::x25519::Recipient;
 use agent_host::pod::control_plane::{authority, files::ControlPlaneFiles};
 use agent_ports::{etcd::MemberEndpoint, limits, object_store::PutOutcome};
+use agent_runtime::commands::lost_cluster::successors;
 use protocol::cluster::Digest;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -119,21 +121,21 @@ impl BundleSaver {
         Ok(Some(last_saved(executor, &uid).await?.is_some_and(|(_, key)| key.ends_with(&ending))))
     }
 
-    /// `known`: the ending of this node's last name in the bucket, and when that was seen.
+    /// `known`: the ending of this node's last name in the bucket, when that was seen, and the time in it.
     async fn save(
         &mut self,
         executor: &Executor,
-        known: &mut Option<(String, Instant)>,
+        known: &mut Option<(String, Instant, u64)>,
     ) -> Result<(), String> {
         let Some(uid) = executor.known_cluster().await else { return Ok(()) };
         let (Collected { bundle, key, recipients }, ending) = self.current(executor).await?;
-        known.take_if(|(saved, at)| *saved != ending || at.elapsed() >= LIST_EVERY);
+        known.take_if(|(saved, at, _)| *saved != ending || at.elapsed() >= LIST_EVERY);
         if known.is_some() {
             return Ok(());
         }
-        let (time, last) = last_saved(executor, &uid).await?.unwrap_or_default();
+        let (mut time, last) = last_saved(executor, &uid).await?.unwrap_or_default();
         if !last.ends_with(&ending) {
-            let time = executor.ports.clock.unix().max(time.saturating_add(1));
+            time = executor.ports.clock.unix().max(time.saturating_add(1));
             let name = format!("{}/{time}{ending}", executor.config.name);
             let encrypted = bundle.encrypt((&uid, &name), &key, &recipients)?;
             let put = executor
@@ -146,14 +148,29 @@ impl BundleSaver {
             }
             tracing::info!(name, files = bundle.files.len(), "saved the control plane's bundle");
         }
-        *known = Some((ending, Instant::now()));
+        *known = Some((ending, Instant::now(), time));
         Ok(())
     }
 
     /// Never returns.
     pub(crate) async fn run(mut self, executor: Executor) {
         let (mut known, mut reported, mut saved) = (None, None, Instant::now());
+        let (mut shown, mut listed) = (BundleDocument::default(), None);
+        shown.on = true;
         loop {
+            // A machine that returns after a rebuild has no other way to learn of it.
+            if listed.is_none_or(|at: Instant| at.elapsed() >= LIST_EVERY)
+                && let Some(uid) = executor.known_cluster().await
+                && let Ok(places) = successors(&executor, &uid).await
+            {
+                shown.rebuilt_in =
+                    places.iter().map(|it| format!("s3://{}", it.escape_debug())).collect();
+                for place in &shown.rebuilt_in {
+                    tracing::warn!(place, "a rebuild of this cluster was begun elsewhere");
+                }
+                listed = Some(Instant::now());
+            }
+            executor.show_bundle(shown.clone());
             let failure = self.save(&executor, &mut known).await.err();
             if let Some(why) = failure.as_ref().filter(|_| failure != reported) {
                 tracing::warn!(why, "cannot save the control plane's bundle; retrying");
@@ -162,6 +179,8 @@ impl BundleSaver {
                 saved = Instant::now();
             }
             executor.report_bundle(failure.clone().filter(|_| saved.elapsed() >= REPORT_AFTER));
+            shown.saved = known.as_ref().filter(|_| failure.is_none()).map(|it| it.2);
+            executor.show_bundle(shown.clone());
             reported = failure;
             sleep(LOOK_EVERY).await;
         }

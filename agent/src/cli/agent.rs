@@ -8,7 +8,7 @@ pub use agent_runtime::commands::stores::store_problem;
 use crate::{
     bundle::saving::BundleSaver,
     config::{
-        Settings, SourcedValues, boot_id,
+        EtcdOwner, Settings, SourcedValues, boot_id,
         restores::{rehearsal_interval, survivor_first},
     },
     driver::{
@@ -28,7 +28,7 @@ use crate::{
         object_store::StoreError, service::NotOwned, snapshots::SnapshotError, watchdog::Watchdog,
     },
     render,
-    report::cost::RequestCounter,
+    report::{bundle::BundleDocument, cost::RequestCounter},
 };
 use agent_ports::rehearser::Rehearser;
 use protocol::{
@@ -208,6 +208,8 @@ pub async fn run_with(
     let mut tasks = background::start(agent.executor(), messages, background);
     if let Some(saver) = BundleSaver::new(settings, &values) {
         tasks.spawn(saver.run(agent.executor()));
+    } else if matches!(settings.owner, EtcdOwner::StaticPod(_)) {
+        agent.executor().show_bundle(BundleDocument::default());
     }
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;

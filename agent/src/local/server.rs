@@ -101,7 +101,11 @@ impl StatusSource {
         let rules = self.executor.as_ref().map(Executor::rules).unwrap_or_default();
         Some(FullStatus::new(
             StatusDocument { rehearsed, ..documents::status(&view) },
-            StatusDetails { checks, rules },
+            StatusDetails {
+                checks,
+                rules,
+                bundle: self.executor.as_ref().and_then(Executor::bundle),
+            },
         ))
     }
 }

@@ -225,9 +225,8 @@ pub fn status(status: &StatusDocument, output: OutputFormat) {
 
 /// The same with the checks of the backups.
 pub(crate) fn full_status(status: &FullStatus, output: OutputFormat) {
-    let text = |it: &FullStatus| {
-        status::with_checks(&it.released, it.added.checks.as_ref(), Colours::of_stdout())
-    };
+    let text =
+        |it: &FullStatus| status::with_details(&it.released, &it.added, Colours::of_stdout());
     show(status, text, output);
 }
 
@@ -281,12 +280,7 @@ pub(crate) fn full_metrics(status: &FullStatus, output: OutputFormat) {
 /// Like [`explain`], with the checks of the backups and the rules.
 pub(crate) fn full_explain(status: &FullStatus, output: OutputFormat) {
     let text = |it: &FullStatus| {
-        status::explain_with_checks(
-            &it.released,
-            it.added.checks.as_ref(),
-            &it.added.rules,
-            Colours::of_stdout(),
-        )
+        status::explain_with_details(&it.released, &it.added, Colours::of_stdout())
     };
     show(status, text, output);
 }

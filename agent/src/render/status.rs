@@ -11,10 +11,10 @@ use super::{
     wrap::wrapped,
 };
 use crate::{
-    local::documents::{MemberDocument, StatusDocument},
+    local::documents::{MemberDocument, StatusDetails, StatusDocument},
     report::{
-        checks::ChecksDocument,
-        node::{NextDocument, RuleDocument},
+        bundle::BundleDocument,
+        node::NextDocument,
         overview::{MemberOverview, OverviewDocument},
         units::{ago, duration, moment, size},
     },
@@ -45,9 +45,10 @@ const OF_RESTORE: [ReasonCode; 5] = [
 const HEIGHT: usize = 27;
 
 /// The facts that `status` omits if it has no room, the least urgent first.
-const OMITTED: [&str; 12] = [
+const OMITTED: [&str; 13] = [
     "last",
     "pace",
+    "bundle",
     "old data",
     "storage",
     "rehearsed",
@@ -80,12 +81,12 @@ const WHOLE: Extent = Extent { omitted: 0, lines: usize::MAX, choices: usize::MA
 
 /// `status` as text.
 pub fn status_text(status: &StatusDocument, colours: Colours) -> String {
-    with_checks(status, None, colours)
+    with_details(status, &StatusDetails::default(), colours)
 }
 
-pub(super) fn with_checks(
+pub(super) fn with_details(
     status: &StatusDocument,
-    checks: Option<&ChecksDocument>,
+    details: &StatusDetails,
     colours: Colours,
 ) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
@@ -97,7 +98,7 @@ pub(super) fn with_checks(
     };
     let noted = overview.reasons.iter().filter(|it| is_noted(&it.reason.code));
     let all: Lines =
-        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview, checks)).collect();
+        noted.map(|it| ("note", it.sentence())).chain(facts(status, overview, details)).collect();
     let text = |extent: Extent| {
         let mut facts = all.clone();
         facts.retain(|(label, _)| !OMITTED[..extent.omitted].contains(label));
@@ -134,12 +135,8 @@ fn fitted(lines: &[(&str, String)], extent: Extent) -> String {
     lines.iter().flat_map(fit).collect::<Vec<_>>().join("\n")
 }
 
-fn facts(
-    status: &StatusDocument,
-    overview: &OverviewDocument,
-    checks: Option<&ChecksDocument>,
-) -> Lines {
-    let mut facts = records(status);
+fn facts(status: &StatusDocument, overview: &OverviewDocument, details: &StatusDetails) -> Lines {
+    let (mut facts, checks) = (records(status), details.checks.as_ref());
     let serving = checks.filter(|_| matches!(&*overview.state, "healthy" | "degraded"));
     facts.extend(
         serving
@@ -149,6 +146,7 @@ fn facts(
     facts.extend(checks.map(|it| ("tested", it.tested_sentence(overview.now))));
     facts.extend(decided(overview));
     facts.extend(snapshots(status, overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));
+    facts.extend(details.bundle.iter().flat_map(|it| bundle(it, overview.now)));
     facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
     let old = overview.members.iter().filter_map(|member| old_data(member, overview.now));
     facts.extend(old.map(|text| ("old data", text)));
@@ -159,6 +157,22 @@ fn facts(
     }
     facts.push(("cluster", cluster(status)));
     facts
+}
+
+fn bundle(state: &BundleDocument, now: u64) -> Lines {
+    let rebuilt = state.rebuilt_in.iter().map(|place| {
+        let text = format!(
+            "a rebuild of this cluster was begun in {place}. Unless that was abandoned, there are two clusters: keep \
+             clients and workers away from this one"
+        );
+        ("warning", text)
+    });
+    let text = match state.saved {
+        _ if !state.on => "off: this node does not save the control plane's keys".into(),
+        Some(time) => format!("this node's present keys were saved {}", ago(time, now)),
+        None => "this node's present keys are not known to be saved".into(),
+    };
+    rebuilt.chain([("bundle", text)]).collect()
 }
 
 fn what_to_do(overview: &OverviewDocument, extent: Extent) -> String {
@@ -186,13 +200,12 @@ fn optional_restore(overview: &OverviewDocument) -> String {
 
 /// `explain` as text.
 pub fn explain_text(status: &StatusDocument, colours: Colours) -> String {
-    explain_with_checks(status, None, &[], colours)
+    explain_with_details(status, &StatusDetails::default(), colours)
 }
 
-pub(super) fn explain_with_checks(
+pub(super) fn explain_with_details(
     status: &StatusDocument,
-    checks: Option<&ChecksDocument>,
-    rules: &[RuleDocument],
+    details: &StatusDetails,
     colours: Colours,
 ) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
@@ -214,7 +227,7 @@ pub(super) fn explain_with_checks(
     if !votes.is_empty() {
         parts.push(format!("Members:\n{}", labelled(&votes)));
     }
-    let mut facts = facts(status, overview, checks);
+    let mut facts = facts(status, overview, details);
     facts.extend(
         status
             .missing
@@ -228,8 +241,9 @@ pub(super) fn explain_with_checks(
             .iter()
             .map(|it| ("adopted", format!("{:.12} {}", it.sha256, adopted_text(it)))),
     );
-    if !rules.is_empty() {
-        let rules = Vec::from_iter(rules.iter().map(|it| format!("{} ({})", it.name, it.code)));
+    if !details.rules.is_empty() {
+        let rules =
+            Vec::from_iter(details.rules.iter().map(|it| format!("{} ({})", it.name, it.code)));
         facts.push(("rules", format!("on this node: {}", rules.join(", "))));
     }
     parts.push(labelled(&facts));

@@ -5,6 +5,7 @@ use super::{
     stores::{read_cluster_record, store_problem},
 };
 use crate::{
+    driver::Executor,
     exit::{Code, Problem},
     report::units::duration,
 };
@@ -27,18 +28,18 @@ pub struct LastVotes<'a> {
     at: Instant,
 }
 
+/// Where the cluster `uid` was rebuilt, each as `BUCKET/PREFIX`.
+pub async fn successors(executor: &Executor, uid: &str) -> Result<Vec<String>, Problem> {
+    let folder = executor.keys(uid).under(SUCCESSORS);
+    let listed = executor.ports.store.list(&folder).await;
+    let listed = listed.map_err(|why| store_problem("the bucket", &why))?;
+    Ok(listed.iter().filter_map(|it| Some(it.strip_prefix(&folder)?.into())).collect())
+}
+
 impl SnapshotCatalog {
     /// Where this cluster was rebuilt before, each as `BUCKET/PREFIX`.
     pub async fn successors(&self) -> Result<Vec<String>, Problem> {
-        let folder = self.executor.keys(&self.uid).under(SUCCESSORS);
-        let listed = self
-            .executor
-            .ports
-            .store
-            .list(&folder)
-            .await
-            .map_err(|why| store_problem("the bucket", &why))?;
-        Ok(listed.iter().filter_map(|it| Some(it.strip_prefix(&folder)?.into())).collect())
+        successors(&self.executor, &self.uid).await
     }
 
     /// Adds one. A failure is only reported, because the source may be a read-only replica.

@@ -157,6 +157,16 @@ impl Executor {
         self.reports.lock().bundle_failure = failure;
     }
 
+    /// The state of this node's bundle; `None` unless kubeadm runs its etcd.
+    pub fn bundle(&self) -> Option<crate::report::bundle::BundleDocument> {
+        self.reports.lock().bundle.clone()
+    }
+
+    /// Sets that.
+    pub fn show_bundle(&self, state: crate::report::bundle::BundleDocument) {
+        self.reports.lock().bundle = Some(state);
+    }
+
     /// The uid of the cluster that this machine belongs to.
     pub async fn known_cluster(&self) -> Option<String> {
         self.ports.machine.memory().await.ok()?.uid

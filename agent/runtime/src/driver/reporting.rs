@@ -1,6 +1,7 @@
 //! Makes this agent's report, and holds what the loop, its effects and the background tasks share for that.
 
 use crate::report::{
+    bundle::BundleDocument,
     checks::ChecksDocument,
     history::HistoryEvent,
     node::{
@@ -45,6 +46,7 @@ pub(crate) struct ReportState {
     pub(crate) disk: DiskReport,
     /// Reasons that the coordinator can't know, such as an expired certificate.
     pub(crate) local_reasons: Vec<Reason>,
+    pub(crate) bundle: Option<BundleDocument>,
     pub(crate) bundle_failure: Option<String>,
     pub(crate) decided: Option<DecisionDocument>,
     /// Events that are not in the bucket yet.

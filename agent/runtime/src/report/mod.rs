@@ -11,6 +11,7 @@ mod sentences;
 pub mod history;
 pub mod webhook_body;
 pub mod progress;
+pub mod bundle;
 pub mod checks;
 pub mod witness;
 pub mod cost;

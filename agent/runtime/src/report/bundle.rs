@@ -1,0 +1,16 @@
+//! What `status` says about the bundle of a kubeadm control plane. Fields may be added, but never changed or removed.
+
+use serde::{Deserialize, Serialize};
+
+/// This node's bundle.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BundleDocument {
+    /// This node saves bundles.
+    pub on: bool,
+    /// When its present files were saved; null unless the last look found them in the bucket.
+    pub saved: Option<u64>,
+    /// Where `kube rebuild` has begun to rebuild this cluster, each as `s3://BUCKET/PREFIX`.
+    pub rebuilt_in: Vec<String>,
+}
