@@ -29,9 +29,11 @@ pub(super) struct DryRunFlag {
 pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
     let settings = context.settings()?;
     let locks = context.factory.ports(settings).await?.registry;
+    let was_missing = is_table_missing(&locks).await;
     let text = if create_table_if_needed(&locks).await? {
         refuse_global(locks.table(LockKind::DynamoDb)).await.map_err(|error| unproven(&error))?;
-        format!("the lock table {} exists", settings.table)
+        let state = if was_missing { "was created" } else { "exists" };
+        format!("the lock table {} {state}", settings.table)
     } else {
         "no table is needed, because the bucket holds the lock table; `--lock dynamodb` creates one anyway".to_owned()
     };
@@ -44,13 +46,23 @@ pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
 /// # Errors
 /// A store can't be used.
 pub async fn create_table_if_needed(locks: &Locks) -> Result<bool, Problem> {
-    // an agent must be able to start while the bucket is unavailable
-    let in_use = async || locks.in_use().await.unwrap_or_else(|_| locks.last_in_use());
-    if locks.configured() == LockKind::S3 && in_use().await == LockKind::S3 {
+    if !needs_table(locks).await {
         return Ok(false);
     }
     locks.table(LockKind::DynamoDb).create_table().await.map_err(unusable)?;
     Ok(true)
+}
+
+async fn needs_table(locks: &Locks) -> bool {
+    // an agent must be able to start while the bucket is unavailable
+    let in_use = async || locks.in_use().await.unwrap_or_else(|_| locks.last_in_use());
+    locks.configured() != LockKind::S3 || in_use().await != LockKind::S3
+}
+
+/// Whether the table in DynamoDB is needed, and known not to exist.
+pub(super) async fn is_table_missing(locks: &Locks) -> bool {
+    needs_table(locks).await
+        && matches!(locks.table(LockKind::DynamoDb).read("none").await, Err(StoreError::Missing(_)))
 }
 
 pub(super) async fn move_lock(

@@ -30,7 +30,7 @@ pub(super) fn required(env: &Environment, key: &str, what: &str) -> Result<Strin
     env.get(key).filter(|value| !value.is_empty()).cloned().ok_or_else(|| {
         let file = env.get(FILE_VARIABLE).map_or(OWN_FILE, String::as_str);
         Problem::new(Code::Usage, format!("{key} is not set; expected {what}")).next(format!(
-            "set it in {file}; docs/reference/configuration.md explains all settings"
+            "run `requorum setup`, or set it in {file}; docs/reference/configuration.md explains all settings"
         ))
     })
 }

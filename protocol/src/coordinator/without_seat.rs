@@ -55,7 +55,7 @@ impl Coordinator {
             ),
             (None, None) => format!(
                 "this cluster has no member named {name}: to add this node, run `requorum join` on it; otherwise \
-                 check ETCD_NAME. A member that was added with `etcdctl` needs no command"
+                 check ETCD_NAME and the prefix. A member that was added with `etcdctl` needs no command"
             ),
         };
         Err(Reason::new(ReasonCode::NoSeat, text))

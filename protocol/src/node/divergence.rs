@@ -49,6 +49,18 @@ pub fn unless_elsewhere(decision: StartDecision, other: Option<&OtherDataDir>) -
     }
 }
 
+/// Whether a node whose etcd runs with the id `running` was given the prefix of another cluster. Otherwise another id
+/// on a node with a seat is diverged data, for which an operator has a choice. `was_rebuilt`: in another prefix.
+pub fn has_wrong_prefix(
+    ctrl: &ClusterRecord,
+    name: &str,
+    running: ClusterId,
+    was_rebuilt: bool,
+) -> bool {
+    ctrl.cluster_id.is_some_and(|recorded| recorded != running)
+        && (was_rebuilt || ctrl.seat_named(name).is_none())
+}
+
 /// How far a data directory has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirectoryEnd {

@@ -1,7 +1,10 @@
 //! Notices that kubeadm's certificate authority was replaced, as `kubeadm reset` and `init` do. The objects in an older
 //! snapshot belong to the previous one.
 
-use super::static_pod::StaticPod;
+use super::{
+    control_plane::authority::{fingerprints, trusted_by},
+    static_pod::StaticPod,
+};
 use crate::disk::durable;
 use sha2::{Digest as _, Sha256};
 use std::{
@@ -38,8 +41,16 @@ impl StaticPod {
         };
         Some(format!(
             "kubeadm's CA ({}) {finding}. With another CA the backup's nodes and service account tokens are rejected: \
-             put the old pki directory back before you go back to the backup",
+             first put the old keys back, as in docs/guides/after-kubeadm-reset.md",
             file.display()
         ))
+    }
+
+    /// Why the kubelet would not apply a changed manifest: it waits for an API server that it does not trust.
+    pub fn kubelet_distrust(&self) -> Option<String> {
+        let (config, ca) = (self.of_kubeadm("kubelet.conf"), self.of_kubeadm("pki/ca.crt"));
+        let (trusted, own) = (trusted_by(&config).ok()?, fingerprints(&fs::read(&ca).ok()?));
+        (!own.is_empty() && !own.iter().any(|it| trusted.contains(it)))
+            .then(|| format!("{} does not trust {}", config.display(), ca.display()))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{
     files::{DirId, GateFiles, replace},
+    kubelet::Kubelet,
     manifest::Manifest,
     requirements,
     static_pod::StaticPod,
@@ -39,6 +40,10 @@ const FILES: [&str; 6] = [
     "peer-key-file",
     "peer-trusted-ca-file",
 ];
+
+/// The line in the package's settings, and the one that takes its place.
+const OF_PACKAGE: &[u8] = b"REQUORUM_SERVICE=systemd";
+const OF_POD: &[u8] = b"REQUORUM_SERVICE=static-pod";
 
 /// A pod that can have the gate.
 pub struct PodInstaller {
@@ -279,7 +284,10 @@ impl PodInstaller {
         if self.processes()?.iter().any(|etcd| self.is_served_by(etcd) == ServesMember::Yes) {
             durable::write(&self.files.ran_at_setup(), b"")?;
         }
-        settings.map(write_file).transpose()?;
+        if let Some(settings) = settings {
+            write_file(settings)?;
+            edit_settings(|line| (line != OF_PACKAGE).then_some(line))?;
+        }
         let patches = self.pod.patches();
         if patches.former().exists() {
             durable::rename(&patches.former(), &patches.own())?; // kubeadm must never find both
@@ -289,6 +297,22 @@ impl PodInstaller {
             replace(&self.files.original_manifest(), self.manifest.text().as_bytes(), 0o600)?;
         }
         if self.has_gate() { Ok(()) } else { self.rewrite(&gated) }
+    }
+
+    /// Makes the kubelet apply the changed manifest, if it might not and the settings allow its restart.
+    pub async fn hasten_kubelet(&self) {
+        if self.pod.restarts_kubelet {
+            Kubelet::default().hasten().await;
+        }
+    }
+
+    /// Whether [`Self::remove_gate`] and [`Self::remove_files`] would find a file to change, apart from the settings.
+    pub fn has_files(&self) -> bool {
+        let patches = self.pod.patches();
+        self.names_a_gate()
+            || patches.own().exists()
+            || patches.former().exists()
+            || (self.has_manifest && self.files.gate_dir().exists())
     }
 
     /// Removes the patch, and the gate from the manifest.
@@ -320,19 +344,14 @@ impl PodInstaller {
                 fs::remove_dir_all(dir)?;
             }
         }
-        let Some(old) = durable::read(Path::new(OWN_FILE))? else { return Ok(()) };
         let users = durable::read(&self.files.users_settings())?.unwrap_or_default();
         let users = String::from_utf8_lossy(&users);
-        // `setup` overrides the package's REQUORUM_SERVICE, and no other setting
-        let is_added = |line: &&String| {
-            let name = line.split('=').next().unwrap_or_default();
-            name == "REQUORUM_SERVICE" || users.lines().all(|known| known != name)
-        };
-        let is_ours = |line: &[u8]| {
-            lines.iter().filter(is_added).any(|own| own.as_bytes() == line.trim_ascii_end())
-        };
-        let kept = old.split_inclusive(|byte| *byte == b'\n').filter(|line| !is_ours(line));
-        replace_content(Path::new(OWN_FILE), &kept.collect::<Vec<_>>().concat())
+        let is_users = |name: &str| users.lines().any(|known| known == name);
+        let is_added = |line: &&String| !is_users(line.split('=').next().unwrap_or_default());
+        edit_settings(|line| match line {
+            OF_POD => is_users("REQUORUM_SERVICE").then_some(OF_PACKAGE),
+            _ => lines.iter().filter(is_added).all(|own| own.as_bytes() != line).then_some(line),
+        })
     }
 
     fn rewrite(&self, new: &str) -> io::Result<()> {
@@ -342,6 +361,17 @@ impl PodInstaller {
         }
         replace_content(file, new.as_bytes())
     }
+}
+
+/// Replaces or drops lines of the settings. `edit` sees each without its end.
+fn edit_settings(edit: impl Fn(&[u8]) -> Option<&[u8]>) -> io::Result<()> {
+    let Some(old) = durable::read(Path::new(OWN_FILE))? else { return Ok(()) };
+    let lines = old.split_inclusive(|byte| *byte == b'\n').filter_map(|line| {
+        let (text, end) = line.split_at(line.trim_ascii_end().len());
+        Some([edit(text)?, end].concat())
+    });
+    let new = Vec::from_iter(lines).concat();
+    if new == old { Ok(()) } else { replace_content(Path::new(OWN_FILE), &new) }
 }
 
 fn original(files: &GateFiles) -> Option<Manifest> {

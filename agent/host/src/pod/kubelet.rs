@@ -40,6 +40,13 @@ impl Kubelet {
         }
     }
 
+    /// Restarts it unless an API server runs here. Without one it may apply a changed manifest only when it starts.
+    pub(super) async fn hasten(&self) {
+        if !runs(API_SERVER) {
+            self.restart("etcd's manifest has changed while no API server runs").await;
+        }
+    }
+
     /// Restarts it if this node has an API server that does not run, or ends soon.
     pub(super) async fn revive_api_server(&self, etcd_manifest: &Path) {
         let manifest = etcd_manifest.with_file_name(format!("{API_SERVER}.yaml"));

@@ -1,7 +1,9 @@
 //! Looks for this node in the cluster record and in etcd's member list. The other entries of `ETCD_INITIAL_CLUSTER`
 //! matter only for founding.
 
-use super::super::{Context, direct::connection, without_agent::open_cluster};
+use super::super::{
+    Context, direct::connection, setup::stores::other_cluster, without_agent::open_cluster,
+};
 use crate::{
     config::Settings,
     local::doctor::{CheckOutcome, Finding},
@@ -11,6 +13,9 @@ use protocol::{cluster::Seat, registry::ClusterRecord};
 
 /// `None` if there is no cluster yet, or if it can't be read, which other checks report.
 pub(super) async fn recorded(context: &Context<'_>, settings: &Settings) -> Option<Finding> {
+    if let Some(problem) = other_cluster(context.factory, settings).await {
+        return Some(Finding::of("record", CheckOutcome::Failure, problem));
+    }
     let state = context.factory.machine(settings).memory().await.ok()?;
     let (executor, uid) = open_cluster(context, settings, &state).await.ok()??;
     let records = read_records(&executor, uid).await.ok()?;

@@ -1,7 +1,10 @@
 //! `setup` on a node whose data has diverged from the recorded cluster, as after a rebuild. Nothing is written until a
 //! flag says which history to keep. The agent gets that choice once the gate is in place.
 
-use super::flags::SetupFlags;
+use super::{
+    flags::SetupFlags,
+    stores::{self, STORES_TIMEOUT},
+};
 use crate::{
     cli::{PortFactory, agent::node_config},
     config::{EtcdOwner, Settings},
@@ -18,8 +21,6 @@ use protocol::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long the stores may take to answer.
-const STORES_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the agent may take to notice the gate, and to record the diverged data.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(45);
 const BECAUSE: &str = "chosen with `requorum setup`";
@@ -45,6 +46,7 @@ impl Choice {
         output: OutputFormat,
     ) -> Result<Option<Self>, Problem> {
         let Some(factory) = factory_of.map(|make| make(settings)) else { return Ok(None) };
+        stores::check(flags, settings, &*factory, output).await?;
         let machine = factory.machine(settings);
         let data = machine.data().await;
         if data.log.owner().is_none() {
@@ -74,12 +76,7 @@ impl Choice {
             }
             Err(_) => return Ok(None), // the stores need not exist yet, and the agent compares again
         };
-        let warning = match &settings.owner {
-            EtcdOwner::StaticPod(pod) if flags.keep.is_none() => {
-                pod.authority_warning(&settings.state_dir)
-            }
-            EtcdOwner::StaticPod(_) | EtcdOwner::Systemd(_) | EtcdOwner::Exec => None,
-        };
+        let warning = authority_warning(flags, settings);
         if !has_flag {
             let warning = warning.map(|text| format!(". Warning: {text}")).unwrap_or_default();
             return Err(Problem::new(Code::Refused, "this node's data has diverged from the protected cluster, and nothing was written")
@@ -157,6 +154,15 @@ impl Choice {
             Err(Problem::new(Code::Refused, reply.sentence))
         }
     }
+}
+
+/// What a new certificate authority means for the choice.
+fn authority_warning(flags: &SetupFlags, settings: &Settings) -> Option<String> {
+    let EtcdOwner::StaticPod(pod) = &settings.owner else { return None };
+    let for_rollback = pod.authority_warning(&settings.state_dir)?;
+    let for_keep = "if `kubeadm init` has made a new CA, the kubeconfig or fingerprint that you keep for `kube rebuild` is \
+                    out of date: keep a new one";
+    Some(if flags.keep.is_some() { for_keep.into() } else { for_rollback })
 }
 
 /// `known`: the cluster that this machine remembers.

@@ -87,6 +87,7 @@ impl PodMember {
             "waiting for the kubelet to restart etcd, which takes about a minute",
             self.output,
         );
+        self.installer.hasten_kubelet().await;
         let done = async {
             while !is_done().await? {
                 sleep(Duration::from_millis(500)).await;
@@ -98,7 +99,7 @@ impl PodMember {
         timeout(limit, done).await.unwrap_or(Err(late)).map_err(|why| {
             Problem::new(Code::Failed, format!("the manifest was changed, but {failure}"))
                 .because(why)
-                .next("requorum doctor; journalctl -u kubelet. Then run this command again, and change no other node before it succeeds")
+                .next("requorum doctor; journalctl -u kubelet; systemctl restart kubelet. Then run this command again, and change no other node before it succeeds")
         })
     }
 }

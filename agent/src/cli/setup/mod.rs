@@ -9,6 +9,7 @@ mod flags;
 mod member;
 pub mod pod;
 mod removal;
+pub(super) mod stores;
 
 use super::confirm::{ask, confirm};
 use crate::{

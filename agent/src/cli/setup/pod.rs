@@ -76,6 +76,12 @@ pub async fn run_with(
         return removal::run(&member, flags).await;
     }
     let settings = &member.settings;
+    if let EtcdOwner::StaticPod(pod) = &settings.owner
+        && let Some(why) = pod.kubelet_distrust()
+    {
+        let next = "make the kubeconfigs anew, as in docs/guides/after-kubeadm-reset.md#after-kubeadm-init";
+        return Err(unfit(why).next(next));
+    }
     let choice = Choice::find(flags, settings, factory_of, output).await?;
     add_gate(&member, choice.as_ref(), flags, given).await?;
     if let EtcdOwner::StaticPod(pod) = &settings.owner
@@ -173,10 +179,14 @@ async fn offer_bundle(
     let (mut flags, mut values) = (flags.clone(), config::stored_values()?);
     let is_new = !values.contains_key(super::SNAPSHOTS) && !values.contains_key(BUNDLE_RECIPIENTS);
     if is_new && flags.bundle_recipient.is_empty() && !flags.yes && !flags.dry_run {
-        let question = "to save the control plane's keys too, enter a public key of age (age1...); otherwise press Enter";
-        flags
-            .bundle_recipient
-            .extend(read_line(question, output).await.filter(|it| !it.is_empty()));
+        let mut question = "to save the control plane's keys too, enter a public key of age (age1...); otherwise press Enter";
+        while let Some(key) = read_line(question, output).await.filter(|it| !it.is_empty()) {
+            if key.split(',').all(|it| it.trim().parse::<age::x25519::Recipient>().is_ok()) {
+                flags.bundle_recipient.push(key);
+                break;
+            }
+            question = "that is no public key of age, which `age-keygen -y FILE` prints; enter one, or press Enter";
+        }
     }
     values.extend(
         bundle_setting(&flags)
@@ -227,7 +237,7 @@ fn plan(
         return Err(unfit(why));
     }
     let mut stored = config::stored_values()?;
-    // the package's file has this line, and a later one wins
+    // the package's file has this line, which is replaced
     stored.retain(|name, set| name != "REQUORUM_SERVICE" || set.value != "systemd");
     let mut own = installer.settings();
     own.retain(|(name, _)| !name.starts_with("ETCDCTL_") || !stored.contains_key(name));

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     cli::{agent::lock_state_dir, confirm::confirm},
+    config::stored_values,
     exit::{Code, Problem},
     ports::installer::Sandbox,
     render,
@@ -21,6 +22,13 @@ pub(super) async fn run(member: &PodMember, flags: &SetupFlags) -> Result<(), Pr
         Problem::new(problem.code, "the agent is running, and nothing was removed")
             .next("systemctl disable --now requorum.service")
     })?;
+    if !installer.has_files()
+        && !installer.files.has_gate()
+        && stored_values()?.get("REQUORUM_SERVICE").is_none_or(|it| it.value != "static-pod")
+    {
+        render::message("there is no gate, so nothing was removed", *output);
+        return Ok(());
+    }
     let what = if installer.has_manifest() {
         "the gate, kubeadm's patch and the settings that came from the manifest"
     } else {

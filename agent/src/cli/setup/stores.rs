@@ -1,0 +1,75 @@
+//! Looks at the stores before `setup` changes anything, because a gate on the wrong prefix holds etcd back.
+
+use super::flags::SetupFlags;
+use crate::{
+    cli::{PortFactory, agent::node_config, lock::is_table_missing},
+    config::{OWN_FILE, Settings},
+    driver::Executor,
+    exit::{Code, Problem},
+    ports::etcd::MemberEndpoint,
+    render::{self, OutputFormat},
+};
+use agent_runtime::commands::{
+    lost_cluster::successors,
+    stores::{discover, read_cluster_record},
+};
+use protocol::divergence::has_wrong_prefix;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long the stores may take to answer.
+pub(super) const STORES_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Fails if the prefix is known to be that of another cluster. Stores that can't be read need not exist yet.
+pub(super) async fn check(
+    flags: &SetupFlags,
+    settings: &Settings,
+    factory: &dyn PortFactory,
+    output: OutputFormat,
+) -> Result<(), Problem> {
+    let checked = async {
+        if is_table_missing(&factory.ports(settings).await.ok()?.registry).await {
+            let text = format!(
+                "warning: the lock table {} does not exist; run `requorum create-table` before you start the agent",
+                settings.table
+            );
+            render::notice(&text, output);
+        }
+        // With a choice the operator says that this node's etcd is another cluster.
+        (!flags.rollback && flags.keep.is_none()).then_some(())?;
+        other_cluster(factory, settings).await
+    };
+    let found = timeout(STORES_TIMEOUT, checked).await.ok().flatten();
+    found.map_or(Ok(()), |it| {
+        Err(Problem { sentence: format!("nothing was written: {}", it.sentence), ..it })
+    })
+}
+
+/// Why the prefix is that of another cluster than this node's etcd. `None` also if etcd or a store does not answer, or the prefix has no cluster.
+pub(in crate::cli) async fn other_cluster(
+    factory: &dyn PortFactory,
+    settings: &Settings,
+) -> Option<Problem> {
+    let executor = Executor::new(factory.ports(settings).await.ok()?, node_config(settings));
+    let own = MemberEndpoint::Client(settings.own_seat()?.client_url.clone());
+    let running = executor.ports.etcd.probe(&own).await.status()?.cluster_id;
+    let uid = discover(&executor).await.ok()??;
+    let rebuilt = successors(&executor, &uid).await.unwrap_or_default();
+    let record = read_cluster_record(&executor, uid).await.ok()??;
+    has_wrong_prefix(&record, &settings.name, running, !rebuilt.is_empty()).then_some(())?;
+    let places = Vec::from_iter(rebuilt.iter().map(|it| format!("s3://{}", it.escape_debug())));
+    let (history, other_way) = match places.join(" and in ") {
+        none if none.is_empty() => {
+            (none, "; or, to add this node to the recorded cluster, stop its etcd first")
+        }
+        places => (format!(", and was rebuilt in {places}"), ""),
+    };
+    let (bucket, prefix, recorded) = (&settings.bucket, &settings.prefix, record.cluster_id?);
+    let sentence =
+        format!("s3://{bucket}/{prefix} belongs to another cluster than this node's etcd");
+    let problem = Problem::new(Code::Foreign, sentence)
+        .because(format!("etcd has the id {running}; that cluster has {recorded}{history}"));
+    Some(problem.next(format!(
+        "use the prefix of this node's cluster, with `setup --snapshots` or in {OWN_FILE}{other_way}"
+    )))
+}
