@@ -30,7 +30,7 @@ drill-hosts: build
 
 # Runs the drills on control planes that kubeadm builds. Needs root and micromamba, and takes an hour.
 drill-kubeadm: build
-	for name in kubeadm kubeadm-gate kubeadm-upgrade kubeadm-machines kubeadm-outage kubeadm-sites kubeadm-rebuild; do \
+	for name in kubeadm kubeadm-gate kubeadm-upgrade kubeadm-machines kubeadm-outage kubeadm-sites kubeadm-rebuild kubeadm-reset kubeadm-objects; do \
 		REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts $$name || exit 1; \
 	done
 

@@ -17,7 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A drill on hosts in which a whole site is lost.
+/// A drill on hosts in which a whole site is lost, or what a control plane held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SiteDrill {
@@ -35,6 +35,10 @@ pub enum SiteDrill {
     Kubeadm,
     /// A control plane whose only site is destroyed.
     Rebuild,
+    /// The only node of a control plane is reset.
+    Reset,
+    /// Objects of Kubernetes are deleted and overwritten.
+    Objects,
 }
 
 #[derive(Clone, Copy)]
@@ -57,6 +61,8 @@ impl SiteDrill {
         Self::Shrink,
         Self::Kubeadm,
         Self::Rebuild,
+        Self::Reset,
+        Self::Objects,
     ];
 
     /// Its name on the command line.
@@ -69,6 +75,8 @@ impl SiteDrill {
             Self::Shrink => "sites-shrink",
             Self::Kubeadm => "kubeadm-sites",
             Self::Rebuild => "kubeadm-rebuild",
+            Self::Reset => "kubeadm-reset",
+            Self::Objects => "kubeadm-objects",
         }
     }
 
@@ -88,6 +96,8 @@ impl SiteDrill {
             }
             Self::Kubeadm => "a control plane of two nodes accepts writes after the loss of either",
             Self::Rebuild => "one command rebuilds a destroyed control plane from the bucket",
+            Self::Reset => "after `kubeadm reset` the old cluster comes back, or a new one begins",
+            Self::Objects => "deleted and overwritten objects of Kubernetes come back",
         }
     }
 
@@ -97,6 +107,7 @@ impl SiteDrill {
             Self::Shrink => (3, options.pace),
             Self::Kubeadm => (2, Pace::Production),
             Self::Rebuild => (3, Pace::Production),
+            Self::Reset | Self::Objects => (1, Pace::Production),
             Self::Alternating | Self::Timed | Self::DoubleFaults | Self::Away => {
                 (options.members / 2 * 2, options.pace)
             }
@@ -109,9 +120,10 @@ impl SiteDrill {
                 return Err(Trouble("Porcupine is missing: run .ci/tools-porcupine".into()));
             }
             let (base, authority) = (base(&options.etcd_dir)?, Authority::new()?);
-            let package = matches!(self, Self::Kubeadm | Self::Rebuild)
-                .then(|| package::built(&options.binary))
-                .transpose()?;
+            let package =
+                matches!(self, Self::Kubeadm | Self::Rebuild | Self::Reset | Self::Objects)
+                    .then(|| package::built(&options.binary))
+                    .transpose()?;
             Hosts::start(
                 options,
                 &base,
@@ -129,6 +141,8 @@ impl SiteDrill {
             Self::Shrink => test.shrink_and_grow().await,
             Self::Kubeadm => test.kubeadm_sites().await,
             Self::Rebuild => test.kubeadm_rebuild().await,
+            Self::Reset => test.kubeadm_reset().await,
+            Self::Objects => test.kubeadm_objects().await,
         })
         .await
     }

@@ -1,6 +1,7 @@
 //! The steps of the drills with kubeadm: building a control plane, setting up Requorum as the guide says, and checking
 //! Kubernetes. Hosts are named, because some come and go.
 
+use super::guides::SET_UP;
 use crate::{
     hosts::{kubeadm_host::TOOLS, node::OWN, test_cluster::HostCluster},
     stores::{BUCKET, PREFIX},
@@ -113,6 +114,10 @@ impl HostCluster {
         machine.put("/root/kubeadm.yaml", config, 0o600)
     }
 
+    pub(super) fn put(&self, on: &str, file: &str, text: &str) -> Result<(), Trouble> {
+        self.hosts.named(on)?.machine.put(file, text, 0o600)
+    }
+
     pub(super) fn put_certificates(&self, on: &str, all: &Certificates) -> Result<(), Trouble> {
         let machine = &self.hosts.named(on)?.machine;
         all.iter().try_for_each(|(name, text)| {
@@ -156,11 +161,7 @@ impl HostCluster {
             self.set_up_a_copy().await?;
         }
         for name in &names {
-            self.set_up(name, "first").await?;
-        }
-        self.hosts.create_table().await?;
-        for name in &names {
-            self.start_agent(name).await?;
+            self.follow(name, SET_UP, &[]).await?;
         }
         self.inc = 1;
         self.protected().await?;
@@ -180,19 +181,6 @@ impl HostCluster {
         );
         self.sh(on, &line).await?;
         self.point_to(on, on).await
-    }
-
-    pub(super) async fn set_up(&self, on: &str, prefix: &str) -> Result<(), Trouble> {
-        let line = format!(
-            "requorum setup --snapshots s3://{BUCKET}/{PREFIX}/{prefix} --region eu-central-1 --yes"
-        );
-        self.sh(on, &line).await.map(drop)
-    }
-
-    pub(super) async fn start_agent(&self, on: &str) -> Result<(), Trouble> {
-        // 22: only warnings
-        self.eventually(on, "requorum doctor || test $? = 22").await?;
-        self.sh(on, "systemctl enable --now requorum.service").await.map(drop)
     }
 
     /// Gives the agent of this host another setting.

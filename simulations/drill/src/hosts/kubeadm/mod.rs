@@ -1,16 +1,17 @@
-//! The drills on a control plane that kubeadm has built. They type the commands of `docs/guides/protect-kubeadm.md`,
-//! and the agents have their default timers.
+//! The drills on a control plane that kubeadm has built. They type the commands of the [`guides`], and the agents
+//! have their default timers.
 
 mod control_plane;
+mod guides;
+mod objects;
 mod rebuild;
+mod reset;
 mod setup;
 
 use super::test_cluster::{DWELL, HostCluster};
-use crate::{
-    stores::{BUCKET, PREFIX},
-    trouble::Trouble,
-};
+use crate::trouble::Trouble;
 use control_plane::{Certificates, ETCD_RUNS, GATE_WAITS};
+use guides::{ALL_ARE_GONE, REMOVE_THE_GATE, SET_UP, TWO_ARE_GONE};
 use std::time::{Duration, Instant};
 
 const ALL: [&str; 3] = ["etcd1", "etcd2", "etcd3"];
@@ -185,7 +186,8 @@ impl HostCluster {
         self.holds("etcd starts without the package", on, "kubectl create configmap unpackaged")
             .await?;
         self.hosts.nodes[0].install().await?;
-        self.sh(on, "requorum setup --remove --yes; dpkg -r requorum").await?;
+        self.follow(on, REMOVE_THE_GATE, &[]).await?;
+        self.sh(on, "dpkg -r requorum").await?;
         let is_gone = "test -z \"$(grep -rl requorum /etc/kubernetes/{manifests,patches}; pgrep -x requorum-gate)\"";
         self.holds("nothing of the gate is left", on, is_gone).await?;
         self.scale(3).await
@@ -205,23 +207,14 @@ impl HostCluster {
         self.hosts.lose("etcd3")?;
         let lost = Instant::now();
         self.writer.move_to(&self.hosts.urls()).await?;
-        self.eventually(
-            "etcd1",
-            "requorum restore --without etcd2,etcd3 --because 'the rack is gone' --yes --wait",
-        )
-        .await?;
+        self.follow("etcd1", TWO_ARE_GONE, &[("cp", "etcd")]).await?;
         self.hosts.until("etcd accepts a write", async |_| self.writer.first_after(lost)).await?;
         self.inc += 1;
-        for gone in &ALL[1..] {
-            self.sh("etcd1", &format!("requorum remove {gone} --wait")).await?;
-        }
-        self.eventually("etcd1", "kubectl delete node etcd2 etcd3 --ignore-not-found").await?;
         for name in ["etcd4", "etcd5"] {
             self.hosts.launch(&[name]).await?;
             self.prepare(name, "etcd1", "3.6").await?;
             self.join_with_kubeadm(name, &certificates, "").await?;
-            self.set_up(name, "first").await?;
-            self.start_agent(name).await?;
+            self.follow(name, SET_UP, &[]).await?;
         }
         self.protected().await?;
         self.scale(3).await?;
@@ -236,18 +229,7 @@ impl HostCluster {
         self.writer.move_to(&self.hosts.urls()).await?;
         self.prepare(on, on, "3.6").await?;
         self.put_certificates(on, certificates)?;
-        let phase = |name: &str| format!("kubeadm init phase {name} --config /root/kubeadm.yaml");
-        for name in ["certs all", "kubeconfig all", "control-plane all", "etcd local"] {
-            self.sh(on, &phase(name)).await?;
-        }
-        self.set_up(on, "second").await?;
-        self.sh(on, &phase("kubelet-start")).await?;
-        self.eventually(on, "(requorum doctor || true) | grep 'ok  *tools'").await?;
-        self.sh(on, &format!("requorum restore --new-cluster --from s3://{BUCKET}/{PREFIX}/first"))
-            .await?;
-        self.sh(on, "systemctl enable --now requorum.service").await?;
-        let rest = "kubeadm init --config /root/kubeadm.yaml --skip-phases preflight,certs,kubeconfig,control-plane,etcd,kubelet-start,addon";
-        self.sh(on, rest).await?;
+        self.follow(on, ALL_ARE_GONE, &[]).await?;
         self.eventually(on, "kubectl delete node etcd1 etcd4 etcd5 --ignore-not-found").await?;
         self.inc = 1;
         self.protected().await?;

@@ -3,6 +3,7 @@
 use super::{
     ALL, PATCHES,
     control_plane::{Certificates, TOKEN},
+    guides::{SAVE_BUNDLES, SET_UP, in_language},
 };
 use crate::{
     hosts::test_cluster::HostCluster,
@@ -20,7 +21,7 @@ const FIRST: &str = "{aescbc: {keys: [{name: first, secret: MDEyMzQ1Njc4OWFiY2Rl
 const SECOND: &str = "{aescbc: {keys: [{name: second, secret: ZmVkY2JhOTg3NjU0MzIxMA==}]}}";
 const PLAIN: &str = "{identity: {}}";
 const ENCRYPTION: &str = "/etc/kubernetes/pki/encryption.yaml";
-const IS_SAVED: &str =
+pub(super) const IS_SAVED: &str =
     "(requorum doctor || true) | grep 'ok  *bundle  *the present files are saved'";
 const IS_PROTECTED: &str = "requorum status | grep 'protected  yes'";
 /// Prints the files that a rebuild may change.
@@ -150,6 +151,8 @@ impl HostCluster {
         self.sh(NEW, &line).await?;
         self.holds("of two rebuilds only one begins", NEW, "grep 'was begun in' /root/said")
             .await?;
+        let advice = "requorum status >/run/status; grep 'kube rebuild' /run/status; test -z \"$(grep bootstrap /run/status)\"";
+        self.holds("`status` says to repeat the rebuild", NEW, advice).await?;
         for damage in [format!("mv {manifest} /root"), format!("touch {manifest}")] {
             self.sh(NEW, &damage).await?;
             self.refuses(NEW, rebuild, "is missing or empty").await;
@@ -181,21 +184,16 @@ impl HostCluster {
              AWS_REGION=eu-central-1 requorum kube deleted -o json --snapshots s3://{BUCKET}/{PREFIX}/second"
         );
         self.refuses(on, &list, "to download a snapshot").await;
-        let patch = format!(
-            r#"[{{"op": "add", "path": "/spec/containers/0/command/-", "value": "--encryption-provider-config={ENCRYPTION}"}}]"#
-        );
-        self.put(on, "/etc/kubernetes/patches/kube-apiserver+json.json", &patch)?;
+        let patch = in_language("json").next().unwrap_or_default();
+        self.put(on, "/etc/kubernetes/patches/kube-apiserver+json.json", patch)?;
         self.join_with_kubeadm(on, certificates, PATCHES).await?;
-        self.set_up(on, "second").await?;
-        self.sh(on, &format!("requorum setup --bundle-recipient {} --yes", identity.to_public()))
-            .await?;
-        self.start_agent(on).await?;
+        let [old, new] = ["first", "second"].map(|it| format!("s3://{BUCKET}/{PREFIX}/{it}"));
+        let with_old = format!("requorum setup --snapshots {old} --region eu-central-1 --yes");
+        self.refuses(on, &with_old, &format!("was rebuilt in {new}")).await;
+        self.follow(on, SET_UP, &[("s3://BUCKET/PREFIX", &new)]).await?;
+        self.follow(on, SAVE_BUNDLES, &[("age1...", &identity.to_public().to_string())]).await?;
         let works = format!("kubectl get secret db; {IS_PROTECTED}; {IS_SAVED}");
         self.holds("a second node joins, and is protected", on, &works).await
-    }
-
-    fn put(&self, on: &str, file: &str, text: &str) -> Result<(), Trouble> {
-        self.hosts.named(on)?.machine.put(file, text, 0o600)
     }
 
     async fn turn_bundles_on(&mut self, identity: &Identity) -> Result<(), Trouble> {

@@ -1,5 +1,6 @@
 //! The steps that show that `requorum setup` does no harm to a control plane of one host.
 
+use super::guides::in_language;
 use crate::{
     hosts::{node::OWN, test_cluster::HostCluster},
     stores::{BUCKET, PREFIX},
@@ -12,7 +13,6 @@ const MANIFEST: &str = "/etc/kubernetes/manifests/etcd.yaml";
 const COPY: &str = "/root/copy/manifests/etcd.yaml";
 /// Prints a digest of all that `setup` may write for it.
 const DIGEST: &str = "(find /etc/requorum /etc/systemd/system /var/lib/requorum /root/copy -type f || true) | sort | xargs -d '\\n' sha256sum | sha256sum";
-const GUIDE: &str = include_str!("../../../../../docs/guides/protect-kubeadm.md");
 
 impl HostCluster {
     /// Sets up a pod that does not run, and removes the gate again. No step waits for the kubelet.
@@ -46,9 +46,15 @@ impl HostCluster {
         .await?;
         self.sh(ON, &format!("{setup}; {is_open}; grep 'serializable=false&requorum' {COPY}"))
             .await?;
+        self.sh(ON, &format!("test $(grep -c ^REQUORUM_SERVICE {OWN}) = 1")).await?;
         self.refuses(ON, "requorum setup --remove --yes", "may found an empty cluster").await;
         self.sh(ON, "requorum setup --remove --force --yes | grep risk:").await?;
         self.sh(ON, &format!("cmp {COPY} /root/copy/etcd.yaml; grep ETCD_NAME {OWN}; ! {is_open}"))
+            .await?;
+        let again = format!(
+            "requorum setup --manifest {COPY} --snapshots s3://{BUCKET}/{PREFIX}/copy --remove --yes"
+        );
+        self.sh(ON, &format!("grep SERVICE=systemd {OWN}; {again} | grep 'nothing was removed'"))
             .await?;
         self.sh(
             ON,
@@ -105,7 +111,7 @@ impl HostCluster {
     /// Upgrades with the guide's configuration, beside a patch of the user.
     pub(super) async fn upgrade_with_config(&mut self, upgrade: &str) -> Result<(), Trouble> {
         let machine = &self.hosts.named(ON)?.machine;
-        let config = GUIDE.split("```").find_map(|block| block.strip_prefix("yaml\n"));
+        let config = in_language("yaml").next();
         machine.put("/root/upgrade.yaml", config.unwrap_or_default(), 0o600)?;
         let patch = "- {op: add, path: /spec/containers/0/command/1, value: --max-txn-ops=256}";
         machine.put("/etc/kubernetes/patches/etcd0+json.yaml", patch, 0o600)?;
