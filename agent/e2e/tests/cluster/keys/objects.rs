@@ -260,6 +260,13 @@ async fn no_volume_follows_a_claim_that_is_or_may_be_deleted_again() {
     assert!(said.contains("wrote 2 objects") && said.contains("kube-controller-manager"), "{said}");
     let said = ok(host, undelete).await;
     assert!(said.contains("wrote 1 object") && said.contains("keys log --key"), "{said}");
+
+    // With its old UID back, the top of the chain would no longer own the rest.
+    let other = json!({ "kind": "ConfigMap", "metadata": { "uid": "other" } }).to_string();
+    etcd.put("/registry/configmaps/shop/top", other, None).await.expect("written");
+    let revert =
+        "keys restore --key /registry/configmaps/shop/top --overwrite --revision 6 --dry-run";
+    assert_eq!(json(host, revert).await["skipped"], json!({ "storage-at-risk": 1 }));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -55,6 +55,7 @@ impl KeyRestorePlan {
         }
         let writes = for_kubernetes(writes, &past, &present, &mut document).await?;
         let writes = volumes::keep_bound_claims(writes, &past, &present, &mut document).await?;
+        let writes = volumes::keep_owners(writes, &past, &present, &mut document).await?;
         let writes = volumes::require_claims(writes, &past, &present, &mut document).await?;
         if writes.is_empty() {
             check_empty_plan(&past, &sources.keys, &document).await?;

@@ -3,6 +3,7 @@
 
 use super::{
     kube::{object::Object, storage::Storage},
+    kubernetes::{is_object, namespace},
     past::{Past, Sources},
     writer::{Planned, Writer, stopped},
 };
@@ -145,6 +146,40 @@ pub(super) async fn keep_bound_claims(
     }
     plan.retain(|(it, _)| !kept.contains(&it.key));
     Ok(plan)
+}
+
+/// Leaves out each object that would overwrite another one beside an owned claim. The garbage collector deletes what the
+/// present one owns, and any chain of owners may end in that claim.
+pub(super) async fn keep_owners(
+    plan: Vec<Planned>,
+    past: &Past,
+    present: &Past,
+    document: &mut RestoredKeysDocument,
+) -> Result<Vec<Planned>, Problem> {
+    let may_own =
+        |it: &Planned| it.1 != 0 && is_object(&it.0.key) && !is_in(CLAIMS, it) && !is_volume(it);
+    if !plan.iter().any(may_own) {
+        return Ok(plan);
+    }
+    let claims = objects(present, &default_storage(), CLAIMS).await?;
+    let owned = claims.iter().filter(|(_, it)| !it.owners.is_empty());
+    let (at_risk, mut kept) =
+        (BTreeSet::from_iter(owned.filter_map(|(key, _)| namespace(key))), Vec::new());
+    for it in plan {
+        let is_near = namespace(&it.0.key).map_or(!at_risk.is_empty(), |it| at_risk.contains(it));
+        if may_own(&it)
+            && is_near
+            && let Some(now) = present.list(&KeySelection::only(&it.0.key)).await?.pop()
+            && Object::parse(&present.value(&now).await?).uid
+                != Object::parse(&past.value(&it.0).await?).uid
+        {
+            let why = "the claims that the present object owns, which has another UID; choose a revision after its creation";
+            skip(&it.0.key, why, document);
+        } else {
+            kept.push(it);
+        }
+    }
+    Ok(kept)
 }
 
 /// Puts the volumes last, without those whose storage depends on a claim that neither exists nor is planned.

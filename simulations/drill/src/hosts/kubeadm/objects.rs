@@ -19,8 +19,8 @@ impl HostCluster {
         self.sh(ON, create).await?;
         let are_back = format!("test \"$({UIDS})\" = '{}'", self.quietly(ON, UIDS).await?);
         for (deletion, block) in [
-            ("-n shop deploy/web secret/db --cascade foreground", UNDELETE_OBJECTS),
-            ("-n shop deploy,secret -l app=web --cascade foreground", UNDELETE_BY_LABEL),
+            ("-n shop deploy/web secret/db --cascade=foreground", UNDELETE_OBJECTS),
+            ("-n shop deploy,secret -l app=web --cascade=foreground", UNDELETE_BY_LABEL),
             ("namespace shop", UNDELETE_A_NAMESPACE),
         ] {
             self.sh(ON, &format!("kubectl delete {deletion}")).await?;

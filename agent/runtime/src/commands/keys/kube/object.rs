@@ -392,6 +392,11 @@ impl Object {
         (&self.uid, self.hash) == (&other.uid, other.hash)
     }
 
+    /// Whether its spec is known to have changed. The beginning of a deletion counts as a generation too.
+    pub(super) fn is_edited_since(&self, earlier: &Self) -> bool {
+        self.generation > earlier.generation + i64::from(self.is_being_deleted)
+    }
+
     /// The uid of the claim without which Kubernetes deletes this volume's storage.
     pub(crate) fn reclaimed_with(&self) -> Option<&str> {
         let Spec::Volume { is_reclaimed: true, claim_uid } = self.spec.as_deref()? else {

@@ -228,7 +228,7 @@ impl UndeletePlan {
                 && !family.contains(&last)
                 && found.all[last].object.uid == object.uid
                 // The garbage collector may have deleted an owned one. Any other was probably unwanted.
-                && (object.owners.is_empty() || found.all[last].object.generation != object.generation)
+                && (object.owners.is_empty() || found.all[last].object.is_edited_since(&object))
             {
                 let why =
                     "it was deleted again after it had come back; to bring it back, name it too";
