@@ -15,7 +15,12 @@ use aws_sdk_s3::types::{
 use etcd_client::{AlarmAction, AlarmType, Client as Etcd};
 use front::{Front, Message};
 use serde_json::{Value, json};
-use sim_drill::{cluster::free_ips, host::Host, stores::Client, trouble::until};
+use sim_drill::{
+    cluster::{Cluster, free_ips},
+    host::Host,
+    stores::Client,
+    trouble::until,
+};
 use std::{
     collections::BTreeMap,
     fs,
@@ -80,6 +85,7 @@ async fn doctor_reports_each_fault() {
 
     cluster.hosts[0].kill_agent();
     let before = (files(&cluster.hosts[0].data_dir()), files(&cluster.hosts[0].state_dir()));
+    let of_killed_agent = cluster.stores.objects.uploads("requorum");
     let (code, findings) = run_doctor(&cluster.hosts[0]).await;
     assert_eq!(
         (code, not_ok(&findings)),
@@ -88,7 +94,16 @@ async fn doctor_reports_each_fault() {
     );
     let after = (files(&cluster.hosts[0].data_dir()), files(&cluster.hosts[0].state_dir()));
     assert_eq!(before, after, "doctor changed files of this machine");
-    assert_eq!(cluster.stores.objects.uploads("requorum"), Vec::<String>::new());
+    // The other agents begin and end uploads of their own.
+    let have_ended = async |it: &Cluster| {
+        it.stores
+            .objects
+            .uploads("requorum")
+            .iter()
+            .all(|key| of_killed_agent.contains(key))
+            .then_some(())
+    };
+    cluster.until("doctor has left no upload", have_ended).await.expect("in time");
 
     let empty = tempfile::tempdir().expect("a directory that etcd does not use");
     let empty = empty.path().to_str().expect("a plain path");

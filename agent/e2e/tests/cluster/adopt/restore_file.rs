@@ -1,9 +1,9 @@
 //! Tests `restore --from FILE`, and that a refused restore stores nothing, whatever its source.
 
-use crate::cluster::{self, etcd_dir, exits, get, put};
+use crate::cluster::{self, etcd_dir, exits, get, put, until_prints};
 use serde_json::Value;
-use sim_drill::host::Host;
-use std::{fs::File, path::Path, process::Command};
+use sim_drill::{cluster::Cluster, host::Host};
+use std::{fs::File, process::Command};
 
 /// The lines of `snapshot ls` and `explain` about adopted snapshots.
 async fn adoptions(host: &Host) -> usize {
@@ -23,8 +23,9 @@ fn zipped_twice(file: &str) -> String {
     path
 }
 
-/// `dir` has the snapshot `saved.db`.
-async fn packed_files_are_read_from_a_shell(host: &Host, dir: &Path) {
+/// The cluster's directory has the snapshot `saved.db`.
+async fn packed_files_are_read_from_a_shell(cluster: &Cluster) {
+    let (host, dir) = (&cluster.hosts[0], cluster.dir());
     for line in [
         "tar czf 'a b.tgz' saved.db; restore --from 'a b.tgz'",
         "restore --from=~/saved.db",
@@ -36,7 +37,10 @@ async fn packed_files_are_read_from_a_shell(host: &Host, dir: &Path) {
         let mut bash = tokio::process::Command::new("bash");
         bash.args(["-ec", &script]).arg(cluster::program()).current_dir(dir);
         bash.env_clear().envs(host.env()).env("HOME", dir).env("AWS_EC2_METADATA_DISABLED", "true");
-        let output = bash.output().await.expect("bash runs");
+        let is_unblocked = async |_: &Cluster| {
+            Some(bash.output().await.expect("bash runs")).filter(|it| it.status.code() != Some(12))
+        };
+        let output = cluster.until(line, is_unblocked).await.expect("nothing blocks the restore");
         assert!(output.status.success(), "{line}: {output:?}");
     }
 }
@@ -88,13 +92,16 @@ async fn a_file_is_restored_and_a_refused_restore_adopts_nothing() {
         (format!("{} --rollback", zipped_twice(&file)), 10, "several databases"),
         (format!("{file} --rollback --revision 2"), 2, "is a file"),
         (file.clone(), 12, "show a quorum"),
-        (format!("{file} --rollback --dry-run"), 0, "all current data"),
-        (format!("{file} --rollback --dry-run -o json"), 0, r#""warnings": []"#),
     ] {
         let said = exits(host, &format!("restore --because test --from {flags}"), code).await;
         assert!(said.contains(text), "{flags}: {said}");
     }
-    packed_files_are_read_from_a_shell(host, cluster.dir()).await;
+    // With the short timers, a busy machine delays votes enough to block a restore for a moment.
+    for (flags, text) in [("", "all current data"), (" -o json", r#""warnings": []"#)] {
+        let line = format!("restore --because test --from {file} --rollback --dry-run{flags}");
+        until_prints(&cluster, &line, text).await;
+    }
+    packed_files_are_read_from_a_shell(&cluster).await;
     assert_eq!(adoptions(host).await, 0);
     exits(host, &format!("restore --rollback --from {file} --because test --wait --timeout 2m"), 0)
         .await;

@@ -178,3 +178,16 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
     exits(first, restore, 17).await;
     assert_eq!(get(&cluster.hosts[2]).await, "theirs, later");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_fails_on_a_new_node_with_the_prefix_of_another_cluster() {
+    let mut cluster = cluster::cluster().await;
+    found_another_cluster(&mut cluster, 2).await;
+    let state = tempfile::tempdir().expect("a directory");
+    let new = &mut cluster.hosts[2];
+    new.set("ETCD_NAME", "new");
+    new.set("ETCD_INITIAL_CLUSTER", &format!("new={}", new.peer_url));
+    new.set("REQUORUM_STATE_DIR", state.path().to_str().expect("a plain path"));
+    let said = exits(new, "doctor", 24).await;
+    assert!(says(&said, "belongs to another cluster than this node's etcd"), "{said}");
+}
