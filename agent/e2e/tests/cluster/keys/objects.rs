@@ -302,6 +302,16 @@ async fn flags_select_one_key_or_many_deletions() {
             expected
         );
     }
+    let (pod, claim) = ("pods/shop/db-0", "persistentvolumeclaims/shop/data");
+    put(&mut etcd, pod, json!({ "ownerReferences": [{ "uid": "db", "controller": true }] })).await;
+    put(&mut etcd, claim, json!({ "ownerReferences": [{ "uid": pod, "kind": "Pod" }] })).await;
+    for key in [pod, claim] {
+        delete(&mut etcd, key).await;
+    }
+    assert!(names(&json(host, "kube deleted").await["deletions"]).contains(&"db-0"));
+    assert!(
+        exits(host, "kube undelete pvc/data -n shop --dry-run", 12).await.contains("scale-down")
+    );
     for (flags, code) in
         [("-l app=none", 10), ("-l app -n other", 10), ("-l app cm/conf", 2), ("-l =", 2)]
     {

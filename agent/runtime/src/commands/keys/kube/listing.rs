@@ -48,7 +48,10 @@ impl Sources<'_, '_> {
             }
         }
         let count = families.len();
-        families.retain(|root, _| all || !found.all[*root].object.is_managed);
+        // A StatefulSet that is scaled down deletes a claim by making its pod the owner.
+        let has_claim =
+            |it: &[ObjectDocument]| it.iter().any(|it| it.kind == "persistentvolumeclaim");
+        families.retain(|root, it| all || !found.all[*root].object.is_managed || has_claim(it));
         let mut listing = DeletedDocument {
             schema: "requorum.kube-deleted/1",
             hidden: count - families.len(),

@@ -99,7 +99,8 @@ pub(super) fn rescues(present: &Objects) -> impl Iterator<Item = String> {
         let patch = r#"{"spec":{"persistentVolumeReclaimPolicy":"Retain"}}"#;
         Some(format!(
             "{label} is terminating, and loses its data once no pod uses it; to keep that, first run \
-             `kubectl patch pv {volume} -p '{patch}'`"
+             `kubectl patch pv {volume} -p '{patch}'`. Before you scale a StatefulSet down, do the same for its \
+             other volumes, because it may delete their claims"
         ))
     })
 }
@@ -149,7 +150,7 @@ fn by_itself(key: &str, candidate: &Candidate, present: &Objects) -> Option<Why>
         ),
         Some(_) if Path::of(key).folder == CLAIMS => (
             "recreated",
-            "a new claim has its name; to get the old one back, delete that first, which can erase its volume",
+            "a new claim has its name; to get the old one back, scale its workload to 0 and delete that claim. Both can erase volumes: see docs/guides/undelete-kubernetes-objects.md",
         ),
         Some(_) => {
             ("recreated", "a new object has its name; to get the old one back, delete that first")
@@ -202,12 +203,16 @@ impl<'a> Outcome<'a> {
             object.owners.first().filter(|_| !object.owners.iter().any(exists))
         {
             let (kind, name) = (owner.kind.to_lowercase(), &owner.name);
-            (
-                "needs-another",
-                format!(
-                    "it would be deleted again without its owner, the former {kind}/{name}; undelete that, or read the value with `requorum keys get`"
-                ),
-            )
+            let way = match kind == "pod" && Path::of(key).folder == CLAIMS {
+                true => {
+                    "if a scale-down deleted it, use `requorum keys restore` with --key and a revision from before that"
+                }
+                false => "undelete that, or read the value with `requorum keys get`",
+            };
+            let text = format!(
+                "it would be deleted again without its owner, the former {kind}/{name}; {way}"
+            );
+            ("needs-another", text)
         } else if object.reclaimed_with().is_some_and(|claim| !self.owners.contains(claim)) {
             ("needs-another", "Kubernetes would delete its storage, because its claim is missing; name its claim too".into())
         } else if self.lacks_version(key, object) {
