@@ -9,7 +9,7 @@ use crate::{
     config::StaticPod,
     exit::{Code, Problem},
     render::{self, OutputFormat},
-    report::{advice::ActionDocument, overview::OverviewDocument},
+    report::overview::OverviewDocument,
 };
 use agent_runtime::commands::rebuild::ControlPlane;
 use async_trait::async_trait;
@@ -55,15 +55,9 @@ impl Begun {
             true => ["kube".into(), "rebuild".into()].into_iter().chain(flags).collect(),
             false => self.arguments,
         };
-        let action = ActionDocument {
-            code: ReasonCode::NotFounded.name().into(),
-            text: "a rebuild on this machine is not complete; unless it still runs, repeat it"
-                .into(),
-            node: Some("this node".into()),
-            argv: ["requorum".into()].into_iter().chain(arguments).collect(),
-            precondition: None,
-        };
-        (overview.asked, overview.actions) = (vec![action.sentence()], vec![action]);
+        let text = "a rebuild on this machine is not complete; unless it still runs, repeat it";
+        let argv = ["requorum".into()].into_iter().chain(arguments).collect();
+        overview.ask_only(ReasonCode::NotFounded, text.into(), argv);
     }
 }
 

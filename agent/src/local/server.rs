@@ -99,14 +99,15 @@ impl StatusSource {
         let rehearsed = super::rehearsed::read(&self.state_dir);
         let checks = self.executor.as_ref().and_then(Executor::checks);
         let rules = self.executor.as_ref().map(Executor::rules).unwrap_or_default();
-        Some(FullStatus::new(
-            StatusDocument { rehearsed, ..documents::status(&view) },
-            StatusDetails {
-                checks,
-                rules,
-                bundle: self.executor.as_ref().and_then(Executor::bundle),
-            },
-        ))
+        let bundle = self.executor.as_ref().and_then(Executor::bundle);
+        let mut status = StatusDocument { rehearsed, ..documents::status(&view) };
+        if let Some((text, overview)) =
+            bundle.as_ref().and_then(|it| it.conflict()).zip(status.overview.as_mut())
+        {
+            let argv = ["systemctl", "disable", "--now", "requorum"].map(Into::into).into();
+            overview.ask_only(ReasonCode::SettingsConflict, text, argv);
+        }
+        Some(FullStatus::new(status, StatusDetails { checks, rules, bundle }))
     }
 }
 

@@ -146,7 +146,7 @@ fn facts(status: &StatusDocument, overview: &OverviewDocument, details: &StatusD
     facts.extend(checks.map(|it| ("tested", it.tested_sentence(overview.now))));
     facts.extend(decided(overview));
     facts.extend(snapshots(status, overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));
-    facts.extend(details.bundle.iter().flat_map(|it| bundle(it, overview.now)));
+    facts.extend(details.bundle.iter().map(|it| ("bundle", bundle(it, overview.now))));
     facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
     let old = overview.members.iter().filter_map(|member| old_data(member, overview.now));
     facts.extend(old.map(|text| ("old data", text)));
@@ -159,20 +159,12 @@ fn facts(status: &StatusDocument, overview: &OverviewDocument, details: &StatusD
     facts
 }
 
-fn bundle(state: &BundleDocument, now: u64) -> Lines {
-    let rebuilt = state.rebuilt_in.iter().map(|place| {
-        let text = format!(
-            "a rebuild of this cluster was begun in {place}. Unless that was abandoned, there are two clusters: keep \
-             clients and workers away from this one"
-        );
-        ("warning", text)
-    });
-    let text = match state.saved {
+fn bundle(state: &BundleDocument, now: u64) -> String {
+    match state.saved {
         _ if !state.on => "off: this node does not save the control plane's keys".into(),
         Some(time) => format!("this node's present keys were saved {}", ago(time, now)),
         None => "this node's present keys are not known to be saved".into(),
-    };
-    rebuilt.chain([("bundle", text)]).collect()
+    }
 }
 
 fn what_to_do(overview: &OverviewDocument, extent: Extent) -> String {

@@ -51,7 +51,8 @@ impl Executor {
             true => self.ports.machine.stopped_data().await,
             false => self.ports.machine.data().await,
         };
-        let conflict = self.ports.service.conflict().await;
+        let rebuilt = self.reports.lock().bundle.as_ref().and_then(|it| it.conflict());
+        let conflict = rebuilt.or(self.ports.service.conflict().await);
         let etcd_error = match process {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,

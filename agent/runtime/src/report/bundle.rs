@@ -14,3 +14,14 @@ pub struct BundleDocument {
     /// Where `kube rebuild` has begun to rebuild this cluster, each as `s3://BUCKET/PREFIX`.
     pub rebuilt_in: Vec<String>,
 }
+
+impl BundleDocument {
+    /// Why no restore may use this node: it would make a second cluster with the same keys.
+    pub fn conflict(&self) -> Option<String> {
+        let places = Some(self.rebuilt_in.join(" and in ")).filter(|it| !it.is_empty())?;
+        Some(format!(
+            "a rebuild of this cluster was begun in {places}. Keep clients and workers away from this one, and see \
+             docs/guides/rebuild-a-control-plane.md#an-old-machine-comes-back"
+        ))
+    }
+}

@@ -13,6 +13,13 @@ use protocol::{
 };
 
 impl OverviewDocument {
+    /// Replaces all advice by one command on this node, for a state in which the others would do harm.
+    pub fn ask_only(&mut self, code: ReasonCode, text: String, argv: Vec<String>) {
+        let (code, node) = (code.name().into(), Some("this node".into()));
+        let action = ActionDocument { code, text, node, argv, precondition: None };
+        (self.asked, self.actions) = (vec![action.sentence()], vec![action]);
+    }
+
     pub(crate) fn with_probes(mut self, found: &ProbeFindings) -> Self {
         self.withdraw_disproved_actions(found);
         for member in &mut self.members {

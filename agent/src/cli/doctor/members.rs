@@ -13,7 +13,7 @@ use protocol::{cluster::Seat, registry::ClusterRecord};
 
 /// `None` if there is no cluster yet, or if it can't be read, which other checks report.
 pub(super) async fn recorded(context: &Context<'_>, settings: &Settings) -> Option<Finding> {
-    if let Some(problem) = other_cluster(context.factory, settings).await {
+    if let Some(problem) = other_cluster(context.factory, settings, false).await {
         return Some(Finding::of("record", CheckOutcome::Failure, problem));
     }
     let state = context.factory.machine(settings).memory().await.ok()?;

@@ -35,9 +35,7 @@ pub(super) async fn check(
             );
             render::notice(&text, output);
         }
-        // With a choice the operator says that this node's etcd is another cluster.
-        (!flags.rollback && flags.keep.is_none()).then_some(())?;
-        other_cluster(factory, settings).await
+        other_cluster(factory, settings, flags.rollback || flags.keep.is_some()).await
     };
     let found = timeout(STORES_TIMEOUT, checked).await.ok().flatten();
     found.map_or(Ok(()), |it| {
@@ -45,10 +43,12 @@ pub(super) async fn check(
     })
 }
 
-/// Why the prefix is that of another cluster than this node's etcd. `None` also if etcd or a store does not answer, or the prefix has no cluster.
+/// Why the prefix, or what this machine remembers, is that of another cluster than this node's etcd. `None` also if etcd or
+/// a store does not answer, or the prefix has no cluster. `has_choice`: the operator says that etcd was rebuilt here.
 pub(in crate::cli) async fn other_cluster(
     factory: &dyn PortFactory,
     settings: &Settings,
+    has_choice: bool,
 ) -> Option<Problem> {
     let executor = Executor::new(factory.ports(settings).await.ok()?, node_config(settings));
     let own = MemberEndpoint::Client(settings.own_seat()?.client_url.clone());
@@ -56,20 +56,37 @@ pub(in crate::cli) async fn other_cluster(
     let uid = discover(&executor).await.ok()??;
     let rebuilt = successors(&executor, &uid).await.unwrap_or_default();
     let record = read_cluster_record(&executor, uid).await.ok()??;
-    has_wrong_prefix(&record, &settings.name, running, !rebuilt.is_empty()).then_some(())?;
+    let (bucket, prefix, recorded) = (&settings.bucket, &settings.prefix, record.cluster_id?);
+    if running == recorded {
+        let known = executor.known_cluster().await.filter(|it| *it != record.uid)?;
+        let (dir, text) = (
+            settings.state_dir.display(),
+            "this machine remembers another cluster than its etcd's",
+        );
+        return Some(
+            Problem::new(Code::Foreign, text)
+                .because(format!("{dir} belongs to the cluster {known}"))
+                .next(format!("stop the agent, move {dir} away, and run `requorum setup`")),
+        );
+    }
+    let is_wrong = has_wrong_prefix(&record, &settings.name, running, !rebuilt.is_empty());
     let places = Vec::from_iter(rebuilt.iter().map(|it| format!("s3://{}", it.escape_debug())));
     let (history, other_way) = match places.join(" and in ") {
+        _ if !is_wrong => return None,
+        none if none.is_empty() && has_choice => return None,
         none if none.is_empty() => {
-            (none, "; or, to add this node to the recorded cluster, stop its etcd first")
+            (none, "or, to add this node to the recorded cluster, stop its etcd first")
         }
-        places => (format!(", and was rebuilt in {places}"), ""),
+        places => (
+            format!(", and was rebuilt in {places}"),
+            "for a machine of the old cluster, or an abandoned rebuild, see docs/guides/rebuild-a-control-plane.md#an-old-machine-comes-back",
+        ),
     };
-    let (bucket, prefix, recorded) = (&settings.bucket, &settings.prefix, record.cluster_id?);
     let sentence =
         format!("s3://{bucket}/{prefix} belongs to another cluster than this node's etcd");
     let problem = Problem::new(Code::Foreign, sentence)
         .because(format!("etcd has the id {running}; that cluster has {recorded}{history}"));
     Some(problem.next(format!(
-        "use the prefix of this node's cluster, with `setup --snapshots` or in {OWN_FILE}{other_way}"
+        "use the prefix of this node's cluster, with `setup --snapshots` or in {OWN_FILE}; {other_way}"
     )))
 }

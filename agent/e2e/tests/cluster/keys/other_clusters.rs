@@ -180,7 +180,7 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn doctor_fails_on_a_new_node_with_the_prefix_of_another_cluster() {
+async fn doctor_fails_with_the_prefix_or_the_state_of_another_cluster() {
     let mut cluster = cluster::cluster().await;
     found_another_cluster(&mut cluster, 2).await;
     let state = tempfile::tempdir().expect("a directory");
@@ -190,4 +190,10 @@ async fn doctor_fails_on_a_new_node_with_the_prefix_of_another_cluster() {
     new.set("REQUORUM_STATE_DIR", state.path().to_str().expect("a plain path"));
     let said = exits(new, "doctor", 24).await;
     assert!(says(&said, "belongs to another cluster than this node's etcd"), "{said}");
+
+    let other = cluster::cluster().await;
+    let reused = &mut cluster.hosts[0];
+    reused.set("REQUORUM_STATE_DIR", other.hosts[0].state_dir().to_str().expect("a plain path"));
+    let said = exits(reused, "doctor", 24).await;
+    assert!(says(&said, "this machine remembers another cluster"), "{said}");
 }

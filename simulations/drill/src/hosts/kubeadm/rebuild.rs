@@ -189,7 +189,9 @@ impl HostCluster {
         self.join_with_kubeadm(on, certificates, PATCHES).await?;
         let [old, new] = ["first", "second"].map(|it| format!("s3://{BUCKET}/{PREFIX}/{it}"));
         let with_old = format!("requorum setup --snapshots {old} --region eu-central-1 --yes");
-        self.refuses(on, &with_old, &format!("was rebuilt in {new}")).await;
+        for flag in ["", "--rollback"] {
+            self.refuses(on, &format!("{with_old} {flag}"), &format!("was rebuilt in {new}")).await;
+        }
         self.follow(on, SET_UP, &[("s3://BUCKET/PREFIX", &new)]).await?;
         self.follow(on, SAVE_BUNDLES, &[("age1...", &identity.to_public().to_string())]).await?;
         let works = format!("kubectl get secret db; {IS_PROTECTED}; {IS_SAVED}");
