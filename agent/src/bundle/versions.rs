@@ -89,6 +89,8 @@ pub(crate) struct Versions {
     /// At least one, the newest first.
     pub(crate) all: Vec<Version>,
     pub(crate) warnings: Vec<String>,
+    /// An older one is signed by another authority.
+    has_older_authority: bool,
 }
 
 const fn explain(why: Option<Rejection>) -> (Code, &'static str, &'static str) {
@@ -131,6 +133,7 @@ impl Versions {
         let mut objects = stream::iter(names.into_iter().rev()).map(read).buffered(READS_AT_ONCE);
         let (identities, mut all, mut newer) =
             (identities(&credentials.identity), Vec::new(), None);
+        let mut has_older_authority = false;
         while let Some((saved, name, object)) = objects.next().await {
             let encrypted = match object {
                 Ok(Some(object)) => object.bytes,
@@ -140,6 +143,7 @@ impl Versions {
             match Bundle::open(&encrypted, (&catalog.uid, &name), &identities, &credentials.trusted)
             {
                 Ok(bundle) => all.push(Version { name, saved, bundle }),
+                Err(Rejection::OtherSigner) if !all.is_empty() => has_older_authority = true,
                 Err(why) => newer = newer.max(all.is_empty().then_some(why)),
             }
         }
@@ -154,6 +158,7 @@ impl Versions {
         }
         Ok(Self {
             all,
+            has_older_authority,
             warnings: newer
                 .iter()
                 .map(|_| format!("a newer bundle is ignored, because {why}"))
@@ -197,6 +202,27 @@ impl Versions {
             Problem::new(Code::NoSnapshot, "there is no such bundle")
                 .next(format!("name one of these: {}", names.join(", ")))
         })
+    }
+
+    /// Warnings that other bundles have other keys than this one.
+    pub(crate) fn other_keys(&self, chosen: &Version) -> Vec<String> {
+        let differs = |it: &&Version| {
+            it.bundle.differences(&chosen.bundle).iter().any(|it| it.ends_with("sa.pub"))
+        };
+        let tokens = self.all.iter().find(differs).map(|it| {
+            format!(
+                "the bundle of {} has another key for tokens; --bundle {} uses that",
+                moment(it.saved),
+                it.name
+            )
+        });
+        let older = "older bundles are signed by another certificate authority; for those, pass a kubeconfig of their time";
+        self.warnings
+            .iter()
+            .cloned()
+            .chain(tokens)
+            .chain(self.has_older_authority.then(|| older.into()))
+            .collect()
     }
 
     /// The bundle whose keys read the snapshot's objects: the last one before it if possible, or else the first after.

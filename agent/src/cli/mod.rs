@@ -127,10 +127,12 @@ impl AddedFlags {
 
     /// The `--region` of the verb of a feature.
     pub fn region(&self) -> Option<String> {
-        let Some(FeatureVerb::Kube(kube::KubeVerb::Rebuild(flags))) = self.verb() else {
-            return None;
-        };
-        flags.region
+        let Some(FeatureVerb::Kube(verb)) = self.verb() else { return None };
+        match verb {
+            kube::KubeVerb::Rebuild(flags) => flags.region,
+            kube::KubeVerb::Extract(flags) => flags.region,
+            kube::KubeVerb::Deleted(_) | kube::KubeVerb::Undelete(_) => None,
+        }
     }
 }
 

@@ -183,7 +183,11 @@ impl Service for Pod {
                 tracing::debug!(why, "can't determine whether etcd is running");
                 Process::Unknown
             }
-            seen @ (MemberProcess::Running(..) | MemberProcess::Stopped) => seen.process(),
+            seen @ MemberProcess::Running(..) => {
+                self.0.follow_rotated_keys();
+                seen.process()
+            }
+            seen @ MemberProcess::Stopped => seen.process(),
         }
     }
 
@@ -291,6 +295,16 @@ impl Inner {
         }
     }
 
+    /// The gate admits only the protected cluster, so the keys beside its etcd are that cluster's.
+    fn follow_rotated_keys(&self) {
+        if self.files.has_gate()
+            && self.has_member()
+            && let Err(why) = self.pod.record_authority(&self.files.state_dir)
+        {
+            tracing::debug!(%why, "can't record the digests of kubeadm's keys");
+        }
+    }
+
     fn has_member(&self) -> bool {
         self.config.data_dir.join("member").exists()
     }
@@ -349,7 +363,12 @@ impl Inner {
             )
         });
         let unfit = manifest.unfit().map(|why| format!("{file}: {why}"));
-        self.missing_gate().or(unfit).or(differ).or_else(|| self.config.log_dir().conflict())
+        let keys = || self.pod.changed_keys(&self.files.state_dir, &self.config.data_dir);
+        self.missing_gate()
+            .or(unfit)
+            .or(differ)
+            .or_else(keys)
+            .or_else(|| self.config.log_dir().conflict())
     }
 
     fn issue(&self, start: &StartEtcd, skips_check: bool) -> io::Result<()> {

@@ -16,6 +16,9 @@ pub(in crate::cli) struct ExtractFlags {
     /// The bundle to use [default: this node's last one, or else the last of any node]
     #[arg(long, value_name = "NAME")]
     bundle: Option<String>,
+    /// Region of the bucket
+    #[arg(long)]
+    pub(in crate::cli) region: Option<String>,
 }
 
 pub(super) async fn run(context: &Context<'_>, flags: &ExtractFlags) -> Result<(), Problem> {
@@ -23,9 +26,9 @@ pub(super) async fn run(context: &Context<'_>, flags: &ExtractFlags) -> Result<(
     let place = (settings.bucket.clone(), settings.prefix.clone());
     let old = old_cluster::open(context, place, None).await?;
     let versions = Versions::read(&old, &credentials).await?;
-    render::warnings(&versions.warnings, context.output);
     let node = context.values.get("ETCD_NAME").map_or("", |it| &it.value);
     let version = versions.last(node, flags.bundle.as_deref())?;
+    render::warnings(&versions.other_keys(version), context.output);
     let count = version.bundle.extract(&flags.dir)?;
     let text = format!(
         "wrote the {count} files of bundle {}, saved at {}, below {}. They give full control of the cluster: delete \

@@ -76,18 +76,18 @@ pub async fn run_with(
         return removal::run(&member, flags).await;
     }
     let settings = &member.settings;
-    if let EtcdOwner::StaticPod(pod) = &settings.owner
-        && let Some(why) = pod.kubelet_distrust()
-    {
+    let pod = if let EtcdOwner::StaticPod(pod) = &settings.owner { Some(pod) } else { None };
+    if let Some(why) = pod.and_then(StaticPod::kubelet_distrust) {
         let next = "make the kubeconfigs anew, as in docs/guides/after-kubeadm-reset.md#after-kubeadm-init";
         return Err(unfit(why).next(next));
     }
+    let changed = pod.and_then(|it| it.changed_keys(&settings.state_dir, &settings.data_dir));
+    if let Some(why) = changed.filter(|_| !flags.rollback) {
+        return Err(unfit(why));
+    }
     let choice = Choice::find(flags, settings, factory_of, output).await?;
     add_gate(&member, choice.as_ref(), flags, given).await?;
-    if let EtcdOwner::StaticPod(pod) = &settings.owner
-        && !flags.dry_run
-        && !flags.rollback
-    {
+    if let Some(pod) = pod.filter(|_| !flags.dry_run) {
         pod.record_authority(&settings.state_dir).map_err(incomplete)?;
     }
     Ok(())
@@ -194,6 +194,7 @@ async fn offer_bundle(
     );
     let text = match BundleSaver::new(settings, &values).map(|it| it.fingerprint()) {
         None => "--bundle-recipient also saves the control plane's keys: docs/guides/rebuild-a-control-plane.md".into(),
+        Some(Ok(_)) if flags.rollback => return Ok(flags), // these keys may be about to be replaced
         Some(Ok(key)) => format!("keep this fingerprint with the bundle's identity: {key}"),
         Some(Err(why)) if flags.bundle_recipient.is_empty() => format!("warning: no bundle can be saved: {why}"),
         Some(Err(why)) => return Err(Problem::new(Code::Refused, "no bundle can be saved, and nothing was written").because(why)),

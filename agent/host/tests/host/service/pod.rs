@@ -352,6 +352,29 @@ async fn without_its_manifest_an_empty_data_dir_stays_empty() {
 }
 
 #[tokio::test]
+async fn keys_may_change_beside_the_data_but_not_after_its_loss() {
+    let member = Managed::with_record().await;
+    let (service, pki) = (member.service(), member.dirs.root.path().join("kubernetes/pki"));
+    let write = |name: &str, text: &str| fs::write(pki.join(name), text).expect("written");
+    fs::create_dir_all(&pki).expect("made");
+    service.start(&member.founding(false)).await.expect("founded");
+    retry_etcdctl(member.client(), &["put", "a", "b"]);
+    for text in ["first", "rotated"] {
+        write("ca.crt", text);
+        write("sa.pub", text);
+        assert_eq!(service.state().await, Process::Running { quarantined: false });
+    }
+    service.stop().await.expect("stopped");
+    fs::remove_dir_all(member.dirs.data().join("member")).expect("lost");
+    for name in ["ca.crt", "sa.pub"] {
+        assert_eq!(service.conflict().await, None);
+        write(name, "of kubeadm init");
+        assert!(service.conflict().await.is_some_and(|why| why.contains(name)));
+        write(name, "rotated");
+    }
+}
+
+#[tokio::test]
 async fn the_wait_for_the_kubelet_does_not_depend_on_the_date() {
     let member = Managed::ungated();
     member.install();

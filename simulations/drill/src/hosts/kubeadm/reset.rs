@@ -38,6 +38,14 @@ impl HostCluster {
         self.reset().await?;
         self.check_empty().await;
         self.follow(ON, GET_THE_KEYS, &[]).await?;
+        let said = self
+            .follow(ON, BEFORE_INIT, &[("cp -a", "true")])
+            .await
+            .err()
+            .map(|it| it.0)
+            .unwrap_or_default();
+        self.checks.note("new keys are refused", said.contains("ca.crt has changed"), said);
+        self.sh(ON, "rm -r /etc/kubernetes/{pki,*.conf}").await?;
         self.follow(ON, BEFORE_INIT, &[]).await?;
         self.check_old_cluster().await?;
 
@@ -138,6 +146,8 @@ impl HostCluster {
             "{STATUS} | grep -o 'a rebuild of this cluster was begun in s3://[^ ]*/second'"
         );
         self.holds("the old machine reports the rebuild", ON, &line).await?;
+        self.holds("and restores nothing", ON, &format!("{STATUS} | grep -o 'protected no'"))
+            .await?;
         self.hosts.lose(ON).map(drop)
     }
 }
