@@ -344,6 +344,7 @@ async fn without_its_manifest_an_empty_data_dir_stays_empty() {
     let (service, manifest) = (member.service(), &member.pod().manifest);
     let tools = member.dirs.tools().of_pod(manifest, &member.dirs.state());
     member.becomes(Process::Stopped).await;
+    fs::remove_dir_all(member.dirs.data()).expect("as `kubeadm reset` does");
     assert!(tools.scratch().starts_with(member.dirs.data()));
     fs::remove_file(manifest).expect("removed");
     assert_eq!(service.state().await, Process::StoppedByOperator);

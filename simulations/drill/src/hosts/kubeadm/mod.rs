@@ -207,6 +207,7 @@ impl HostCluster {
         self.hosts.lose("etcd3")?;
         let lost = Instant::now();
         self.writer.move_to(&self.hosts.urls()).await?;
+        self.eventually("etcd1", "requorum status | grep 'restore --without'").await?;
         self.follow("etcd1", TWO_ARE_GONE, &[("cp", "etcd")]).await?;
         self.hosts.until("etcd accepts a write", async |_| self.writer.first_after(lost)).await?;
         self.inc += 1;
