@@ -67,22 +67,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     all
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn doctor_reports_each_fault() {
-    let _alone = protection::ADDRESSES.lock().await;
-    let mut cluster = cluster::cluster().await;
-    protection::all_report(&cluster, None).await;
-    let (code, findings) = run_doctor(&cluster.hosts[0]).await;
-    assert_eq!(
-        (code, not_ok(&findings)),
-        (22, EXPECTED_WARNINGS.to_vec()),
-        "beside an agent: {findings:#?}"
-    );
-
-    for (what, action) in OPTIONAL {
-        assert!(findings[what].1.contains(action), "{findings:#?}");
-    }
-
+async fn leaves_nothing_without_an_agent(cluster: &mut Cluster) {
     cluster.hosts[0].kill_agent();
     let before = (files(&cluster.hosts[0].data_dir()), files(&cluster.hosts[0].state_dir()));
     let of_killed_agent = cluster.stores.objects.uploads("requorum");
@@ -104,6 +89,25 @@ async fn doctor_reports_each_fault() {
             .then_some(())
     };
     cluster.until("doctor has left no upload", have_ended).await.expect("in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_reports_each_fault() {
+    let _alone = protection::ADDRESSES.lock().await;
+    let mut cluster = cluster::cluster().await;
+    protection::all_report(&cluster, None).await;
+    let (code, findings) = run_doctor(&cluster.hosts[0]).await;
+    assert_eq!(
+        (code, not_ok(&findings)),
+        (22, EXPECTED_WARNINGS.to_vec()),
+        "beside an agent: {findings:#?}"
+    );
+
+    for (what, action) in OPTIONAL {
+        assert!(findings[what].1.contains(action), "{findings:#?}");
+    }
+
+    leaves_nothing_without_an_agent(&mut cluster).await;
 
     let empty = tempfile::tempdir().expect("a directory that etcd does not use");
     let empty = empty.path().to_str().expect("a plain path");
