@@ -1,7 +1,9 @@
 //! Tests that the garbage collector leaves chains of owners alone once they are back.
 
 use super::undelete::Shop;
-use crate::cluster;
+use crate::cluster::{etcd_dir, program};
+use sim_drill::cluster::{Cluster, DrillOptions};
+use sim_pace::Pace;
 
 /// `UNDELETE_ROUNDS` sets another number. Without the temporary Lease most rounds fail.
 const ROUNDS: usize = 3;
@@ -22,7 +24,11 @@ impl Shop<'_> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kubernetes: make test-kubernetes"]
 async fn three_and_four_levels_of_owners_stay() {
-    let cluster = cluster::cluster().await;
+    // With the short timers the agents would take most of a core for all rounds.
+    let options =
+        DrillOptions { pace: Pace::Production, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
     let shop = Shop::open(&cluster).await;
     let widget = |metadata| {
         format!("{{apiVersion: example.com/v1, kind: Widget, metadata: {{{metadata}}}}}")
