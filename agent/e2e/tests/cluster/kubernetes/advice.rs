@@ -104,3 +104,31 @@ async fn an_overwritten_deployment_is_reverted_as_advised() {
     assert!(says(&exits(host, &format!("{restore} --yes"), 0).await, "wrote 1 key"));
     shop.runs("second").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Kubernetes: make test-kubernetes"]
+async fn a_claim_that_a_scale_down_deleted_comes_back_as_advised() {
+    let cluster = cluster::cluster().await;
+    let (shop, host) = (Shop::open(&cluster).await, &cluster.hosts[0]);
+    shop.create(
+        "{apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {selector: {matchLabels: {it: db}},
+          template: {metadata: {labels: {it: db}}, spec: {containers: [{name: it, image: it}]}},
+          persistentVolumeClaimRetentionPolicy: {whenScaled: Delete}, volumeClaimTemplates: [{metadata: {name: data},
+          spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}]}}",
+    )
+    .await;
+    shop.kubectl("get pod db-0").await;
+    let read = |field| format!("get pvc data-db-0 -o jsonpath={{.metadata.{field}}}");
+    let (uid, revision) =
+        (shop.kubectl(&read("uid")).await, shop.kubectl(&read("resourceVersion")).await);
+    shop.kubectl("scale sts db --replicas 0").await;
+    shop.0.eventually("get pvc -n shop -l it=db -o name", str::is_empty).await;
+    assert!(says(&shop.kube("deleted", 0).await, "pod/db-0 with persistentvolumeclaim"));
+    shop.undelete("pvc/data-db-0 -n shop", 12, "if a scale-down deleted it").await;
+    let key = "/other/prefix/persistentvolumeclaims/shop/data-db-0";
+    exits(host, &format!("keys restore --key {key} --revision {revision} --because oops --yes"), 0)
+        .await;
+    shop.kubectl("scale sts db --replicas 1").await;
+    shop.kubectl("get pod db-0").await;
+    assert_eq!(shop.kubectl(&read("uid")).await, uid);
+}
