@@ -269,6 +269,9 @@ impl<'a> ClusterView<'a> {
     /// that lacks space goes first. No plan uses a node with a conflict, and `kubeadm init` needs its directory empty.
     fn wanted_draft(&self) -> Option<&'a Plan> {
         let known = &self.core.known;
+        // The commit may have come before the conflict, and not be read yet.
+        let may_be_planned =
+            |draft| self.ctrl.phase == Phase::Fencing && self.prepared_for(draft).is_some();
         self.draft().filter(|draft| {
             self.may_prepare()
                 && self
@@ -277,7 +280,7 @@ impl<'a> ClusterView<'a> {
                     .any(|it| it.id == self.seat_id && draft.seats.contains(it))
                 && known.preparation.failed != Some(draft.draft_digest())
                 && known.shortage().is_none()
-                && self.observation.conflict.is_none()
+                && (self.observation.conflict.is_none() || may_be_planned(draft))
                 && !self.is_volume_away()
         })
     }
