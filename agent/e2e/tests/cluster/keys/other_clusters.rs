@@ -186,6 +186,7 @@ async fn doctor_fails_with_the_prefix_or_the_state_of_another_cluster() {
     let state = tempfile::tempdir().expect("a directory");
     let new = &mut cluster.hosts[2];
     new.set("ETCD_NAME", "new");
+    new.set("REQUORUM_CLIENT_URLS", &format!("new={}", new.client_url.url));
     new.set("ETCD_INITIAL_CLUSTER", &format!("new={}", new.peer_url));
     new.set("REQUORUM_STATE_DIR", state.path().to_str().expect("a plain path"));
     let said = exits(new, "doctor", 24).await;
