@@ -19,6 +19,7 @@ use crate::{
     trouble::Trouble,
     verdict::connect_patiently,
 };
+use agent_ports::local_file::owner_tag;
 use etcd_client::DeleteOptions;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -53,20 +54,26 @@ async fn chain(test: &mut TestCluster) -> Result<(), Trouble> {
 async fn interrupt_a_rehearsal(test: &mut TestCluster) -> Result<(), Trouble> {
     let host = &test.cluster.hosts[0];
     let scratch = host.data_dir().join(".requorum/scratch");
-    let left = || std::fs::read_dir(&scratch).map_or(0, Iterator::count);
     let mut rehearsal = host.spawn(&["snapshot", "rehearse"])?;
     let pid = rehearsal.id().ok_or_else(|| Trouble("the rehearsal ended at once".into()))?;
+    // The agent's own tests and saves use this directory too.
+    let tag = owner_tag(pid);
+    let left = |part: &str| {
+        let entries = std::fs::read_dir(&scratch).into_iter().flatten().flatten();
+        entries.filter(|it| it.file_name().to_string_lossy().contains(part)).count()
+    };
     let begun = test.cluster.until("a rehearsal is under way", async |_| {
         let running = rehearsal.try_wait().ok()?.is_none();
-        (left() > 0 || !running).then_some(running)
+        (left(&tag) > 0 || !running).then_some(running)
     });
     let begun = begun.await?;
     process::signal(pid, Signal::INT)?;
     let ended = rehearsal.wait().await.map_err(|error| Trouble::of("the rehearsal", error))?;
-    let clean = begun && ended.code() == Some(1) && left() == 0;
-    let seen = format!("{ended}, {} files left", left());
+    let clean = begun && ended.code() == Some(1) && left(&tag) == 0;
+    let seen = format!("{ended}, {} files left", left(&tag));
     test.checks.note("an interrupted rehearsal leaves no files", clean, seen);
-    Ok(())
+    let is_empty = async |_: &_| (left("") == 0).then_some(());
+    test.cluster.until("the scratch directory is empty", is_empty).await
 }
 
 /// Deletes all snapshots that may be deleted.
