@@ -94,6 +94,11 @@ impl ObjectServer {
         self.store.hold(bucket, end);
     }
 
+    /// Refuses to list prefixes that end with `end`, as a bucket policy may; `None` allows all again.
+    pub fn refuse_lists(&self, end: Option<&str>) {
+        self.store.refuse_lists(end);
+    }
+
     /// Answers callers that have a role with these errors in rotation. `None` lets a call pass, and an empty
     /// pattern all of them.
     pub fn fail_calls(&self, pattern: Vec<Option<s3s::S3ErrorCode>>) {

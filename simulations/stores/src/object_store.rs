@@ -100,6 +100,8 @@ struct State {
     buckets: BTreeMap<String, BTreeMap<String, Stored>>,
     uploads: BTreeMap<String, Upload>,
     held: BTreeSet<(String, String)>,
+    /// Prefixes with this end may not be listed.
+    unlisted: Option<String>,
     /// The errors for the next calls; `None` lets a call pass.
     failures: Vec<Option<s3s::S3ErrorCode>>,
     copies: u64,
@@ -198,6 +200,11 @@ impl Store {
         self.state().held.insert((bucket.to_owned(), end.to_owned()));
     }
 
+    /// Refuses to list prefixes that end with `end`; `None` allows all again.
+    pub(crate) fn refuse_lists(&self, end: Option<&str>) {
+        self.state().unlisted = end.map(Into::into);
+    }
+
     pub(super) fn fail_calls(&self, pattern: Vec<Option<s3s::S3ErrorCode>>) {
         self.state().failures = pattern;
     }
@@ -212,6 +219,9 @@ impl Store {
     /// One page of keys in order.
     pub fn list(&self, bucket: &str, what: Listing<'_>) -> S3Result<Page> {
         let mut state = self.state();
+        if state.unlisted.as_ref().is_some_and(|end| what.prefix.ends_with(end)) {
+            return Err(s3_error!(AccessDenied, "the listing of this prefix was forbidden"));
+        }
         let from = what.prefix.max(what.after).to_owned();
         let keys = state.bucket(bucket)?.range((Bound::Included(from), Bound::Unbounded));
         let mut page = Page::default();

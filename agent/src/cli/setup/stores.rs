@@ -27,6 +27,7 @@ pub(super) async fn check(
     factory: &dyn PortFactory,
     output: OutputFormat,
 ) -> Result<(), Problem> {
+    let has_choice = flags.rollback || flags.keep.is_some();
     let checked = async {
         if is_table_missing(&factory.ports(settings).await.ok()?.registry).await {
             let text = format!(
@@ -35,16 +36,27 @@ pub(super) async fn check(
             );
             render::notice(&text, output);
         }
-        other_cluster(factory, settings, flags.rollback || flags.keep.is_some()).await
+        other_cluster(factory, settings, has_choice).await
     };
-    let found = timeout(STORES_TIMEOUT, checked).await.ok().flatten();
+    let found = timeout(STORES_TIMEOUT, checked).await.unwrap_or_else(|_| {
+        let late = Problem::new(Code::StoreUnreachable, "the stores do not answer");
+        has_choice.then(|| undecided(late.next("check the network, and run the command again")))
+    });
     found.map_or(Ok(()), |it| {
         Err(Problem { sentence: format!("nothing was written: {}", it.sentence), ..it })
     })
 }
 
-/// Why the prefix, or what this machine remembers, is that of another cluster than this node's etcd. `None` also if etcd or
-/// a store does not answer, or the prefix has no cluster. `has_choice`: the operator says that etcd was rebuilt here.
+/// A choice would restore a cluster that may have been rebuilt.
+fn undecided(problem: Problem) -> Problem {
+    let sentence = "cannot determine whether this prefix's cluster was rebuilt elsewhere".into();
+    let clause = problem.clause();
+    Problem { sentence, ..problem }.because(clause)
+}
+
+/// Why the prefix, or what this machine remembers, is that of another cluster than this node's etcd. `None` also if etcd does not
+/// answer, or the prefix has no cluster. `has_choice`: the operator says that etcd was rebuilt here; otherwise a cluster
+/// record that can't be read gives `None` too.
 pub(in crate::cli) async fn other_cluster(
     factory: &dyn PortFactory,
     settings: &Settings,
@@ -53,9 +65,14 @@ pub(in crate::cli) async fn other_cluster(
     let executor = Executor::new(factory.ports(settings).await.ok()?, node_config(settings));
     let own = MemberEndpoint::Client(settings.own_seat()?.client_url.clone());
     let running = executor.ports.etcd.probe(&own).await.status()?.cluster_id;
-    let uid = discover(&executor).await.ok()??;
-    let rebuilt = successors(&executor, &uid).await.unwrap_or_default();
-    let record = read_cluster_record(&executor, uid).await.ok()??;
+    let read = async {
+        let Some(uid) = discover(&executor).await? else { return Ok(None) };
+        read_cluster_record(&executor, uid).await
+    };
+    let record = match read.await {
+        Ok(record) => record?,
+        Err(problem) => return has_choice.then(|| undecided(problem)),
+    };
     let (bucket, prefix, recorded) = (&settings.bucket, &settings.prefix, record.cluster_id?);
     if running == recorded {
         let known = executor.known_cluster().await.filter(|it| *it != record.uid)?;
@@ -69,6 +86,10 @@ pub(in crate::cli) async fn other_cluster(
                 .next(format!("stop the agent, move {dir} away, and run `requorum setup`")),
         );
     }
+    let rebuilt = match successors(&executor, &record.uid).await {
+        Ok(places) => places,
+        Err(problem) => return Some(undecided(problem)),
+    };
     let is_wrong = has_wrong_prefix(&record, &settings.name, running, !rebuilt.is_empty());
     let places = Vec::from_iter(rebuilt.iter().map(|it| format!("s3://{}", it.escape_debug())));
     let (history, other_way) = match places.join(" and in ") {

@@ -183,6 +183,11 @@ async fn no_command_uses_another_etcd_at_the_address_of_a_removed_member() {
 async fn doctor_fails_with_the_prefix_or_the_state_of_another_cluster() {
     let mut cluster = cluster::cluster().await;
     found_another_cluster(&mut cluster, 2).await;
+    cluster.stores.objects.refuse_lists(Some("/rebuilt/"));
+    let said = exits(&cluster.hosts[2], "doctor", 24).await;
+    assert!(says(&said, "cannot determine whether this prefix's cluster was rebuilt"), "{said}");
+    cluster.stores.objects.refuse_lists(None);
+
     let state = tempfile::tempdir().expect("a directory");
     let new = &mut cluster.hosts[2];
     new.set("ETCD_NAME", "new");
