@@ -9,7 +9,6 @@ use crate::{
 use age::x25519::Recipient;
 use agent_host::pod::control_plane::{authority, files::ControlPlaneFiles};
 use agent_ports::{etcd::MemberEndpoint, limits, object_store::PutOutcome};
-use agent_runtime::commands::lost_cluster::successors;
 use protocol::cluster::Digest;
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 use tokio::time::{Instant, sleep};
@@ -155,22 +154,10 @@ impl BundleSaver {
     /// Never returns.
     pub(crate) async fn run(mut self, executor: Executor) {
         let (mut known, mut reported, mut saved) = (None, None, Instant::now());
-        let (mut shown, mut listed) = (BundleDocument::default(), None);
+        let mut shown = BundleDocument::default();
         shown.on = true;
+        executor.show_bundle(shown.clone());
         loop {
-            // A machine that returns after a rebuild has no other way to learn of it.
-            if listed.is_none_or(|at: Instant| at.elapsed() >= LIST_EVERY)
-                && let Some(uid) = executor.known_cluster().await
-                && let Ok(places) = successors(&executor, &uid).await
-            {
-                shown.rebuilt_in =
-                    places.iter().map(|it| format!("s3://{}", it.escape_debug())).collect();
-                for place in &shown.rebuilt_in {
-                    tracing::warn!(place, "a rebuild of this cluster was begun elsewhere");
-                }
-                listed = Some(Instant::now());
-            }
-            executor.show_bundle(shown.clone());
             let failure = self.save(&executor, &mut known).await.err();
             if let Some(why) = failure.as_ref().filter(|_| failure != reported) {
                 tracing::warn!(why, "cannot save the control plane's bundle; retrying");

@@ -205,11 +205,12 @@ pub async fn run_with(
         stop.send(()).ok();
     });
     tracing::info!(name = settings.name, instance = %settings.instance, "agent starting");
+    if matches!(settings.owner, EtcdOwner::StaticPod(_)) {
+        agent.executor().show_bundle(BundleDocument::default());
+    }
     let mut tasks = background::start(agent.executor(), messages, background);
     if let Some(saver) = BundleSaver::new(settings, &values) {
         tasks.spawn(saver.run(agent.executor()));
-    } else if matches!(settings.owner, EtcdOwner::StaticPod(_)) {
-        agent.executor().show_bundle(BundleDocument::default());
     }
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;

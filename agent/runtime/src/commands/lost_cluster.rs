@@ -5,7 +5,7 @@ use super::{
     stores::{read_cluster_record, store_problem},
 };
 use crate::{
-    driver::Executor,
+    driver::{Executor, rebuilds::MARKS},
     exit::{Code, Problem},
     report::units::duration,
 };
@@ -18,9 +18,6 @@ use protocol::{
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// The folder whose objects are named after the prefixes in which the cluster was rebuilt.
-const SUCCESSORS: &str = "rebuilt/";
-
 /// The votes of a cluster at one moment.
 pub struct LastVotes<'a> {
     catalog: &'a SnapshotCatalog,
@@ -30,10 +27,7 @@ pub struct LastVotes<'a> {
 
 /// Where the cluster `uid` was rebuilt, each as `BUCKET/PREFIX`.
 pub async fn successors(executor: &Executor, uid: &str) -> Result<Vec<String>, Problem> {
-    let folder = executor.keys(uid).under(SUCCESSORS);
-    let listed = executor.ports.store.list(&folder).await;
-    let listed = listed.map_err(|why| store_problem("the bucket", &why))?;
-    Ok(listed.iter().filter_map(|it| Some(it.strip_prefix(&folder)?.into())).collect())
+    executor.list_rebuilds(uid).await.map_err(|why| store_problem("the bucket", &why))
 }
 
 impl SnapshotCatalog {
@@ -44,7 +38,7 @@ impl SnapshotCatalog {
 
     /// Adds one. A failure is only reported, because the source may be a read-only replica.
     pub async fn add_successor(&self, place: &str) {
-        let key = self.executor.keys(&self.uid).under(SUCCESSORS) + place.trim_end_matches('/');
+        let key = self.executor.keys(&self.uid).under(MARKS) + place.trim_end_matches('/');
         if let Err(why) = self.executor.ports.store.put_if_absent(&key, place.into()).await {
             self.notice(&format!(
                 "warning: the old prefix does not show that it was rebuilt: {why}"

@@ -89,6 +89,8 @@ impl Rebuild<'_> {
         // Without this check a refused rebuild would leave its mark, and the other one could not be resumed.
         self.successor.check_alone().await?;
         self.successor.claim().await?;
+        // An agent votes before it reads the marks for a restore, so either it sees this one, or its vote is seen here.
+        self.votes.check().await?;
         machine.build().await
     }
 }

@@ -8,7 +8,9 @@ use crate::{
         snapshot::{SnapshotConfig, SnapshotPorts, SnapshotStore, format::keys::SnapshotKeys},
         unused_seats::UnusedSeats,
     },
-    report::{checks::ChecksDocument, node::RuleDocument, progress::ProgressMeter},
+    report::{
+        bundle::BundleDocument, checks::ChecksDocument, node::RuleDocument, progress::ProgressMeter,
+    },
 };
 use agent_ports::{
     clock::Clock,
@@ -158,12 +160,13 @@ impl Executor {
     }
 
     /// The state of this node's bundle; `None` unless kubeadm runs its etcd.
-    pub fn bundle(&self) -> Option<crate::report::bundle::BundleDocument> {
-        self.reports.lock().bundle.clone()
+    pub fn bundle(&self) -> Option<BundleDocument> {
+        let shared = self.reports.lock();
+        Some(BundleDocument { rebuilt_in: shared.rebuilt_in.clone(), ..shared.bundle.clone()? })
     }
 
-    /// Sets that.
-    pub fn show_bundle(&self, state: crate::report::bundle::BundleDocument) {
+    /// Sets that, except for the rebuilds, which the agent looks for itself.
+    pub fn show_bundle(&self, state: BundleDocument) {
         self.reports.lock().bundle = Some(state);
     }
 

@@ -18,6 +18,7 @@ mod diverged;
 mod own_endpoint;
 mod gate;
 mod peers;
+pub(crate) mod rebuilds;
 mod listing;
 pub mod alarms;
 pub mod snapshot;

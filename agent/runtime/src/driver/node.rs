@@ -51,8 +51,7 @@ impl Executor {
             true => self.ports.machine.stopped_data().await,
             false => self.ports.machine.data().await,
         };
-        let rebuilt = self.reports.lock().bundle.as_ref().and_then(|it| it.conflict());
-        let conflict = rebuilt.or(self.ports.service.conflict().await);
+        let conflict = self.rebuild_conflict().or(self.ports.service.conflict().await);
         let etcd_error = match process {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,

@@ -48,6 +48,8 @@ pub(crate) struct ReportState {
     pub(crate) local_reasons: Vec<Reason>,
     pub(crate) bundle: Option<BundleDocument>,
     pub(crate) bundle_failure: Option<String>,
+    /// Where this cluster was rebuilt, as last read.
+    pub(crate) rebuilt_in: Vec<String>,
     pub(crate) decided: Option<DecisionDocument>,
     /// Events that are not in the bucket yet.
     pub(crate) events: Vec<HistoryEvent>,

@@ -258,6 +258,7 @@ impl Executor {
         change: &Change,
         field: Option<&FieldChange>,
     ) -> EffectResult {
+        self.check_not_rebuilt(uid, &change.record).await?;
         let op_id = uuid::Uuid::new_v4().to_string();
         let written = self
             .ports

@@ -1,5 +1,5 @@
 //! The tasks that run beside the agent's loop: they keep the history, call the webhook, look at this node, end a
-//! pause whose time is over, remove old members, prune snapshots, and probe the other members.
+//! pause whose time is over, remove old members, prune snapshots, look for rebuilds, and probe the other members.
 //!
 //! They ask the loop as a command does, and the loop waits for none of them. So a slow receiver, bucket or disk can't
 //! delay a recovery.
@@ -7,6 +7,7 @@
 mod changes;
 mod node_facts;
 mod prober;
+mod rebuilds;
 mod recorder;
 mod removal;
 mod storage;
@@ -33,6 +34,7 @@ pub fn start(
     tasks.spawn(node_facts::run(task.clone()));
     tasks.spawn(storage::watch_versions(task.clone()));
     tasks.spawn(storage::prune(task.clone()));
+    tasks.spawn(rebuilds::watch(task.clone()));
     tasks.spawn(removal::run(task));
     tasks
 }

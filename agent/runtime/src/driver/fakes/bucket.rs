@@ -34,6 +34,8 @@ pub(crate) enum Fault {
     GetHangs,
     /// The end of an object may not be read.
     Tail,
+    /// A folder can't be listed.
+    List,
     /// A small object can't be written.
     Put,
     /// The write of `snapshot.db` is refused.
@@ -264,6 +266,9 @@ impl ObjectStore for Bucket {
         after: &str,
         enough: usize,
     ) -> Result<ListedPart, StoreError> {
+        if self.takes_fault(Fault::List) {
+            return Err(refused());
+        }
         let mut state = self.state();
         let keys =
             state.objects.range(prefix.max(after).to_owned()..).filter(|(key, _)| *key != after);

@@ -140,8 +140,16 @@ impl HostCluster {
         );
         self.holds("the new node has no taint, as the old one", NEW, &is_untainted).await?;
 
+        self.hosts.stores().objects.refuse_lists(Some("/rebuilt/"));
         lost.machine.boot()?;
         self.hosts.nodes.push(lost);
+        self.eventually(ON, "requorum status | grep ^HEALTHY").await?;
+        self.sh(ON, "rm -rf /var/lib/etcd/member; pkill -KILL -x etcd || true").await?;
+        let line = format!("{STATUS} | grep -o 'a restore waits until the bucket shows'");
+        self.holds("the old machine restores nothing while it can't read the marks", ON, &line)
+            .await?;
+        self.print(self.quietly(ON, STATUS).await?);
+        self.hosts.stores().objects.refuse_lists(None);
         let line = format!(
             "{STATUS} | grep -o 'a rebuild of this cluster was begun in s3://[^ ]*/second'"
         );
