@@ -144,7 +144,7 @@ impl HostCluster {
         lost.machine.boot()?;
         self.hosts.nodes.push(lost);
         self.eventually(ON, "requorum status | grep ^HEALTHY").await?;
-        self.sh(ON, "rm -rf /var/lib/etcd/member; pkill -KILL -x etcd || true").await?;
+        self.sh(ON, "rm -rf /var/lib/etcd/member; kill -KILL $(pgrep -x etcd)").await?;
         let line = format!("{STATUS} | grep -o 'a restore waits until the bucket shows'");
         self.holds("the old machine restores nothing while it can't read the marks", ON, &line)
             .await?;
