@@ -140,22 +140,29 @@ impl HostCluster {
         );
         self.holds("the new node has no taint, as the old one", NEW, &is_untainted).await?;
 
-        self.hosts.stores().objects.refuse_lists(Some("/rebuilt/"));
         lost.machine.boot()?;
         self.hosts.nodes.push(lost);
-        self.eventually(ON, "requorum status | grep ^HEALTHY").await?;
-        self.sh(ON, "rm -rf /var/lib/etcd/member; kill -KILL $(pgrep -x etcd)").await?;
-        let line = format!("{STATUS} | grep -o 'a restore waits until the bucket shows'");
-        self.holds("the old machine restores nothing while it can't read the marks", ON, &line)
-            .await?;
-        self.print(self.quietly(ON, STATUS).await?);
-        self.hosts.stores().objects.refuse_lists(None);
-        let line = format!(
+        self.check_old_machine().await?;
+        self.hosts.lose(ON).map(drop)
+    }
+
+    async fn check_old_machine(&mut self) -> Result<(), Trouble> {
+        let reports = format!(
             "{STATUS} | grep -o 'a rebuild of this cluster was begun in s3://[^ ]*/second'"
         );
-        self.holds("the old machine reports the rebuild", ON, &line).await?;
-        self.holds("and restores nothing", ON, &format!("{STATUS} | grep -o 'protected no'"))
+        self.holds("the old machine reports the rebuild", ON, &reports).await?;
+        self.holds("and is not protected", ON, &format!("{STATUS} | grep -o 'protected no'"))
             .await?;
-        self.hosts.lose(ON).map(drop)
+
+        // A new agent knows of no rebuild, like one that was cut off during it.
+        self.hosts.stores().objects.refuse_lists(Some("/rebuilt/"));
+        self.sh(ON, "systemctl restart requorum").await?;
+        self.eventually(ON, "(requorum status || true) | grep ^HEALTHY").await?;
+        self.sh(ON, "rm -rf /var/lib/etcd/member; kill -KILL $(pgrep -x etcd)").await?;
+        let waits = format!("{STATUS} | grep -o 'a restore waits until the bucket shows'");
+        self.holds("it restores nothing while it can't read the marks", ON, &waits).await?;
+        self.hosts.stores().objects.refuse_lists(None);
+        let line = format!("{reports} && {STATUS} | grep -o 'incarnation 4, phase idle'");
+        self.holds("nor once it has read them", ON, &line).await
     }
 }
