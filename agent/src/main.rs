@@ -263,7 +263,8 @@ async fn act(
             background,
             factory.requests.clone(),
             (&context.values, rehearser),
-        );
+        )
+        .checking_node_with(Arc::new(factory.clone()));
         cli::agent::run_with(settings, ports, bootstrap, proven, parts).await
     };
     let EtcdOwner::StaticPod(pod) = &settings.owner else { return agent.await };
@@ -342,6 +343,7 @@ fn start_logging(log: LogFormat, level: &str) {
 }
 
 /// Makes the ports that reach the real etcd, disks, systemd and AWS.
+#[derive(Clone)]
 struct RealPortFactory {
     etcd: Arc<EtcdClient>,
     /// Uploads to the bucket that are in progress.
@@ -428,6 +430,21 @@ impl PortFactory for RealPortFactory {
     fn peer_certificate(&self, settings: &Settings) -> Option<Result<(), String>> {
         let config = settings.exec_config();
         agent::adapters::etcd::peer::verify(&config.environment, &config.peer_url)
+    }
+
+    fn certificates(&self, settings: &Settings) -> Option<Result<(), String>> {
+        agent::adapters::etcd::peer::loads(&settings.etcd_environment)
+    }
+
+    async fn try_writes(&self, settings: &Settings) -> Option<Result<(), String>> {
+        let (data, state) = (&settings.data_dir, &settings.state_dir);
+        let (data, state) =
+            tokio::join!(disk::trial::try_write(data), disk::trial::try_write(state));
+        Some(data.and(state))
+    }
+
+    fn temporary_bytes(&self, settings: &Settings) -> u64 {
+        disk::trial::temporary_bytes(&settings.data_dir)
     }
 
     fn other_data_dir(&self, settings: &Settings) -> Option<OtherDataDir> {

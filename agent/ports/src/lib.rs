@@ -25,6 +25,7 @@ pub mod certificates;
 pub mod webhook;
 pub mod pruner;
 pub mod rehearser;
+pub mod node_checks;
 pub mod limits;
 pub mod local_file;
 pub mod requests;

@@ -5,6 +5,7 @@
 
 pub use agent_runtime::commands::stores::store_problem;
 
+use super::{PortFactory, doctor::readiness::AgentChecks};
 use crate::{
     bundle::saving::BundleSaver,
     config::{
@@ -129,8 +130,14 @@ pub async fn run(
     background: BackgroundSettings,
     requests: RequestCounter,
 ) -> Result<(), Problem> {
-    let parts =
-        AgentParts { watchdog, background, requests, checks: None, values: SourcedValues::new() };
+    let parts = AgentParts {
+        watchdog,
+        background,
+        requests,
+        checks: None,
+        values: SourcedValues::new(),
+        factory: None,
+    };
     run_with(settings, ports, bootstrap, proven, parts).await
 }
 
@@ -141,6 +148,7 @@ pub struct AgentParts {
     requests: RequestCounter,
     checks: Option<(Span, Arc<dyn Rehearser>)>,
     values: SourcedValues,
+    factory: Option<Arc<dyn PortFactory>>,
 }
 
 impl AgentParts {
@@ -157,7 +165,14 @@ impl AgentParts {
             requests,
             checks: Some((rehearsal_interval(values), rehearser)),
             values: values.clone(),
+            factory: None,
         }
+    }
+
+    /// The agent also repeats those checks of `doctor` that a restore depends on, with these ports.
+    #[must_use]
+    pub fn checking_node_with(self, factory: Arc<dyn PortFactory>) -> Self {
+        Self { factory: Some(factory), ..self }
     }
 }
 
@@ -170,7 +185,7 @@ pub async fn run_with(
     ports: Ports,
     bootstrap: bool,
     proven: bool,
-    AgentParts { watchdog, background, requests, checks, values }: AgentParts,
+    AgentParts { watchdog, background, requests, checks, values, factory }: AgentParts,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -192,6 +207,9 @@ pub async fn run_with(
         .with_request_counter(requests);
     if let Some((interval, rehearser)) = checks {
         agent = agent.with_checks(interval, Some(rehearser));
+    }
+    if let Some(factory) = factory {
+        agent = agent.with_readiness(Some(Arc::new(AgentChecks::new(factory, settings))));
     }
     let source = StatusSource::of(messages.clone(), agent.executor());
     tokio::spawn(server::serve_from(listener, source.clone()));

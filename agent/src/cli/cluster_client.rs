@@ -92,7 +92,8 @@ impl ClusterClient {
             with_probes(messages, Executor::new(ports.clone(), node_config(settings)), &policy);
         let observer = Agent::observer(policy, identity(settings), ports, node_config(settings))
             .with_unit(settings.owner.kind().unit())
-            .with_checks(rehearsal_interval(&context.values), None);
+            .with_checks(rehearsal_interval(&context.values), None)
+            .with_readiness(None);
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;

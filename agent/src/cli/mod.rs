@@ -384,6 +384,18 @@ pub trait PortFactory: Send + Sync {
     fn peer_certificate(&self, _settings: &Settings) -> Option<Result<(), String>> {
         None
     }
+    /// Whether etcd could load its certificates at its next start; `None` if it has none.
+    fn certificates(&self, _settings: &Settings) -> Option<Result<(), String>> {
+        None
+    }
+    /// Writes and syncs a file in the data directory and in the state directory; `None` if that can't be tried.
+    async fn try_writes(&self, _settings: &Settings) -> Option<Result<(), String>> {
+        None
+    }
+    /// The bytes on the data volume that a restore would free or use.
+    fn temporary_bytes(&self, _settings: &Settings) -> u64 {
+        0
+    }
     /// Another data directory in which this node's etcd has run. No store is asked.
     fn other_data_dir(&self, _settings: &Settings) -> Option<OtherDataDir> {
         None

@@ -1,13 +1,17 @@
 //! The checks by which agents test their backups (`docs/protocol/checks.md`), and what they report about them.
 //!
 //! A *look* confirms that the newest snapshot exists and that this node can read it. A *test* downloads it, and restores
-//! it if the node has room. Checks change nothing, so they run beside the coordinator's effects and beside each other.
+//! it if the node has room. Further checks show that the node is *ready* for a restore. Checks change no data, so they
+//! run beside the coordinator's effects and beside each other.
 
 use crate::{cluster::SeatId, manifest::Manifest, time::Span, version::EtcdVersion};
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
 
 /// Bytes of memory that a temporary etcd needs besides its database, which it reads completely at its start.
 const ETCD_MEMORY: u64 = 256 << 20;
+
+/// How long a check of the kind [`CheckKind::Node`] or [`CheckKind::Upload`] may take.
+pub const READY_TIMEOUT: Span = Span::seconds(20);
 
 /// A check that the agent has to run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -33,6 +37,10 @@ pub enum CheckKind {
     Verify,
     /// Also restore them, and start etcd with each.
     Rehearse,
+    /// Try what a restore and etcd's next start need on this node.
+    Node,
+    /// Write a small object to the bucket, with a key like that of a snapshot.
+    Upload,
 }
 
 impl Check {
@@ -43,6 +51,11 @@ impl Check {
 
     pub(crate) const fn is_look(&self) -> bool {
         matches!(self.kind, CheckKind::Look | CheckKind::LookWithNode)
+    }
+
+    /// Whether it checks that the node is ready for a restore, and no snapshot.
+    pub const fn is_of_readiness(&self) -> bool {
+        matches!(self.kind, CheckKind::Node | CheckKind::Upload)
     }
 
     /// Whether it downloads the snapshots.
@@ -89,6 +102,8 @@ pub enum Fault {
     Tools,
     /// An operator's check of some snapshot has failed, and the agent has not tested those in use since.
     Unconfirmed,
+    /// On this node, which lacks something that a restore or etcd's next start needs.
+    Unready,
 }
 
 /// What the agent tells the coordinator about checks.
@@ -151,11 +166,14 @@ pub struct CheckReport {
     pub(crate) failed_test: Option<FailedCheck>,
     /// The time of the last [`CheckInput::FailedByHand`].
     pub(crate) rehearsed: u64,
+    /// The node's checks have passed recently, and its saves do not fail.
+    pub(crate) is_ready: bool,
+    pub(crate) failed_node: Option<FailedCheck>,
 }
 
 impl CheckReport {
     pub(crate) fn failures(&self) -> impl Iterator<Item = &FailedCheck> {
-        self.failed_test.iter().chain(&self.failed_look)
+        self.failed_node.iter().chain(&self.failed_test).chain(&self.failed_look)
     }
 }
 

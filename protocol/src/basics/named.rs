@@ -45,6 +45,7 @@ names!(Fault {
     Unable = "unable",
     Tools = "tools",
     Unconfirmed = "unconfirmed",
+    Unready = "unready",
 });
 
 names!(Phase {

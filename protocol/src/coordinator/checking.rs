@@ -9,7 +9,10 @@ use crate::{
     cluster::{Seat, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
-        known::checks::{Checks, LookBasis, RunningCheck, Tries},
+        known::{
+            checks::{Checks, LookBasis, RunningCheck, Tries},
+            readiness::Readiness,
+        },
         state::Coordinator,
     },
     manifest::{Manifest, SnapshotTrigger},
@@ -34,25 +37,54 @@ impl Coordinator {
         Self { checks: Some(Box::new(Checks::new(interval, keys))), ..self }
     }
 
+    /// After [`Self::with_checks`], makes it check its node too, and call the cluster protected only if all nodes do.
+    #[must_use]
+    pub fn with_readiness(mut self) -> Self {
+        self.checks.iter_mut().for_each(|it| it.readiness = Some(Readiness::new()));
+        self
+    }
+
     /// The checks that must be running. The agent ends any other at once.
     pub fn running_checks(&self) -> impl Iterator<Item = &Check> + Clone {
         let running = self.checks.iter().flat_map(|it| it.looking.iter().chain(&it.testing));
-        running.map(|it| &it.check)
+        let of_node = self.checks.iter().flat_map(|it| &it.readiness).flat_map(|it| &it.0);
+        running.map(|it| &it.check).chain(of_node.filter_map(|it| Some(&it.running.as_ref()?.0)))
     }
 
     /// Begins and ends checks and repairs.
     pub(crate) fn advance_checks(&mut self, now: Moment) {
         let Some(mut checks) = self.checks.take() else { return };
         let listed = checks.listed.take();
+        let told = |checks: &Checks| (checks.own.is_ready, checks.own.failed_node.is_some());
+        let before = told(&checks);
+        checks.advance_readiness(self, now);
         match self.last_view(now) {
             Ok(view) => checks.advance(&view, listed.as_deref()),
             Err(_) => (checks.looking, checks.testing, checks.steady) = (None, None, None),
+        }
+        if told(&checks) != before {
+            self.known.pace.disturb("a check of this node has news");
         }
         self.checks = Some(checks);
     }
 }
 
 impl Checks {
+    /// These checks need no view, so that their result is there for the first vote, and for a node that is cut off.
+    fn advance_readiness(&mut self, core: &Coordinator, now: Moment) {
+        let Some(readiness) = self.readiness.as_mut().filter(|_| !core.observes) else { return };
+        let timers = &core.policy.timers;
+        for it in readiness.0.iter_mut().filter(|it| it.is_due(now, timers)) {
+            self.started += 1;
+            let (number, kind) = (self.started, it.kind);
+            it.running = Some((Check { number, kind, targets: Vec::new(), is_urgent: false }, now));
+        }
+        // A bucket may take the small upload and refuse a snapshot.
+        let saves = !core.last_view(now).is_ok_and(|view| view.failed_save().is_some());
+        self.own.is_ready = readiness.is_proven(now, timers) && saves;
+        self.own.failed_node = readiness.failure().cloned();
+    }
+
     fn advance(&mut self, view: &ClusterView<'_>, listed: Option<&[Manifest]>) {
         let known = &view.core.known;
         let saved = known.saves.last.as_ref().map(|(_, manifest)| manifest);
@@ -282,6 +314,13 @@ fn is_replaced(failure: &FailedCheck, targets: &[SavedSnapshot]) -> bool {
 impl<'a> ClusterView<'a> {
     pub(crate) fn checks(&self) -> Option<&'a Checks> {
         self.core.checks.as_deref()
+    }
+
+    /// Whether a fresh vote shows that the checks of this seat's node have passed.
+    pub(crate) fn is_ready(&self, seat_id: SeatId) -> bool {
+        let Some(checks) = self.checks().filter(|it| it.readiness.is_some()) else { return true };
+        self.vote(seat_id).is_some()
+            && checks.report_of(self, seat_id).is_some_and(|it| it.is_ready)
     }
 
     /// The time between two looks.

@@ -33,6 +33,10 @@ struct ChecksV1 {
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_test: Option<FailureV1>,
     rehearsed: u64,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    ready: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_node: Option<FailureV1>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,6 +96,8 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         failed_look: report.failed_look.map(failure),
         failed_test: report.failed_test.map(failure),
         rehearsed: report.rehearsed,
+        ready: report.is_ready,
+        failed_node: report.failed_node.map(failure),
     };
     with_field(vote, FIELD, &stored)
 }
@@ -125,6 +131,8 @@ pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
         failed_look: stored.failed_look.map(failure),
         failed_test: stored.failed_test.map(failure),
         rehearsed: stored.rehearsed,
+        is_ready: stored.ready,
+        failed_node: stored.failed_node.map(failure),
     })
 }
 
@@ -146,7 +154,8 @@ mod tests {
             "etcd":["3.5.30","3.6.5"]},
         "tests_since":60,"recipients":[1,2],"identities":[2],
         "failed_look":{"fault":"unreadable","base":"inc/1/data/b.db","since":73,"why":"denied"},
-        "failed_test":{"fault":"unable","since":74,"why":"no etcdutl"},"rehearsed":75}}"#;
+        "failed_test":{"fault":"unable","since":74,"why":"no etcdutl"},"rehearsed":75,
+        "ready":true,"failed_node":{"fault":"unready","since":76,"why":"no room"}}}"#;
 
     #[test]
     fn a_report_keeps_its_format_and_leaves_the_vote_as_it_is() {

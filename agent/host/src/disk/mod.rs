@@ -12,6 +12,7 @@ pub(crate) mod durable;
 pub mod log_dir;
 pub mod cluster_copy;
 pub mod swap;
+pub mod trial;
 
 use super::wal::{self, WalError};
 use crate::{

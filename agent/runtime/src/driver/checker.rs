@@ -1,9 +1,9 @@
 //! Runs the checks of the backups that the coordinator asks for (docs/protocol/checks.md), and ends any other.
 
-use super::executor::Executor;
+use super::{executor::Executor, store_probe::probe_upload};
 use crate::report::rehearsed::TestAnswer;
-use agent_ports::rehearser::Rehearser;
-use protocol::checks::{Check, CheckKind, CheckResult, Fault};
+use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser};
+use protocol::checks::{Check, CheckKind, CheckResult, Fault, READY_TIMEOUT};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     task::{AbortHandle, JoinSet},
@@ -19,6 +19,7 @@ const TEST_TIMEOUT: Duration = Duration::from_hours(4);
 pub(super) struct Checker {
     /// `None` in an observer.
     pub(super) rehearser: Option<Arc<dyn Rehearser>>,
+    pub(super) node_checks: Option<Arc<dyn NodeChecks>>,
     running: Vec<(Check, AbortHandle)>,
     tasks: JoinSet<CheckResult>,
 }
@@ -43,8 +44,12 @@ impl Checker {
         }
         for check in wanted {
             if self.running.iter().all(|(running, _)| running != check) {
-                let work = run(check.clone(), executor.clone(), uid.into(), Arc::clone(rehearser));
-                self.running.push((check.clone(), self.tasks.spawn(work)));
+                let (own, executor) = (check.clone(), executor.clone());
+                let task = match self.node_checks.clone().filter(|_| check.is_of_readiness()) {
+                    Some(node) => self.tasks.spawn(try_node(own.kind(), executor, node)),
+                    None => self.tasks.spawn(run(own, executor, uid.into(), Arc::clone(rehearser))),
+                };
+                self.running.push((check.clone(), task));
             }
         }
     }
@@ -80,6 +85,22 @@ async fn run(
     };
     let late = |_| unable(format!("it did not end within {} minutes", limit.as_secs() / 60));
     timeout(limit, work).await.unwrap_or_else(late)
+}
+
+async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>) -> CheckResult {
+    let limit = Duration::from_millis(READY_TIMEOUT.0);
+    let late = |what| format!("{what} has not ended within {} s", limit.as_secs());
+    let tried = if kind == CheckKind::Upload {
+        let written = timeout(limit, probe_upload(&*executor.ports.store, &executor.config.prefix));
+        let written = written.await.map_err(|_| late("a write to the bucket"));
+        written
+            .and_then(|it| it.map_err(|why| format!("it may be unable to save a snapshot: {why}")))
+    } else {
+        let checked = timeout(limit, node.run()).await;
+        checked.unwrap_or_else(|_| Err(late("the check of its disks and of etcd's programs")))
+    };
+    tried
+        .map_or_else(|why| CheckResult::Failed(Fault::Unready, None, why), |()| CheckResult::Passed)
 }
 
 const fn unable(why: String) -> CheckResult {

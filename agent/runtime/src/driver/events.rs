@@ -51,6 +51,10 @@ pub(super) fn event(
 pub(super) fn of_check(check: &Check, result: &CheckResult) -> Option<String> {
     let key = check.snapshots().next().unwrap_or_default();
     match result {
+        // The error has figures, such as the free space, that would make each failure an event.
+        CheckResult::Failed(..) if check.is_of_readiness() => {
+            Some("a check of this node failed; `requorum doctor` shows why".into())
+        }
         CheckResult::Failed(_, _, why) => Some(format!("a check of the snapshots failed: {why}")),
         CheckResult::Verified(why) => Some(format!("has only verified {key}: {why}")),
         CheckResult::Passed if check.kind() == CheckKind::Verify => {

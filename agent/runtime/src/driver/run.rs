@@ -19,9 +19,9 @@ use crate::{
         overview::{OverviewDocument, OverviewSources, agent_reports},
     },
 };
-use agent_ports::{rehearser::Rehearser, watchdog::Watchdog};
+use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser, watchdog::Watchdog};
 use protocol::{
-    checks::{Check, CheckInput, CheckResult},
+    checks::{Check, CheckInput, CheckKind, CheckResult},
     cluster::SeatId,
     coordinator::{BackupState, ClusterStatus, Coordinator, Outlook, Policy},
     observation::Identity,
@@ -34,7 +34,11 @@ use protocol::{
         Ticket, Turn,
     },
 };
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
@@ -77,8 +81,8 @@ pub struct Agent {
     started: Moment,
     crashes: CrashCounter,
     checker: Checker,
-    /// The text of the last check's event, which is not repeated.
-    checked: Option<String>,
+    /// The text of the last check's event, which is not repeated: for each check of the node, and for all of the snapshots.
+    checked: HashMap<Option<CheckKind>, Option<String>>,
 }
 
 impl Agent {
@@ -127,7 +131,7 @@ impl Agent {
             unit: None,
             crashes: CrashCounter::default(),
             checker: Checker::default(),
-            checked: None,
+            checked: HashMap::new(),
             backup: BackupState::default(),
         }
     }
@@ -153,6 +157,14 @@ impl Agent {
         self.checker.rehearser = rehearser;
         let keys = self.executor.config.snapshot_keys.fingerprints();
         Self { core: self.core.with_checks(interval, keys), ..self }
+    }
+
+    /// After [`Self::with_checks`], requires evidence that each node is ready for a restore. Without `node_checks` it only
+    /// reads what other agents report.
+    #[must_use]
+    pub fn with_readiness(mut self, node_checks: Option<Arc<dyn NodeChecks>>) -> Self {
+        self.checker.node_checks = node_checks;
+        Self { core: self.core.with_readiness(), ..self }
     }
 
     /// Sets whether it has `REQUORUM_RESTORE=survivor-first`.
@@ -218,7 +230,8 @@ impl Agent {
             return; // the test follows
         }
         let text = events::of_check(check, result);
-        let is_new = std::mem::replace(&mut self.checked, text.clone()) != text;
+        let kind = check.is_of_readiness().then(|| check.kind());
+        let is_new = self.checked.insert(kind, text.clone()).flatten() != text;
         let (Some(text), Ok(status)) = (text.filter(|_| is_new), self.core.status(self.now()))
         else {
             return;

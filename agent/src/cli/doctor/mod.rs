@@ -8,6 +8,7 @@ mod bundle;
 mod members;
 mod node;
 mod pruning;
+pub(super) mod readiness;
 mod running_agent;
 mod stores;
 mod unlisted;
@@ -40,8 +41,8 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
 
 /// Makes all checks at the same time.
 async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
-    let (tools, unit, start, stores, unlisted, pruning, etcd, recorded, listed, agent, bundle) = tokio::join!(
-        node::tools(context, settings),
+    let (ready, unit, start, stores, unlisted, pruning, etcd, recorded, listed, agent, bundle) = tokio::join!(
+        readiness::check(context.factory, settings),
         node::unit(context, settings),
         node::start(context, settings),
         stores::check(context, settings),
@@ -53,9 +54,9 @@ async fn check_all(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
         running_agent::check(context, settings),
         bundle::check(context, settings),
     );
-    let mut findings = vec![settings_finding(context, settings), tools, unit, start];
-    findings.extend(node::peer_certificate(context, settings));
-    findings.extend(node::disks(context, settings));
+    let mut findings = vec![settings_finding(context, settings)];
+    let mut ready = ready.into_iter();
+    findings.extend(ready.next().into_iter().chain([unit, start]).chain(ready));
     findings.extend(node::sandbox(settings).await);
     findings.extend(stores);
     findings.extend(unlisted);

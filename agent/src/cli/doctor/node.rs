@@ -1,7 +1,7 @@
 //! Checks of this machine: etcd's tools, its unit, its flags, its disks, and etcd itself.
 
 use super::super::{
-    Context,
+    Context, PortFactory,
     agent::{no_tools, not_owned},
     direct::connection::{self, Probed, expect_status},
 };
@@ -20,8 +20,8 @@ use protocol::observation::{Alarm, AlarmKind, ProbeResult};
 use std::path::Path;
 
 /// Checks that etcd, etcdctl and etcdutl are there and new enough for a restore.
-pub(super) async fn tools(context: &Context<'_>, settings: &Settings) -> Finding {
-    match context.factory.snapshots(settings).tools().await {
+pub(super) async fn tools(factory: &dyn PortFactory, settings: &Settings) -> Finding {
+    match factory.snapshots(settings).tools().await {
         Ok(()) => {
             let dir = settings.etcd_dir.display();
             let says = format!("etcd, etcdctl and etcdutl in {dir} are new enough for a restore");
@@ -61,9 +61,26 @@ pub(super) async fn start(context: &Context<'_>, settings: &Settings) -> Finding
     }
 }
 
+/// A running etcd has read these files already, so their loss would show only when a restore starts it again.
+pub(super) fn certificates(factory: &dyn PortFactory, settings: &Settings) -> Option<Finding> {
+    Some(match factory.certificates(settings)? {
+        Ok(()) => Finding::new(
+            "tls files",
+            CheckOutcome::Ok,
+            "etcd's certificates and keys can be loaded",
+        ),
+        Err(why) => Finding::new(
+            "tls files",
+            CheckOutcome::Failure,
+            format!("etcd could not start again: {why}"),
+        )
+        .next("put that file back, or correct etcd's settings"),
+    })
+}
+
 /// A flaw is only a warning, because the other members may trust other authorities than this one.
-pub(super) fn peer_certificate(context: &Context<'_>, settings: &Settings) -> Option<Finding> {
-    Some(match context.factory.peer_certificate(settings)? {
+pub(super) fn peer_certificate(factory: &dyn PortFactory, settings: &Settings) -> Option<Finding> {
+    Some(match factory.peer_certificate(settings)? {
         Ok(()) => {
             let says = "etcd's peer certificate is valid for its peer URL and its trusted CA";
             Finding::new("peer tls", CheckOutcome::Ok, says)
@@ -77,11 +94,17 @@ pub(super) fn peer_certificate(context: &Context<'_>, settings: &Settings) -> Op
 }
 
 /// Checks the data directory, the free space for a restore, and the state directory.
-pub(super) fn disks(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
-    match context.factory.disks(settings) {
-        Ok(disks) => {
+pub(super) async fn disks(factory: &dyn PortFactory, settings: &Settings) -> Vec<Finding> {
+    match factory.disks(settings) {
+        Ok(mut disks) => {
             let (data, state) = (&settings.data_dir, &settings.state_dir);
-            vec![data_dir(data, &disks), free_space(data, &disks), state_dir(state, &disks)]
+            disks.free = disks.free.saturating_add(factory.temporary_bytes(settings));
+            let mut findings =
+                vec![data_dir(data, &disks), free_space(data, &disks), state_dir(state, &disks)];
+            if disks.writable == Some(true) {
+                findings.extend(factory.try_writes(settings).await.map(writes));
+            }
+            findings
         }
         Err(error) => {
             let says = format!(
@@ -89,6 +112,14 @@ pub(super) fn disks(context: &Context<'_>, settings: &Settings) -> Vec<Finding> 
             );
             vec![Finding::new("disks", CheckOutcome::Unknown, says).next("run it as root")]
         }
+    }
+}
+
+fn writes(tried: Result<(), String>) -> Finding {
+    match tried {
+        Ok(()) => Finding::new("writes", CheckOutcome::Ok, "both directories take a synced write"),
+        Err(why) => Finding::new("writes", CheckOutcome::Failure, why)
+            .next("look for a full, frozen or failing disk: df, and journalctl --dmesg"),
     }
 }
 

@@ -13,7 +13,7 @@ use crate::{
     config::Settings,
     driver::{
         Ports,
-        store_probe::{ProbeError, probe_lock, probe_store},
+        store_probe::{ProbeError, probe_lock, probe_store, probe_upload},
     },
     exit::Problem,
     local::doctor::{CheckOutcome, Finding},
@@ -95,8 +95,9 @@ async fn check_bucket(
     };
     let upload = Keys::probe(&settings.prefix, "upload");
     let transfer = Keys::probe(&settings.prefix, &format!("transfer/{}", settings.instance));
-    let (listed, aborted, transferred, versioned, lifecycle) = tokio::join!(
+    let (listed, saved, aborted, transferred, versioned, lifecycle) = tokio::join!(
         check_listing(store, &settings.prefix),
+        probe_upload(store, &settings.prefix),
         bucket.aborts_an_upload(&upload),
         bucket.transfers(&transfer),
         check_versions(bucket, settings, written.outcome),
@@ -114,6 +115,12 @@ async fn check_bucket(
             listed,
             "objects can be listed, so a missing object can be distinguished from denied access",
             "allow s3:ListBucket on the bucket itself, without a condition",
+        ),
+        finding(
+            "snapshots",
+            saved,
+            "an object with a key like that of a snapshot can be written",
+            "allow s3:GetObject and s3:PutObject on all objects below the prefix",
         ),
         finding(
             "uploads",

@@ -31,7 +31,7 @@ impl Coordinator {
 
 impl ClusterView<'_> {
     /// A failure counts until this agent, or one that took over the saves, has succeeded.
-    fn failed_save(&self) -> Option<Reason> {
+    pub(crate) fn failed_save(&self) -> Option<Reason> {
         let mut unfinished = self.core.known.unfinished.iter();
         let (_, failure) = unfinished.find(|(effect, _)| {
             matches!(effect, Effect::Data(DataEffect::Save(save)) if save.inc == self.ctrl.inc)

@@ -64,7 +64,8 @@ impl<'a> ClusterView<'a> {
     pub(super) fn check_gaps(&self, reports: &AgentReports) -> impl Iterator<Item = Reason> {
         let by_hand = self.failed_by_hand(reports);
         let overdue = "the test of a restore is overdue; it begins once no member has failed or changed for some minutes";
-        let failed = (self.failed_checks().first().map(|(seat, it)| describe(seat, it)))
+        let of_snapshots = self.failed_checks().into_iter().find(|it| it.1.fault != Fault::Unready);
+        let failed = (of_snapshots.map(|(seat, it)| describe(seat, it)))
             .or_else(|| {
                 by_hand.map(|(node, why)| format!("the last rehearsal failed on {node}: {why}"))
             })
@@ -77,7 +78,13 @@ impl<'a> ClusterView<'a> {
         gaps.into_iter().filter_map(|(code, text)| Some(Reason::new(code, text?)))
     }
 
-    /// What the agents can't repair. A missing key or permission also matters during an outage.
+    pub(super) fn unready_node(&self) -> Option<Reason> {
+        let (seat, it) =
+            self.failed_checks().into_iter().find(|it| it.1.fault == Fault::Unready)?;
+        Some(Reason::new(ReasonCode::RehearsalFailed, describe(seat, it)))
+    }
+
+    /// What the agents can't repair. A missing key or permission, or a node that is not ready, also matters during an outage.
     pub(super) fn check_actions(&self, reports: &AgentReports) -> Vec<OperatorAction> {
         let code = ReasonCode::RehearsalFailed;
         let rehearse =
@@ -90,7 +97,8 @@ impl<'a> ClusterView<'a> {
             Some(action.once_fixed_on(&seat.name))
         }));
         let mut failures = self.failed_checks();
-        failures.retain(|(_, it)| has_quorum || it.fault == Fault::Unreadable);
+        failures
+            .retain(|(_, it)| has_quorum || matches!(it.fault, Fault::Unreadable | Fault::Unready));
         failures.dedup_by(|one, other| {
             one.0.id == other.0.id
                 || (one.1.fault, other.1.fault) == (Fault::Damaged, Fault::Damaged)
@@ -105,6 +113,9 @@ impl<'a> ClusterView<'a> {
                 // no new base counts until the doubt is settled, which has its own action
                 Fault::Damaged if self.report_doubtful_snapshot().is_some() => None,
                 Fault::Damaged | Fault::Unconfirmed if age < self.look_period().0 / 1000 => None,
+                Fault::Unready => {
+                    Some(OperatorAction::new(code, text, &["requorum", "doctor"]).on(&seat.name))
+                }
                 Fault::Damaged
                 | Fault::Unreadable
                 | Fault::Unable
@@ -120,5 +131,10 @@ impl<'a> ClusterView<'a> {
 }
 
 fn describe(seat: &Seat, failure: &FailedCheck) -> String {
-    format!("a check of the snapshots failed on {}: {}", seat.name, failure.why)
+    let (name, why) = (&seat.name, &failure.why);
+    if failure.fault == Fault::Unready {
+        format!("{name} is not ready for a restore: {why}")
+    } else {
+        format!("a check of the snapshots failed on {name}: {why}")
+    }
 }

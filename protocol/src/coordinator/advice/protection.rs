@@ -44,7 +44,8 @@ impl ClusterView<'_> {
                 let mut gaps = self.restore_gaps();
                 gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
                 gaps.extend(DISABLING.iter().filter_map(|code| reports.any(*code)).cloned());
-                gaps
+                gaps.extend(self.unready_node());
+                if gaps.is_empty() { Vec::from_iter(self.unchecked_nodes()) } else { gaps }
             }
             ClusterState::Founding => gap(
                 ReasonCode::NotFounded,
@@ -58,6 +59,18 @@ impl ClusterView<'_> {
         let unsaved = self.unsaved_for(&reports.backup, reports.unix_time);
         let unsaved = unsaved.filter(|_| !self.is_backup_suspect());
         Protection { gaps, needs_approval: self.policy().mode == Mode::Ask, unsaved }
+    }
+
+    /// That no problem is known is not enough: each node that a restore would use must have shown that it is ready.
+    fn unchecked_nodes(&self) -> Option<Reason> {
+        let mut seats = self.able_seats(None);
+        seats.retain(|seat| !self.is_ready(seat.id));
+        let names = Vec::from_iter(seats.iter().map(|seat| &*seat.name)).join(", ");
+        let text = format!(
+            "it is not known whether {names} could take part in a restore: no recent check is reported; an agent \
+             reports one some seconds after its start, unless it is older than 0.5.0"
+        );
+        (!seats.is_empty()).then(|| Reason::new(ReasonCode::RehearsalFailed, text))
     }
 
     /// What would keep a restore from beginning or from being committed.

@@ -1,5 +1,6 @@
 //! Remembers the checks of this agent, and the reports of the others (`docs/protocol/checks.md`).
 
+use super::readiness::Readiness;
 use crate::{
     checks::{
         Check, CheckInput, CheckKind, CheckReport, CheckResult, FailedCheck, Fault, NodeKeys,
@@ -44,6 +45,8 @@ pub(crate) struct Checks {
     /// Since when a regular test could have begun.
     pub(crate) due_since: Option<Moment>,
     pub(crate) repairs: Repairs,
+    /// `None` if the agent can't make these checks, and so demands none of the others.
+    pub(crate) readiness: Option<Readiness>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -98,6 +101,10 @@ impl Checks {
             CheckInput::Keys(keys) => self.own.keys = keys,
             CheckInput::Rehearsed(at) => self.take_rehearsal(at),
             CheckInput::FailedByHand(at, why) => self.take_failure_by_hand(at, why),
+            CheckInput::Ended(check, result) if check.is_of_readiness() => {
+                let unix = self.unix(now);
+                self.readiness.iter_mut().for_each(|it| it.take(&check, &result, now, unix));
+            }
             CheckInput::Ended(check, result) => {
                 let slot = if check.is_look() { &mut self.looking } else { &mut self.testing };
                 if let Some(running) = slot.take_if(|it| it.check == *check) {
@@ -227,7 +234,7 @@ impl Checks {
 }
 
 /// The beginning of an error, which has to fit into a vote.
-fn short(mut text: String) -> String {
+pub(super) fn short(mut text: String) -> String {
     text.truncate(text.floor_char_boundary(ETCD_ERROR_MAX));
     text
 }

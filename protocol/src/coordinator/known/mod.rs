@@ -15,5 +15,6 @@ pub(crate) mod progress;
 mod rewind;
 pub(crate) mod lanes;
 pub(crate) mod checks;
+pub(crate) mod readiness;
 pub(crate) mod commands;
 pub(crate) mod local_work;

@@ -374,7 +374,7 @@ impl ClusterView<'_> {
     /// The seats that can take part: those whose agents vote, whose volume is mounted, whose settings
     /// allow a restore, and that can read and open `source`. A node that is being removed takes part only if the
     /// others are too few.
-    pub(super) fn able_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
+    pub(crate) fn able_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
         let mut seats = self.present_seats();
         seats.retain(|seat| self.why_left_out(seat.id, source).is_none());
         self.keep_one_side(&mut seats);

@@ -82,11 +82,12 @@ impl ClusterView<'_> {
         let failures = self.checks().map(|it| it.failures(self)).unwrap_or_default();
         let is_unable = |id: &&SeatId| {
             !self.can_restore(**id)
+                || !self.is_ready(**id)
                 || self.missing_keys(**id).is_some()
                 || failures.iter().any(|(seat, _)| seat.id == **id)
         };
         if let Some(id) = half.iter().find(is_unable) {
-            return Some(format!("{} may be unable to restore", self.name(*id)));
+            return Some(format!("{} is not known to be able to restore", self.name(*id)));
         }
         let preferred = self.witness()?.prefer.iter().filter_map(|id| self.ctrl.seat(*id));
         let obstacles = [

@@ -56,7 +56,8 @@ impl Sim {
         }
         let own = Vec::from_iter(u32::try_from(machine).ok().filter(|_| self.backups.has_own_keys));
         let interval = Span(INTERVAL * self.options.pace.stretch());
-        coordinator.with_checks(interval, NodeKeys::new(own.clone(), own))
+        let coordinator = coordinator.with_checks(interval, NodeKeys::new(own.clone(), own));
+        if self.seed.has_profile() { coordinator.with_readiness() } else { coordinator }
     }
 
     /// The answer with these votes, and the reports in all of them.
@@ -94,6 +95,13 @@ impl Sim {
     }
 
     fn check_result(&mut self, machine: usize, check: &Check) -> CheckResult {
+        if check.kind() == CheckKind::Node {
+            let is_unready =
+                self.machines[machine].disk_full || self.backups.without_tools.contains(&machine);
+            let failed =
+                || CheckResult::Failed(Fault::Unready, None, "no room, or no tools".into());
+            return if is_unready { failed() } else { CheckResult::Passed };
+        }
         let needs_tools = matches!(check.kind(), CheckKind::LookWithNode | CheckKind::Rehearse);
         if !self.bucket_answers(machine)
             || (needs_tools && self.backups.without_tools.contains(&machine))

@@ -104,6 +104,40 @@ async fn status_names_each_gap_and_its_command_closes_it() {
     shows(&cluster, &["history"], &["etcd crashed 3 times"]).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_cluster_is_protected_only_while_its_nodes_are_ready() {
+    let _alone = ADDRESSES.lock().await;
+    let mut cluster = cluster::cluster().await;
+    let bucket = Front::start(cluster.stores.objects.url()).await;
+    // etcd runs without TLS, so only its next start would read this file
+    let authorities = cluster.dir().join("authorities.pem");
+    let pem = rcgen::generate_simple_self_signed(["ca".into()]).expect("made").cert.pem();
+    fs::write(&authorities, &pem).expect("written");
+    let host = &mut cluster.hosts[1];
+    host.kill_agent();
+    host.set("AWS_ENDPOINT_URL_S3", &bucket.url);
+    host.set("ETCD_TRUSTED_CA_FILE", &authorities.display().to_string());
+    host.start_agent().expect("started");
+    all_report(&cluster, None).await;
+
+    fs::remove_file(&authorities).expect("removed");
+    shows(&cluster, &["status"], &["NOT PROTECTED", "etcd2 is not ready", "authorities.pem"]).await;
+    assert_eq!(run_doctor(&cluster.hosts[1]).await.1["tls files"].0, "failure");
+    fs::write(&authorities, &pem).expect("written");
+    all_report(&cluster, None).await;
+
+    bucket.answer(|request, pass| match request.is("PUT", "/data/") {
+        true => Message::error(403, "AccessDenied"),
+        false => pass(),
+    });
+    assert_eq!(run_doctor(&cluster.hosts[1]).await.1["snapshots"].0, "failure");
+    cluster.hosts[1].kill_agent(); // the next regular upload may be far off
+    cluster.hosts[1].start_agent().expect("started");
+    shows(&cluster, &["status"], &["NOT PROTECTED", "etcd2 is not ready", "AccessDenied"]).await;
+    bucket.answer(|_, pass| pass());
+    all_report(&cluster, None).await;
+}
+
 async fn refused_uploads(cluster: &Cluster, bucket: &Front) {
     bucket.answer(|request, pass| {
         if request.is("PUT", "/inc/") {

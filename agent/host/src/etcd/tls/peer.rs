@@ -1,11 +1,11 @@
-//! Checks etcd's peer certificate as the other members would.
+//! Checks etcd's peer certificate as the other members would, and all its certificates as its next start would.
 
 use super::certificates::signing_key;
 use agent_ports::limits;
 use agent_tls::{verifier::Verifier, x509::X509};
 use protocol::url::MemberUrl;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _};
-use std::path::Path;
+use std::{fs::File, io::ErrorKind, path::Path};
 
 const CERTIFICATE: &str = "ETCD_PEER_CERT_FILE";
 const KEY: &str = "ETCD_PEER_KEY_FILE";
@@ -39,6 +39,24 @@ pub fn verify(environment: &[(String, String)], peer_url: &str) -> Option<Result
             .and_then(|it| it.check_client(UnixTime::now()))
             .map_err(|why| format!("{client}: {why}"))
     }))
+}
+
+/// Whether etcd could load the certificates, keys and authorities in these variables. `None` if they name none.
+pub fn loads(environment: &[(String, String)]) -> Option<Result<(), String>> {
+    let named = |variable| file(environment, variable).filter(|it| !it.is_empty());
+    let pairs = [("ETCD_CERT_FILE", "ETCD_KEY_FILE"), (CERTIFICATE, KEY)].into_iter();
+    let pairs = pairs.filter_map(|(own, key)| Some((named(own)?, Path::new(named(key)?))));
+    let pairs = pairs.map(|(own, key)| {
+        let chain = read(own)?;
+        // Perhaps only etcd's user can read the key.
+        if File::open(key).is_err_and(|why| why.kind() == ErrorKind::PermissionDenied) {
+            return Ok(());
+        }
+        let pem = limits::read_pem(key).map_err(|why| format!("{}: {why}", key.display()))?;
+        signing_key((Path::new(own), &chain[0]), (key, &pem)).map(drop)
+    });
+    let authorities = ["ETCD_TRUSTED_CA_FILE", AUTHORITIES].into_iter().filter_map(named);
+    pairs.chain(authorities.map(|it| read(it).map(drop))).reduce(Result::and)
 }
 
 fn file<'a>(environment: &'a [(String, String)], variable: &str) -> Option<&'a str> {

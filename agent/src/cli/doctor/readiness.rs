@@ -1,0 +1,79 @@
+//! The checks that a restore depends on. `doctor` shows their findings, and the agent repeats them and reports the result
+//! in its vote (docs/protocol/checks.md#ready).
+
+use super::{super::PortFactory, node};
+use crate::{
+    config::Settings,
+    local::doctor::{CheckOutcome, Finding},
+};
+use agent_ports::node_checks::NodeChecks;
+use async_trait::async_trait;
+use std::sync::Arc;
+use tokio::{runtime::Handle, sync::Mutex};
+
+/// A restore works although state and data share a disk, and on a node that has no data directory yet.
+const HARMLESS_WARNINGS: [&str; 2] = ["memory", "data dir"];
+
+pub(super) async fn check(factory: &dyn PortFactory, settings: &Settings) -> Vec<Finding> {
+    let (tools, disks) =
+        tokio::join!(node::tools(factory, settings), node::disks(factory, settings));
+    let certificates =
+        [node::certificates(factory, settings), node::peer_certificate(factory, settings)];
+    [tools].into_iter().chain(certificates.into_iter().flatten()).chain(disks).collect()
+}
+
+/// The findings that keep the node from counting as ready, as one text.
+fn obstacles(findings: &[Finding]) -> Option<String> {
+    let is_harmless = |it: &Finding| {
+        it.outcome == CheckOutcome::Ok
+            || (it.outcome == CheckOutcome::Warning && HARMLESS_WARNINGS.contains(&it.what))
+    };
+    let texts = findings.iter().filter(|it| !is_harmless(it)).map(|it| match &it.because {
+        Some(cause) => format!("{} ({cause})", it.says),
+        None => it.says.clone(),
+    });
+    texts.reduce(|all, next| format!("{all}; {next}"))
+}
+
+/// Makes the checks for an agent.
+pub(in crate::cli) struct AgentChecks {
+    factory: Arc<dyn PortFactory>,
+    /// Locked while a check runs, so that a disk that hangs does not collect threads.
+    settings: Arc<Mutex<Settings>>,
+}
+
+impl AgentChecks {
+    pub(in crate::cli) fn new(factory: Arc<dyn PortFactory>, settings: &Settings) -> Self {
+        Self { factory, settings: Arc::new(Mutex::new(settings.clone())) }
+    }
+}
+
+#[async_trait]
+impl NodeChecks for AgentChecks {
+    async fn run(&self) -> Result<(), String> {
+        let (factory, settings) = (self.factory.clone(), self.settings.clone().lock_owned().await);
+        // Even a `stat` may hang, and must not take a thread from the votes.
+        let checked = tokio::task::spawn_blocking(move || {
+            Handle::current().block_on(check(&*factory, &settings))
+        });
+        obstacles(&checked.await.map_err(|why| why.to_string())?).map_or(Ok(()), Err)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_pass_or_a_harmless_warning_counts_as_evidence() {
+        for (what, outcome, is_ready) in [
+            ("room", CheckOutcome::Ok, true),
+            ("memory", CheckOutcome::Warning, true),
+            ("peer tls", CheckOutcome::Warning, false),
+            ("data dir", CheckOutcome::Unknown, false),
+            ("tools", CheckOutcome::Failure, false),
+        ] {
+            assert_eq!(obstacles(&[Finding::new(what, outcome, "")]).is_none(), is_ready, "{what}");
+        }
+    }
+}
