@@ -11,6 +11,22 @@ tests:
     promql_expr_test:
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 0m }
       - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 2m, exp_samples: [{ labels: '{alertname="RequorumQuorumLost"}', value: 1 }] }
+  - name: OutageNeedsOperator
+    interval: 1m
+    input_series:
+      - { series: 'requorum_operator_needed{job="requorum",instance="a"}', values: 1x2 }
+      - { series: 'requorum_quorum{job="requorum",instance="a"}', values: 0x2 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 0m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 2m, exp_samples: [{ labels: '{alertname="RequorumOutageNeedsOperator"}', value: 1 }] }
+  - name: OperatorNeeded
+    interval: 1m
+    input_series:
+      - { series: 'requorum_operator_needed{job="requorum",instance="a"}', values: 1x31 }
+      - { series: 'requorum_quorum{job="requorum",instance="a"}', values: 1x31 }
+    promql_expr_test:
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 29m }
+      - { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: 31m, exp_samples: [{ labels: '{alertname="RequorumOperatorNeeded"}', value: 1 }] }
   - name: TwoClusters
     interval: 1m
     input_series:

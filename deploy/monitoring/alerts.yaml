@@ -8,6 +8,16 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations: { summary: "etcd has lost its quorum", runbook: "docs/reference/status.md#status" }
+      - alert: RequorumOutageNeedsOperator
+        expr: max without (instance) (requorum_operator_needed and requorum_quorum == 0) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations: { summary: "etcd is down, and the agents will not end that alone", runbook: "docs/reference/status.md#no-action-required" }
+      - alert: RequorumOperatorNeeded
+        expr: max without (instance) (requorum_operator_needed) == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations: { summary: "`requorum status` has a command for you", runbook: "docs/reference/status.md#no-action-required" }
       - alert: RequorumTwoClusters
         expr: max without (instance) (max_over_time(requorum_unprotected_reason{code="TWO_CLUSTERS"}[1m]))
         labels: { severity: critical }

@@ -7,4 +7,6 @@ use async_trait::async_trait;
 pub trait NodeChecks: Send + Sync {
     /// Makes all checks without blocking the caller's thread. The error describes those that did not pass.
     async fn run(&self) -> Result<(), String>;
+    /// Whether the host of this peer URL accepts or refuses a connection to its port. It may never return.
+    async fn reaches(&self, peer_url: &str) -> bool;
 }

@@ -70,6 +70,10 @@ pub trait Service: Send + Sync {
     async fn last_error(&self) -> Option<String> {
         None
     }
+    /// How etcd's last run ended, such as `signal: 9 (SIGKILL)`, if its supervisor knows.
+    async fn last_exit(&self) -> Option<String> {
+        None
+    }
     /// Starts etcd, and returns once the process exists. In quarantine it also waits until etcd's sockets
     /// show that clients can't reach it. Fails if etcd already runs.
     async fn start(&self, start: &StartEtcd) -> Result<(), ServiceError>;

@@ -90,6 +90,8 @@ pub(crate) struct StatusDetails {
     /// Null until the records were read, and from an agent of an earlier release.
     pub(crate) checks: Option<ChecksDocument>,
     pub(crate) rules: Vec<RuleDocument>,
+    /// Null if an action is asked for, and from an agent of an earlier release.
+    pub(crate) promise: Option<crate::report::promise::PromiseDocument>,
     /// Null unless an agent runs beside a static pod.
     pub(crate) bundle: Option<crate::report::bundle::BundleDocument>,
 }

@@ -99,6 +99,7 @@ impl StatusSource {
         let rehearsed = super::rehearsed::read(&self.state_dir);
         let checks = self.executor.as_ref().and_then(Executor::checks);
         let rules = self.executor.as_ref().map(Executor::rules).unwrap_or_default();
+        let promise = self.executor.as_ref().and_then(Executor::promise);
         let bundle = self.executor.as_ref().and_then(Executor::bundle);
         let mut status = StatusDocument { rehearsed, ..documents::status(&view) };
         if let Some((text, overview)) =
@@ -107,7 +108,7 @@ impl StatusSource {
             let argv = ["systemctl", "disable", "--now", "requorum"].map(Into::into).into();
             overview.ask_only(ReasonCode::SettingsConflict, text, argv);
         }
-        Some(FullStatus::new(status, StatusDetails { checks, rules, bundle }))
+        Some(FullStatus::new(status, StatusDetails { checks, rules, promise, bundle }))
     }
 }
 

@@ -107,7 +107,7 @@ pub(super) fn with_details(
                 .then(|| ("more", "`requorum explain` shows what is omitted here".into())),
         );
         paragraphs([
-            head(status, overview, colours, extent),
+            head((status, details), overview, colours, extent),
             members(status, overview, colours),
             what_to_do(overview, extent),
             fitted(&facts, extent),
@@ -201,7 +201,8 @@ pub(super) fn explain_with_details(
     colours: Colours,
 ) -> String {
     let Some(overview) = &status.overview else { return of_earlier_agent(status) };
-    let mut parts = vec![head(status, overview, colours, WHOLE), what_to_do(overview, WHOLE)];
+    let mut parts =
+        vec![head((status, details), overview, colours, WHOLE), what_to_do(overview, WHOLE)];
     let reasons: Vec<_> =
         overview.reasons.iter().map(|it| (it.reason.code.as_str(), it.sentence())).collect();
     if !reasons.is_empty() {
@@ -243,7 +244,7 @@ pub(super) fn explain_with_details(
 }
 
 fn head(
-    status: &StatusDocument,
+    (status, details): (&StatusDocument, &StatusDetails),
     overview: &OverviewDocument,
     colours: Colours,
     extent: Extent,
@@ -267,7 +268,8 @@ fn head(
         ("paused", format!("no restore or replacement will start {end}: {because}"))
     }));
     if overview.asked.is_empty() {
-        lines.push(("you", format!("no action required{}", hint(overview))));
+        let sentence = details.promise.clone().unwrap_or_default().sentence(overview.now);
+        lines.push(("you", sentence + hint(overview)));
     }
     let word = one_line(&state.replace('-', " ").to_uppercase());
     let first = wrapped("", &format!("{word}: {}", overview.summary), usize::MAX).join("\n");

@@ -20,6 +20,7 @@ pub struct Check {
     pub(crate) kind: CheckKind,
     pub(crate) targets: Vec<SavedSnapshot>,
     pub(crate) is_urgent: bool,
+    pub(crate) peers: Vec<(SeatId, String)>,
 }
 
 /// How thorough a check is.
@@ -41,9 +42,19 @@ pub enum CheckKind {
     Node,
     /// Write a small object to the bucket, with a key like that of a snapshot.
     Upload,
+    /// Connect to the peer URLs of the other nodes. A host that refuses the connection counts as reached.
+    Links,
 }
 
 impl Check {
+    pub(crate) const fn of_node(
+        number: u64,
+        kind: CheckKind,
+        peers: Vec<(SeatId, String)>,
+    ) -> Self {
+        Self { number, kind, targets: Vec::new(), is_urgent: false, peers }
+    }
+
     /// How thorough it is.
     pub const fn kind(&self) -> CheckKind {
         self.kind
@@ -55,7 +66,12 @@ impl Check {
 
     /// Whether it checks that the node is ready for a restore, and no snapshot.
     pub const fn is_of_readiness(&self) -> bool {
-        matches!(self.kind, CheckKind::Node | CheckKind::Upload)
+        matches!(self.kind, CheckKind::Node | CheckKind::Upload | CheckKind::Links)
+    }
+
+    /// The seats and peer URLs of a check of the links.
+    pub fn peers(&self) -> &[(SeatId, String)] {
+        &self.peers
     }
 
     /// Whether it downloads the snapshots.
@@ -82,6 +98,8 @@ pub enum CheckResult {
     Passed,
     /// The answer to [`CheckKind::List`].
     Listed(Vec<Manifest>),
+    /// The answer to [`CheckKind::Links`].
+    Unreached(Vec<SeatId>),
     /// The snapshots are intact. The text says why they were not restored.
     Verified(String),
     /// The kind of fault, the key of the manifest that was being checked, and the error.
@@ -169,6 +187,8 @@ pub struct CheckReport {
     /// The node's checks have passed recently, and its saves do not fail.
     pub(crate) is_ready: bool,
     pub(crate) failed_node: Option<FailedCheck>,
+    /// The seats whose nodes this one does not reach; `None` without a recent check, as in a healthy cluster.
+    pub(crate) unreached: Option<Vec<SeatId>>,
 }
 
 impl CheckReport {

@@ -5,7 +5,9 @@
 //! the steps of a repair. The agent that found a failure repeats its check until it passes.
 
 use crate::{
-    checks::{Check, CheckKind, CheckReport, FailedCheck, Fault, NodeKeys, SavedSnapshot},
+    checks::{
+        Check, CheckKind, CheckReport, FailedCheck, Fault, NodeKeys, READY_TIMEOUT, SavedSnapshot,
+    },
     cluster::{Seat, SeatId},
     coordinator::{
         cluster_view::{ClusterView, Step},
@@ -13,6 +15,7 @@ use crate::{
             checks::{Checks, LookBasis, RunningCheck, Tries},
             readiness::Readiness,
         },
+        outlook::ClusterState,
         state::Coordinator,
     },
     manifest::{Manifest, SnapshotTrigger},
@@ -47,8 +50,8 @@ impl Coordinator {
     /// The checks that must be running. The agent ends any other at once.
     pub fn running_checks(&self) -> impl Iterator<Item = &Check> + Clone {
         let running = self.checks.iter().flat_map(|it| it.looking.iter().chain(&it.testing));
-        let of_node = self.checks.iter().flat_map(|it| &it.readiness).flat_map(|it| &it.0);
-        running.map(|it| &it.check).chain(of_node.filter_map(|it| Some(&it.running.as_ref()?.0)))
+        let of_node = self.checks.iter().flat_map(|it| &it.readiness).flat_map(Readiness::running);
+        running.map(|it| &it.check).chain(of_node)
     }
 
     /// Begins and ends checks and repairs.
@@ -66,6 +69,21 @@ impl Coordinator {
             self.known.pace.disturb("a check of this node has news");
         }
         self.checks = Some(checks);
+        self.advance_promise(now);
+    }
+
+    /// The promise depends on the reports, so the view must have the checks.
+    fn advance_promise(&mut self, now: Moment) {
+        let Some(readiness) = self.checks.as_ref().and_then(|it| it.readiness.as_ref()) else {
+            return;
+        };
+        let mut promised = readiness.promised.clone();
+        if let Ok(view) = self.last_view(now) {
+            promised.advance(&view);
+        }
+        if let Some(readiness) = self.checks.as_mut().and_then(|it| it.readiness.as_mut()) {
+            readiness.promised = promised;
+        }
     }
 }
 
@@ -74,10 +92,9 @@ impl Checks {
     fn advance_readiness(&mut self, core: &Coordinator, now: Moment) {
         let Some(readiness) = self.readiness.as_mut().filter(|_| !core.observes) else { return };
         let timers = &core.policy.timers;
-        for it in readiness.0.iter_mut().filter(|it| it.is_due(now, timers)) {
+        for it in readiness.checks.iter_mut().filter(|it| it.is_due(now, timers)) {
             self.started += 1;
-            let (number, kind) = (self.started, it.kind);
-            it.running = Some((Check { number, kind, targets: Vec::new(), is_urgent: false }, now));
+            it.running = Some((Check::of_node(self.started, it.kind, Vec::new()), now));
         }
         // A bucket may take the small upload and refuse a snapshot.
         let saves = !core.last_view(now).is_ok_and(|view| view.failed_save().is_some());
@@ -85,7 +102,24 @@ impl Checks {
         self.own.failed_node = readiness.failure().cloned();
     }
 
+    fn advance_links(&mut self, view: &ClusterView<'_>) {
+        let Some(Readiness { links, .. }) = &mut self.readiness else { return };
+        let (now, period) = (view.now, view.timers().lin);
+        links.found.take_if(|(began, _)| now.since(*began) > period.times(2) + READY_TIMEOUT);
+        let is_due = links.found.as_ref().is_none_or(|(began, _)| now.since(*began) >= period);
+        let is_needed = !view.core.observes && view.cluster_state() != ClusterState::Healthy;
+        if is_due && is_needed && links.running.is_none() {
+            let others = view.ctrl.seats.iter().filter(|it| it.id != view.seat_id);
+            let peers = others.map(|it| (it.id, view.new_url(it).unwrap_or(&it.peer_url).into()));
+            self.started += 1;
+            let check = Check::of_node(self.started, CheckKind::Links, peers.collect());
+            links.running = Some((check, now));
+        }
+        self.own.unreached = links.found.as_ref().map(|(_, unreached)| unreached.clone());
+    }
+
     fn advance(&mut self, view: &ClusterView<'_>, listed: Option<&[Manifest]>) {
+        self.advance_links(view);
         let known = &view.core.known;
         let saved = known.saves.last.as_ref().map(|(_, manifest)| manifest);
         // Salvaged and adopted snapshots may have the indexes of another log.
@@ -154,7 +188,12 @@ impl Checks {
             view.ctrl.seats.iter().filter_map(|it| Some((it, self.report_of(view, it.id)?)));
         let all = reports.flat_map(|(seat, report)| report.failures().map(move |it| (seat, it)));
         all.filter(|_| !CheckMutant::FailureIgnored.is_on())
-            .filter(|(seat, it)| view.vote(seat.id).is_some() || it.is_of(&self.targets(view)))
+            .filter(|(seat, it)| {
+                // An agent whose disk hangs no longer votes, but still knows why.
+                let is_own =
+                    seat.id == view.seat_id && !view.core.observes && it.fault == Fault::Unready;
+                is_own || view.vote(seat.id).is_some() || it.is_of(&self.targets(view))
+            })
             .collect()
     }
 
@@ -231,7 +270,13 @@ impl Checks {
     ) -> RunningCheck {
         self.started += 1;
         let is_urgent = self.own.failed_test.is_some();
-        let check = Check { number: self.started, kind, targets: targets.into(), is_urgent };
+        let check = Check {
+            number: self.started,
+            kind,
+            targets: targets.into(),
+            is_urgent,
+            peers: Vec::new(),
+        };
         RunningCheck { check, began: view.now, etcd: view.etcd_versions(), pinged: None }
     }
 

@@ -39,7 +39,8 @@ mod turns;
 pub use crate::compat::coordinator::{Output, RequestedEffect, Turn};
 pub use crate::turn::CommandReply;
 pub use advice::{
-    Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Protection,
+    Advice, AgentReports, BackupState, OperatorAction, Precondition, PreconditionKind, Promise,
+    Protection,
 };
 pub use alarms::RaisedAlarm;
 pub use member::takeover::THE_CLOUD;

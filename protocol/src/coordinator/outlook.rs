@@ -343,11 +343,21 @@ impl ClusterView<'_> {
         let fails = self.voters().any(|id| self.health_of(id).is_some_and(Health::is_failure));
         if is_stopped && self.is_restart_enough() {
             ClusterState::Stopped
-        } else if fails || is_lost || ctrl.phase == Phase::Fencing {
+        } else if fails || is_lost || self.are_all_voters_silent() || ctrl.phase == Phase::Fencing {
             ClusterState::QuorumLost
         } else {
             ClusterState::Unknown
         }
+    }
+
+    /// A node without a voter can't report a failure of its own. Its vote shows that the others' silence is not that of
+    /// the stores, or of agents that were all stopped.
+    fn are_all_voters_silent(&self) -> bool {
+        let is_gone =
+            |id| matches!(self.reported_state(id), MemberState::Unreachable | MemberState::Dead);
+        let is_watching = |id| !self.ctrl.is_member(id) && self.vote(id).is_some();
+        self.voters().all(|id| self.vote(id).is_none() && is_gone(id))
+            && self.ctrl.seats.iter().any(|seat| is_watching(seat.id))
     }
 
     pub(crate) fn next(&self) -> Next {

@@ -4,6 +4,7 @@
 use super::vote_v1::{added_field, with_field};
 use crate::{
     checks::{CheckReport, FailedCheck, Fault, NodeKeys, RestoreTest, SavedSnapshot},
+    cluster::SeatId,
     time::Span,
     version::EtcdVersion,
 };
@@ -37,6 +38,8 @@ struct ChecksV1 {
     ready: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_node: Option<FailureV1>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unreached: Option<Vec<u8>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -98,6 +101,7 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         rehearsed: report.rehearsed,
         ready: report.is_ready,
         failed_node: report.failed_node.map(failure),
+        unreached: report.unreached.map(|all| all.into_iter().map(|it| it.0).collect()),
     };
     with_field(vote, FIELD, &stored)
 }
@@ -133,6 +137,7 @@ pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
         rehearsed: stored.rehearsed,
         is_ready: stored.ready,
         failed_node: stored.failed_node.map(failure),
+        unreached: stored.unreached.map(|all| all.into_iter().map(SeatId).collect()),
     })
 }
 
@@ -140,7 +145,6 @@ pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
 mod tests {
     use super::*;
     use crate::{
-        cluster::SeatId,
         limits::VOTE_BYTES,
         vote::Health,
         wire::{encode_vote, parse_vote},
@@ -155,7 +159,7 @@ mod tests {
         "tests_since":60,"recipients":[1,2],"identities":[2],
         "failed_look":{"fault":"unreadable","base":"inc/1/data/b.db","since":73,"why":"denied"},
         "failed_test":{"fault":"unable","since":74,"why":"no etcdutl"},"rehearsed":75,
-        "ready":true,"failed_node":{"fault":"unready","since":76,"why":"no room"}}}"#;
+        "ready":true,"unreached":[2],"failed_node":{"fault":"unready","since":76,"why":"no room"}}}"#;
 
     #[test]
     fn a_report_keeps_its_format_and_leaves_the_vote_as_it_is() {

@@ -37,7 +37,7 @@ use std::{
     io,
     os::unix::{fs::OpenOptionsExt, process::CommandExt},
     path::{Path, PathBuf},
-    process::{Child, Stdio},
+    process::{Child, ExitStatus, Stdio},
     sync::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -95,6 +95,8 @@ struct Inner {
     etcd: InstalledEtcd,
     /// The processes that this agent started, to be reaped.
     children: Mutex<Vec<Child>>,
+    /// How the last of them ended.
+    exit: Mutex<Option<ExitStatus>>,
     /// Clients could reach an etcd that was started in quarantine.
     quarantine_failed: AtomicBool,
 }
@@ -116,6 +118,7 @@ impl Exec {
                 etcd: InstalledEtcd::new(&config.etcd_dir),
                 config,
                 children: Mutex::default(),
+                exit: Mutex::default(),
                 quarantine_failed: AtomicBool::new(false),
             }),
         }
@@ -184,6 +187,10 @@ impl Service for Exec {
 
     async fn last_error(&self) -> Option<String> {
         self.blocking(|inner| Ok(last_error::in_file(&inner.log_file()))).await.ok()?.ok()?
+    }
+
+    async fn last_exit(&self) -> Option<String> {
+        self.inner.exit.lock().unwrap_or_else(PoisonError::into_inner).map(|it| it.to_string())
     }
 
     async fn quota(&self) -> Option<u64> {
@@ -326,7 +333,11 @@ impl Inner {
 
     fn reap(&self) {
         let mut children = self.children.lock().unwrap_or_else(PoisonError::into_inner);
-        children.retain_mut(|child| !matches!(child.try_wait(), Ok(Some(_))));
+        children.retain_mut(|child| {
+            let Ok(Some(status)) = child.try_wait() else { return true };
+            *self.exit.lock().unwrap_or_else(PoisonError::into_inner) = Some(status);
+            false
+        });
     }
 }
 

@@ -394,6 +394,11 @@ impl Service for Systemd {
         self.inner.journal.last_error(&self.inner.unit)
     }
 
+    async fn last_exit(&self) -> Option<String> {
+        let result = self.inner.bus.state().await.ok()?.result;
+        (result != "success").then(|| format!("the result `{result}` in systemd"))
+    }
+
     async fn quota(&self) -> Option<u64> {
         self.observe().await.quota()
     }

@@ -3,6 +3,7 @@
 use super::{executor::Executor, store_probe::probe_upload};
 use crate::report::rehearsed::TestAnswer;
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser};
+use futures_util::future::join_all;
 use protocol::checks::{Check, CheckKind, CheckResult, Fault, READY_TIMEOUT};
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -12,6 +13,8 @@ use tokio::{
 
 /// How long a look or a listing may take.
 const LOOK_TIMEOUT: Duration = Duration::from_mins(2);
+/// How long a connection to another node may take: two lost packets.
+const LINK_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a test may take. It gets little of a busy machine, and 8 GB take hours at the lowest rate of a download.
 const TEST_TIMEOUT: Duration = Duration::from_hours(4);
 
@@ -46,6 +49,9 @@ impl Checker {
             if self.running.iter().all(|(running, _)| running != check) {
                 let (own, executor) = (check.clone(), executor.clone());
                 let task = match self.node_checks.clone().filter(|_| check.is_of_readiness()) {
+                    Some(node) if own.kind() == CheckKind::Links => {
+                        self.tasks.spawn(try_links(own, node))
+                    }
                     Some(node) => self.tasks.spawn(try_node(own.kind(), executor, node)),
                     None => self.tasks.spawn(run(own, executor, uid.into(), Arc::clone(rehearser))),
                 };
@@ -101,6 +107,15 @@ async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>
     };
     tried
         .map_or_else(|why| CheckResult::Failed(Fault::Unready, None, why), |()| CheckResult::Passed)
+}
+
+async fn try_links(check: Check, node: Arc<dyn NodeChecks>) -> CheckResult {
+    let reaches = async |url| timeout(LINK_TIMEOUT, node.reaches(url)).await == Ok(true);
+    let reached = join_all(check.peers().iter().map(|(_, url)| reaches(url))).await;
+    let all = check.peers().iter().zip(reached);
+    CheckResult::Unreached(
+        all.filter_map(|((id, _), is_reached)| (!is_reached).then_some(*id)).collect(),
+    )
 }
 
 const fn unable(why: String) -> CheckResult {

@@ -3,12 +3,15 @@
 use crate::report::units::duration;
 use protocol::{
     observation::Process,
+    reason::{Reason, ReasonCode},
     time::{Moment, Span},
 };
 
 /// So many crashes within [`WINDOW`] are an event, and there is at most one such event in that time.
 const CRASHES: usize = 3;
 const WINDOW: Span = Span::seconds(3600);
+/// Two crashes within this time are a loop. It covers two of the longest pauses between starts.
+const LOOP: Span = Span::seconds(90);
 
 /// Counts the exits of etcd that neither the agent nor an operator asked for.
 #[derive(Debug, Default)]
@@ -30,6 +33,14 @@ impl CrashCounter {
 
     pub(super) const fn started(&mut self, now: Moment) {
         (self.is_up, self.is_stopping, self.started) = (true, false, now);
+    }
+
+    /// The reason to report while etcd crashes again and again. `exit`: how it last ended.
+    pub(super) fn crash_loop(&self, now: Moment, exit: Option<&str>) -> Option<Reason> {
+        let recent = self.crashes.iter().filter(|at| now.since(**at) < LOOP).count();
+        let exit = exit.map(|exit| format!(", last with {exit}")).unwrap_or_default();
+        let text = format!("its etcd keeps ending after its start{exit}");
+        (recent > 1).then(|| Reason::new(ReasonCode::Retrying, text))
     }
 
     /// Takes an observation that began at `asked`. Returns the text of an event if one is due.

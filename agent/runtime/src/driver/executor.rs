@@ -9,7 +9,8 @@ use crate::{
         unused_seats::UnusedSeats,
     },
     report::{
-        bundle::BundleDocument, checks::ChecksDocument, node::RuleDocument, progress::ProgressMeter,
+        bundle::BundleDocument, checks::ChecksDocument, node::RuleDocument,
+        progress::ProgressMeter, promise::PromiseDocument,
     },
 };
 use agent_ports::{
@@ -147,6 +148,11 @@ impl Executor {
     /// The state of the checks when the agent last answered `AgentMessage::Status`.
     pub fn checks(&self) -> Option<ChecksDocument> {
         self.reports.lock().checks.clone()
+    }
+
+    /// The promise at the same time.
+    pub fn promise(&self) -> Option<PromiseDocument> {
+        self.reports.lock().promise.clone()
     }
 
     /// The rules that gave the agent's present reasons.

@@ -56,6 +56,10 @@ impl Executor {
             Process::Stopped | Process::Unknown => self.ports.service.last_error().await,
             Process::Running { .. } | Process::StoppedByOperator => None,
         };
+        if matches!(process, Process::Stopped | Process::Unknown) {
+            let exit = self.ports.service.last_exit().await;
+            self.reports.lock().last_exit = exit;
+        }
         let hold = self.ports.machine.read_hold().await;
         let missing_dir = other_dir.as_ref().and_then(|it| it.missing_path()).map(String::from);
         let history = match other_dir.filter(|_| missing_dir.is_none()) {

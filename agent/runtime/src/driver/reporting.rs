@@ -8,6 +8,7 @@ use crate::report::{
         DecisionDocument, DiskReport, NodeReport, ReasonDocument, RuleDocument, SnapshotDocument,
     },
     overview,
+    promise::PromiseDocument,
     storage::StorageReport,
 };
 use protocol::{
@@ -41,8 +42,12 @@ pub(crate) struct ReportState {
     pub(crate) check_inputs: Vec<CheckInput>,
     /// The state of the checks in the last view.
     pub(crate) checks: Option<ChecksDocument>,
+    /// The promise in the last view.
+    pub(crate) promise: Option<PromiseDocument>,
     /// The rules of the last turn that had reasons.
     pub(crate) rules: Vec<RuleDocument>,
+    /// How etcd's last run ended, as last observed.
+    pub(crate) last_exit: Option<String>,
     pub(crate) disk: DiskReport,
     /// Reasons that the coordinator can't know, such as an expired certificate.
     pub(crate) local_reasons: Vec<Reason>,

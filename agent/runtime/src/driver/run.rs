@@ -17,6 +17,7 @@ use crate::{
         history::{EventKind, HistoryEvent},
         node::{NodeReport, RuleDocument},
         overview::{OverviewDocument, OverviewSources, agent_reports},
+        promise::PromiseDocument,
     },
 };
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser, watchdog::Watchdog};
@@ -226,8 +227,8 @@ impl Agent {
     }
 
     fn record_check(&mut self, check: &Check, result: &CheckResult) {
-        if matches!(result, CheckResult::Listed(_)) {
-            return; // the test follows
+        if matches!(result, CheckResult::Listed(_) | CheckResult::Unreached(_)) {
+            return; // neither passed nor failed
         }
         let text = events::of_check(check, result);
         let kind = check.is_of_readiness().then(|| check.kind());
@@ -403,6 +404,8 @@ impl Agent {
             let warning = self.executor.ports.service.rollback_warning();
             action.text.extend(warning.map(|text| format!(". Warning: {text}")));
         }
+        let promise = self.core.promise(now, &reports).filter(|_| advice.actions.is_empty());
+        shared.promise = promise.map(|it| PromiseDocument::new(it, own.written));
         let mut overview = overview.map(|it| it.with_advice(&advice));
         if self.core.own_member_lacks_quorum(now) {
             overview.iter_mut().for_each(OverviewDocument::mark_without_quorum);
@@ -435,6 +438,8 @@ impl Agent {
         if !shown.is_empty() {
             self.executor.reports.lock().rules = reasons.map(RuleDocument::from).collect();
             shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
+            let exit = self.executor.reports.lock().last_exit.clone();
+            shown.extend(self.crashes.crash_loop(self.now(), exit.as_deref()));
             shown.extend(self.core.findings(self.now()));
             shown.sort_by_key(|reason| !reason.code.needs_operator());
         }

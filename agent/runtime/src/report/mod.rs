@@ -12,6 +12,7 @@ pub mod history;
 pub mod webhook_body;
 pub mod progress;
 pub mod bundle;
+pub mod promise;
 pub mod checks;
 pub mod witness;
 pub mod cost;

@@ -30,6 +30,9 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
     let gone =
         gone.filter(|(it, state)| !it.member && (!it.fresh || **state == MemberState::Stopped));
     let gone = Vec::from_iter(gone.map(|(it, _)| it.name.clone()));
+    let voters = status.members.iter().filter(|it| it.member);
+    let (voters, unseen_voters) =
+        (voters.clone().count(), voters.filter(|it| unseen.contains(&it.name)).count());
     let divergence =
         format!("the data of {} has diverged from the recorded cluster", listed(diverged));
     match outlook.state {
@@ -66,7 +69,7 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "etcd accepts no writes, because an operator stopped it on {}",
             listed(&named(MemberState::Stopped))
         ),
-        ClusterState::QuorumLost if unseen.len() > all / 2 => format!(
+        ClusterState::QuorumLost if unseen_voters > voters / 2 => format!(
             "no reporting member has quorum; {} may be down, or may still serve clients behind a network failure",
             listed(&unseen)
         ),

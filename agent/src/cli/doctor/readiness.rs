@@ -8,8 +8,9 @@ use crate::{
 };
 use agent_ports::node_checks::NodeChecks;
 use async_trait::async_trait;
-use std::sync::Arc;
-use tokio::{runtime::Handle, sync::Mutex};
+use protocol::url::MemberUrl;
+use std::{io::ErrorKind, sync::Arc};
+use tokio::{net::TcpStream, runtime::Handle, sync::Mutex};
 
 /// A restore works although state and data share a disk, and on a node that has no data directory yet.
 const HARMLESS_WARNINGS: [&str; 2] = ["memory", "data dir"];
@@ -57,6 +58,14 @@ impl NodeChecks for AgentChecks {
             Handle::current().block_on(check(&*factory, &settings))
         });
         obstacles(&checked.await.map_err(|why| why.to_string())?).map_or(Ok(()), Err)
+    }
+
+    async fn reaches(&self, peer_url: &str) -> bool {
+        let url = MemberUrl::new(peer_url);
+        let Some(port) = url.port_number() else { return false };
+        let host = url.ip().map_or_else(|| url.name().into(), |ip| ip.to_string());
+        let connected = TcpStream::connect((host, port)).await;
+        connected.err().is_none_or(|why| why.kind() == ErrorKind::ConnectionRefused)
     }
 }
 

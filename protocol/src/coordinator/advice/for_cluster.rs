@@ -191,7 +191,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the agents have started the restore over.
-    fn is_restore_repeated(&self) -> bool {
+    pub(super) fn is_restore_repeated(&self) -> bool {
         let ctrl = self.ctrl;
         let origin = if ctrl.began_empty() { 0 } else { source::lineage(ctrl) };
         !ctrl.opened && ctrl.inc > self.observation.persistent_state.opened.max(origin) + 1

@@ -5,7 +5,7 @@
 //! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
 //! from `for_members`, `for_pods` and `for_cluster`, which read records and votes, and from `reported`, for what only one
 //! agent knows. `for_checks` covers the checks of the backups. `findings` adds this agent's own problems to its report.
-//! `stalls` covers any operation that stops making progress.
+//! `stalls` covers any operation that stops making progress, and `promise` what is said if there is no action.
 
 mod action;
 mod backup;
@@ -15,6 +15,7 @@ mod for_cluster;
 mod for_diverged;
 mod for_members;
 mod for_pods;
+pub(super) mod promise;
 mod protection;
 mod reported;
 mod stalls;
@@ -28,6 +29,7 @@ use crate::{
 pub use action::{OperatorAction, Precondition, PreconditionKind};
 use alloc::{vec, vec::Vec};
 pub use backup::BackupState;
+pub use promise::Promise;
 pub use protection::Protection;
 pub use reported::AgentReports;
 
@@ -67,6 +69,9 @@ impl Coordinator {
         reported::add_remedies(&mut actions, &reasons);
         actions.extend(view.check_actions(reports));
         actions.extend(view.stall_actions(reports));
+        if actions.is_empty() {
+            actions.extend(view.for_broken_promise(reports));
+        }
         actions.sort_by_key(OperatorAction::only_diagnoses);
         Advice { protection: view.protection(reports), actions }
     }

@@ -45,6 +45,10 @@ impl ClusterView<'_> {
                 gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
                 gaps.extend(DISABLING.iter().filter_map(|code| reports.any(*code)).cloned());
                 gaps.extend(self.unready_node());
+                let cut = self
+                    .cut_link(&self.able_seats(None))
+                    .filter(|_| self.cluster_state() != ClusterState::Healthy);
+                gaps.extend(cut.map(|why| Reason::new(ReasonCode::Degraded, why)));
                 if gaps.is_empty() { Vec::from_iter(self.unchecked_nodes()) } else { gaps }
             }
             ClusterState::Founding => gap(
@@ -74,7 +78,7 @@ impl ClusterView<'_> {
     }
 
     /// What would keep a restore from beginning or from being committed.
-    fn restore_gaps(&self) -> Vec<Reason> {
+    pub(super) fn restore_gaps(&self) -> Vec<Reason> {
         let ctrl = self.ctrl;
         let gap = |code, text: String| Reason::new(code, text);
         let off = "REQUORUM_MODE is off, which disables automatic recovery; set it to `automatic` \

@@ -69,7 +69,7 @@ impl ClusterView<'_> {
     }
 
     /// How long one step should take. A node without data may know the size of the database from a snapshot.
-    fn expected_step(&self) -> Span {
+    pub(super) fn expected_step(&self) -> Span {
         let known = &self.core.known;
         let listed = known.snapshots.catalogue.iter().flat_map(|it| &it.manifests);
         let manifests = listed.chain(known.saves.last.iter().map(|(_, manifest)| manifest));
@@ -126,7 +126,7 @@ impl ClusterView<'_> {
     }
 
     /// The error with which a node's etcd exited, or else the last failure that its agent reports.
-    fn last_error(&self, seat: &Seat, reports: &AgentReports) -> Option<String> {
+    pub(super) fn last_error(&self, seat: &Seat, reports: &AgentReports) -> Option<String> {
         if let Some(error) = &self.vote(seat.id)?.etcd_error {
             return Some(format!("its etcd exited with: {error}"));
         }

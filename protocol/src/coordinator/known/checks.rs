@@ -145,6 +145,7 @@ impl Checks {
             false => (&mut self.tests, &mut self.own.failed_test),
         };
         let only_verified = match result {
+            CheckResult::Unreached(_) => return,
             CheckResult::Listed(manifests) => {
                 self.listed = Some(manifests);
                 return;
@@ -251,6 +252,7 @@ mod tests {
             kind: CheckKind::Rehearse,
             targets: [target].into(),
             is_urgent: false,
+            peers: Vec::new(),
         };
         let ran = RunningCheck { check, began: Moment(0), etcd: None, pinged: None };
         for result in results {

@@ -3,13 +3,29 @@
 use super::checks::short;
 use crate::{
     checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, READY_TIMEOUT},
+    cluster::SeatId,
+    coordinator::advice::promise::Promised,
     limits::Timers,
     time::{Moment, Span},
 };
+use alloc::vec::Vec;
 
-/// The checks that must all have passed recently.
+/// The checks of this node, and what was promised on their evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Readiness(pub(crate) [RepeatedCheck; 2]);
+pub(crate) struct Readiness {
+    /// These must all have passed recently.
+    pub(crate) checks: [RepeatedCheck; 2],
+    pub(crate) links: Links,
+    pub(crate) promised: Promised,
+}
+
+/// The check of the links. It runs only while the cluster is not healthy, because etcd logs each such connection.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Links {
+    pub(crate) running: Option<(Check, Moment)>,
+    /// When the last one began, and the seats that it did not reach.
+    pub(crate) found: Option<(Moment, Vec<SeatId>)>,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct RepeatedCheck {
@@ -27,12 +43,19 @@ impl Readiness {
     pub(crate) fn new() -> Self {
         let check =
             |kind| RepeatedCheck { kind, running: None, ended: None, passed: None, failed: None };
-        Self([CheckKind::Node, CheckKind::Upload].map(check))
+        let checks = [CheckKind::Node, CheckKind::Upload].map(check);
+        Self { checks, links: Links::default(), promised: Promised::default() }
     }
 
     /// Takes the result of a check, if it is one of these. `unix`: `now` in seconds since 1970.
     pub(crate) fn take(&mut self, check: &Check, result: &CheckResult, now: Moment, unix: u64) {
-        for it in &mut self.0 {
+        if let Some((_, began)) = self.links.running.take_if(|(running, _)| running == check) {
+            let all = || check.peers.iter().map(|(id, _)| *id).collect();
+            let unreached =
+                if let CheckResult::Unreached(it) = result { it.clone() } else { all() };
+            self.links.found = Some((began, unreached));
+        }
+        for it in &mut self.checks {
             let Some((_, began)) = it.running.take_if(|(running, _)| running == check) else {
                 continue;
             };
@@ -48,9 +71,14 @@ impl Readiness {
         }
     }
 
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Check> + Clone {
+        let all = self.checks.iter().map(|it| &it.running).chain([&self.links.running]);
+        all.flatten().map(|(check, _)| check)
+    }
+
     /// One failure may be that of a busy disk or store, so it counts only when it is repeated.
     pub(crate) fn failure(&self) -> Option<&FailedCheck> {
-        let mut failures = self.0.iter().flat_map(|it| &it.failed);
+        let mut failures = self.checks.iter().flat_map(|it| &it.failed);
         failures.find(|(_, count)| *count > 1).map(|(failure, _)| failure)
     }
 
@@ -60,7 +88,7 @@ impl Readiness {
             let limit = it.period(timers) + READY_TIMEOUT.times(2) + timers.vote.times(2);
             it.passed.is_some_and(|at| now.since(at) <= limit)
         };
-        self.failure().is_none() && self.0.iter().all(is_recent)
+        self.failure().is_none() && self.checks.iter().all(is_recent)
     }
 }
 
@@ -87,7 +115,6 @@ impl RepeatedCheck {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::vec::Vec;
 
     const TIMERS: Timers = Timers::PRODUCTION;
 
@@ -98,10 +125,9 @@ mod tests {
     /// Runs the checks that are due; that of the node has this result.
     fn run(readiness: &mut Readiness, second: u64, of_node: &CheckResult) {
         for index in 0..2 {
-            let it = &mut readiness.0[index];
+            let it = &mut readiness.checks[index];
             if it.is_due(at(second), &TIMERS) {
-                let (kind, targets) = (it.kind, Vec::new());
-                let check = Check { number: second, kind, targets, is_urgent: false };
+                let (kind, check) = (it.kind, Check::of_node(second, it.kind, Vec::new()));
                 it.running = Some((check.clone(), at(second)));
                 let result = if kind == CheckKind::Node { of_node } else { &CheckResult::Passed };
                 readiness.take(&check, result, at(second), second);
@@ -126,7 +152,7 @@ mod tests {
     fn single_failures_do_not_make_the_answer_flap() {
         let mut readiness = Readiness::new();
         for second in 0..3600 {
-            let fails = second > 0 && readiness.0[0].failed.is_none();
+            let fails = second > 0 && readiness.checks[0].failed.is_none();
             run(&mut readiness, second, &if fails { full() } else { CheckResult::Passed });
             assert!(readiness.is_proven(at(second), &TIMERS), "at {second} s");
         }

@@ -50,6 +50,9 @@ struct Arguments {
     /// Use the timers of a release instead of short ones. Faults are stretched with them.
     #[arg(long)]
     production: bool,
+    /// Leave the faults unrepaired, and test what `status` says.
+    #[arg(long, requires = "profile", requires = "production")]
+    statements: bool,
     /// The store of the lock table: dynamodb, or s3, with which it fails whenever the bucket does.
     #[arg(long, default_value = "dynamodb", value_parser = |name: &str| LockKind::parse(name).ok_or("dynamodb or s3"))]
     lock: LockKind,
@@ -62,6 +65,12 @@ struct Arguments {
     /// Put this fault into the coordinator first. `explore --mutants` lists the names.
     #[arg(long, value_name = "NAME")]
     mutant: Option<String>,
+}
+
+impl Arguments {
+    fn runner(&self) -> fn(Option<Profile>, Options, bool) -> run::RunResult {
+        if self.statements { run::judge_in } else { run::run_in }
+    }
 }
 
 fn main() -> ExitCode {
@@ -100,12 +109,12 @@ fn options(arguments: &Arguments, seed: u64) -> Options {
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let mut options = options(arguments, seed);
     println!("{}", options.description(arguments.profile));
-    let first = run::run_in(arguments.profile, options.clone(), false);
-    if first.broken.is_some() && !arguments.whole {
+    let first = arguments.runner()(arguments.profile, options.clone(), false);
+    if first.broken.is_some() && !arguments.whole && !arguments.statements {
         options = shrink_in(arguments.profile, options);
         println!("still fails with fewer faults:\n{}", options.description(arguments.profile));
     }
-    let result = run::run_in(arguments.profile, options, true);
+    let result = arguments.runner()(arguments.profile, options, true);
     for line in &result.event_log {
         println!("{line}");
     }
@@ -127,9 +136,10 @@ fn replay_command(arguments: &Arguments, seed: u64) -> String {
         members => format!(" --members {members}"),
     };
     let lock = if arguments.lock == LockKind::S3 { " --lock s3" } else { "" };
+    let statements = if arguments.statements { " --statements" } else { "" };
     let (seed, minutes) = (Seed::new(seed, arguments.profile), arguments.minutes);
     format!(
-        "make proof && target/proof/simulate {seed} --minutes {minutes}{production}{members}{lock}"
+        "make proof && target/proof/simulate {seed} --minutes {minutes}{production}{members}{lock}{statements}"
     )
 }
 
@@ -146,7 +156,7 @@ fn run_many(arguments: &Arguments) -> ExitCode {
         if arguments.manual_work && !Seed::new(seed, arguments.profile).has_manual_work() {
             continue;
         }
-        let result = run::run_in(arguments.profile, options(arguments, seed), false);
+        let result = arguments.runner()(arguments.profile, options(arguments, seed), false);
         if let Some(broken) = &result.broken {
             failed.fetch_add(1, Ordering::Relaxed);
             println!("seed {seed}: {broken}\n  details: {}", replay_command(arguments, seed));

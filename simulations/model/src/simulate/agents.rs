@@ -24,6 +24,8 @@ pub(super) struct Agent {
     /// The uid of the cluster it works for.
     uid: Option<Rc<str>>,
     pub(super) reasons: Vec<Reason>,
+    /// Those of the last turn that had any, which the real agent reports.
+    pub(super) reported: Vec<Reason>,
     /// The version of its vote's object, as it knows it.
     pub(super) vote: Option<u64>,
     /// The records that it last read, for the checks.
@@ -84,6 +86,7 @@ impl Sim {
             wake_at,
             uid: None,
             reasons,
+            reported: Vec::new(),
             vote,
             read,
             read_at: self.now,
@@ -202,6 +205,9 @@ impl Sim {
         let asleep_until = std::mem::replace(&mut agent.wake_at, self.now + wait);
         let before =
             std::mem::replace(&mut agent.reasons, notes.into_iter().map(|it| it.reason).collect());
+        if self.judges && agent.reasons.iter().any(|it| it.code != ReasonCode::Blind) {
+            agent.reported.clone_from(&agent.reasons);
+        }
         if agent.uid.as_deref() != agent.coordinator.uid() {
             agent.uid = agent.coordinator.uid().map(Rc::from);
         }
@@ -299,6 +305,7 @@ impl Sim {
             }
         };
         self.say("op", &text);
+        self.choice.reply = Some(reply.clone());
     }
 }
 

@@ -38,6 +38,8 @@ enum Harm {
 pub(super) struct Backups {
     /// The agents make no checks, so that a test can show that S30 fails without them.
     pub(super) is_unchecked: bool,
+    /// They do not check their nodes, so that a test can show that S34 fails then.
+    pub(super) needs_no_evidence: bool,
     pub(super) reports: BTreeMap<SeatId, CheckReport>,
     /// Regular snapshots form chains from now on: each process's chain by its name, with its objects.
     chains: Option<BTreeMap<(usize, String), Vec<String>>>,
@@ -57,7 +59,8 @@ impl Sim {
         let own = Vec::from_iter(u32::try_from(machine).ok().filter(|_| self.backups.has_own_keys));
         let interval = Span(INTERVAL * self.options.pace.stretch());
         let coordinator = coordinator.with_checks(interval, NodeKeys::new(own.clone(), own));
-        if self.seed.has_profile() { coordinator.with_readiness() } else { coordinator }
+        let is_on = self.seed.has_profile() && !self.backups.needs_no_evidence;
+        if is_on { coordinator.with_readiness() } else { coordinator }
     }
 
     /// The answer with these votes, and the reports in all of them.
@@ -95,6 +98,19 @@ impl Sim {
     }
 
     fn check_result(&mut self, machine: usize, check: &Check) -> CheckResult {
+        if self.fails_for_good(machine, check.kind()) {
+            return CheckResult::Failed(Fault::Unready, None, "a lasting fault".into());
+        }
+        if check.kind() == CheckKind::Links {
+            let is_at = |at: usize, url: &str| {
+                let there = &self.machines[at];
+                there.peer_url == url && there.on && !there.frozen && self.is_reachable(machine, at)
+            };
+            let peers = check.peers().iter();
+            let unreached =
+                peers.filter(|(_, url)| !(0..self.machines.len()).any(|at| is_at(at, url)));
+            return CheckResult::Unreached(unreached.map(|(id, _)| *id).collect());
+        }
         if check.kind() == CheckKind::Node {
             let is_unready =
                 self.machines[machine].disk_full || self.backups.without_tools.contains(&machine);

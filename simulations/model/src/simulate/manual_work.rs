@@ -202,6 +202,6 @@ impl Sim {
     }
 }
 
-fn keep(name: &str) -> Command {
+pub(super) fn keep(name: &str) -> Command {
     Command::Restore(RestoreRequest { source: Some(node_source(name)), ..request(true) })
 }

@@ -46,6 +46,9 @@ mod lineage;
 pub mod scenarios;
 mod triggers;
 mod liveness;
+mod lasting_faults;
+mod statements;
+mod first_choice;
 pub mod run;
 pub mod shrink;
 
@@ -153,6 +156,10 @@ pub struct Sim {
     raft_scheduled: bool,
     /// No more faults happen.
     faults_ended: bool,
+    /// The run ends with the judgement of a statement.
+    judges: bool,
+    choice: first_choice::Choice,
+    lasting: BTreeMap<usize, lasting_faults::LastingFault>,
     /// An operator changed etcd's members, and the lock table does not show it yet.
     changed_by_hand: bool,
     /// The members that operators removed without the agents.
@@ -232,6 +239,9 @@ impl Sim {
             bucket_down: false,
             raft_scheduled: false,
             faults_ended: false,
+            judges: false,
+            choice: first_choice::Choice::default(),
+            lasting: BTreeMap::new(),
             changed_by_hand: false,
             removed_by_hand: Vec::new(),
             operator_acted_at: 0,

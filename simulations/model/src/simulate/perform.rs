@@ -94,6 +94,9 @@ impl Sim {
         if stores::needs_bucket(&effect) && !self.bucket_answers(machine) {
             return Deferred::Ready(Outcome::unavailable("the bucket does not answer"));
         }
+        if let Some(outcome) = self.lasting_outcome(machine, &effect) {
+            return Deferred::Ready(outcome);
+        }
         let outcome = match effect {
             Effect::Table(TableEffect::ProbeStores) => Outcome::Ok,
             Effect::Table(TableEffect::ReadRecords) => return self.read_records(uid),

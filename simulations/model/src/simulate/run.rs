@@ -36,8 +36,29 @@ pub fn run(options: Options, keep_log: bool) -> RunResult {
 /// Runs one seed: first with faults, then until the cluster has recovered. A failed assertion in the
 /// coordinator counts as a broken invariant.
 pub fn run_in(profile: Option<Profile>, options: Options, keep_log: bool) -> RunResult {
-    let mut sim = Sim::in_profile(profile, options, keep_log);
-    let outcome = catch_unwind(AssertUnwindSafe(|| run_phases(&mut sim)));
+    finish(&mut Sim::in_profile(profile, options, keep_log), run_phases)
+}
+
+/// Runs one seed with faults, leaves them unrepaired, and judges a statement of `status`. It needs the default timers.
+pub fn judge_in(profile: Option<Profile>, options: Options, keep_log: bool) -> RunResult {
+    let run = |taken| {
+        let mut sim = Sim::in_profile(profile, options.clone(), keep_log);
+        (sim.judges, sim.choice.taken) = (true, taken);
+        (finish(&mut sim, Sim::judge_a_statement), sim.choice)
+    };
+    let (mut result, first) = run(0);
+    if let Some(lost) = first.lost.filter(|lost| *lost > 0 && result.broken.is_none())
+        && let Some(better) = (1..first.offered).find(|taken| run(*taken).1.lost == Some(0))
+    {
+        let text =
+            format!("S34: the first choice loses {lost} writes, and choice {} none", better + 1);
+        result.broken = Some(text);
+    }
+    result
+}
+
+fn finish(sim: &mut Sim, run: fn(&mut Sim)) -> RunResult {
+    let outcome = catch_unwind(AssertUnwindSafe(|| run(sim)));
     if let Err(panic) = outcome {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));

@@ -321,7 +321,7 @@ impl Sim {
         })
     }
 
-    fn served_keys(&self) -> Option<Vec<u64>> {
+    pub(super) fn served_keys(&self) -> Option<Vec<u64>> {
         (0..self.machines.len()).filter(|at| self.serves(*at)).find_map(|at| {
             let (etcd, state) = self.machines[at].running()?;
             (!etcd.quarantined).then(|| state.keys())

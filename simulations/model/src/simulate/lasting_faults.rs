@@ -1,0 +1,108 @@
+//! Faults that nobody repairs, and that may show only when a restore or a start needs what they have broken. Only the
+//! runs that judge [`statements`](super::statements) have them.
+
+use super::Sim;
+use protocol::{
+    checks::CheckKind,
+    turn::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, Outcome},
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LastingFault {
+    FullDisk,
+    ReadOnlyDisk,
+    FrozenDisk,
+    MissingPrograms,
+    /// Each of etcd's programs is killed as soon as it runs.
+    KilledPrograms,
+    /// The other members refuse the peer certificate from etcd's next start on.
+    WrongCertificate,
+    /// Neither store takes its requests, as with revoked credentials or a wrong prefix.
+    NoStores,
+    /// The bucket takes votes, and no snapshots.
+    RefusedSnapshots,
+    CutLinks,
+}
+
+const ALL: [LastingFault; 9] = [
+    LastingFault::FullDisk,
+    LastingFault::ReadOnlyDisk,
+    LastingFault::FrozenDisk,
+    LastingFault::MissingPrograms,
+    LastingFault::KilledPrograms,
+    LastingFault::WrongCertificate,
+    LastingFault::NoStores,
+    LastingFault::RefusedSnapshots,
+    LastingFault::CutLinks,
+];
+
+impl Sim {
+    /// Gives some machines one of the faults: one cause often strikes several.
+    pub(super) fn inject_lasting_fault(&mut self) {
+        let fault = ALL[self.rng.usize(..ALL.len())];
+        let living = (0..self.machines.len()).filter(|at| !self.machines[*at].terminated);
+        let count = if self.rng.bool() { 1 } else { self.rng.usize(1..=self.options.members) };
+        self.history.last_fault_at = self.now;
+        for machine in self.rng.choose_multiple(Vec::from_iter(living), count) {
+            let name = self.machines[machine].instance.0.clone();
+            self.say(&name, &format!("!! {fault:?} for good"));
+            self.lasting.insert(machine, fault);
+            let here = &mut self.machines[machine];
+            match fault {
+                LastingFault::FullDisk => here.disk_full = true,
+                LastingFault::ReadOnlyDisk | LastingFault::FrozenDisk => here.etcd = None,
+                LastingFault::NoStores => {
+                    (here.cut_from_table, here.cut_from_bucket) = (true, true)
+                }
+                LastingFault::CutLinks => here.cut_from_peers = true,
+                _ => {}
+            }
+        }
+        self.schedule_raft();
+    }
+
+    /// The outcome of an effect, if a lasting fault decides it.
+    pub(super) fn lasting_outcome(&mut self, machine: usize, effect: &Effect) -> Option<Outcome> {
+        let fault = *self.lasting.get(&machine)?;
+        let starts = matches!(effect, Effect::Machine(MachineEffect::Start(..)));
+        let saves = matches!(
+            effect,
+            Effect::Data(
+                DataEffect::Save(_)
+                    | DataEffect::SalvageCopy { .. }
+                    | DataEffect::SalvageRunning { .. }
+                    | DataEffect::SalvageDiverged { .. }
+                    | DataEffect::UploadLocal(_)
+                    | DataEffect::PutPlan(_)
+            )
+        );
+        let restores = matches!(
+            effect,
+            Effect::Data(DataEffect::Restore { .. } | DataEffect::Verify(_) | DataEffect::OpenCopy)
+                | Effect::Draft(DraftEffect::Prepare(_))
+        );
+        let writes = saves || restores || effect.lane() == Lane::Machine;
+        let fails = match fault {
+            LastingFault::ReadOnlyDisk => writes,
+            LastingFault::FrozenDisk => writes || effect.lane() == Lane::Observe,
+            LastingFault::KilledPrograms if starts => return Some(Outcome::Ok),
+            LastingFault::MissingPrograms | LastingFault::KilledPrograms => starts || restores,
+            LastingFault::RefusedSnapshots => saves,
+            LastingFault::WrongCertificate => {
+                self.machines[machine].cut_from_peers |= starts;
+                false
+            }
+            _ => false,
+        };
+        fails.then(|| Outcome::unavailable(format!("{fault:?}")))
+    }
+
+    /// Whether a lasting fault makes this check fail.
+    pub(super) fn fails_for_good(&self, machine: usize, kind: CheckKind) -> bool {
+        match self.lasting.get(&machine) {
+            None | Some(LastingFault::NoStores | LastingFault::CutLinks) => false,
+            Some(LastingFault::RefusedSnapshots) => kind == CheckKind::Upload,
+            Some(_) => kind == CheckKind::Node,
+        }
+    }
+}
