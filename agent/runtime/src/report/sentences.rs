@@ -21,6 +21,11 @@ pub(super) fn names(
     found.map(|(member, _)| member.name.clone()).collect()
 }
 
+fn are_most_voters(status: &ClusterStatus, names: &[String]) -> bool {
+    let voters = status.members.iter().filter(|it| it.member);
+    voters.clone().filter(|it| names.contains(&it.name)).count() > voters.count() / 2
+}
+
 /// What the state of the cluster means for its clients.
 pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[String]) -> String {
     let named = |state| names(status, outlook, &[state]);
@@ -30,9 +35,6 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
     let gone =
         gone.filter(|(it, state)| !it.member && (!it.fresh || **state == MemberState::Stopped));
     let gone = Vec::from_iter(gone.map(|(it, _)| it.name.clone()));
-    let voters = status.members.iter().filter(|it| it.member);
-    let (voters, unseen_voters) =
-        (voters.clone().count(), voters.filter(|it| unseen.contains(&it.name)).count());
     let divergence =
         format!("the data of {} has diverged from the recorded cluster", listed(diverged));
     match outlook.state {
@@ -69,7 +71,7 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "etcd accepts no writes, because an operator stopped it on {}",
             listed(&named(MemberState::Stopped))
         ),
-        ClusterState::QuorumLost if unseen_voters > voters / 2 => format!(
+        ClusterState::QuorumLost if are_most_voters(status, &unseen) => format!(
             "no reporting member has quorum; {} may be down, or may still serve clients behind a network failure",
             listed(&unseen)
         ),

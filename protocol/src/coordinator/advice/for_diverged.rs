@@ -4,9 +4,10 @@ use super::action::{OperatorAction, PreconditionKind};
 use crate::{
     cluster::{Seat, quorum},
     coordinator::cluster_view::ClusterView,
+    divergence::node_source,
     manifest::Manifest,
     reason::ReasonCode,
-    registry::{Cause, Diverged, OtherDataDir},
+    registry::{Cause, Diverged, OtherDataDir, RestoreRequest},
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -58,11 +59,18 @@ impl ClusterView<'_> {
             .filter(|_| self.ctrl.opened)
             .map_or(0, |it| it.revision + it.bump);
         let (older, newest): (Vec<_>, Vec<_>) = with_data.partition(|(seat, it)| {
-            let is_outdated = it.data.revision < began && !self.serves_diverged(seat, it);
+            // A forced member shares its revisions with the cluster, which may have gone on without it.
+            let reached =
+                if it.data.cause == Cause::Forced { self.recorded_revision() } else { None };
+            let is_outdated = it.data.revision < began.max(reached.unwrap_or(0))
+                && !self.serves_diverged(seat, it);
             it.data.missing.is_some() || it.data.revision <= 1 || is_outdated
         });
-        let keep_older = older.into_iter().map(|(seat, it)| keep("or ", seat, it, ungated));
-        let keep = newest.into_iter().map(|(seat, it)| keep("", seat, it, ungated));
+        let keep = |or, seat: &Seat, it| {
+            self.unless_refused(keep(or, seat, it, ungated), Some(node_source(&seat.name)))
+        };
+        let keep_older = older.into_iter().map(|(seat, it)| keep("or ", seat, it));
+        let keep = newest.into_iter().map(|(seat, it)| keep("", seat, it));
         let keep = self.stop_forced().into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
@@ -71,11 +79,26 @@ impl ClusterView<'_> {
         let choices = if is_repairing {
             replace // the operator has chosen the cluster that has quorum
         } else if replace.is_empty() {
-            keep.chain([self.go_back(ungated)]).chain(keep_older).collect()
+            keep.chain([self.unless_refused(self.go_back(ungated), None)])
+                .chain(keep_older)
+                .collect()
         } else {
             replace.into_iter().chain(keep).chain(keep_older).collect()
         };
         all.iter().filter_map(|(seat, it)| mount(seat, it)).chain(choices).collect()
+    }
+
+    /// A choice that would be refused keeps its place, and says what must be done before it is offered.
+    fn unless_refused(&self, choice: OperatorAction, source: Option<String>) -> OperatorAction {
+        let (scope, by, because) = (Vec::new(), String::new(), BECAUSE.into());
+        let request = RestoreRequest { rollback: true, source, scope, by, because, attempt: None };
+        let is_passed_on = choice.node.is_some(); // by `setup`, which first adds the gate
+        let Some(refusal) = self.decide_restore(request).err().filter(|_| !is_passed_on) else {
+            return choice;
+        };
+        let text = format!("{}. This is not possible yet: {}", choice.text, refusal.text);
+        let look = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "status"]);
+        look.only_if(PreconditionKind::CauseFixed, None, "you have fixed the cause")
     }
 
     /// The recorded members stay stopped while the attempt waits for the kept data.
@@ -180,7 +203,8 @@ impl ClusterView<'_> {
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
     }
 
-    fn go_back(&self, ungated: Option<&Seat>) -> OperatorAction {
+    /// The highest revision that the recorded cluster is known to have reached.
+    fn recorded_revision(&self) -> Option<u64> {
         // The vote of a forced member may have a revision from after the split.
         let is_forced = |seat: &Seat| {
             self.diverged_at(seat.id).is_some_and(|it| it.data.cause == Cause::Forced)
@@ -191,10 +215,13 @@ impl ClusterView<'_> {
         // A restarted agent names its last snapshot only in the report of its checks.
         let latest = self.checks().and_then(|it| it.own.latest.as_ref());
         let latest = latest.and_then(|it| Manifest::revision_of(&it.key));
-        let reached =
-            voted.chain(self.saved_revision()).chain(latest).max().filter(|revision| *revision > 0);
-        let reached =
-            reached.map(|revision| format!(", which had reached revision {revision} or later"));
+        voted.chain(self.saved_revision()).chain(latest).max().filter(|revision| *revision > 0)
+    }
+
+    fn go_back(&self, ungated: Option<&Seat>) -> OperatorAction {
+        let reached = self
+            .recorded_revision()
+            .map(|revision| format!(", which had reached revision {revision} or later"));
         let mut text = format!(
             "or go back to the backup of the recorded cluster{}",
             reached.unwrap_or_default()
