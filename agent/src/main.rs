@@ -264,7 +264,7 @@ async fn act(
             factory.requests.clone(),
             (&context.values, rehearser),
         )
-        .checking_node_with(Arc::new(factory.clone()));
+        .with_node_checks(cli::node_checks(Arc::new(factory.clone()), settings));
         cli::agent::run_with(settings, ports, bootstrap, proven, parts).await
     };
     let EtcdOwner::StaticPod(pod) = &settings.owner else { return agent.await };

@@ -18,6 +18,8 @@ pub enum Detail {
     ChoiceNeeded,
     /// The manifest of etcd's static pod is missing, as after `kubeadm reset`.
     ManifestRemoved,
+    /// etcd ends after each of its starts.
+    CrashLoop,
 }
 
 /// One difference between etcd's voters and the recorded ones.

@@ -5,7 +5,6 @@
 
 pub use agent_runtime::commands::stores::store_problem;
 
-use super::{PortFactory, doctor::readiness::AgentChecks};
 use crate::{
     bundle::saving::BundleSaver,
     config::{
@@ -31,6 +30,7 @@ use crate::{
     render,
     report::{bundle::BundleDocument, cost::RequestCounter},
 };
+use agent_ports::node_checks::NodeChecks;
 use agent_ports::rehearser::Rehearser;
 use protocol::{
     cluster::Nonce,
@@ -136,7 +136,7 @@ pub async fn run(
         requests,
         checks: None,
         values: SourcedValues::new(),
-        factory: None,
+        node_checks: None,
     };
     run_with(settings, ports, bootstrap, proven, parts).await
 }
@@ -148,7 +148,7 @@ pub struct AgentParts {
     requests: RequestCounter,
     checks: Option<(Span, Arc<dyn Rehearser>)>,
     values: SourcedValues,
-    factory: Option<Arc<dyn PortFactory>>,
+    node_checks: Option<Arc<dyn NodeChecks>>,
 }
 
 impl AgentParts {
@@ -165,14 +165,14 @@ impl AgentParts {
             requests,
             checks: Some((rehearsal_interval(values), rehearser)),
             values: values.clone(),
-            factory: None,
+            node_checks: None,
         }
     }
 
-    /// The agent also repeats those checks of `doctor` that a restore depends on, with these ports.
+    /// The agent also repeats those checks of `doctor` that a restore depends on.
     #[must_use]
-    pub fn checking_node_with(self, factory: Arc<dyn PortFactory>) -> Self {
-        Self { factory: Some(factory), ..self }
+    pub fn with_node_checks(self, checks: Arc<dyn NodeChecks>) -> Self {
+        Self { node_checks: Some(checks), ..self }
     }
 }
 
@@ -185,7 +185,7 @@ pub async fn run_with(
     ports: Ports,
     bootstrap: bool,
     proven: bool,
-    AgentParts { watchdog, background, requests, checks, values, factory }: AgentParts,
+    AgentParts { watchdog, background, requests, checks, values, node_checks }: AgentParts,
 ) -> Result<(), Problem> {
     let node_config = node_config_with_keys(settings)?;
     let socket = settings.state_dir.join("agent.sock");
@@ -208,8 +208,8 @@ pub async fn run_with(
     if let Some((interval, rehearser)) = checks {
         agent = agent.with_checks(interval, Some(rehearser));
     }
-    if let Some(factory) = factory {
-        agent = agent.with_readiness(Some(Arc::new(AgentChecks::new(factory, settings))));
+    if node_checks.is_some() {
+        agent = agent.with_readiness(node_checks);
     }
     let source = StatusSource::of(messages.clone(), agent.executor());
     tokio::spawn(server::serve_from(listener, source.clone()));

@@ -20,6 +20,7 @@ use crate::{
     exit::Problem,
     local::{
         AgentRequest, SignedRequest, client,
+        documents::FullStatus,
         server::{self, StatusSource},
     },
     render,
@@ -119,10 +120,21 @@ impl ClusterClient {
         &self,
         request: &AgentRequest,
     ) -> Result<T, Problem> {
+        self.send(SignedRequest::new(request)).await
+    }
+
+    /// Asks for the status. `reads_bucket`: with the newest snapshot in the bucket, which costs a listing.
+    pub(super) async fn full_status(&self, reads_bucket: bool) -> Result<FullStatus, Problem> {
+        self.send(SignedRequest { reads_bucket, ..SignedRequest::new(&AgentRequest::Status) }).await
+    }
+
+    async fn send<T: DeserializeOwned>(&self, request: SignedRequest) -> Result<T, Problem> {
         match self {
-            Self::Agent(socket) => client::ask(socket, request).await,
+            Self::Agent(socket) => {
+                client::send(socket, &request).await?.ok_or_else(|| client::no_agent(socket))
+            }
             Self::Observer(observer) => {
-                let answer = server::ask(SignedRequest::new(request), &observer.source).await;
+                let answer = server::ask(request, &observer.source).await;
                 client::parse_answer(answer.to_string().as_bytes())
             }
         }

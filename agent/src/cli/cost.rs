@@ -22,7 +22,7 @@ pub(super) async fn run(context: &Context<'_>, watch: Option<u64>) -> Result<(),
         });
         render::bill(status, |cost| cost.with_storage(storage, known.notes), output);
     };
-    show(context, watch, print).await.map(drop)
+    show(context, watch, false, print).await.map(drop)
 }
 
 /// The last result is the seconds between two updates of `snapshot.db`.

@@ -36,6 +36,8 @@ pub mod snapshot;
 pub mod setup;
 pub mod agent;
 
+pub use doctor::readiness::node_checks;
+
 #[allow(deprecated)]
 pub use crate::compat::{run, run_with};
 use crate::{

@@ -29,7 +29,7 @@ pub(super) async fn status(
     exit_code: bool,
     watch: Option<u64>,
 ) -> Result<(), Problem> {
-    let status = show(context, watch, render::full_status).await?;
+    let status = show(context, watch, !exit_code, render::full_status).await?;
     if exit_code { check_health(&status) } else { Ok(()) }
 }
 
@@ -37,12 +37,13 @@ pub(super) async fn status(
 pub(super) async fn show(
     context: &Context<'_>,
     watch: Option<u64>,
+    reads_bucket: bool,
     print: impl Fn(&FullStatus, OutputFormat),
 ) -> Result<StatusDocument, Problem> {
     let client = ClusterClient::find(context, WatchTime::FreshVotes).await?;
     let mut is_first = true;
     loop {
-        let mut status: FullStatus = client.ask(&AgentRequest::Status).await?;
+        let mut status = client.full_status(reads_bucket).await?;
         if let Some((begun, overview)) = Begun::read().zip(status.released.overview.as_mut()) {
             begun.advise(overview);
         }
@@ -115,11 +116,11 @@ fn exit_code_of(reason: &str) -> Option<Code> {
 }
 
 pub(super) async fn explain(context: &Context<'_>, watch: Option<u64>) -> Result<(), Problem> {
-    show(context, watch, render::full_explain).await.map(drop)
+    show(context, watch, true, render::full_explain).await.map(drop)
 }
 
 pub(super) async fn metrics(context: &Context<'_>) -> Result<(), Problem> {
-    show(context, None, render::full_metrics).await.map(drop)
+    show(context, None, false, render::full_metrics).await.map(drop)
 }
 
 /// Sends the command of a verb and prints the reply.

@@ -58,6 +58,13 @@ pub async fn ask_if_there<T: DeserializeOwned>(
     socket: &Path,
     request: &AgentRequest,
 ) -> Result<Option<T>, Problem> {
+    send(socket, &SignedRequest::new(request)).await
+}
+
+pub(crate) async fn send<T: DeserializeOwned>(
+    socket: &Path,
+    request: &SignedRequest,
+) -> Result<Option<T>, Problem> {
     let stream = match UnixStream::connect(socket).await {
         Ok(stream) => stream,
         Err(error)
@@ -72,15 +79,16 @@ pub async fn ask_if_there<T: DeserializeOwned>(
             .because(format!("{}: {cause}", socket.display()))
             .next("requorum status")
     };
-    let limit = if *request == AgentRequest::Save { SAVE_TIMEOUT + TIMEOUT } else { TIMEOUT };
+    let limit =
+        if request.request == AgentRequest::Save { SAVE_TIMEOUT + TIMEOUT } else { TIMEOUT };
     let answer = timeout(limit, exchange(stream, request)).await;
     let answer = answer.map_err(|_| failed(format!("no answer within {} s", limit.as_secs())))?;
     let answer = answer.map_err(|error| failed(error.to_string()))?;
     parse_answer(&answer).map(Some)
 }
 
-async fn exchange(mut stream: UnixStream, request: &AgentRequest) -> io::Result<Vec<u8>> {
-    let mut line = serde_json::to_vec(&SignedRequest::new(request))?;
+async fn exchange(mut stream: UnixStream, request: &SignedRequest) -> io::Result<Vec<u8>> {
+    let mut line = serde_json::to_vec(request)?;
     line.push(b'\n');
     stream.write_all(&line).await?;
     let mut answer = Vec::new();

@@ -92,6 +92,8 @@ pub(crate) struct StatusDetails {
     pub(crate) rules: Vec<RuleDocument>,
     /// Null if an action is asked for, and from an agent of an earlier release.
     pub(crate) promise: Option<crate::report::promise::PromiseDocument>,
+    /// `overview.snapshot` was compared with the bucket.
+    pub(crate) is_bucket_read: bool,
     /// Null unless an agent runs beside a static pod.
     pub(crate) bundle: Option<crate::report::bundle::BundleDocument>,
 }

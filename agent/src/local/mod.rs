@@ -7,6 +7,7 @@ pub mod documents;
 pub mod extended;
 pub mod doctor;
 pub mod setup;
+mod newest_snapshot;
 pub mod preview;
 pub mod server;
 pub mod http;
@@ -152,12 +153,15 @@ pub(crate) struct SignedRequest {
     pub(crate) request: AgentRequest,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) operator: Option<String>,
+    /// The status must have the newest snapshot in the bucket, and not only the newest in the votes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) reads_bucket: bool,
 }
 
 impl SignedRequest {
     /// The request, attributed to the user who runs this process.
     pub(crate) fn new(request: &AgentRequest) -> Self {
-        Self { request: request.clone(), operator: Some(operator_name()) }
+        Self { request: request.clone(), operator: Some(operator_name()), reads_bucket: false }
     }
 }
 

@@ -7,6 +7,7 @@
 use super::{
     AgentRequest, ReplyDocument, SavedDocument, SignedRequest,
     documents::{self, FullStatus, StatusDetails, StatusDocument},
+    newest_snapshot::NewestSnapshot,
     preview::PreviewAnswer,
 };
 use crate::{
@@ -75,7 +76,11 @@ pub async fn serve(
     messages: mpsc::Sender<AgentMessage>,
     state_dir: PathBuf,
 ) {
-    serve_from(listener, StatusSource { messages, state_dir, executor: None }).await;
+    serve_from(
+        listener,
+        StatusSource { messages, state_dir, executor: None, newest: NewestSnapshot::default() },
+    )
+    .await;
 }
 
 /// What answers come from.
@@ -85,12 +90,18 @@ pub(crate) struct StatusSource {
     state_dir: PathBuf,
     /// Shares the state of the checks with the agent's loop.
     executor: Option<Executor>,
+    newest: NewestSnapshot,
 }
 
 impl StatusSource {
     /// `executor`: that of the loop which receives `messages`.
     pub(crate) fn of(messages: mpsc::Sender<AgentMessage>, executor: Executor) -> Self {
-        Self { messages, state_dir: executor.config.state_dir.clone(), executor: Some(executor) }
+        Self {
+            messages,
+            state_dir: executor.config.state_dir.clone(),
+            executor: Some(executor),
+            newest: NewestSnapshot::default(),
+        }
     }
 
     /// The status; `None` if the agent is shutting down.
@@ -108,7 +119,10 @@ impl StatusSource {
             let argv = ["systemctl", "disable", "--now", "requorum"].map(Into::into).into();
             overview.ask_only(ReasonCode::SettingsConflict, text, argv);
         }
-        Some(FullStatus::new(status, StatusDetails { checks, rules, promise, bundle }))
+        Some(FullStatus::new(
+            status,
+            StatusDetails { checks, rules, promise, is_bucket_read: false, bundle },
+        ))
     }
 }
 
@@ -196,13 +210,17 @@ fn refused(code: &str, sentence: impl Into<String>) -> serde_json::Value {
 
 /// Passes a request to the agent's loop and returns its answer.
 pub(crate) async fn ask(
-    SignedRequest { request, operator }: SignedRequest,
+    SignedRequest { request, operator, reads_bucket }: SignedRequest,
     source: &StatusSource,
 ) -> serde_json::Value {
     let messages = &source.messages;
     let ending = || refused("ENDING", "the agent is shutting down");
     if request == AgentRequest::Status {
-        return source.status().await.map_or_else(ending, |status| serde_json::json!(status));
+        let Some(mut status) = source.status().await else { return ending() };
+        if let Some(executor) = source.executor.as_ref().filter(|_| reads_bucket) {
+            source.newest.add_to(&mut status, executor).await;
+        }
+        return serde_json::json!(status);
     }
     if let AgentRequest::Preview { rollback, source, min_etcd } = request {
         let request = restore_request(rollback, source, String::new(), String::new());

@@ -145,7 +145,8 @@ fn facts(status: &StatusDocument, overview: &OverviewDocument, details: &StatusD
     );
     facts.extend(checks.map(|it| ("tested", it.tested_sentence(overview.now))));
     facts.extend(decided(overview));
-    facts.extend(snapshots(status, overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));
+    facts.extend(newest_snapshot(status, overview, details.is_bucket_read));
+    facts.extend(rehearsed(overview, checks.and_then(|it| Some(it.tested.as_ref()?.at))));
     facts.extend(details.bundle.iter().map(|it| ("bundle", bundle(it, overview.now))));
     facts.extend(overview.storage.notes.iter().map(|note| ("storage", note.clone())));
     let old = overview.members.iter().filter_map(|member| old_data(member, overview.now));
@@ -369,26 +370,37 @@ fn decided(overview: &OverviewDocument) -> Option<(&'static str, String)> {
     Some(("last", format!("{}, {}: {}", ago(decided.at, overview.now), decided.by, decided.text)))
 }
 
+fn newest_snapshot(
+    status: &StatusDocument,
+    overview: &OverviewDocument,
+    is_bucket_read: bool,
+) -> Option<(&'static str, String)> {
+    status.uid.as_ref()?;
+    let text = match &overview.snapshot {
+        Some(snapshot) => {
+            let taken = snapshot.taken.map(|taken| format!(", saved {}", ago(taken, overview.now)));
+            let doubt =
+                if is_bucket_read { "" } else { ", or a newer one: the bucket was not read" };
+            format!("revision {}{}{doubt}", snapshot.revision, taken.unwrap_or_default())
+        }
+        None if is_bucket_read => format!("the bucket has none of incarnation {}", status.inc),
+        None => "not known; `requorum snapshot ls` lists those in the bucket".into(),
+    };
+    Some(("snapshot", text))
+}
+
 /// `tested`: when the last test passed. Earlier rehearsals are not shown.
-fn snapshots(status: &StatusDocument, overview: &OverviewDocument, tested: Option<u64>) -> Lines {
-    let newest = overview.snapshot.as_ref().map(|snapshot| {
-        let taken = snapshot.taken.map(|taken| format!(", saved {}", ago(taken, overview.now)));
-        format!("revision {}{}", snapshot.revision, taken.unwrap_or_default())
-    });
-    let none = status.uid.as_ref().map(|_| {
-        "no running agent has saved one; `requorum snapshot ls` lists those in the bucket".into()
-    });
+fn rehearsed(overview: &OverviewDocument, tested: Option<u64>) -> Option<(&'static str, String)> {
     let rehearsals = overview.members.iter().filter_map(|member| {
         let disk = member.disk.as_ref()?;
         Some((disk.rehearsed?, &member.name, &disk.rehearsal_failure))
     });
     // the agent and its rehearsal each round the time
     let rehearsals = rehearsals.filter(|(when, ..)| Some(when.saturating_sub(1)) > tested);
-    let rehearsed = rehearsals.max().map(|(when, name, failure)| {
+    rehearsals.max().map(|(when, name, failure)| {
         let how = failure.as_ref().map_or_else(|| "passed".into(), |why| format!("FAILED: {why}"));
         ("rehearsed", format!("{} on {name}: {how}", ago(when, overview.now)))
-    });
-    newest.or(none).map(|text| ("snapshot", text)).into_iter().chain(rehearsed).collect()
+    })
 }
 
 fn old_data(member: &MemberOverview, now: u64) -> Option<String> {

@@ -4,7 +4,13 @@
 //! it if the node has room. Further checks show that the node is *ready* for a restore. Checks change no data, so they
 //! run beside the coordinator's effects and beside each other.
 
-use crate::{cluster::SeatId, manifest::Manifest, time::Span, version::EtcdVersion};
+use crate::{
+    cluster::SeatId,
+    limits::ETCD_ERROR_MAX,
+    manifest::{Manifest, SnapshotTrigger},
+    time::Span,
+    version::EtcdVersion,
+};
 use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec};
 
 /// Bytes of memory that a temporary etcd needs besides its database, which it reads completely at its start.
@@ -189,6 +195,8 @@ pub struct CheckReport {
     pub(crate) failed_node: Option<FailedCheck>,
     /// The seats whose nodes this one does not reach; `None` without a recent check, as in a healthy cluster.
     pub(crate) unreached: Option<Vec<SeatId>>,
+    /// When the agent ran and could not vote, and why. The vote around this report is then its last one.
+    pub(crate) silence: Option<(u64, String)>,
 }
 
 impl CheckReport {
@@ -206,6 +214,8 @@ pub(crate) struct SavedSnapshot {
     pub(crate) base: String,
     pub(crate) applied: u64,
     pub(crate) taken: u64,
+    /// When its save began, if its member had quorum then. It has all earlier writes.
+    pub(crate) began: Option<u64>,
 }
 
 impl SavedSnapshot {
@@ -215,6 +225,18 @@ impl SavedSnapshot {
             base: manifest.needs.first().unwrap_or(&manifest.data).clone(),
             applied: manifest.applied,
             taken: manifest.taken.unwrap_or(0),
+            began: None,
+        }
+    }
+
+    /// A snapshot that this agent has saved within `took`.
+    pub(crate) fn own(manifest: &Manifest, took: Span) -> Self {
+        let had_quorum =
+            matches!(manifest.reason, SnapshotTrigger::Timer | SnapshotTrigger::Opened);
+        let ended = manifest.taken.filter(|_| had_quorum);
+        Self {
+            began: ended.map(|it| it.saturating_sub(took.0.div_ceil(1000))),
+            ..Self::of(manifest)
         }
     }
 }
@@ -292,4 +314,10 @@ pub fn lack_of_memory(size: u64, free: Option<u64>) -> Option<String> {
         free / 1_000_000,
         needed.div_ceil(1_000_000)
     ))
+}
+
+/// The beginning of an error, which has to fit into a vote.
+pub(crate) fn short(mut text: String) -> String {
+    text.truncate(text.floor_char_boundary(ETCD_ERROR_MAX));
+    text
 }

@@ -125,9 +125,10 @@ impl Checks {
         // Salvaged and adopted snapshots may have the indexes of another log.
         let mut usable = source::of_lineage(view.ctrl, listed.unwrap_or_default(), &[]);
         usable.retain(|it| matches!(it.reason, SnapshotTrigger::Timer | SnapshotTrigger::Hand));
-        let saved = saved.into_iter().chain(usable);
-        let saved = saved.filter(|it| snapshot_checks::is_trusted(it, &view.ctrl.adopted));
-        let saved = saved.map(|it| (SavedSnapshot::of(it), it.reason == SnapshotTrigger::Timer));
+        let saved = saved.map(|it| (it, SavedSnapshot::own(it, known.saves.took))).into_iter();
+        let saved = saved.chain(usable.into_iter().map(|it| (it, SavedSnapshot::of(it))));
+        let saved = saved.filter(|(it, _)| snapshot_checks::is_trusted(it, &view.ctrl.adopted));
+        let saved = saved.map(|(it, saved)| (saved, it.reason == SnapshotTrigger::Timer));
         let acts = view.owner().is_some() && !view.core.observes;
         if known.votes.seat_read_at(view.seat_id).is_none() {
             return;
@@ -157,7 +158,7 @@ impl Checks {
     pub(crate) fn targets(&self, view: &ClusterView<'_>) -> Vec<SavedSnapshot> {
         let regular = self.own.regular.iter().filter(|_| view.timers().snapshot.0 > 0);
         let mut targets = Vec::from_iter(regular.chain(&self.own.latest).cloned());
-        targets.dedup();
+        targets.dedup_by(|one, other| one.key == other.key);
         // Older agents name their snapshots only in their votes.
         let older = view.ctrl.seats.iter().filter(|seat| !self.read.contains_key(&seat.id));
         let votes = older.filter_map(|seat| view.core.known.votes.last(seat.id));
@@ -169,9 +170,13 @@ impl Checks {
                     .all(|it| Manifest::revision_of(&it.key) < Manifest::revision_of(key))
         });
         match newer.max().cloned() {
-            Some(key) => {
-                Vec::from([SavedSnapshot { base: key.clone(), key, applied: 0, taken: 0 }])
-            }
+            Some(key) => Vec::from([SavedSnapshot {
+                base: key.clone(),
+                key,
+                applied: 0,
+                taken: 0,
+                began: None,
+            }]),
             None => targets,
         }
     }
@@ -188,12 +193,7 @@ impl Checks {
             view.ctrl.seats.iter().filter_map(|it| Some((it, self.report_of(view, it.id)?)));
         let all = reports.flat_map(|(seat, report)| report.failures().map(move |it| (seat, it)));
         all.filter(|_| !CheckMutant::FailureIgnored.is_on())
-            .filter(|(seat, it)| {
-                // An agent whose disk hangs no longer votes, but still knows why.
-                let is_own =
-                    seat.id == view.seat_id && !view.core.observes && it.fault == Fault::Unready;
-                is_own || view.vote(seat.id).is_some() || it.is_of(&self.targets(view))
-            })
+            .filter(|(seat, it)| view.vote(seat.id).is_some() || it.is_of(&self.targets(view)))
             .collect()
     }
 
@@ -366,6 +366,12 @@ impl<'a> ClusterView<'a> {
         let Some(checks) = self.checks().filter(|it| it.readiness.is_some()) else { return true };
         self.vote(seat_id).is_some()
             && checks.report_of(self, seat_id).is_some_and(|it| it.is_ready)
+    }
+
+    /// Whether this seat's node is known not to be ready.
+    pub(crate) fn has_failed_its_checks(&self, seat_id: SeatId) -> bool {
+        let report = self.checks().and_then(|it| it.report_of(self, seat_id));
+        report.is_some_and(|it| it.failed_node.is_some())
     }
 
     /// The time between two looks.

@@ -40,6 +40,8 @@ struct ChecksV1 {
     failed_node: Option<FailureV1>,
     #[serde(skip_serializing_if = "Option::is_none")]
     unreached: Option<Vec<u8>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    silence: Option<(u64, String)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -48,6 +50,8 @@ struct SnapshotV1 {
     base: String,
     applied: u64,
     taken: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    began: Option<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -74,8 +78,13 @@ struct FailureV1 {
 /// Adds a report to an encoded vote, unless that would make the vote too large to be read.
 pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
     let report = report.clone();
-    let snapshot =
-        |SavedSnapshot { key, base, applied, taken }| SnapshotV1 { key, base, applied, taken };
+    let snapshot = |SavedSnapshot { key, base, applied, taken, began }| SnapshotV1 {
+        key,
+        base,
+        applied,
+        taken,
+        began,
+    };
     let failure = |FailedCheck { fault, base, since, why }| FailureV1 {
         fault: fault.name().into(),
         base,
@@ -102,6 +111,7 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         ready: report.is_ready,
         failed_node: report.failed_node.map(failure),
         unreached: report.unreached.map(|all| all.into_iter().map(|it| it.0).collect()),
+        silence: report.silence,
     };
     with_field(vote, FIELD, &stored)
 }
@@ -109,8 +119,13 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
 /// The report in an encoded vote.
 pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
     let stored: ChecksV1 = added_field(vote, FIELD)?;
-    let snapshot =
-        |SnapshotV1 { key, base, applied, taken }| SavedSnapshot { key, base, applied, taken };
+    let snapshot = |SnapshotV1 { key, base, applied, taken, began }| SavedSnapshot {
+        key,
+        base,
+        applied,
+        taken,
+        began,
+    };
     let failure = |FailureV1 { fault, base, since, why }| FailedCheck {
         fault: Fault::parse(&fault).unwrap_or(Fault::Unable),
         base,
@@ -138,6 +153,7 @@ pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
         is_ready: stored.ready,
         failed_node: stored.failed_node.map(failure),
         unreached: stored.unreached.map(|all| all.into_iter().map(SeatId).collect()),
+        silence: stored.silence,
     })
 }
 

@@ -9,7 +9,7 @@ use crate::{
 use alloc::{format, string::String, vec::Vec};
 
 /// Each detail with its name in JSON, its code, and the words with which its sentence begins.
-const DETAILS: [(Detail, &str, ReasonCode, &str); 5] = [
+const DETAILS: [(Detail, &str, ReasonCode, &str); 6] = [
     (
         Detail::UnsavedBundle,
         "unsaved-bundle",
@@ -37,6 +37,12 @@ const DETAILS: [(Detail, &str, ReasonCode, &str); 5] = [
         ReasonCode::SettingsConflict,
         "etcd's manifest was removed from ",
     ),
+    (
+        Detail::CrashLoop,
+        "crash-loop",
+        ReasonCode::Retrying,
+        "its etcd keeps ending after its start",
+    ),
 ];
 
 impl Detail {
@@ -60,6 +66,12 @@ impl Detail {
 }
 
 impl Reason {
+    /// Says that this node's etcd ends after each start. `exit`: how it last ended.
+    pub fn crash_loop(exit: Option<&str>) -> Self {
+        Detail::CrashLoop
+            .reason(&exit.map(|exit| format!(", last with {exit}")).unwrap_or_default())
+    }
+
     /// Which of the causes with its code this is, if that matters.
     pub fn detail(&self) -> Option<Detail> {
         Detail::parse(self.code.name(), &self.text)
@@ -139,6 +151,7 @@ mod tests {
                 "SETTINGS_CONFLICT",
                 "etcd's manifest was removed from /etc",
             ),
+            (Detail::CrashLoop, "", "RETRYING", "its etcd keeps ending after its start"),
         ];
         assert_eq!(stored.len(), DETAILS.len());
         for (detail, rest, code, text) in stored {

@@ -3,7 +3,7 @@
 
 use crate::cluster;
 use sim_stores::{front, moto};
-mod protection;
+pub(crate) mod protection;
 mod unlisted;
 
 use agent::adapters::aws::{AwsOverrides, clients};
@@ -156,7 +156,10 @@ async fn doctor_reports_each_fault() {
         .map(|(what, _)| *what)
         .collect();
     assert_eq!(code, 23, "no answer is neither a failure nor ok: {findings:#?}");
-    assert_eq!(unseen, ["bucket", "etcd", "listing", "transfers", "uploads", "versions"]);
+    assert_eq!(
+        unseen,
+        ["bucket", "etcd", "listing", "snapshots", "transfers", "uploads", "versions"]
+    );
 }
 
 /// A slow disk stalls etcd. An agent asks again, but a command has one answer to go by.

@@ -20,4 +20,5 @@ mod repair_table;
 mod restore_waits;
 mod sites;
 mod slow_link;
+mod statements;
 mod storage;

@@ -14,12 +14,14 @@ use tokio::{sync::oneshot, time::timeout};
 
 /// How long the write may take. etcd has lost its leader long before.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
+/// More than a restore creates. A disk may have free space and no inodes.
+const FILES: usize = 32;
 
 /// The directories that are being written to. A write to a frozen disk can't be cancelled, so each further one would leave a
 /// thread.
 static UNDER_WAY: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// Writes and syncs a file without a name in `dir`, or where that would be created.
+/// Creates files without a name, and syncs a write, in `dir`, or where that would be created.
 ///
 /// # Errors
 /// What failed, or that it has not ended in time.
@@ -31,12 +33,21 @@ pub async fn try_write(dir: &Path) -> Result<(), String> {
         return Err(format!("a write to {} has still not ended", dir.display()));
     }
     let written = in_time(WRITE_TIMEOUT, move || {
-        let written = tempfile::tempfile_in(place)
-            .and_then(|mut file| file.write_all(&[0; 4096]).and_then(|()| file.sync_data()));
+        let written = write_files(&place);
         under_way().remove(&name);
         written
     });
     written.await.map_err(|why| format!("a write to {} {why}", dir.display()))
+}
+
+fn write_files(dir: &Path) -> io::Result<()> {
+    let files = (0..FILES).map(|_| tempfile::tempfile_in(dir)).collect::<io::Result<Vec<_>>>();
+    let files = files.map_err(|why| match why.kind() == io::ErrorKind::StorageFull {
+        true => io::Error::other(format!("{why}; `df -i` shows the free inodes")),
+        false => why,
+    })?;
+    (&files[0]).write_all(&[0; 4096])?;
+    files[0].sync_data()
 }
 
 /// A thread of its own, because the runtime would wait for one of its pool when it ends.

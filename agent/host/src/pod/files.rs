@@ -104,6 +104,10 @@ impl GateFiles {
         self.runtime_dir.join("gate.lock")
     }
 
+    pub(super) fn last_exit(&self) -> PathBuf {
+        self.runtime_dir.join("etcd.exit")
+    }
+
     pub(super) fn socket(&self) -> PathBuf {
         self.runtime_dir.join("gate.sock")
     }

@@ -93,6 +93,7 @@ impl Gate {
             self.note("");
             self.was_refused.set(false);
             let (status, is_ending) = self.supervise(lock, permit.as_ref(), signals).await?;
+            drop(fs::write(self.files.last_exit(), status.to_string())); // only `status` needs it
             // The agent stops etcd with SIGKILL. A container that ended would wait for the kubelet's back-off.
             let was_killed = status.signal() == Some(Signal::KILL.as_raw());
             if is_ending || (!was_killed && self.decide().await?.is_ok()) {

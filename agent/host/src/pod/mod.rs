@@ -237,6 +237,10 @@ impl Service for Pod {
         tokio::task::spawn_blocking(kubelet::last_error).await.ok()?
     }
 
+    async fn last_exit(&self) -> Option<String> {
+        std::fs::read_to_string(self.0.files.last_exit()).ok()
+    }
+
     async fn start(&self, start: &StartEtcd) -> Result<(), ServiceError> {
         let inner = &self.0;
         if let Some(conflict) = self.conflict().await.filter(|_| is_decided(start)) {

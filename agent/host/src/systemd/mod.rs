@@ -395,8 +395,7 @@ impl Service for Systemd {
     }
 
     async fn last_exit(&self) -> Option<String> {
-        let result = self.inner.bus.state().await.ok()?.result;
-        (result != "success").then(|| format!("the result `{result}` in systemd"))
+        self.inner.bus.last_exit().await.ok()?
     }
 
     async fn quota(&self) -> Option<u64> {

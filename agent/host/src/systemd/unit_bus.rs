@@ -64,6 +64,14 @@ impl UnitBus {
         })
     }
 
+    /// How the unit's last run failed. The number is an exit code or a signal, as the result says.
+    pub(crate) async fn last_exit(&self) -> Result<Option<String>, ServiceError> {
+        let path = self.path_of(&self.unit).await?;
+        let result = self.text(&path, SERVICE, "Result").await?;
+        let status = self.read::<i32>(&path, SERVICE, "ExecMainStatus").await?;
+        Ok((result != "success").then(|| format!("{result}: {status}")))
+    }
+
     /// Whether systemd knows the unit.
     ///
     /// # Errors

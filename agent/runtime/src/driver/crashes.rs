@@ -3,15 +3,14 @@
 use crate::report::units::duration;
 use protocol::{
     observation::Process,
-    reason::{Reason, ReasonCode},
     time::{Moment, Span},
 };
 
 /// So many crashes within [`WINDOW`] are an event, and there is at most one such event in that time.
 const CRASHES: usize = 3;
 const WINDOW: Span = Span::seconds(3600);
-/// Two crashes within this time are a loop. It covers two of the longest pauses between starts.
-const LOOP: Span = Span::seconds(90);
+/// A run of this length ends a series of crashes, even without a quorum.
+const STEADY: Span = Span::seconds(60);
 
 /// Counts the exits of etcd that neither the agent nor an operator asked for.
 #[derive(Debug, Default)]
@@ -23,6 +22,8 @@ pub(super) struct CrashCounter {
     /// Observations that began before this may show the state before the last start.
     started: Moment,
     crashes: Vec<Moment>,
+    /// The crashes since etcd last worked.
+    in_a_row: usize,
     reported: Option<Moment>,
 }
 
@@ -35,12 +36,13 @@ impl CrashCounter {
         (self.is_up, self.is_stopping, self.started) = (true, false, now);
     }
 
-    /// The reason to report while etcd crashes again and again. `exit`: how it last ended.
-    pub(super) fn crash_loop(&self, now: Moment, exit: Option<&str>) -> Option<Reason> {
-        let recent = self.crashes.iter().filter(|at| now.since(**at) < LOOP).count();
-        let exit = exit.map(|exit| format!(", last with {exit}")).unwrap_or_default();
-        let text = format!("its etcd keeps ending after its start{exit}");
-        (recent > 1).then(|| Reason::new(ReasonCode::Retrying, text))
+    pub(super) const fn has_served(&mut self) {
+        self.in_a_row = 0;
+    }
+
+    /// Whether etcd has crashed at each of its last starts.
+    pub(super) const fn is_looping(&self) -> bool {
+        self.in_a_row >= CRASHES
     }
 
     /// Takes an observation that began at `asked`. Returns the text of an event if one is due.
@@ -55,6 +57,11 @@ impl CrashCounter {
             return None;
         }
         let was_up = std::mem::replace(&mut self.is_up, matches!(process, Process::Running { .. }));
+        if (self.is_up && asked.since(self.started) >= STEADY)
+            || process == Process::StoppedByOperator
+        {
+            self.in_a_row = 0;
+        }
         if self.is_up
             || std::mem::take(&mut self.is_stopping)
             || !was_up
@@ -64,6 +71,7 @@ impl CrashCounter {
         }
         self.crashes.retain(|at| asked.since(*at) < WINDOW);
         self.crashes.push(asked);
+        self.in_a_row += 1;
         if self.crashes.len() < CRASHES || self.reported.is_some_and(|at| asked.since(at) < WINDOW)
         {
             return None;
@@ -93,6 +101,19 @@ mod tests {
             }
         }
         events
+    }
+
+    #[test]
+    fn a_series_of_crashes_lasts_until_etcd_works_however_rare_the_starts_are() {
+        let mut counter = CrashCounter::default();
+        for at in [1, 600_000, 1_200_000].map(Moment) {
+            assert!(!counter.is_looping());
+            counter.started(at);
+            counter.observed(at, Process::Stopped, None);
+        }
+        assert!(counter.is_looping());
+        counter.observed(Moment(1_260_000), Process::Running { quarantined: false }, None);
+        assert!(!counter.is_looping());
     }
 
     #[test]

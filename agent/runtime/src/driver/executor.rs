@@ -88,8 +88,8 @@ pub struct Executor {
     pub(crate) records_table_state: bool,
     /// Whether the bucket was searched for later incarnations than the lock table has.
     pub(crate) bucket_searched: Arc<Mutex<bool>>,
-    /// ETag of this agent's vote in the bucket.
-    pub(crate) vote_etag: Arc<Mutex<Option<String>>>,
+    /// This agent's vote in the bucket.
+    pub(crate) published_vote: Arc<Mutex<Option<PublishedVote>>>,
     /// Why votes could not be read the last time, so that each reason is logged once and not every second.
     pub(crate) unreadable: Arc<Mutex<BTreeMap<SeatId, String>>>,
     /// The seats whose votes are not read.
@@ -109,6 +109,13 @@ pub(crate) struct PendingCheck {
     pub(crate) revision: u64,
     pub(crate) task: JoinHandle<Option<ContentCheck>>,
     pub(crate) found: Option<ContentCheck>,
+}
+
+/// A vote as its agent has stored it.
+pub(crate) struct PublishedVote {
+    pub(crate) key: String,
+    pub(crate) etag: String,
+    pub(crate) bytes: Vec<u8>,
 }
 
 impl Executor {
@@ -131,7 +138,7 @@ impl Executor {
             config: Arc::new(config),
             records_table_state: false,
             bucket_searched: Arc::default(),
-            vote_etag: Arc::default(),
+            published_vote: Arc::default(),
             unreadable: Arc::default(),
             other_voters: Arc::default(),
             unused_seats: Arc::default(),

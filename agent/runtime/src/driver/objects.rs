@@ -2,7 +2,7 @@
 
 use crate::{
     driver::{
-        executor::Executor,
+        executor::{Executor, PublishedVote},
         failures::{EffectResult, bad, store_failed},
     },
     report::node,
@@ -63,6 +63,8 @@ impl Executor {
             let bytes = checks.into_iter().fold(bytes, with_checks);
             let bytes = report.into_iter().fold(bytes, node::attach);
             self.publish(&keys.vote(vote.seat_id), bytes).await.map_err(store_failed)?;
+        } else {
+            self.explain_silence().await;
         }
         let (now, unused) = (self.ports.clock.now(), self.unused_seats.lock().await);
         let seats = (0..).take(SLOTS_MAX).map(SeatId);
@@ -147,15 +149,16 @@ impl Executor {
     /// Replaces whatever is stored under the key of this agent's vote, whatever its size. The lock table
     /// gives the seat to this agent, and nobody relies on a vote alone.
     async fn publish(&self, key: &str, bytes: Vec<u8>) -> Result<(), StoreError> {
-        let mut etag = self.vote_etag.lock().await;
+        let mut published = self.published_vote.lock().await;
+        let mut etag = published.as_ref().map(|it| it.etag.clone());
         for last in [false, true] {
             let put = match etag.as_deref() {
                 Some(known) => self.ports.store.put_if_match(key, bytes.clone(), known).await,
                 None => self.ports.store.put_if_absent(key, bytes.clone()).await,
             };
             match put {
-                Ok(PutOutcome::Done { etag: new }) => {
-                    *etag = Some(new);
+                Ok(PutOutcome::Done { etag }) => {
+                    *published = Some(PublishedVote { key: key.into(), etag, bytes });
                     return Ok(());
                 }
                 Ok(PutOutcome::Conflict) => {}
@@ -163,9 +166,21 @@ impl Executor {
                 Err(StoreError::Forbidden(_)) if !last => {}
                 Err(error) => return Err(error),
             }
-            *etag = self.listed(key).await?.and_then(|object| object.etag);
+            etag = self.listed(key).await?.and_then(|object| object.etag);
         }
         Err(StoreError::Unavailable(format!("another process keeps writing {key}")))
+    }
+
+    /// Attaches to this agent's last vote why it sends no new one. The agent may have lost its seat, so it replaces only what
+    /// it has written itself. A failure shows in the reads that follow.
+    async fn explain_silence(&self) {
+        let Some(report) = self.reports.lock().silence.take() else { return };
+        let Some(last) = &mut *self.published_vote.lock().await else { return };
+        let bytes = with_checks(last.bytes.clone(), &report);
+        let put = self.ports.store.put_if_match(&last.key, bytes, &last.etag).await;
+        if let Ok(PutOutcome::Done { etag }) = put {
+            last.etag = etag;
+        }
     }
 
     /// ETag and age of an object, even if it is too large to read or this agent may not read it.

@@ -32,6 +32,8 @@ const WAITING_MAX: usize = 200;
 pub(crate) struct ReportState {
     /// What is attached to the next vote.
     pub(crate) own: Option<NodeReport>,
+    /// What is attached to the last vote while the agent can't vote.
+    pub(crate) silence: Option<CheckReport>,
     /// The last report of each seat.
     pub(crate) read: BTreeMap<SeatId, NodeReport>,
     /// The same for the checks of the backups.

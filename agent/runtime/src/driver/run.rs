@@ -275,6 +275,9 @@ impl Agent {
                 let report = self.report(status.as_ref().zip(outlook.as_ref()));
                 self.executor.reports.lock().own = Some(report);
             }
+            if *effect == Effect::ReadVotes {
+                self.executor.reports.lock().silence = self.core.report_of_silence(self.now());
+            }
             let event = status.as_ref().zip(why.as_ref()).and_then(
                 |(status, Explanation { reason, .. })| {
                     let event =
@@ -290,9 +293,12 @@ impl Agent {
         if answer.is_start && answer.outcome == Outcome::Ok {
             self.crashes.started(self.now());
         }
-        if let Outcome::Observed(seen, _) = &answer.outcome
-            && let Some(text) =
-                self.crashes.observed(answer.asked, seen.process, seen.etcd_error.as_deref())
+        let Outcome::Observed(seen, _) = &answer.outcome else { return };
+        if seen.etcd.status().is_some_and(|it| it.linearizable) {
+            self.crashes.has_served();
+        }
+        if let Some(text) =
+            self.crashes.observed(answer.asked, seen.process, seen.etcd_error.as_deref())
             && let Ok(status) = self.core.status(self.now())
         {
             let event = self.event(&status, &self.identity.name, (EventKind::Crashes, text));
@@ -439,7 +445,7 @@ impl Agent {
             self.executor.reports.lock().rules = reasons.map(RuleDocument::from).collect();
             shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
             let exit = self.executor.reports.lock().last_exit.clone();
-            shown.extend(self.crashes.crash_loop(self.now(), exit.as_deref()));
+            shown.extend(self.crashes.is_looping().then(|| Reason::crash_loop(exit.as_deref())));
             shown.extend(self.core.findings(self.now()));
             shown.sort_by_key(|reason| !reason.code.needs_operator());
         }

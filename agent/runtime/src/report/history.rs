@@ -122,13 +122,19 @@ pub struct HistoryEvent {
 /// The call of the webhook for one event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebhookCall {
-    /// `quorum-lost`, `approval-needed`, `no-snapshot`, `restored`, `quorum-back`, `approval-over` or
-    /// `snapshot-saved`.
+    /// `quorum-lost`, `approval-needed`, `no-snapshot`, `restored`, `quorum-back`, `approval-over`,
+    /// `snapshot-saved`, `repair-stuck` or `repair-over`.
     pub event: String,
     /// Which process began the call last, and when.
     pub claim: Option<(String, u64)>,
     /// The receiver's final answer, such as `HTTP 200`.
     pub answer: Option<String>,
+}
+
+impl WebhookCall {
+    pub(crate) fn named(event: &str) -> Self {
+        Self { event: event.into(), ..Self::default() }
+    }
 }
 
 impl HistoryEvent {
@@ -179,7 +185,9 @@ impl HistoryDocument {
         let is_same = last.is_some_and(|last| {
             last.kind == event.kind && (last.kind != EventKind::Degraded || last.text == event.text)
         });
-        if self.events.iter().any(|it| it.id == event.id) || (is_seen && (is_over || is_same)) {
+        let is_known = self.events.iter().any(|it| it.id == event.id)
+            || incidents::is_announced(&event, &self.events);
+        if is_known || (is_seen && (is_over || is_same)) {
             return;
         }
         let is_back = state == Some(EventKind::QuorumLost)
@@ -192,8 +200,7 @@ impl HistoryDocument {
             (event.kind == EventKind::Restored, "restored"),
         ];
         let call = calls.into_iter().find(|(applies, _)| *applies);
-        event.webhook =
-            call.map(|(_, name)| WebhookCall { event: name.into(), ..WebhookCall::default() });
+        event.webhook = call.map(|(_, name)| WebhookCall::named(name)).or(event.webhook);
         let is_later = |it: &&HistoryEvent| {
             let is_ahead = (it.version, it.at) > (event.version, event.at);
             // An incident would look resolved by the end of an earlier one.

@@ -58,10 +58,11 @@ impl OverviewDocument {
         self.actions.retain(|action| {
             let attests = action.precondition.as_ref().is_some_and(|it| {
                 it.kind == PreconditionKind::MachineGone.name()
-                    && found.disproves_gone(it.member.as_deref())
+                    && (found.is_pending || found.disproves_gone(it.member.as_deref()))
             });
-            let restores =
-                found.has_unreported_quorum && action.code == ReasonCode::QuorumLost.name();
+            let restores = found.has_unreported_quorum
+                && (action.code == ReasonCode::QuorumLost.name()
+                    || action.argv.get(1).is_some_and(|verb| verb == "restore"));
             !attests && !restores
         });
         self.asked = self.actions.iter().map(ActionDocument::sentence).chain(others).collect();

@@ -109,8 +109,8 @@ mod tests {
     use super::*;
     use crate::report::{
         history::{
-            EventKind, HistoryDocument,
-            incidents::{ObservedCluster, unsaved_id},
+            EventKind, HistoryDocument, WebhookCall,
+            incidents::{ObservedCluster, REPAIR_STUCK, unsaved_id},
             tests::event,
         },
         node::SnapshotDocument,
@@ -141,8 +141,12 @@ mod tests {
         (revision, taken): (u64, u64),
     ) -> usize {
         let snapshot = Some(SnapshotDocument { key: String::new(), revision, taken: Some(taken) });
-        let seen =
-            ObservedCluster { event: event(EventKind::Resolved, version), is_parked, snapshot };
+        let seen = ObservedCluster {
+            event: event(EventKind::Resolved, version),
+            is_parked,
+            is_healthy: false,
+            snapshot,
+        };
         let events = seen.resolutions(history);
         history.events.extend_from_slice(&events);
         events.len()
@@ -173,6 +177,24 @@ mod tests {
                 ["trigger", "trigger", "trigger", "resolve"].map(|it| format!("{it} requorum-u"));
             assert_eq!(calls(&PAGERDUTY.replace("-{{topic}}", ""), history), one_key);
         }
+    }
+
+    #[test]
+    fn a_stuck_repair_is_announced_by_one_agent_and_resolved_once_all_members_are_back() {
+        let history = &mut HistoryDocument::new(0);
+        let stuck = |version| HistoryEvent {
+            webhook: Some(WebhookCall::named(REPAIR_STUCK)),
+            ..event(EventKind::Step, version)
+        };
+        [1, 2].into_iter().for_each(|version| history.add(stuck(version)));
+        assert_eq!(resolve(history, 3, false, (0, 0)), 0);
+        let event = event(EventKind::Resolved, 4);
+        let seen = ObservedCluster { event, is_parked: false, is_healthy: true, snapshot: None };
+        history.events.extend(seen.resolutions(history));
+        history.add(stuck(5));
+        let expected =
+            ["trigger", "resolve", "trigger"].map(|it| format!("{it} requorum-u-repair"));
+        assert_eq!(calls(PAGERDUTY, history), expected);
     }
 
     #[test]

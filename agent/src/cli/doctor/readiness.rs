@@ -9,11 +9,12 @@ use crate::{
 use agent_ports::node_checks::NodeChecks;
 use async_trait::async_trait;
 use protocol::url::MemberUrl;
-use std::{io::ErrorKind, sync::Arc};
-use tokio::{net::TcpStream, runtime::Handle, sync::Mutex};
+use std::{io::ErrorKind, sync::Arc, time::Duration};
+use tokio::{net::TcpStream, runtime::Handle, sync::Mutex, time::timeout};
 
 /// A restore works although state and data share a disk, and on a node that has no data directory yet.
 const HARMLESS_WARNINGS: [&str; 2] = ["memory", "data dir"];
+const CLOSED_WITHIN: Duration = Duration::from_millis(300);
 
 pub(super) async fn check(factory: &dyn PortFactory, settings: &Settings) -> Vec<Finding> {
     let (tools, disks) =
@@ -36,17 +37,15 @@ fn obstacles(findings: &[Finding]) -> Option<String> {
     texts.reduce(|all, next| format!("{all}; {next}"))
 }
 
-/// Makes the checks for an agent.
-pub(in crate::cli) struct AgentChecks {
+struct AgentChecks {
     factory: Arc<dyn PortFactory>,
     /// Locked while a check runs, so that a disk that hangs does not collect threads.
     settings: Arc<Mutex<Settings>>,
 }
 
-impl AgentChecks {
-    pub(in crate::cli) fn new(factory: Arc<dyn PortFactory>, settings: &Settings) -> Self {
-        Self { factory, settings: Arc::new(Mutex::new(settings.clone())) }
-    }
+/// The checks by which an agent shows that its node is ready for a restore.
+pub fn node_checks(factory: Arc<dyn PortFactory>, settings: &Settings) -> Arc<dyn NodeChecks> {
+    Arc::new(AgentChecks { factory, settings: Arc::new(Mutex::new(settings.clone())) })
 }
 
 #[async_trait]
@@ -64,8 +63,12 @@ impl NodeChecks for AgentChecks {
         let url = MemberUrl::new(peer_url);
         let Some(port) = url.port_number() else { return false };
         let host = url.ip().map_or_else(|| url.name().into(), |ip| ip.to_string());
-        let connected = TcpStream::connect((host, port)).await;
-        connected.err().is_none_or(|why| why.kind() == ErrorKind::ConnectionRefused)
+        let connects = async || match TcpStream::connect((&*host, port)).await {
+            // etcd waits for a request. A proxy that can't pass the connection on closes it.
+            Ok(stream) => timeout(CLOSED_WITHIN, stream.peek(&mut [0])).await.is_err(),
+            Err(why) => why.kind() == ErrorKind::ConnectionRefused,
+        };
+        connects().await || connects().await // etcd may have ended during the first try
     }
 }
 

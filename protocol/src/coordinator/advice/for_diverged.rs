@@ -7,7 +7,7 @@ use crate::{
     divergence::node_source,
     manifest::Manifest,
     reason::ReasonCode,
-    registry::{Cause, Diverged, OtherDataDir, RestoreRequest},
+    registry::{Cause, Diverged, Operation, OtherDataDir, RestoreRequest},
     vote::Health,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -76,8 +76,9 @@ impl ClusterView<'_> {
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
         let is_repairing =
             self.quorum_is_proven() && all.iter().any(|(seat, _)| self.is_being_replaced(seat.id));
-        let choices = if is_repairing {
-            replace // the operator has chosen the cluster that has quorum
+        // The operator has chosen the cluster that has quorum, or soon can. A restore must not seem the only choice.
+        let choices = if is_repairing || all.iter().all(|(seat, _)| self.replace_waits(seat)) {
+            replace
         } else if replace.is_empty() {
             keep.chain([self.unless_refused(self.go_back(ungated), None)])
                 .chain(keep_older)
@@ -171,16 +172,25 @@ impl ClusterView<'_> {
         Some(action.only_if(PreconditionKind::CauseFixed, Some(name), condition))
     }
 
+    /// An agent records its data before it may vote, and members are changed one at a time.
+    fn replace_waits(&self, seat: &Seat) -> bool {
+        let is_busy = self.change_before(seat).is_some();
+        self.ctrl.opened && self.quorum_is_proven() && (self.vote(seat.id).is_none() || is_busy)
+    }
+
+    /// The change that must end first. One that has just reached the stage at which it yields is about to leave it.
+    fn change_before(&self, seat: &Seat) -> Option<&Operation> {
+        let milestone = self.core.known.since.milestone;
+        let stands = milestone.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin);
+        self.ctrl.op.as_ref().filter(|op| !(stands && self.yields_to(op, seat.id)))
+    }
+
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
         if self.is_being_replaced(seat.id) {
             return None;
         }
-        // An agent records its data before it may vote, and members are changed one at a time. Meanwhile a restore
-        // must not seem the only choice.
-        let before = self.ctrl.op.as_ref().filter(|op| !self.yields_to(op, seat.id));
-        let only_waits = self.ctrl.opened
-            && self.quorum_is_proven()
-            && (self.vote(seat.id).is_none() || before.is_some());
+        let before = self.change_before(seat);
+        let only_waits = self.replace_waits(seat);
         if !only_waits {
             self.decide_replace_diverged(seat.id, String::new()).ok()?;
         }
@@ -191,15 +201,22 @@ impl ClusterView<'_> {
         } else if self.diverged_seats().count() > 1 {
             text += "; members are replaced one at a time";
         }
-        if let Some(op) = self.ctrl.op.as_ref().filter(|op| self.yields_to(op, seat.id)) {
+        if let Some(op) = self.ctrl.op.as_ref().filter(|_| before.is_none()) {
             let waiting = self.name(op.seat_id);
             text += &format!(
                 ". The replacement of {waiting} gives way to it, and must be requested again"
             );
         }
+        if only_waits {
+            let condition = match before {
+                Some(_) => "the other change has ended".into(),
+                None => format!("the agent of {name} reports"),
+            };
+            let look = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "status"]);
+            return Some(look.only_if(PreconditionKind::CauseFixed, Some(name), condition));
+        }
         let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
-        let ended = if before.is_some() { ", and the other change has ended" } else { "" };
-        let condition = format!("the writes that only {name} has may be set aside{ended}");
+        let condition = format!("the writes that only {name} has may be set aside");
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
     }
 

@@ -109,6 +109,9 @@ impl ClusterView<'_> {
                 .chain(self.for_vacant_seat(seat))
                 .collect();
         }
+        if let Some(action) = self.for_hindered_agent(seat) {
+            return vec![action];
+        }
         if let Some(why) = self.unreadable_vote(seat.id).filter(|_| state == MemberState::Unknown) {
             let argv = ["requorum", "doctor"];
             return vec![
@@ -173,6 +176,8 @@ impl ClusterView<'_> {
             let state = self.reported_state(seat.id);
             self.vote(seat.id).is_none()
                 && (seat.id != self.seat_id || self.core.observes)
+                && self.machine_to_attest(seat.id) != Some(&self.core.me.instance)
+                && self.silence_of(seat.id).is_none()
                 && matches!(state, MemberState::Unreachable | MemberState::Dead)
         };
         let is_opening = self.ctrl.phase == Phase::Open
@@ -203,7 +208,8 @@ impl ClusterView<'_> {
     }
 
     fn attest_action(&self, seat: &Seat, code: ReasonCode, text: String) -> Option<OperatorAction> {
-        let (name, machine) = (&seat.name, self.machine_to_attest(seat.id)?);
+        let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance)?;
+        let name = &seat.name;
         let argv = ["requorum", "attest", name, "--because", "the machine is gone"];
         let condition = format!("machine {machine} is permanently gone, with its disk");
         let action = OperatorAction::new(code, text, &argv);

@@ -5,7 +5,8 @@
 //! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
 //! from `for_members`, `for_pods` and `for_cluster`, which read records and votes, and from `reported`, for what only one
 //! agent knows. `for_checks` covers the checks of the backups. `findings` adds this agent's own problems to its report.
-//! `stalls` covers any operation that stops making progress, and `promise` what is said if there is no action.
+//! `stalls` covers any operation that stops making progress, `silence` missing votes, and `promise` what is said if there is
+//! no action.
 
 mod action;
 mod backup;
@@ -15,9 +16,10 @@ mod for_cluster;
 mod for_diverged;
 mod for_members;
 mod for_pods;
-pub(super) mod promise;
+mod promise;
 mod protection;
 mod reported;
+mod silence;
 mod stalls;
 
 use crate::{
@@ -69,7 +71,8 @@ impl Coordinator {
         reported::add_remedies(&mut actions, &reasons);
         actions.extend(view.check_actions(reports));
         actions.extend(view.stall_actions(reports));
-        if actions.is_empty() {
+        view.withhold_choices(&mut actions);
+        if actions.iter().all(|it| it.only_diagnoses() && it.code != ReasonCode::Retrying) {
             actions.extend(view.for_broken_promise(reports));
         }
         actions.sort_by_key(OperatorAction::only_diagnoses);

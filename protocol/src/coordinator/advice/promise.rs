@@ -8,11 +8,13 @@ use super::{action::OperatorAction, reported::AgentReports};
 use crate::{
     cluster::{Seat, SeatId, quorum},
     coordinator::{
-        cluster_view::{ClusterView, Step},
+        cluster_view::ClusterView,
+        known::promised::{Failure, Promised},
         outlook::{ClusterState, MemberState, NextStep},
         policy::Mode,
         state::Coordinator,
     },
+    detail::Detail,
     reason::ReasonCode,
     registry::Phase,
     time::{Moment, Span},
@@ -26,6 +28,8 @@ const STEPS_TO_RESTORE: u64 = 7;
 const STEPS_TO_REPLACE: u64 = 5;
 /// The steps of a restart: start, and join the quorum.
 const STEPS_TO_START: u64 = 2;
+/// Short timers do not make etcd and its tools any faster.
+const STEP_MIN: Span = Span::seconds(8);
 
 /// What the agents promise an operator who does nothing. It holds only while the advice has no action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,24 +43,6 @@ pub enum Promise {
     WholeWithin(Span),
     /// Nothing can be promised yet. The text says what is missing.
     Undecided(String),
-}
-
-/// What this agent has promised since the cluster was last healthy.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Promised {
-    serves: bool,
-    /// What the time allows for. Only a further failure, or a quorum gained or lost, begins a new promise.
-    failures: BTreeSet<(SeatId, Failure)>,
-    by: Option<Moment>,
-    /// Since when no time could have been given.
-    undecided_since: Option<Moment>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Failure {
-    Down,
-    Silent,
-    DataLost,
 }
 
 impl Promised {
@@ -74,14 +60,20 @@ impl Promised {
         }
         if is_known && !failures.is_subset(&self.failures) {
             self.failures.extend(failures);
-            self.by = None;
+            (self.by, self.undecided_since) = (None, None);
+        }
+        // The agents could do nothing for a node while it was silent. One that comes and goes gets the time only once.
+        for seat in view.ctrl.seats.iter().filter(|it| view.vote(it.id).is_some()) {
+            if self.failures.contains(&(seat.id, Failure::Silent)) && self.returned.insert(seat.id)
+            {
+                (self.by, self.undecided_since) = (None, None);
+            }
         }
         match view.time_needed() {
             Ok(needed) => {
                 self.by.get_or_insert(view.now + needed);
                 self.undecided_since = None;
             }
-            Err(_) if view.delay_promotion().is_some() => self.by = None, // it ends by itself
             Err(_) => _ = self.undecided_since.get_or_insert(view.now),
         }
     }
@@ -116,14 +108,21 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
-    /// Asks for an operator once the promised time has passed, or none could be given for too long.
+    /// Asks for an operator once the promised time has passed, none could be given for too long, or etcd keeps crashing.
     pub(super) fn for_broken_promise(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let promised = &self.checks()?.readiness.as_ref().filter(|_| !self.is_whole())?.promised;
-        let patience = self.timers().confirm + self.expected_step().times(STEPS_TO_START);
+        let patience = self.timers().confirm + self.promised_step().times(STEPS_TO_START);
         let is_undecided =
             promised.undecided_since.is_some_and(|at| self.now.since(at) >= patience);
         let what = if promised.serves { "bring all members back" } else { "end the outage" };
+        let crashes = self.about_seats(|id| {
+            let name = &self.ctrl.seat(id)?.name;
+            let mut reasons = reports.reasons.iter().filter(|(node, _)| node == name);
+            let (_, crashes) = reasons.find(|(_, it)| it.detail() == Some(Detail::CrashLoop))?;
+            Some(&crashes.text)
+        });
         let mut text = match self.time_needed() {
+            _ if crashes.is_some() => format!("the agents are unable to {what}"),
             Err(missing) if is_undecided => {
                 format!("the agents may be unable to {what}: {missing}")
             }
@@ -133,8 +132,12 @@ impl ClusterView<'_> {
             Ok(_) | Err(_) => return None,
         };
         let errors = self.about_seats(|id| self.last_error(self.ctrl.seat(id)?, reports));
-        text.extend(errors.map(|errors| format!("; {errors}")));
+        text.extend(crashes.or(errors).map(|errors| format!("; {errors}")));
         Some(OperatorAction::new(ReasonCode::Retrying, text, &["requorum", "explain"]))
+    }
+
+    fn promised_step(&self) -> Span {
+        self.expected_step().max(STEP_MIN)
     }
 
     fn serves_clients(&self) -> bool {
@@ -186,15 +189,12 @@ impl ClusterView<'_> {
     /// The time until every seat has a healthy voter.
     fn time_to_heal(&self) -> Result<Span, String> {
         self.check_nodes(&self.ctrl.seats)?;
-        if let Some(Step::Wait(delay)) = self.delay_promotion() {
-            return Err(delay.text.into());
-        }
         let (next, due) = self.next();
         let replaces = matches!(
             next,
             NextStep::Replace(_) | NextStep::ContinueReplacement(_) | NextStep::FinishRestore
         );
-        let (step, timers) = (self.expected_step(), self.timers());
+        let (step, timers) = (self.promised_step(), self.timers());
         let mut time = Span(0);
         for seat in &self.ctrl.seats {
             time = time
@@ -205,7 +205,9 @@ impl ClusterView<'_> {
                     | (MemberState::Dead, Some(Health::DataLost | Health::NeverRan))
                         if replaces =>
                     {
-                        timers.reconcile + step.times(STEPS_TO_REPLACE)
+                        timers.reconcile
+                            + step.times(STEPS_TO_REPLACE)
+                            + self.promotion_delay().unwrap_or(Span(0))
                     }
                     (state, _) => return Err(format!("{} is {}", seat.name, state.name())),
                 };
@@ -217,7 +219,7 @@ impl ClusterView<'_> {
 
     /// The time until clients are served.
     fn time_to_serve(&self) -> Result<Span, String> {
-        let (step, timers) = (self.expected_step(), self.timers());
+        let (step, timers) = (self.promised_step(), self.timers());
         let nodes = self.able_seats(None);
         self.check_nodes(&nodes)?;
         let is_anyone_absent = self.ctrl.seats.len() > nodes.len();
@@ -248,6 +250,9 @@ impl ClusterView<'_> {
             return Err("the settings may require an approval".into());
         }
         self.check_attempt()?;
+        if let Some((seat, failure)) = self.checks().and_then(|it| it.failures(self).pop()) {
+            return Err(format!("a check has failed on {}: {}", seat.name, failure.why));
+        }
         let gap = self.restore_gaps().into_iter().find(|gap| gap.code != ReasonCode::Requested);
         let doubt = || self.latest_doubt().map(|_| "the latest snapshot is doubtful".into());
         let none = || self.has_no_source().then(|| "no usable snapshot is known".into());

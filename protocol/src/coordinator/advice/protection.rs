@@ -3,7 +3,11 @@
 use super::reported::AgentReports;
 use crate::{
     cluster::blocking,
-    coordinator::{cluster_view::ClusterView, outlook::ClusterState, policy::Mode},
+    coordinator::{
+        cluster_view::ClusterView,
+        outlook::{ClusterState, MemberState},
+        policy::Mode,
+    },
     limits::TURNS_MISSED,
     reason::{Reason, ReasonCode},
     time::Span,
@@ -45,10 +49,7 @@ impl ClusterView<'_> {
                 gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
                 gaps.extend(DISABLING.iter().filter_map(|code| reports.any(*code)).cloned());
                 gaps.extend(self.unready_node());
-                let cut = self
-                    .cut_link(&self.able_seats(None))
-                    .filter(|_| self.cluster_state() != ClusterState::Healthy);
-                gaps.extend(cut.map(|why| Reason::new(ReasonCode::Degraded, why)));
+                gaps.extend(self.doubtful_link().map(|why| Reason::new(ReasonCode::Degraded, why)));
                 if gaps.is_empty() { Vec::from_iter(self.unchecked_nodes()) } else { gaps }
             }
             ClusterState::Founding => gap(
@@ -63,6 +64,21 @@ impl ClusterView<'_> {
         let unsaved = self.unsaved_for(&reports.backup, reports.unix_time);
         let unsaved = unsaved.filter(|_| !self.is_backup_suspect());
         Protection { gaps, needs_approval: self.policy().mode == Mode::Ask, unsaved }
+    }
+
+    /// A firewall that rejects connections passes the check of the links, but still keeps a member out of the quorum.
+    fn doubtful_link(&self) -> Option<String> {
+        let nodes = self.able_seats(None);
+        let is_long = |since| self.now.since(since) >= self.timers().confirm;
+        let outside = nodes.iter().find(|it| {
+            self.current_state(it.id) == MemberState::NoQuorum
+                && self.failing_since(it.id).is_some_and(is_long)
+        });
+        let outside =
+            || outside.map(|it| format!("{} runs, and does not join the quorum", it.name));
+        self.cut_link(&nodes)
+            .or_else(outside)
+            .filter(|_| self.cluster_state() != ClusterState::Healthy)
     }
 
     /// That no problem is known is not enough: each node that a restore would use must have shown that it is ready.

@@ -86,7 +86,7 @@ impl Coordinator {
             .as_ref()
             .filter(|_| why.code == ReasonCode::NotFounded)?;
         if observation.data.log == LogState::Missing {
-            let condition = "you want a new, empty cluster and no agent is running there";
+            let condition = "you want a new, empty cluster, its lock table exists, and no agent is running there";
             let found = action(&["requorum", "agent", "--bootstrap"]);
             return (!self.policy.bootstrap)
                 .then(|| found.only_if(PreconditionKind::NewCluster, None, condition));

@@ -27,6 +27,7 @@ impl ClusterView<'_> {
         let stalled = self.current_operation().filter(|(_, since)| self.now.since(*since) >= limit);
         let Some((operation, _)) = stalled else { return Vec::new() };
         let errors = self.about_seats(|id| self.last_error(self.ctrl.seat(id)?, reports));
+        let errors = errors.or_else(|| self.cut_link(&self.able_seats(None)));
         let no_error = if matches!(
             self.ctrl.phase,
             Phase::Starting | Phase::Verifying | Phase::Open

@@ -4,10 +4,9 @@ use super::readiness::Readiness;
 use crate::{
     checks::{
         Check, CheckInput, CheckKind, CheckReport, CheckResult, FailedCheck, Fault, NodeKeys,
-        RestoreTest, SavedSnapshot,
+        RestoreTest, SavedSnapshot, short,
     },
     cluster::SeatId,
-    limits::ETCD_ERROR_MAX,
     manifest::Manifest,
     time::{Moment, Span},
     version::EtcdVersion,
@@ -223,9 +222,9 @@ impl Checks {
         let is_current = |it: &&SavedSnapshot| Manifest::inc_of(&it.key) == Some(inc);
         let own = |regular: bool| saved.iter().filter(move |it| it.1 || !regular).map(|it| &it.0);
         let regular = all().flat_map(|it| &it.regular).chain(own(true)).filter(is_current);
-        let regular = regular.max_by_key(|it| (it.applied, it.taken, &it.key)).cloned();
+        let regular = regular.max_by_key(|it| (it.applied, it.taken, &it.key, it.began)).cloned();
         let latest = all().flat_map(|it| &it.latest).chain(own(false)).filter(is_current);
-        let latest = latest.max_by_key(|it| (it.applied, &it.key)).cloned();
+        let latest = latest.max_by_key(|it| (it.applied, &it.key, it.began)).cloned();
         let tested = all().flat_map(|it| &it.tested).filter(|it| it.at <= unix + AHEAD_MAX);
         let tested = tested.max_by_key(|it| (it.at, &it.node)).cloned();
         let since = all().filter_map(|it| it.tests_since).fold(unix, u64::min);
@@ -234,19 +233,19 @@ impl Checks {
     }
 }
 
-/// The beginning of an error, which has to fit into a vote.
-pub(super) fn short(mut text: String) -> String {
-    text.truncate(text.floor_char_boundary(ETCD_ERROR_MAX));
-    text
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// The state after tests of one snapshot with these results.
     fn after(mut checks: Checks, results: &[CheckResult]) -> Checks {
-        let target = SavedSnapshot { key: "key".into(), base: "base".into(), applied: 1, taken: 1 };
+        let target = SavedSnapshot {
+            key: "key".into(),
+            base: "base".into(),
+            applied: 1,
+            taken: 1,
+            began: None,
+        };
         let check = Check {
             number: 1,
             kind: CheckKind::Rehearse,

@@ -16,5 +16,6 @@ mod rewind;
 pub(crate) mod lanes;
 pub(crate) mod checks;
 pub(crate) mod readiness;
+pub(crate) mod promised;
 pub(crate) mod commands;
 pub(crate) mod local_work;

@@ -1,10 +1,9 @@
 //! Remembers what this node's checks have shown of its readiness for a restore (`docs/protocol/checks.md#ready`).
 
-use super::checks::short;
+use super::promised::Promised;
 use crate::{
-    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, READY_TIMEOUT},
+    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, READY_TIMEOUT, short},
     cluster::SeatId,
-    coordinator::advice::promise::Promised,
     limits::Timers,
     time::{Moment, Span},
 };

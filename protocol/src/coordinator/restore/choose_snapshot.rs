@@ -18,7 +18,7 @@ use crate::{
     registry::{ApprovalReason, Proposal, RestoreSource, WaitingFor, adoption},
     snapshot_checks,
     source::{self, SourceChoice},
-    time::Moment,
+    time::{Moment, utc},
     turn::{DataEffect, Effect, TableEffect},
 };
 use alloc::{borrow::Cow, collections::BTreeSet, string::String, vec::Vec};
@@ -486,6 +486,25 @@ impl ClusterView<'_> {
         (approved.any(|it| it.parked == parked).then(|| doubt.into()))
             .or_else(|| self.describe_damaged_data())
             .or_else(|| self.describe_lost_survivor(source))
+            .or_else(|| {
+                Some(alloc::format!(
+                    "writes after {} may be missing",
+                    utc(self.complete_until(source)?)
+                ))
+            })
+    }
+
+    /// The time up to which `source` has all writes, if it may lack later ones.
+    fn complete_until(&self, source: &RestoreSource) -> Option<u64> {
+        let is_plain = !self.terms().is_failover() && self.diverged_seats().next().is_none();
+        let pin = source.object.as_ref().filter(|_| is_plain)?;
+        adoption::find(&self.ctrl.adopted, &pin.sha256).is_none().then_some(())?;
+        let own = &self.checks()?.own;
+        let earlier = own.regular.iter().chain(&own.latest).filter(|it| {
+            Manifest::inc_of(&it.key) == Manifest::inc_of(&pin.key)
+                && Manifest::revision_of(&it.key).is_some_and(|it| it <= source.revision)
+        });
+        earlier.filter_map(|it| it.began).max()
     }
 
     /// No restore takes the data of a removed member by itself, because it may have been replaced for being wrong.

@@ -91,7 +91,11 @@ impl<'a> ClusterView<'a> {
         let rest = Vec::from_iter(voters.iter().copied().filter(is_able));
         let halves = voters.chunks(size).chain([&rest[..]]);
         let able = halves.filter(|half| half.len() == size && half.iter().all(is_able));
-        able.min_by_key(|half| failed.is_some_and(|it| it.seats == *half)).map(Into::into)
+        let rank = |half: &&[SeatId]| {
+            let is_unready = half.iter().any(|id| self.has_failed_its_checks(*id));
+            (failed.is_some_and(|it| it.seats == *half), is_unready)
+        };
+        able.min_by_key(rank).map(Into::into)
     }
 
     /// Whether half of the voters report that they have data but no quorum, and the others are silent.

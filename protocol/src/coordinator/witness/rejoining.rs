@@ -6,6 +6,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     reason::{Reason, ReasonCode},
     registry::{ClusterRecord, Phase, Stage, Witness},
+    time::Span,
     turn::{EtcdEffect, TableEffect},
 };
 use alloc::{format, vec::Vec};
@@ -14,10 +15,15 @@ use alloc::{format, vec::Vec};
 const DOUBLINGS: u32 = 3;
 
 impl ClusterView<'_> {
+    /// How long a learner runs before such a promotion; `None` until the link has failed repeatedly.
+    pub(crate) fn promotion_delay(&self) -> Option<Span> {
+        let doublings = self.witness()?.failovers.checked_sub(2)?.min(DOUBLINGS);
+        Some(self.timers().recover.times(1 << doublings))
+    }
+
     /// Waits before a promotion that makes the quorum depend on a link that has failed repeatedly.
     pub(crate) fn delay_promotion(&self) -> Option<Step> {
-        let failovers = self.witness()?.failovers;
-        let delay = self.timers().recover.times(1 << failovers.checked_sub(2)?.min(DOUBLINGS));
+        let (failovers, delay) = (self.witness()?.failovers, self.promotion_delay()?);
         let op = self.ctrl.op.as_ref().filter(|op| op.stage == Stage::Added)?;
         let (id, since) = *self.core.known.since.ran.get(&op.seat_id)?;
         if op.added != Some(id)

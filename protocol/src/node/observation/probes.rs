@@ -191,6 +191,7 @@ impl Probes {
             has_unreported_quorum: is_unproven && running.iter().any(|(_, serves)| *serves),
             running,
             two_clusters: conflict(self.ctrl.cluster_id, &seen).filter(|_| is_split),
+            is_pending: false,
         }
     }
 }
@@ -205,9 +206,16 @@ pub struct ProbeFindings {
     pub has_unreported_quorum: bool,
     /// Which clusters answer where, if more than one has a quorum.
     pub two_clusters: Option<String>,
+    /// The members must be asked, and the first round has not ended.
+    pub is_pending: bool,
 }
 
 impl ProbeFindings {
+    /// The findings before the first round.
+    pub fn before_a_round(status: &ClusterStatus) -> Self {
+        Self { is_pending: are_needed(status), ..Self::default() }
+    }
+
     /// Whether the answers disprove that this member's machine is gone. With `None`, whether they do so for any silent
     /// agent's machine.
     pub fn disproves_gone(&self, member: Option<&str>) -> bool {

@@ -47,7 +47,7 @@ async fn follow(cluster: &Cluster, status: &Value) -> Option<i32> {
     host.expect("a node").run(&argv[1..]).await.expect("it runs").status.code()
 }
 
-async fn write(cluster: &Cluster) {
+pub(crate) async fn write(cluster: &Cluster) {
     let put = cluster.until("a key is written", async |cluster| {
         let mut etcd =
             etcd_client::Client::connect([&cluster.hosts[0].client_url.url], None).await.ok()?;
@@ -56,7 +56,7 @@ async fn write(cluster: &Cluster) {
     put.await.expect("etcd has quorum");
 }
 
-async fn shows(cluster: &Cluster, words: &[&str], texts: &[&str]) {
+pub(crate) async fn shows(cluster: &Cluster, words: &[&str], texts: &[&str]) {
     let what = format!("{words:?} shows {texts:?}");
     let shown = cluster.until(&what, async |cluster| {
         let text = printed(&cluster.hosts[0], words).await;

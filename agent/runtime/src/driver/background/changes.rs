@@ -10,7 +10,10 @@ use crate::{
         reporting::Divergence,
     },
     report::{
-        history::{EventKind, HistoryEvent, incidents::unsaved_id},
+        history::{
+            EventKind, HistoryEvent, WebhookCall,
+            incidents::{REPAIR_STUCK, unsaved_id},
+        },
         overview::OverviewDocument,
         units::duration,
     },
@@ -18,6 +21,7 @@ use crate::{
 use protocol::{
     coordinator::{ClusterState, ClusterStatus},
     limits::Timers,
+    reason::ReasonCode,
     registry::{ApprovalReason, Phase, WaitingFor, adoption},
     time::{Moment, Span},
     turn::Command,
@@ -96,9 +100,10 @@ impl ChangeWatcher {
     ) -> Vec<HistoryEvent> {
         let present = [
             self.state(status, overview),
-            self.restored(status, overview, divergence),
+            self.restored(status, overview, divergence).filter(|_| serves(state)),
             self.diverged(status, overview, divergence),
             self.parked(status, overview),
+            self.stuck(status, state, overview),
             self.unsaved(status, state, overview),
         ];
         let present: Vec<Condition> = present.into_iter().flatten().collect();
@@ -192,6 +197,25 @@ impl ChangeWatcher {
         Some(once(key, event(status, kind, &self.name, text, overview.now), hold))
     }
 
+    /// A repair that has run out of time, or whose etcd keeps failing.
+    fn stuck(
+        &self,
+        status: &ClusterStatus,
+        state: ClusterState,
+        overview: &OverviewDocument,
+    ) -> Option<Condition> {
+        let codes = [ReasonCode::Retrying.name(), ReasonCode::EtcdFailed.name()];
+        let action = overview.actions.iter().find(|it| codes.contains(&it.code.as_str()));
+        let action = action.filter(|_| state != ClusterState::Healthy)?;
+        let text = format!("a repair needs an operator: {}", action.text);
+        let event = HistoryEvent {
+            code: Some(action.code.clone()),
+            webhook: Some(WebhookCall::named(REPAIR_STUCK)),
+            ..event(status, EventKind::Step, &self.name, text, overview.now)
+        };
+        Some(Condition { key: REPAIR_STUCK.into(), event, hold: self.timers.lin })
+    }
+
     /// Without writes no snapshot is saved, so the age of the newest one says nothing.
     fn unsaved(
         &mut self,
@@ -204,13 +228,12 @@ impl ChangeWatcher {
             status.members.iter().filter(|it| it.fresh).map(|it| it.revision).max().unwrap_or(0);
         // agents of the first release do not report their snapshots
         let is_known = overview.members.iter().all(|it| it.disk.is_some() || it.state != "healthy");
-        let serves = matches!(state, ClusterState::Healthy | ClusterState::Degraded);
         // At the slow pace the saver's report is minutes old, so only the saver can tell.
         let is_saver = status.newest.as_ref().is_some_and(|own| own.revision == saved);
         let is_known = is_known && (is_saver || !status.pace.is_slow());
         let waits = self.unsaved.filter(|(revision, _)| saved < *revision);
         let unsaved = waits.or_else(|| (saved < highest).then_some((highest, overview.now)));
-        self.unsaved = unsaved.filter(|_| serves && is_known && status.save_period.0 > 0);
+        self.unsaved = unsaved.filter(|_| serves(state) && is_known && status.save_period.0 > 0);
         self.unsaved?;
         let hold = status.save_period.times(PERIODS_UNSAVED);
         let text = format!(
@@ -220,6 +243,11 @@ impl ChangeWatcher {
         let key = unsaved_id(status.inc, saved);
         Some(once(key, event(status, EventKind::NoSnapshot, &self.name, text, overview.now), hold))
     }
+}
+
+/// A prepared restore is opened before any member runs, and its members may never find each other.
+const fn serves(state: ClusterState) -> bool {
+    matches!(state, ClusterState::Healthy | ClusterState::Degraded)
 }
 
 /// A condition that is an event at most once in the life of the cluster.

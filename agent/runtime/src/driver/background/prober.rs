@@ -16,7 +16,7 @@ use protocol::{
     limits::COMMAND_TIMEOUT,
     observation::{
         ProbeResult,
-        probes::{self, Probes},
+        probes::{self, ProbeFindings, Probes},
     },
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
@@ -139,10 +139,11 @@ impl Prober {
     }
 
     fn corrected(&self, mut view: AgentView) -> AgentView {
-        if let (Some(probes), Ok(status), Some(outlook)) =
-            (&*self.latest.borrow(), &mut view.status, &view.outlook)
-        {
-            let found = probes.findings(status, outlook);
+        if let (Ok(status), Some(outlook)) = (&mut view.status, &view.outlook) {
+            let found = match &*self.latest.borrow() {
+                Some(probes) => probes.findings(status, outlook),
+                None => ProbeFindings::before_a_round(status),
+            };
             if found.has_unreported_quorum {
                 status.verdict = QuorumState::QuorumAlive;
             }

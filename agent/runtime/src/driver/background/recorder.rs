@@ -6,6 +6,7 @@ use crate::{
     report::history::{EventKind, HistoryDocument, incidents::ObservedCluster},
 };
 use agent_ports::object_store::StoreError;
+use protocol::coordinator::ClusterState;
 
 /// After so many times `timers.lin` the history is read although nothing happens: five minutes.
 const READ_AFTER: u64 = 20;
@@ -32,6 +33,7 @@ pub(super) async fn run(task: BackgroundTask) {
             ),
             is_parked: status.parked.is_some()
                 || executor.reports.lock().divergence.open_choice.is_some(),
+            is_healthy: view.outlook.is_some_and(|it| it.state == ClusterState::Healthy),
             snapshot: view.overview.and_then(|overview| overview.snapshot),
         });
         let is_resolved =

@@ -8,6 +8,11 @@ use crate::report::{
     node::SnapshotDocument,
 };
 
+/// The name of the call that opens an incident of [`Topic::Repair`].
+pub(crate) const REPAIR_STUCK: &str = "repair-stuck";
+/// After so many seconds a repair that is still stuck may be announced again.
+const REMINDER: u64 = 3600;
+
 /// What an incident is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
@@ -17,6 +22,8 @@ pub(crate) enum Topic {
     Approval,
     /// Writes are not saved.
     Snapshots,
+    /// A repair fails, or takes longer than it should.
+    Repair,
 }
 
 impl Topic {
@@ -24,6 +31,7 @@ impl Topic {
     pub(crate) fn of(event: &HistoryEvent) -> Option<Self> {
         Some(match event.webhook.as_ref()?.event.as_str() {
             "snapshot-saved" => Self::Snapshots,
+            REPAIR_STUCK | "repair-over" => Self::Repair,
             "no-snapshot" if last_saved(event).is_some() => Self::Snapshots,
             "no-snapshot" | "approval-needed" | "approval-over" => Self::Approval,
             _ => Self::Quorum,
@@ -35,6 +43,7 @@ impl Topic {
             Self::Quorum => "quorum",
             Self::Approval => "approval",
             Self::Snapshots => "snapshots",
+            Self::Repair => "repair",
         }
     }
 
@@ -44,6 +53,7 @@ impl Topic {
             Self::Quorum => ("quorum-back", "the cluster has quorum again"),
             Self::Approval => ("approval-over", "the restore is no longer waiting for an operator"),
             Self::Snapshots => ("snapshot-saved", "snapshots are being saved again"),
+            Self::Repair => ("repair-over", "all members are healthy again"),
         }
     }
 }
@@ -57,10 +67,21 @@ fn last_saved(event: &HistoryEvent) -> Option<u64> {
     event.id.strip_prefix("unsaved-")?.split_once('-')?.1.parse().ok()
 }
 
+/// Whether the event announces a stuck repair that another agent has announced already.
+pub(crate) fn is_announced(event: &HistoryEvent, history: &[HistoryEvent]) -> bool {
+    let is_of_repair = |it: &HistoryEvent| Topic::of(it) == Some(Topic::Repair);
+    let last = history.iter().rfind(|it| is_of_repair(it) || it.kind == EventKind::Healthy);
+    is_of_repair(event)
+        && last.is_some_and(|it| is_of_repair(it) && !resolves(it) && event.at < it.at + REMINDER)
+}
+
 /// Whether the event ends an incident.
 pub(crate) fn resolves(event: &HistoryEvent) -> bool {
     let name = event.webhook.as_ref().map(|call| call.event.as_str());
-    matches!(name, Some("restored" | "quorum-back" | "approval-over" | "snapshot-saved"))
+    matches!(
+        name,
+        Some("restored" | "quorum-back" | "approval-over" | "snapshot-saved" | "repair-over")
+    )
 }
 
 /// Whether the event would close another topic's incident at a receiver that is not told the topic.
@@ -74,6 +95,8 @@ pub(crate) struct ObservedCluster {
     pub(crate) event: HistoryEvent,
     /// Whether an attempt or diverged data waits for an operator.
     pub(crate) is_parked: bool,
+    /// Whether all members are healthy.
+    pub(crate) is_healthy: bool,
     /// The newest snapshot.
     pub(crate) snapshot: Option<SnapshotDocument>,
 }
@@ -88,11 +111,11 @@ impl ObservedCluster {
             (!resolves(last) && self.is_over(topic, last, later)).then(|| HistoryEvent {
                 id: format!("resolved-{}", last.id),
                 text: text.into(),
-                webhook: Some(WebhookCall { event: name.into(), ..WebhookCall::default() }),
+                webhook: Some(WebhookCall::named(name)),
                 ..self.event.clone()
             })
         };
-        [Topic::Quorum, Topic::Approval, Topic::Snapshots]
+        [Topic::Quorum, Topic::Approval, Topic::Snapshots, Topic::Repair]
             .into_iter()
             .filter_map(resolution)
             .collect()
@@ -104,6 +127,7 @@ impl ObservedCluster {
             Topic::Quorum => {
                 later.iter().any(|it| matches!(it.kind, EventKind::Healthy | EventKind::Degraded))
             }
+            Topic::Repair => self.is_healthy && self.event.at > trigger.at,
             Topic::Approval => self.event.version > trigger.version && !self.is_parked,
             Topic::Snapshots => self.snapshot.as_ref().is_some_and(|snapshot| {
                 Some(snapshot.revision) > last_saved(trigger) && snapshot.taken >= Some(trigger.at)
