@@ -220,7 +220,8 @@ test-seeds:
 	for profile in $(PROFILES); do \
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 60 --from $(NEW_SEEDS) && \
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 12 --from $$(($(NEW_SEEDS) + 60)) --lock s3 && \
-		$(IDLE) target/proof/simulate --profile $$profile --seeds 2 --from $$(($(NEW_SEEDS) + 72)) --production || exit 1; \
+		$(IDLE) target/proof/simulate --profile $$profile --seeds 2 --from $$(($(NEW_SEEDS) + 72)) --production && \
+		$(IDLE) target/proof/simulate --profile $$profile --seeds 100 $(STATEMENTS) || exit 1; \
 	done
 
 test-explorer: test-seeds
@@ -231,6 +232,7 @@ test-models: test-explorer
 	$(IDLE) cargo check --workspace --locked $(RELEASED)
 	$(IDLE) cargo test --workspace --locked --test async_agent -- seed snapshots_stay_restorable
 
+STATEMENTS = --statements --production --minutes 1
 PROFILES = default survivor-first witness witness-survivor-first
 
 # Each commit tests new seeds, derived from its id. A failing seed prints the command that replays it.
@@ -257,6 +259,7 @@ prove-seeds: proof
 		target/proof/simulate --profile $$profile --seeds 1300 --from $$from || failed=1; \
 		target/proof/simulate --profile $$profile --seeds 500 --from $$((from + 1300)) --lock s3 || failed=1; \
 		target/proof/simulate --profile $$profile --seeds 200 --from $$((from + 1800)) --production || failed=1; \
+		target/proof/simulate --profile $$profile --seeds 2000 --from $$from $(STATEMENTS) || failed=1; \
 	done; \
 	exit $$failed
 

@@ -124,6 +124,14 @@ impl Cluster {
     /// # Errors
     /// If no addresses are free, or a binary is missing.
     pub async fn start(options: &DrillOptions) -> Result<Self, Trouble> {
+        Self::start_prepared(options, |_| Ok(())).await
+    }
+
+    /// The same. `prepare` gets each machine before anything runs on it.
+    pub(crate) async fn start_prepared(
+        options: &DrillOptions,
+        prepare: impl FnMut(&mut Host) -> Result<(), Trouble>,
+    ) -> Result<Self, Trouble> {
         require(&options.binary, "build it with `cargo build -p requorum`")?;
         for tool in ["etcd", "etcdutl"] {
             require(&options.etcd_dir.join(tool), "give etcd's directory with --etcd")?;
@@ -169,6 +177,7 @@ impl Cluster {
         if options.small_disks {
             hosts.iter_mut().try_for_each(Host::mount_small_disk)?;
         }
+        hosts.iter_mut().try_for_each(prepare)?;
         let voters = hosts.len();
         let mut cluster = Self { hosts, stores, pace: options.pace, voters, dir };
         if options.stale_member {

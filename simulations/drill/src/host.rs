@@ -157,6 +157,13 @@ impl Host {
         Ok(())
     }
 
+    /// The same with a real file system, which can also be frozen or fail.
+    pub(super) fn mount_disk_image(&mut self) -> Result<(), Trouble> {
+        self.small_disk =
+            Some(SmallDisk::mount_image(&self.dir.join("disk.img"), &self.data_dir())?);
+        Ok(())
+    }
+
     pub(super) fn small_disk(&self) -> Result<&SmallDisk, Trouble> {
         self.small_disk.as_ref().ok_or_else(|| Trouble(format!("{} has no small disk", self.name)))
     }
@@ -421,6 +428,7 @@ impl Host {
 
 impl Drop for Host {
     fn drop(&mut self) {
+        self.small_disk.iter().for_each(SmallDisk::thaw); // no signal ends a write to a frozen disk
         // the agent leads a process group, which has the children that it is just starting
         let group =
             self.agent.as_ref().and_then(|agent| Pid::from_raw(agent.id().try_into().ok()?));

@@ -104,6 +104,9 @@ struct RandomRun {
     /// Turn witness mode on, and add the loss of a site and planned work. For 2 to 4 members.
     #[arg(long)]
     witness: bool,
+    /// Leave faults unrepaired, and test whether what `status` then says is true. Needs root.
+    #[arg(long)]
+    statements: bool,
     /// Directory for the logs of failed rounds [default: target/drill-report].
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
@@ -379,8 +382,12 @@ async fn run_random(run: &RandomRun) -> Result<ExitCode, Trouble> {
     let mut totals = random::RandomTotals::default();
     for round in run.round.map_or(1..=u64::MAX, |only| only..=only) {
         let numbers = (run.seed, round);
-        random::run_with(numbers, run.witness, &options, &into, print_progress(), &mut totals)
-            .await;
+        let tell = print_progress();
+        if run.statements {
+            random::run_statement(numbers, run.witness, &options, &into, tell, &mut totals).await;
+        } else {
+            random::run_with(numbers, run.witness, &options, &into, tell, &mut totals).await;
+        }
         if Instant::now() >= end {
             break;
         }

@@ -1,4 +1,4 @@
-//! A small file system that a drill can fill. Only root can mount one.
+//! A small file system that a drill can fill, freeze or break. Only root can mount one.
 
 use super::trouble::Trouble;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -9,10 +9,10 @@ use std::{
 };
 
 /// Room for the logs of a member, of its copy and of a restored one, which etcd allocates in files of 64 MB.
-const SIZE: &str = "size=800m";
+const SIZE: &str = "800m";
 const FILLER: &str = "filler";
 
-/// A mounted tmpfs. It is unmounted when this is dropped.
+/// A mounted file system. It is unmounted when this is dropped.
 #[derive(Debug)]
 pub struct SmallDisk(PathBuf);
 
@@ -23,12 +23,30 @@ impl SmallDisk {
     }
 
     pub(super) fn mount(at: &Path) -> Result<Self, Trouble> {
-        let out = Command::new("mount").args(["-t", "tmpfs", "-o", SIZE, "none"]).arg(at).output();
-        let out = out.map_err(|e| Trouble::of("mount", e))?;
-        if !out.status.success() {
-            return Err(Trouble::of("mount", String::from_utf8_lossy(&out.stderr)));
-        }
+        run("mount", &["-t", "tmpfs", "-o", &format!("size={SIZE}"), "none"], &[at])?;
         Ok(Self(at.to_owned()))
+    }
+
+    /// Creates `image` with an ext4 that keeps no space for root.
+    pub(super) fn mount_image(image: &Path, at: &Path) -> Result<Self, Trouble> {
+        run("truncate", &["--size", SIZE], &[image])?;
+        run("mkfs.ext4", &["-q", "-m", "0"], &[image])?;
+        run("mount", &["-o", "loop"], &[image, at])?;
+        Ok(Self(at.to_owned()))
+    }
+
+    /// Makes all writes to an image wait.
+    pub(super) fn freeze(&self) -> Result<(), Trouble> {
+        run("fsfreeze", &["--freeze"], &[&self.0])
+    }
+
+    pub(super) fn thaw(&self) {
+        drop(run("fsfreeze", &["--unfreeze"], &[&self.0])); // it fails unless the disk is frozen
+    }
+
+    /// Makes an image refuse all writes, as ext4 does after an error of its device.
+    pub(super) fn fail(&self) -> Result<(), Trouble> {
+        run("mount", &["-o", "remount,abort"], &[&self.0])
     }
 
     /// Leaves no byte free.
@@ -51,6 +69,15 @@ impl SmallDisk {
     pub(super) fn make_room(&self) -> Result<(), Trouble> {
         fs::remove_file(self.0.join(FILLER)).map_err(|e| Trouble::of(FILLER, e))
     }
+}
+
+fn run(program: &str, flags: &[&str], paths: &[&Path]) -> Result<(), Trouble> {
+    let out = Command::new(program).args(flags).args(paths).output();
+    let out = out.map_err(|e| Trouble::of(program, e))?;
+    out.status
+        .success()
+        .then_some(())
+        .ok_or_else(|| Trouble::of(program, String::from_utf8_lossy(&out.stderr)))
 }
 
 impl Drop for SmallDisk {

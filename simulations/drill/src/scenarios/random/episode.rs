@@ -4,7 +4,7 @@ use super::{
     histories::{Choice, History, Split},
     loss::{Extent, Ledger, at_most},
     operator::Operator,
-    protection::{Exposed, LOOKED_AFTER},
+    protection::{Exposed, FREQUENT_CHECKS, LOOKED_AFTER},
     script::{Episode, Injection, Script},
     state::Round,
 };
@@ -39,7 +39,8 @@ pub(super) struct Player<'a> {
 }
 
 impl<'a> Player<'a> {
-    pub(super) async fn play(round: &'a mut Round, script: &'a Script) -> Result<(), Trouble> {
+    /// Waits until the cluster is ready for the first fault.
+    pub(super) async fn new(round: &'a mut Round, script: &'a Script) -> Result<Self, Trouble> {
         let (operator, checked) = Default::default();
         let mut player =
             Self { round, script, operator, checked, diverged: Vec::new(), is_armed: false };
@@ -47,6 +48,22 @@ impl<'a> Player<'a> {
         if !script.outages.is_empty() {
             player.turn_witness_on().await?;
         }
+        Ok(player)
+    }
+
+    /// Plays the first episode for so many seconds after its last fault.
+    pub(super) async fn play_briefly(&mut self, seconds: u64) -> Result<(), Trouble> {
+        let episode = &self.script.episodes[0];
+        self.begin().await?;
+        for fault in episode.before.iter().chain([&episode.first]) {
+            self.round.inject(fault).await?;
+        }
+        let end = Instant::now() + self.round.seconds(seconds);
+        self.until("the faults end", self.deadline(), |_| Instant::now() >= end).await
+    }
+
+    pub(super) async fn play(round: &'a mut Round, script: &'a Script) -> Result<(), Trouble> {
+        let mut player = Self::new(round, script).await?;
         for episode in &script.episodes {
             player.begin().await?;
             player.strike(episode).await?;
@@ -103,7 +120,8 @@ impl<'a> Player<'a> {
 
     /// S30: once the checks have had their time, a cluster that counts as protected survives the loss of all disks.
     async fn test_protection(&mut self) -> Result<(), Trouble> {
-        let (harm, exposed) = (&self.script.harm, Exposed::new(self.round).await?);
+        let (harm, exposed) =
+            (&self.script.harm, Exposed::new(self.round, &FREQUENT_CHECKS).await?);
         self.recover().await?;
         self.round.writer.go_on();
         self.load(UNSAVED, self.deadline()).await?;

@@ -13,8 +13,10 @@ mod protection;
 mod manual;
 mod operator;
 mod episode;
+mod lasting;
+mod statements;
 
-use self::{backups::Backups, episode::Player, script::Script, state::Round};
+use self::{backups::Backups, episode::Player, script::Script, state::Round, statements::Trial};
 use crate::{
     cluster::{Cluster, DrillOptions},
     timeline::{Tell, TimelineEntry},
@@ -71,17 +73,45 @@ pub async fn run_with(
     tell: Tell,
     totals: &mut RandomTotals,
 ) {
+    run_round((seed, number), witness, None, options, into, tell, totals).await;
+}
+
+/// The same for a round that puts a statement of `status` to the test. It needs root.
+pub async fn run_statement(
+    (seed, number): (u64, u64),
+    witness: bool,
+    options: &DrillOptions,
+    into: &Path,
+    tell: Tell,
+    totals: &mut RandomTotals,
+) {
+    let trial = Trial::draw(seed, number, options.members);
+    run_round((seed, number), witness, Some(trial), options, into, tell, totals).await;
+}
+
+async fn run_round(
+    (seed, number): (u64, u64),
+    witness: bool,
+    trial: Option<Trial>,
+    options: &DrillOptions,
+    into: &Path,
+    tell: Tell,
+    totals: &mut RandomTotals,
+) {
     let script = Script::draw(seed, number, options.members, witness);
-    tell(TimelineEntry::Line(format!(
-        "\nround {number}: second faults while {}, settings {:?}",
-        script.point, script.settings
-    )));
+    let (kind, flag) = match trial {
+        Some(_) => ("a statement".into(), " --statements"),
+        None => (format!("second faults while {}", script.point), ""),
+    };
+    tell(TimelineEntry::Line(format!("\nround {number}: {kind}, settings {:?}", script.settings)));
     let lock = options.lock.name();
     let dir = into.join(format!("random-{lock}-{seed}-{number}-{}", std::process::id()));
     totals.rounds += 1;
-    let Err(why) = play(&script, options, &dir, &tell, &mut totals.counts).await else { return };
+    let Err(why) = play(&script, trial, options, &dir, &tell, &mut totals.counts).await else {
+        return;
+    };
     let mut failure = format!(
-        "round {number} FAILED: {why}\n  logs: {}\n  replay: {} random --seed {seed} --round {number} --lock {lock} --members {} --pace {} --etcd {}{}",
+        "round {number} FAILED: {why}\n  logs: {}\n  replay: {} random --seed {seed} --round {number} --lock {lock} --members {} --pace {} --etcd {}{}{flag}",
         dir.display(),
         options.binary.with_file_name("drill").display(),
         options.members,
@@ -100,6 +130,7 @@ pub async fn run_with(
 
 async fn play(
     script: &Script,
+    trial: Option<Trial>,
     options: &DrillOptions,
     dir: &Path,
     tell: &Tell,
@@ -109,11 +140,12 @@ async fn play(
     let settings = script.settings.clone().leak();
     let options = DrillOptions {
         settings,
-        hold: Some(script.point),
+        hold: trial.is_none().then_some(script.point),
         bucket_in_memory: true,
         ..options.clone()
     };
-    let cluster = Cluster::start(&options).await?;
+    let prepare = |host: &mut _| trial.as_ref().map_or(Ok(()), |it| it.fault.prepare(host));
+    let cluster = Cluster::start_prepared(&options, prepare).await?;
     tell(TimelineEntry::Line(format!(
         "{} machines are starting in {}",
         options.members,
@@ -122,7 +154,10 @@ async fn play(
     cluster.ready().await?;
     let backups = Backups::new(&cluster.stores).await?;
     let mut round = Round::new(cluster, backups, tell.clone());
-    let played = Player::play(&mut round, script).await;
+    let played = match trial {
+        Some(trial) => trial.play(&mut round, script).await,
+        None => Player::play(&mut round, script).await,
+    };
     if played.is_err()
         && let Err(error) = keep_evidence(&round, dir).await
     {

@@ -12,16 +12,16 @@ use std::{collections::BTreeMap, time::Instant};
 
 /// An entry of `overview.actions`.
 #[derive(Debug, Deserialize)]
-struct Action {
+pub(super) struct Action {
     code: String,
-    node: Option<String>,
-    argv: Vec<String>,
+    pub(super) node: Option<String>,
+    pub(super) argv: Vec<String>,
     precondition: Option<Precondition>,
 }
 
 impl Action {
     /// The history that it keeps, if it is one of the choices for diverged data.
-    fn keeps(&self) -> Option<History> {
+    pub(super) fn keeps(&self) -> Option<History> {
         match (self.code.as_str(), self.precondition.as_ref()?.kind.as_str()) {
             ("FOREIGN", "data-correct") => Some(History::Diverged),
             ("FOREIGN", "accepts-loss") => Some(History::Recorded),
@@ -113,14 +113,14 @@ async fn suggestions(round: &Round, at: usize) -> Result<Vec<Action>, Trouble> {
     Vec::deserialize(&status["overview"]["actions"]).map_err(invalid)
 }
 
-fn machine(round: &Round, name: &str) -> Result<usize, Trouble> {
+pub(super) fn machine(round: &Round, name: &str) -> Result<usize, Trouble> {
     let found = round.cluster.hosts.iter().position(|host| host.name == name);
     found.ok_or_else(|| {
         Trouble(format!("`status` suggests an action for {name}, which is not a member"))
     })
 }
 
-fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Trouble> {
+pub(super) fn is_possible(round: &Round, action: &Action, at: usize) -> Result<bool, Trouble> {
     let has = |word: &str| action.argv.iter().any(|it| it == word);
     // The approval of a failover names no loss, so the ledger allows none for it.
     let has_witness = round.statuses.values().any(|it| it.0["checks"]["witness"].is_object());

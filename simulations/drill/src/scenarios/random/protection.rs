@@ -15,19 +15,19 @@ use std::{
 };
 
 /// Looks come every 18 s with this interval, and tests follow each other at once.
-const SETTINGS: [(&str, &str); 2] =
+pub(super) const FREQUENT_CHECKS: [(&str, &str); 2] =
     [("REQUORUM_SNAPSHOT_INTERVAL", "2s"), ("REQUORUM_REHEARSAL_INTERVAL", "2s")];
 /// Seconds at the quick pace in which each agent has made and confirmed a look.
 pub(super) const LOOKED_AFTER: u64 = 22;
 
 /// Agents whose tools, keys and way to the bucket can be harmed one by one.
 pub(super) struct Exposed {
-    fronts: Vec<Front>,
+    pub(super) fronts: Vec<Front>,
     etcd_dir: PathBuf,
 }
 
 impl Exposed {
-    pub(super) async fn new(round: &mut Round) -> Result<Self, Trouble> {
+    pub(super) async fn new(round: &mut Round, settings: &[(&str, &str)]) -> Result<Self, Trouble> {
         let etcd_dir = &round.cluster.hosts[0].env()["REQUORUM_ETCD_DIR"];
         let etcd_dir = fs::canonicalize(etcd_dir).map_err(|e| Trouble::of(etcd_dir, e))?;
         let mut exposed = Self { fronts: Vec::new(), etcd_dir };
@@ -37,7 +37,7 @@ impl Exposed {
             exposed.link_tools(&tools).map_err(|e| Trouble::of(tools.display(), e))?;
             let host = &mut round.cluster.hosts[at];
             host.kill_agent();
-            SETTINGS.iter().for_each(|(name, value)| host.set(name, value));
+            settings.iter().for_each(|(name, value)| host.set(name, value));
             host.set("REQUORUM_ETCD_DIR", &tools.display().to_string());
             host.set("AWS_ENDPOINT_URL_S3", &front.url);
             host.start_agent()?;
@@ -163,7 +163,7 @@ fn give_own_key(round: &mut Round, at: usize) -> Result<(), Trouble> {
     host.start_agent()
 }
 
-fn tools(round: &Round, at: usize) -> PathBuf {
+pub(super) fn tools(round: &Round, at: usize) -> PathBuf {
     round.cluster.dir().join(format!("tools-{at}"))
 }
 

@@ -129,12 +129,10 @@ impl Round {
             .any(|it| self.is_out(it))
     }
 
-    /// Asks all agents for their status.
+    /// Asks all agents for their status. Fails if one has ended by itself.
     pub(super) async fn observe(&mut self) -> Result<(), Trouble> {
         let hosts = &self.cluster.hosts;
-        if let Some(ended) = hosts.iter().find_map(|host| host.agent_ended()) {
-            return Err(Trouble(ended));
-        }
+        let ended = hosts.iter().find_map(Host::agent_ended);
         self.destroyed.retain(|at| !hosts[*at].data_dir().join("member").exists());
         let asked = self.machines().filter(|at| !self.is_out(Outage::Agent(*at)));
         let answers =
@@ -152,7 +150,7 @@ impl Round {
                 status::phase_at(now.place)
             ));
         }
-        Ok(())
+        ended.map_or(Ok(()), |ended| Err(Trouble(ended)))
     }
 
     /// A member that is fenced with its data takes part in the restore. One that is silent may miss it, also if only
