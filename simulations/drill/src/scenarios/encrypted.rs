@@ -36,7 +36,8 @@ async fn nothing_is_readable(test: &mut TestCluster) -> Result<(), Trouble> {
         else {
             continue; // deleted meanwhile, or a vote that was replaced
         };
-        let is_data = key.contains("/data/");
+        // The test of uploads writes a random id, with a key like that of data.
+        let is_data = key.contains("/data/") && !key.contains("/requorum/probe/");
         data += usize::from(is_data);
         let is_encrypted = object.bytes.starts_with(AGE_HEADER);
         let tells = object.bytes.windows(BALLAST_PREFIX.len());
