@@ -257,6 +257,12 @@ impl Host {
         self.agent.is_some()
     }
 
+    /// Whether the agent runs, and does not listen at its socket yet.
+    pub fn is_agent_starting(&self) -> bool {
+        self.agent.as_ref().is_some_and(|it| process::is_running(it.id()))
+            && std::os::unix::net::UnixStream::connect(self.socket()).is_err()
+    }
+
     /// The process id of the agent.
     pub fn agent_pid(&self) -> Option<u32> {
         self.agent.as_ref().map(Child::id)

@@ -14,7 +14,10 @@ use sim_drill::{
     stores::{BUCKET, Client},
     verdict::connect_patiently,
 };
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
 
 pub(crate) fn etcd_dir() -> PathBuf {
     let fetched = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/tools/etcd/bin");
@@ -52,6 +55,12 @@ pub(crate) async fn bucket(cluster: &Cluster) -> S3Store {
 
 /// Runs a command. Returns its exit code and its output.
 pub(crate) async fn run(host: &Host, words: &[&str]) -> (i32, String) {
+    // `systemctl start` waits for this too. Otherwise the command would take the node for one without an agent.
+    let end = Instant::now() + Duration::from_mins(1);
+    while host.is_agent_starting() {
+        assert!(Instant::now() < end, "the agent of {} does not listen", host.name);
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     let output = host.run(words).await.expect("the program runs");
     let text = [output.stdout, output.stderr].concat();
     (output.status.code().expect("it ended by itself"), String::from_utf8_lossy(&text).into_owned())
