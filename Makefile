@@ -96,7 +96,7 @@ test: test-build
 	cargo fmt --all --check
 	$(MAKE) --jobs=3 test-decisions test-parts test-clusters
 
-# Runs the Rust tests that `make test` has no time for. Most of them start a cluster.
+# Runs the Rust tests that `make test` has no time for. Most of them start a cluster; CLUSTERS=N runs so many at once.
 test-slow: test-build
 	$(MAKE) --jobs=2 test-slow-clusters test-slow-rest
 
@@ -163,7 +163,7 @@ test-drills:
 	for name in $(filter-out snapshots,$(DRILLS)); do target/debug/drill $$name || exit 1; done
 
 test-slow-clusters:
-	$(JOB) $(CARGO_TEST) --test cluster -- $(MAIN_JOBS:%=--skip %)
+	$(JOB) $(CARGO_TEST) --test cluster -- $(CLUSTERS:%=--test-threads %) $(MAIN_JOBS:%=--skip %)
 
 test-slow-rest:
 	$(JOB) $(CARGO_TEST) --test host -- --test-threads 1 $(SLOW_HOST_TESTS)
