@@ -432,6 +432,11 @@ impl PortFactory for RealPortFactory {
         agent::adapters::etcd::peer::verify(&config.environment, &config.peer_url)
     }
 
+    fn peer_trust(&self, settings: &Settings) -> Result<protocol::checks::PeerTrust, String> {
+        let config = settings.exec_config();
+        agent::adapters::etcd::peer::trust(&config.environment, &config.peer_url)
+    }
+
     fn certificates(&self, settings: &Settings) -> Option<Result<(), String>> {
         agent::adapters::etcd::peer::loads(&settings.etcd_environment)
     }

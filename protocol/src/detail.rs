@@ -20,6 +20,8 @@ pub enum Detail {
     ManifestRemoved,
     /// etcd ends after each of its starts.
     CrashLoop,
+    /// An earlier check keeps etcd stopped, until the agent has seen that its cause is gone.
+    Held,
 }
 
 /// One difference between etcd's voters and the recorded ones.

@@ -386,6 +386,10 @@ pub trait PortFactory: Send + Sync {
     fn peer_certificate(&self, _settings: &Settings) -> Option<Result<(), String>> {
         None
     }
+    /// Who signed etcd's peer certificate, and whom etcd trusts.
+    fn peer_trust(&self, _settings: &Settings) -> Result<protocol::checks::PeerTrust, String> {
+        Ok(protocol::checks::PeerTrust::default())
+    }
     /// Whether etcd could load its certificates at its next start; `None` if it has none.
     fn certificates(&self, _settings: &Settings) -> Option<Result<(), String>> {
         None

@@ -102,6 +102,8 @@ impl Check {
 pub enum CheckResult {
     /// Nothing is wrong.
     Passed,
+    /// The same for [`CheckKind::Node`].
+    Ready(PeerTrust),
     /// The answer to [`CheckKind::List`].
     Listed(Vec<Manifest>),
     /// The answer to [`CheckKind::Links`].
@@ -174,6 +176,27 @@ impl NodeKeys {
     }
 }
 
+/// Fingerprints of the keys that decide whom etcd accepts as a peer at its next start. Both lists are empty without TLS.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct PeerTrust {
+    pub(crate) signers: Vec<u32>,
+    trusted: Vec<u32>,
+}
+
+impl PeerTrust {
+    /// The node is accepted by those that trust one of `signers`, and itself trusts `trusted`.
+    pub const fn new(signers: Vec<u32>, trusted: Vec<u32>) -> Self {
+        Self { signers, trusted }
+    }
+
+    /// Whether this node's etcd would accept the certificate of `peer`.
+    pub fn accepts(&self, peer: &Self) -> bool {
+        self.trusted.is_empty()
+            || peer.signers.is_empty()
+            || peer.signers.iter().any(|it| self.trusted.contains(it))
+    }
+}
+
 /// What an agent reports with its vote. A restarted agent continues from the report in its seat's last vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct CheckReport {
@@ -193,6 +216,10 @@ pub struct CheckReport {
     /// The node's checks have passed recently, and its saves do not fail.
     pub(crate) is_ready: bool,
     pub(crate) failed_node: Option<FailedCheck>,
+    /// Those of the node's [`PeerTrust`].
+    pub(crate) signers: Vec<u32>,
+    /// A look has passed since the member last gained or lost quorum, and none has failed after it.
+    pub(crate) has_looked: bool,
     /// The seats whose nodes this one does not reach; `None` without a recent check, as in a healthy cluster.
     pub(crate) unreached: Option<Vec<SeatId>>,
     /// When the agent ran and could not vote, and why. The vote around this report is then its last one.

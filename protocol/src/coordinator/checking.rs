@@ -6,7 +6,8 @@
 
 use crate::{
     checks::{
-        Check, CheckKind, CheckReport, FailedCheck, Fault, NodeKeys, READY_TIMEOUT, SavedSnapshot,
+        Check, CheckKind, CheckReport, FailedCheck, Fault, NodeKeys, PeerTrust, READY_TIMEOUT,
+        SavedSnapshot,
     },
     cluster::{Seat, SeatId},
     coordinator::{
@@ -97,9 +98,29 @@ impl Checks {
             it.running = Some((Check::of_node(self.started, it.kind, Vec::new()), now));
         }
         // A bucket may take the small upload and refuse a snapshot.
-        let saves = !core.last_view(now).is_ok_and(|view| view.failed_save().is_some());
-        self.own.is_ready = readiness.is_proven(now, timers) && saves;
-        self.own.failed_node = readiness.failure().cloned();
+        let view = core.last_view(now).ok();
+        let saves = view.as_ref().is_none_or(|view| view.failed_save().is_none());
+        let (is_proven, failure) = (readiness.is_proven(now, timers), readiness.failure().cloned());
+        self.own.signers.clone_from(&readiness.trust.signers);
+        self.own.failed_node = failure.or_else(|| self.refused_peer(view.as_ref()?));
+        self.own.is_ready = is_proven && saves && self.own.failed_node.is_none();
+    }
+
+    /// A running etcd keeps its connections, so a half-done change of authorities would show only in a restore.
+    fn refused_peer(&self, view: &ClusterView<'_>) -> Option<FailedCheck> {
+        let trust = &self.readiness.as_ref()?.trust;
+        let peer = |report: &CheckReport| PeerTrust::new(report.signers.clone(), Vec::new());
+        let Seat { name, .. } = view.ctrl.seats.iter().find(|seat| {
+            seat.id != view.seat_id
+                && view.vote(seat.id).is_some()
+                && self.read.get(&seat.id).is_some_and(|it| !trust.accepts(&peer(it)))
+        })?;
+        let why = format!(
+            "its etcd would refuse the peer certificate of {name}; add that CA to its --peer-trusted-ca-file, and restart its etcd"
+        );
+        let now = self.unix(view.now);
+        let since = self.own.failed_node.as_ref().map_or(now, |it| it.since);
+        Some(FailedCheck { fault: Fault::Unready, base: None, since, why })
     }
 
     fn advance_links(&mut self, view: &ClusterView<'_>) {
@@ -228,7 +249,7 @@ impl Checks {
     }
 
     fn begin_look(&mut self, view: &ClusterView<'_>, targets: &[SavedSnapshot]) {
-        if self.looking.is_some() || view.ctrl.inc == 0 {
+        if view.ctrl.inc == 0 {
             return;
         }
         // Without a healthy member the data directory may be a bare mount point, in which nothing must be created.
@@ -240,7 +261,15 @@ impl Checks {
             has_targets: !targets.is_empty(),
             is_replaced: self.own.failed_look.as_ref().is_some_and(|it| is_replaced(it, targets)),
         };
-        if self.looked_with.as_ref() != Some(&basis) || self.is_look_due(view) {
+        let is_current = self.looked_with.as_ref() == Some(&basis);
+        let is_same_kind = self.looked_with.as_ref().is_some_and(|it| it.kind == kind);
+        let has_read = is_current && basis.has_targets && self.looks.ended.is_some();
+        self.own.has_looked = (self.own.has_looked || has_read)
+            && is_same_kind
+            && self.looks.failed == 0
+            && self.readiness.is_some();
+        if self.looking.is_none() && (!is_current || self.is_look_due(view)) {
+            self.looks.ended.take_if(|_| !is_current);
             self.looked_with = Some(basis);
             self.looking = Some(self.begin(view, kind, targets));
         }
@@ -368,10 +397,10 @@ impl<'a> ClusterView<'a> {
             && checks.report_of(self, seat_id).is_some_and(|it| it.is_ready)
     }
 
-    /// Whether this seat's node is known not to be ready.
+    /// Whether this seat's node is known not to be ready, or to be unable to read the snapshots.
     pub(crate) fn has_failed_its_checks(&self, seat_id: SeatId) -> bool {
         let report = self.checks().and_then(|it| it.report_of(self, seat_id));
-        report.is_some_and(|it| it.failed_node.is_some())
+        report.is_some_and(|it| it.failed_node.is_some() || it.failed_look.is_some())
     }
 
     /// The time between two looks.

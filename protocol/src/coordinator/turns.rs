@@ -22,8 +22,8 @@ use crate::{
     registry::WriteOutcome,
     time::Moment,
     turn::{
-        Effect, EtcdEffect, Event, Explanation, Lane, MachineEffect, Outcome, RequestedEffect,
-        TableEffect, Turn,
+        DraftEffect, Effect, EtcdEffect, Event, Explanation, Lane, MachineEffect, Outcome,
+        RequestedEffect, TableEffect, Turn,
     },
 };
 use alloc::{boxed::Box, string::String, vec::Vec};
@@ -239,6 +239,9 @@ impl Coordinator {
     fn why_retried(&self, effect: &Effect, reason: &Reason) -> Option<Reason> {
         if reason.code.needs_operator() {
             return None; // such a reason names the failure already
+        }
+        if matches!(effect, Effect::Draft(DraftEffect::Discard { .. })) {
+            return None; // it follows a failed preparation, whose error is not its own
         }
         let lane = effect.lane();
         let other = self.lanes.running(lane).is_some_and(|running| running != effect);

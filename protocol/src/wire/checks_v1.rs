@@ -38,6 +38,10 @@ struct ChecksV1 {
     ready: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     failed_node: Option<FailureV1>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    signers: Vec<u32>,
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    looked: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     unreached: Option<Vec<u8>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -109,6 +113,8 @@ pub fn with_checks(vote: Vec<u8>, report: &CheckReport) -> Vec<u8> {
         failed_test: report.failed_test.map(failure),
         rehearsed: report.rehearsed,
         ready: report.is_ready,
+        signers: report.signers,
+        looked: report.has_looked,
         failed_node: report.failed_node.map(failure),
         unreached: report.unreached.map(|all| all.into_iter().map(|it| it.0).collect()),
         silence: report.silence,
@@ -151,6 +157,8 @@ pub fn parse_checks(vote: &[u8]) -> Option<CheckReport> {
         failed_test: stored.failed_test.map(failure),
         rehearsed: stored.rehearsed,
         is_ready: stored.ready,
+        signers: stored.signers,
+        has_looked: stored.looked,
         failed_node: stored.failed_node.map(failure),
         unreached: stored.unreached.map(|all| all.into_iter().map(SeatId).collect()),
         silence: stored.silence,
@@ -175,7 +183,8 @@ mod tests {
         "tests_since":60,"recipients":[1,2],"identities":[2],
         "failed_look":{"fault":"unreadable","base":"inc/1/data/b.db","since":73,"why":"denied"},
         "failed_test":{"fault":"unable","since":74,"why":"no etcdutl"},"rehearsed":75,
-        "ready":true,"unreached":[2],"failed_node":{"fault":"unready","since":76,"why":"no room"}}}"#;
+        "ready":true,"signers":[3],"looked":true,"unreached":[2],
+        "failed_node":{"fault":"unready","since":76,"why":"no room"}}}"#;
 
     #[test]
     fn a_report_keeps_its_format_and_leaves_the_vote_as_it_is() {

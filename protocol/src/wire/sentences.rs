@@ -9,7 +9,7 @@ use crate::{
 use alloc::{format, string::String, vec::Vec};
 
 /// Each detail with its name in JSON, its code, and the words with which its sentence begins.
-const DETAILS: [(Detail, &str, ReasonCode, &str); 6] = [
+const DETAILS: [(Detail, &str, ReasonCode, &str); 7] = [
     (
         Detail::UnsavedBundle,
         "unsaved-bundle",
@@ -42,6 +42,12 @@ const DETAILS: [(Detail, &str, ReasonCode, &str); 6] = [
         "crash-loop",
         ReasonCode::Retrying,
         "its etcd keeps ending after its start",
+    ),
+    (
+        Detail::Held,
+        "held",
+        ReasonCode::Foreign,
+        "etcd stays stopped, because an earlier check holds this member back: ",
     ),
 ];
 
@@ -152,6 +158,12 @@ mod tests {
                 "etcd's manifest was removed from /etc",
             ),
             (Detail::CrashLoop, "", "RETRYING", "its etcd keeps ending after its start"),
+            (
+                Detail::Held,
+                "a",
+                "FOREIGN",
+                "etcd stays stopped, because an earlier check holds this member back: a",
+            ),
         ];
         assert_eq!(stored.len(), DETAILS.len());
         for (detail, rest, code, text) in stored {

@@ -1,6 +1,9 @@
 //! Rebuilds, restores and forces members with etcd's own tools, and then runs the commands that `status` offers.
 
-use crate::cluster::{self, etcd_dir, program, run};
+use crate::{
+    cluster::{self, etcd_dir, program, run},
+    doctor::protection::shows,
+};
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp};
 use sim_drill::{
     cluster::{Cluster, DrillOptions},
@@ -259,6 +262,10 @@ async fn members_in_new_directories_are_kept(mut cluster: Cluster) {
             run(&cluster.hosts[0], &[words, &["--because", "a test"]].concat()).await;
         assert!(code == 17 && text.contains("/restored"), "{words:?}: {code}: {text}");
     }
+    cluster.hosts[2].kill_agent();
+    shows(&cluster, &["explain"], &["its agent is not reporting, but its etcd"]).await;
+    let (code, text) = run(&cluster.hosts[0], &["attest", "etcd3", "--because", "a test"]).await;
+    assert!(code != 0 && says(&text, "still answers"), "{code}: {text}");
 
     // Neither a stop of that etcd nor a restart of the agents brings the old data back.
     for (host, dir) in cluster.hosts.iter_mut().zip(&dirs) {

@@ -28,6 +28,9 @@ async fn the_other_nodes_learn_why_a_running_agent_does_not_vote() {
     table.cut(true);
     shows(&cluster, &["status"], &["etcd2 unreachable", "the agent of etcd2 runs, but can't vote"])
         .await;
+    cluster.hosts[2].kill_agent();
+    shows(&cluster, &["status"], &["etcd2: its agent runs, but can't vote"]).await;
+    cluster.hosts[2].start_agent().expect("started");
     cluster.hosts[1].power_off().expect("off");
     shows(&cluster, &["status"], &["start the agent on etcd2", "requorum attest etcd2"]).await;
 }

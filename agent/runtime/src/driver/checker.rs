@@ -101,12 +101,13 @@ async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>
         let written = written.await.map_err(|_| late("a write to the bucket"));
         written
             .and_then(|it| it.map_err(|why| format!("it may be unable to save a snapshot: {why}")))
+            .map(|()| CheckResult::Passed)
     } else {
         let checked = timeout(limit, node.run()).await;
-        checked.unwrap_or_else(|_| Err(late("the check of its disks and of etcd's programs")))
+        let late = |_| Err(late("the check of its disks and of etcd's programs"));
+        checked.unwrap_or_else(late).map(CheckResult::Ready)
     };
-    tried
-        .map_or_else(|why| CheckResult::Failed(Fault::Unready, None, why), |()| CheckResult::Passed)
+    tried.unwrap_or_else(|why| CheckResult::Failed(Fault::Unready, None, why))
 }
 
 async fn try_links(check: Check, node: Arc<dyn NodeChecks>) -> CheckResult {

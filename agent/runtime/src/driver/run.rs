@@ -411,7 +411,9 @@ impl Agent {
             action.text.extend(warning.map(|text| format!(". Warning: {text}")));
         }
         let promise = self.core.promise(now, &reports).filter(|_| advice.actions.is_empty());
-        shared.promise = promise.map(|it| PromiseDocument::new(it, own.written));
+        let nodes = overview.iter().flat_map(|it| &it.members);
+        let work = Vec::from_iter(nodes.filter_map(|it| Some((&*it.name, it.progress.as_ref()?))));
+        shared.promise = promise.map(|it| PromiseDocument::new(it, own.written, &work));
         let mut overview = overview.map(|it| it.with_advice(&advice));
         if self.core.own_member_lacks_quorum(now) {
             overview.iter_mut().for_each(OverviewDocument::mark_without_quorum);

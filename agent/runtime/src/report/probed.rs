@@ -93,3 +93,24 @@ impl OverviewDocument {
         self.reasons.insert(0, SharedReason { reason, members: Vec::new() });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_machine_is_given_up_before_the_members_were_asked() {
+        let status = include_str!("../../../tests/golden/outages/two-machines-off.json");
+        let status: serde_json::Value = serde_json::from_str(status).expect("JSON");
+        let gives_up = |is_pending| {
+            let overview: OverviewDocument =
+                serde_json::from_value(status["overview"].clone()).expect("an overview");
+            let mut found = ProbeFindings::default();
+            found.is_pending = is_pending;
+            let actions = overview.with_probes(&found).actions;
+            let mut conditions = actions.iter().flat_map(|it| &it.precondition);
+            conditions.any(|it| it.kind == PreconditionKind::MachineGone.name())
+        };
+        assert!(gives_up(false) && !gives_up(true));
+    }
+}

@@ -24,13 +24,20 @@ pub struct ProgressDocument {
     pub elapsed_ms: u64,
 }
 
+impl ProgressDocument {
+    /// The bytes per second so far, and the seconds that the rest takes at that rate.
+    pub(super) fn estimate(&self) -> Option<(u64, u64)> {
+        let rate = self.done.saturating_mul(1000).checked_div(self.elapsed_ms)?;
+        // Bytes count once they are in a buffer, so the work may last long after the last one.
+        let rest = self.total.checked_sub(self.done).filter(|rest| *rest > 0)?;
+        Some((rate, rest.checked_div(rate)?))
+    }
+}
+
 impl fmt::Display for ProgressDocument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { what, done, total, elapsed_ms } = self;
-        let rate = done.saturating_mul(1000).checked_div(*elapsed_ms).unwrap_or(0);
-        // Bytes count once they are in a buffer, so the work may last long after the last one.
-        let Some(left) = total.saturating_sub(*done).checked_div(rate).filter(|_| done < total)
-        else {
+        let Some((rate, left)) = self.estimate() else {
             return write!(f, "{what}, for {}", duration(elapsed_ms / 1000));
         };
         let (done, total) = (size(*done.min(total)), size(*total));

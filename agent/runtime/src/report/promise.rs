@@ -1,8 +1,14 @@
 //! What the agents promise an operator who does nothing, as JSON and in words.
 
-use super::units::{duration, moment};
+use super::{
+    progress::ProgressDocument,
+    units::{duration, moment},
+};
 use protocol::{coordinator::Promise, time::Span};
 use serde::{Deserialize, Serialize};
+
+/// The rate of a younger transfer says little.
+const MEASURED_MS: u64 = 5_000;
 
 /// The field `promise` of the status. It holds only while no action is asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,8 +24,17 @@ pub struct PromiseDocument {
 }
 
 impl PromiseDocument {
-    pub(crate) fn new(promise: Promise, now: u64) -> Self {
+    /// The promise assumes a rate for transfers, so it is withheld beside `work` of a node that is too slow for it.
+    pub(crate) fn new(promise: Promise, now: u64, work: &[(&str, &ProgressDocument)]) -> Self {
         let by = |time: Span| Some(now + time.0.div_ceil(1000));
+        if let Promise::ServesWithin(time) | Promise::WholeWithin(time) = promise
+            && let Some((name, slow)) = work.iter().find(|(_, it)| {
+                it.elapsed_ms >= MEASURED_MS
+                    && it.estimate().is_some_and(|(_, left)| left > time.0 / 1000)
+            })
+        {
+            return Self { undecided: Some(format!("{name} {slow}")), ..Self::default() };
+        }
         match promise {
             Promise::NothingToRepair => Self::default(),
             Promise::ServesWithin(time) => Self { served_by: by(time), ..Self::default() },
@@ -41,5 +56,24 @@ impl PromiseDocument {
             (None, None, Some(at)) => by("all members are back", at),
             (None, None, None) => "no action required".into(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_time_is_given_that_a_running_transfer_would_miss() {
+        let said = |done, elapsed_ms| {
+            let what = "downloads".into();
+            let work = ProgressDocument { what, done, total: 100_000_000, elapsed_ms };
+            let promise = Promise::ServesWithin(Span::seconds(100));
+            PromiseDocument::new(promise, 0, &[("a", &work)])
+        };
+        assert_eq!(said(10_000_000, 10_000).served_by, Some(100));
+        assert_eq!(said(1_000, 1_000).served_by, Some(100));
+        let slow = said(1_000_000, 10_000);
+        assert!(slow.served_by.is_none() && slow.sentence(0).ends_with("16m30s left"), "{slow:?}");
     }
 }

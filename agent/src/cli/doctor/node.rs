@@ -86,7 +86,9 @@ pub(super) fn peer_certificate(factory: &dyn PortFactory, settings: &Settings) -
             Finding::new("peer tls", CheckOutcome::Ok, says)
         }
         Err(why) => {
-            let says = format!("the other members may refuse this one, also in a restore: {why}");
+            let says = format!(
+                "the other members may refuse this one, so it is not ready for a restore: {why}"
+            );
             Finding::new("peer tls", CheckOutcome::Warning, says)
                 .next("correct etcd's --peer-cert-file, --peer-key-file or --peer-trusted-ca-file")
         }

@@ -8,7 +8,7 @@ use crate::{
 };
 use agent_ports::node_checks::NodeChecks;
 use async_trait::async_trait;
-use protocol::url::MemberUrl;
+use protocol::{checks::PeerTrust, url::MemberUrl};
 use std::{io::ErrorKind, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, runtime::Handle, sync::Mutex, time::timeout};
 
@@ -50,13 +50,14 @@ pub fn node_checks(factory: Arc<dyn PortFactory>, settings: &Settings) -> Arc<dy
 
 #[async_trait]
 impl NodeChecks for AgentChecks {
-    async fn run(&self) -> Result<(), String> {
+    async fn run(&self) -> Result<PeerTrust, String> {
         let (factory, settings) = (self.factory.clone(), self.settings.clone().lock_owned().await);
         // Even a `stat` may hang, and must not take a thread from the votes.
         let checked = tokio::task::spawn_blocking(move || {
-            Handle::current().block_on(check(&*factory, &settings))
+            let findings = Handle::current().block_on(check(&*factory, &settings));
+            obstacles(&findings).map_or_else(|| factory.peer_trust(&settings), Err)
         });
-        obstacles(&checked.await.map_err(|why| why.to_string())?).map_or(Ok(()), Err)
+        checked.await.map_err(|why| why.to_string())?
     }
 
     async fn reaches(&self, peer_url: &str) -> bool {

@@ -5,7 +5,7 @@ use super::{
     reported::AgentReports,
 };
 use crate::{
-    cluster::Seat,
+    cluster::{Seat, blocking},
     coordinator::{
         alarms::RaisedAlarm,
         cluster_view::ClusterView,
@@ -41,6 +41,7 @@ impl ClusterView<'_> {
             self.for_mended_link(),
             self.for_blocked_attempt(reports),
             self.for_lost_quorum(),
+            self.for_aborted_attempts(),
             self.for_stuck_restore(),
             self.for_repeated_restore(),
             self.for_opened_restore(),
@@ -164,15 +165,15 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
     }
 
-    /// The action for a quorum loss that the agents may not repair, or repeatedly fail to repair.
+    fn is_left_to_the_agents(&self) -> bool {
+        self.cluster_state() == ClusterState::QuorumLost
+            && self.ctrl.request.is_none()
+            && self.open_choice().is_none()
+    }
+
+    /// The action for a quorum loss that the agents may not repair, or only after a long wait.
     fn for_lost_quorum(&self) -> Option<OperatorAction> {
-        let ctrl = self.ctrl;
-        if self.cluster_state() != ClusterState::QuorumLost
-            || ctrl.request.is_some()
-            || self.open_choice().is_some()
-        {
-            return None;
-        }
+        let ctrl = self.is_left_to_the_agents().then_some(self.ctrl)?;
         let waits = matches!(self.next().0, NextStep::AwaitRequest(_) | NextStep::AwaitOperator)
             && ctrl.phase != Phase::Fencing;
         let (code, why) = if waits && self.policy().mode == Mode::Off {
@@ -180,14 +181,27 @@ impl ClusterView<'_> {
         } else if waits && ctrl.drift.is_some() {
             (ReasonCode::MembershipDrift, "etcd's voters may differ from the records")
         } else {
-            let text = format!("{} attempts in a row were aborted; find out why", ctrl.aborts);
-            let argv = ["requorum", "history", "--last"];
-            return (ctrl.aborts > 1)
-                .then(|| OperatorAction::new(ReasonCode::CoolingDown, text, &argv));
+            // The wait is for restarted members, and may be left over from an earlier outage.
+            let (since, window) = self.cool_down_window().filter(|_| ctrl.aborts > 1)?;
+            let lost = self.voters_that_are(&[Health::DataLost]).len();
+            let is_useless = lost >= blocking(ctrl.members.len())
+                && ctrl.phase != Phase::Fencing
+                && self.too_few_nodes(None).is_none();
+            (is_useless && self.now.since(since) < window).then_some(())?;
+            (ReasonCode::CoolingDown, "the agents wait after earlier attempts that were aborted")
         };
         let text = format!("no restore begins automatically because {why}");
         let argv = ["requorum", "restore", "--because", "quorum is lost"];
         Some(OperatorAction::new(code, text, &argv).losing(UNSAVED, None))
+    }
+
+    fn for_aborted_attempts(&self) -> Option<OperatorAction> {
+        let aborts = self.ctrl.aborts;
+        let is_shown =
+            aborts > 1 && self.is_left_to_the_agents() && self.for_lost_quorum().is_none();
+        let text = format!("{aborts} attempts in a row were aborted; find out why");
+        let argv = ["requorum", "history", "--last"];
+        is_shown.then(|| OperatorAction::new(ReasonCode::CoolingDown, text, &argv))
     }
 
     /// Whether the agents have started the restore over.

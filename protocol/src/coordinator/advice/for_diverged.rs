@@ -51,7 +51,7 @@ impl ClusterView<'_> {
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
         let with_data = distinct.map(|(_, it)| it).filter(|(_, it)| !it.is_missing());
         // An empty cluster, and the copy beside a missing directory, lack writes that a snapshot or a peer may have.
-        // So does unused data from before the last restore.
+        // So do unused data from before the last restore, and data with a lower revision than the recorded cluster's.
         let began = self
             .ctrl
             .source
@@ -59,12 +59,9 @@ impl ClusterView<'_> {
             .filter(|_| self.ctrl.opened)
             .map_or(0, |it| it.revision + it.bump);
         let (older, newest): (Vec<_>, Vec<_>) = with_data.partition(|(seat, it)| {
-            // A forced member shares its revisions with the cluster, which may have gone on without it.
-            let reached =
-                if it.data.cause == Cause::Forced { self.recorded_revision() } else { None };
-            let is_outdated = it.data.revision < began.max(reached.unwrap_or(0))
-                && !self.serves_diverged(seat, it);
-            it.data.missing.is_some() || it.data.revision <= 1 || is_outdated
+            let is_outdated = it.data.revision < began && !self.serves_diverged(seat, it);
+            let is_behind = self.recorded_revision().is_some_and(|at| it.data.revision < at);
+            it.data.missing.is_some() || it.data.revision <= 1 || is_outdated || is_behind
         });
         let keep = |or, seat: &Seat, it| {
             self.unless_refused(keep(or, seat, it, ungated), Some(node_source(&seat.name)))
@@ -179,9 +176,9 @@ impl ClusterView<'_> {
     }
 
     /// The change that must end first. One that has just reached the stage at which it yields is about to leave it.
-    fn change_before(&self, seat: &Seat) -> Option<&Operation> {
-        let milestone = self.core.known.since.milestone;
-        let stands = milestone.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin);
+    pub(super) fn change_before(&self, seat: &Seat) -> Option<&Operation> {
+        let unchanged = self.core.known.since.version;
+        let stands = unchanged.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin);
         self.ctrl.op.as_ref().filter(|op| !(stands && self.yields_to(op, seat.id)))
     }
 

@@ -65,6 +65,9 @@ impl Coordinator {
         // The choices come from the records. Reports lag behind them, and may still ask for one that was made.
         let mut reasons = reports.reasons.clone();
         reasons.retain(|(_, it)| it.detail() != Some(Detail::ChoiceNeeded));
+        if !view.ctrl.opened {
+            reasons.retain(|(_, it)| it.detail() != Some(Detail::Held)); // the restore has replaced that data
+        }
         if view.awaits_setup(reports).is_some() {
             reasons.retain(|(_, it)| it.code != ReasonCode::GateMissing); // each choice adds the gate
         }

@@ -213,7 +213,9 @@ impl ClusterView<'_> {
                 };
         }
         let lost = self.voters_that_are(&[Health::DataLost]).len();
-        let wait = if lost > 1 { timers.replace } else { due.unwrap_or(Span(0)) };
+        // After a restore one agent keeps the lease, and it may have begun to count later than this one.
+        let is_counted_here = lost == 0 || (lost == 1 && self.ctrl.phase == Phase::Idle);
+        let wait = if is_counted_here { due.unwrap_or(Span(0)) } else { timers.replace };
         if time.0 == 0 { Err("not all members report a quorum".into()) } else { Ok(wait + time) }
     }
 
@@ -223,7 +225,8 @@ impl ClusterView<'_> {
         let nodes = self.able_seats(None);
         self.check_nodes(&nodes)?;
         let is_anyone_absent = self.ctrl.seats.len() > nodes.len();
-        let absent = if is_anyone_absent { timers.permanent + timers.gather } else { Span(0) };
+        let awaits = is_anyone_absent && !self.fails_over();
+        let absent = if awaits { timers.permanent + timers.gather } else { Span(0) };
         let restore = step.times(STEPS_TO_RESTORE);
         let wait = match self.next() {
             (NextStep::Found, _) if !is_anyone_absent => return Ok(timers.confirm + restore),
@@ -231,8 +234,16 @@ impl ClusterView<'_> {
                 return Ok(step.times(STEPS_TO_START));
             }
             (NextStep::FinishRestore, _) if self.ctrl.phase != Phase::Aborted => {
-                let late = if is_anyone_absent { timers.restore } else { Span(0) };
-                return self.check_attempt().map(|()| late + restore);
+                let is_here = |id| nodes.iter().any(|it| it.id == id);
+                let is_complete = self.ctrl.members.iter().all(|it| is_here(it.seat_id));
+                let late = if is_complete { Span(0) } else { timers.restore };
+                let reads = self.ctrl.attempt > 0
+                    && matches!(self.ctrl.phase, Phase::Committed | Phase::Restoring);
+                self.check_attempt()?;
+                return self
+                    .unread_snapshot(&nodes)
+                    .filter(|_| reads)
+                    .map_or(Ok(late + restore), Err);
             }
             (NextStep::BeginRestore { .. }, due) => due.unwrap_or(Span(0)) + absent,
             (NextStep::AwaitFences(names), _) if names.iter().all(|it| has(&nodes, it)) => absent,
@@ -253,10 +264,26 @@ impl ClusterView<'_> {
         if let Some((seat, failure)) = self.checks().and_then(|it| it.failures(self).pop()) {
             return Err(format!("a check has failed on {}: {}", seat.name, failure.why));
         }
+        self.why_no_restore(&nodes).map_or(Ok(wait + restore), Err)
+    }
+
+    /// A failover waits for nobody on the other site.
+    fn fails_over(&self) -> bool {
+        self.votes_promise_failover() || self.fences_prove_failover()
+    }
+
+    fn why_no_restore(&self, nodes: &[Seat]) -> Option<String> {
         let gap = self.restore_gaps().into_iter().find(|gap| gap.code != ReasonCode::Requested);
         let doubt = || self.latest_doubt().map(|_| "the latest snapshot is doubtful".into());
         let none = || self.has_no_source().then(|| "no usable snapshot is known".into());
-        gap.map(|gap| gap.text.into()).or_else(doubt).or_else(none).map_or(Ok(wait + restore), Err)
+        let unread = || self.unread_snapshot(nodes);
+        gap.map(|gap| gap.text.into()).or_else(doubt).or_else(none).or_else(unread)
+    }
+
+    fn unread_snapshot(&self, nodes: &[Seat]) -> Option<String> {
+        let has_looked = |id| self.checks()?.report_of(self, id).filter(|it| it.has_looked);
+        let Seat { name, .. } = nodes.iter().find(|it| has_looked(it.id).is_none())?;
+        Some(format!("{name} has not read the latest snapshot since the outage began"))
     }
 
     fn can_start_a_quorum(&self, nodes: &[Seat]) -> bool {
@@ -269,7 +296,8 @@ impl ClusterView<'_> {
         if self.ctrl.aborts > 0 || self.is_restore_repeated() {
             return Err("the last attempt to restore the cluster did not complete".into());
         }
-        self.too_few_nodes(None).map_or(Ok(()), |why| Err(why.text.into()))
+        let few = "too few nodes are known to be able to take part in a restore";
+        self.too_few_nodes(None).map_or(Ok(()), |_| Err(few.into()))
     }
 
     fn has_no_source(&self) -> bool {

@@ -42,7 +42,7 @@ impl Coordinator {
 
 impl ClusterView<'_> {
     /// Why a seat's agent does not vote, if it has just said so.
-    pub(super) fn silence_of(&self, seat_id: SeatId) -> Option<String> {
+    pub(crate) fn silence_of(&self, seat_id: SeatId) -> Option<String> {
         if seat_id == self.seat_id && !self.core.observes {
             return self.core.why_silent(self.now);
         }

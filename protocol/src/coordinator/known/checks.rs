@@ -144,7 +144,7 @@ impl Checks {
             false => (&mut self.tests, &mut self.own.failed_test),
         };
         let only_verified = match result {
-            CheckResult::Unreached(_) => return,
+            CheckResult::Ready(_) | CheckResult::Unreached(_) => return,
             CheckResult::Listed(manifests) => {
                 self.listed = Some(manifests);
                 return;

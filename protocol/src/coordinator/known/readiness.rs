@@ -2,7 +2,7 @@
 
 use super::promised::Promised;
 use crate::{
-    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, READY_TIMEOUT, short},
+    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, PeerTrust, READY_TIMEOUT, short},
     cluster::SeatId,
     limits::Timers,
     time::{Moment, Span},
@@ -14,6 +14,8 @@ use alloc::vec::Vec;
 pub(crate) struct Readiness {
     /// These must all have passed recently.
     pub(crate) checks: [RepeatedCheck; 2],
+    /// From the last check of the node that passed.
+    pub(crate) trust: PeerTrust,
     pub(crate) links: Links,
     pub(crate) promised: Promised,
 }
@@ -43,7 +45,8 @@ impl Readiness {
         let check =
             |kind| RepeatedCheck { kind, running: None, ended: None, passed: None, failed: None };
         let checks = [CheckKind::Node, CheckKind::Upload].map(check);
-        Self { checks, links: Links::default(), promised: Promised::default() }
+        let (trust, links, promised) = Default::default();
+        Self { checks, trust, links, promised }
     }
 
     /// Takes the result of a check, if it is one of these. `unix`: `now` in seconds since 1970.
@@ -59,6 +62,9 @@ impl Readiness {
                 continue;
             };
             it.ended = Some(now);
+            if let CheckResult::Ready(trust) = result {
+                self.trust = trust.clone();
+            }
             if let CheckResult::Failed(_, _, why) = result {
                 let (since, count) = it.failed.take().map_or((unix, 0), |(it, n)| (it.since, n));
                 let (fault, why) = (Fault::Unready, short(why.clone()));

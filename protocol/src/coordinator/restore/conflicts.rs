@@ -71,6 +71,9 @@ impl<'a> ClusterView<'a> {
             if self.records.is_attested(seat_id, self.ctrl.inc) {
                 return Some("its machine was declared gone: start the agent on a new one".into());
             }
+            if let Some(why) = self.silence_of(seat_id) {
+                return Some(alloc::format!("its agent runs, but can't vote: {why}").into());
+            }
             if self.core.known.votes.unchanged_for(seat_id) < self.timers().lin {
                 return Some("no vote of its agent has been read yet".into());
             }

@@ -442,6 +442,9 @@ impl ClusterView<'_> {
                 }
                 Some(_) => alloc::format!("{name}: its agent is running but has not fenced it yet"),
                 None => self.unreadable_vote(*seat_id).unwrap_or_else(|| {
+                    if let Some(why) = self.silence_of(*seat_id) {
+                        return alloc::format!("{name}: its agent runs, but can't vote: {why}");
+                    }
                     alloc::format!(
                         "{name}: its agent is not voting: bring the machine back, or if it is permanently \
                          gone, run `requorum attest {name} --because ...`"

@@ -5,11 +5,11 @@
 //! only to refuse commands and correct reports; they never permit anything.
 
 use crate::{
-    cluster::{ClusterId, MemberId, Seat},
+    cluster::{ClusterId, MemberId, Seat, SeatId},
     coordinator::{ClusterState, ClusterStatus, MemberState, Outlook},
     observation::{EtcdStatus, MemberData, PersistentState},
     reason::{Reason, ReasonCode},
-    registry::ClusterRecord,
+    registry::{AddedFields, ClusterRecord, Records},
     turn::Command,
     vote::Health,
 };
@@ -103,12 +103,24 @@ pub fn are_needed(status: &ClusterStatus) -> bool {
 pub struct Probes {
     ctrl: ClusterRecord,
     answers: Vec<(String, EtcdStatus)>,
+    /// The ids of the diverged data on the machines that ran the seats' members.
+    diverged: Vec<(SeatId, ClusterId, MemberId)>,
 }
 
 impl Probes {
     /// A round without answers.
     pub const fn new(ctrl: ClusterRecord) -> Self {
-        Self { ctrl, answers: Vec::new() }
+        Self { ctrl, answers: Vec::new(), diverged: Vec::new() }
+    }
+
+    /// A round without answers, in which a member that was restored by hand also proves that its machine runs.
+    pub fn of(records: &Records, added: &AddedFields) -> Option<Self> {
+        let ctrl = records.ctrl.as_ref()?;
+        let diverged = ctrl.seats.iter().filter_map(|Seat { id, .. }| {
+            let (it, ran) = (added.diverged(records, *id)?, records.seat(*id).ran.as_ref()?);
+            (it.instance == ran.instance).then_some((*id, it.data.cluster_id, it.data.member_id))
+        });
+        Some(Self { diverged: diverged.collect(), ..Self::new(ctrl.clone()) })
     }
 
     /// The names and client URLs to ask. This node's settings may have a URL that suits it better than the recorded one.
@@ -140,6 +152,12 @@ impl Probes {
         })
     }
 
+    fn has_diverged_answer(&self, seat: &Seat) -> bool {
+        self.answers.iter().any(|(name, it)| {
+            *name == seat.name && self.diverged.contains(&(seat.id, it.cluster_id, it.member_id))
+        })
+    }
+
     /// Refuses a command that states that the machine of a running member is gone.
     pub fn refusal(&self, command: &Command) -> Option<Reason> {
         if let Command::DryRun(command) = command {
@@ -151,6 +169,12 @@ impl Probes {
                 || matches!(command, Command::RestoreWithout { names, .. } if names.contains(&seat.name))
         };
         let mut named = self.ctrl.seats.iter().filter(is_named);
+        if let Some(Seat { name, .. }) = named.clone().find(|it| self.has_diverged_answer(it)) {
+            let text = format!(
+                "the etcd with the diverged data of {name} still answers, so its machine is not gone: start its agent if that is down"
+            );
+            return Some(Reason::new(ReasonCode::SeatTaken, text));
+        }
         let (name, status) = named.find_map(|seat| Some((&seat.name, self.answer_of(seat)?)))?;
         let runs = format!(
             "{name} still answers as member {} of this cluster, so its machine is not gone: start its agent if that is down",
@@ -176,9 +200,11 @@ impl Probes {
             !member.fresh && matches!(state, MemberState::Unreachable | MemberState::Dead)
         });
         let running = Vec::from_iter(silent.filter_map(|(member, _)| {
+            let seat = self.ctrl.seat(member.seat_id)?;
+            let serves = self.answer_of(seat).map(|it| it.linearizable);
             Some((
-                member.name.clone(),
-                self.answer_of(self.ctrl.seat(member.seat_id)?)?.linearizable,
+                seat.name.clone(),
+                serves.or_else(|| self.has_diverged_answer(seat).then_some(false))?,
             ))
         }));
         let is_unproven = matches!(
@@ -226,10 +252,7 @@ impl ProbeFindings {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        cluster::{Member, SeatId},
-        example,
-    };
+    use crate::{cluster::Member, example};
 
     #[test]
     fn only_an_answer_with_both_recorded_ids_refuses_an_attestation() {

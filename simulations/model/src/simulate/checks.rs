@@ -51,6 +51,9 @@ pub(super) struct Backups {
     without_tools: BTreeSet<usize>,
 }
 
+/// After how many milliseconds the agent gives up a look.
+const LOOK_TIMEOUT: u64 = 120_000;
+
 impl Sim {
     pub(super) fn checking(&self, coordinator: Coordinator, machine: usize) -> Coordinator {
         if !self.seed.has_checks() || self.backups.is_unchecked {
@@ -83,7 +86,9 @@ impl Sim {
         let process = agent.process;
         for check in wanted.into_iter().filter(|it| !running.contains(it)) {
             let longest = if check.is_test() { 3_000 * self.options.pace.stretch() } else { 300 };
-            let after = self.rng.u64(1..longest);
+            let hangs = !check.is_of_readiness()
+                && self.fails_for_good(self.agents[index].machine, check.kind());
+            let after = if hangs { LOOK_TIMEOUT } else { self.rng.u64(1..longest) };
             self.schedule(after, ScheduledEvent::CheckEnds { process, check: check.into() });
         }
     }
@@ -99,7 +104,7 @@ impl Sim {
 
     fn check_result(&mut self, machine: usize, check: &Check) -> CheckResult {
         if self.fails_for_good(machine, check.kind()) {
-            return CheckResult::Failed(Fault::Unready, None, "a lasting fault".into());
+            return CheckResult::Failed(Fault::Unable, None, "a lasting fault".into());
         }
         if check.kind() == CheckKind::Links {
             let is_at = |at: usize, url: &str| {
@@ -116,7 +121,11 @@ impl Sim {
                 self.machines[machine].disk_full || self.backups.without_tools.contains(&machine);
             let failed =
                 || CheckResult::Failed(Fault::Unready, None, "no room, or no tools".into());
-            return if is_unready { failed() } else { CheckResult::Passed };
+            return if is_unready {
+                failed()
+            } else {
+                CheckResult::Ready(self.peer_trust(machine))
+            };
         }
         let needs_tools = matches!(check.kind(), CheckKind::LookWithNode | CheckKind::Rehearse);
         if !self.bucket_answers(machine)

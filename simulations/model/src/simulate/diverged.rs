@@ -90,6 +90,10 @@ impl Branches {
         }
     }
 
+    pub(super) fn acknowledged(&self) -> impl Iterator<Item = u64> {
+        self.all.iter().flat_map(|it| &it.acked).copied()
+    }
+
     pub(super) fn save(&mut self, name: &str, state: &MemberState) {
         self.saved.insert(node_source(name), self.of(state));
     }

@@ -10,6 +10,7 @@ use protocol::{
     coordinator::{OperatorAction, PreconditionKind},
     turn::{Command, CommandReply},
 };
+use std::collections::BTreeSet;
 
 /// How long an agent may take to answer a command, in milliseconds.
 const ANSWER: u64 = 15_000;
@@ -19,9 +20,25 @@ const ANSWER: u64 = 15_000;
 pub(super) struct Choice {
     pub(super) taken: usize,
     pub(super) offered: usize,
-    /// How many acknowledged writes were lost; `None` unless the command led to a cluster that serves clients.
-    pub(super) lost: Option<usize>,
+    /// The acknowledged writes that some member had at that time.
+    on_disks: Vec<u64>,
+    /// Those writes acknowledged by then that were served afterwards; `None` unless the command led to service.
+    served: Option<BTreeSet<u64>>,
     pub(super) reply: Option<CommandReply>,
+}
+
+/// Fails if the first of these choices loses a write that a disk has or another choice brings back, and one loses none.
+pub(super) fn compare(choices: &[Choice]) -> Result<(), String> {
+    let restored = choices.iter().flat_map(|it| it.served.iter().flatten());
+    let all = BTreeSet::from_iter(restored.chain(&choices[0].on_disks).copied());
+    let lost = |it: &Choice| Some(all.difference(it.served.as_ref()?).count());
+    match (lost(&choices[0]), choices.iter().position(|it| lost(it) == Some(0))) {
+        (Some(lost @ 1..), Some(better)) => Err(format!(
+            "S34: the first choice loses {lost} writes, and choice {} none",
+            better + 1
+        )),
+        _ => Ok(()),
+    }
 }
 
 impl Sim {
@@ -37,7 +54,10 @@ impl Sim {
         let (action, command) = commands.swap_remove(self.choice.taken);
         let mut agents = self.agents.iter().map(|it| it.machine);
         let named = agents.find(|at| Some(&self.machines[*at].name) == action.node.as_ref());
-        let kept = self.writes_on_any_disk();
+        let acked = self.acknowledged();
+        let living = self.machines.iter().filter(|it| !it.terminated);
+        let held = living.filter_map(|it| it.dir().member.as_ref()).flat_map(|it| it.keys());
+        self.choice.on_disks = held.filter(|it| acked.contains(it)).collect();
         self.say("", &format!("-- the agent offers: {}", action.argv.join(" ")));
         self.history.count("statement: first choice");
         self.choice.reply = None;
@@ -55,18 +75,14 @@ impl Sim {
         };
         if self.without_an_operator(PATIENCE, is_settled) {
             let served = self.served_keys().unwrap_or_default();
-            self.choice.lost = Some(kept.iter().filter(|it| !served.contains(it)).count());
+            self.choice.served = Some(acked.into_iter().filter(|it| served.contains(it)).collect());
         }
     }
 
-    /// The acknowledged writes that some member still has.
-    fn writes_on_any_disk(&self) -> Vec<u64> {
-        let living = self.machines.iter().filter(|it| !it.terminated);
-        let held = Vec::from_iter(
-            living.filter_map(|it| it.dir().member.as_ref()).flat_map(|it| it.keys()),
-        );
+    /// The writes that any history has acknowledged.
+    fn acknowledged(&self) -> BTreeSet<u64> {
         let acked = self.history.by_cluster.values().flat_map(|it| &it.acked);
-        acked.map(|(_, key)| *key).filter(|it| held.contains(it)).collect()
+        acked.map(|(_, key)| *key).chain(self.branches.acknowledged()).collect()
     }
 
     /// The operator accepts any loss, repairs nothing, and knows which machines are gone.

@@ -3,7 +3,7 @@
 
 use super::Sim;
 use protocol::{
-    checks::CheckKind,
+    checks::{CheckKind, PeerTrust},
     turn::{DataEffect, DraftEffect, Effect, Lane, MachineEffect, Outcome},
 };
 
@@ -17,6 +17,10 @@ pub(super) enum LastingFault {
     KilledPrograms,
     /// The other members refuse the peer certificate from etcd's next start on.
     WrongCertificate,
+    /// The same, although the certificate is valid for the node's own authorities.
+    OtherAuthority,
+    /// The bucket does not answer its reads of snapshots.
+    HangingReads,
     /// Neither store takes its requests, as with revoked credentials or a wrong prefix.
     NoStores,
     /// The bucket takes votes, and no snapshots.
@@ -24,13 +28,15 @@ pub(super) enum LastingFault {
     CutLinks,
 }
 
-const ALL: [LastingFault; 9] = [
+const ALL: [LastingFault; 11] = [
     LastingFault::FullDisk,
     LastingFault::ReadOnlyDisk,
     LastingFault::FrozenDisk,
     LastingFault::MissingPrograms,
     LastingFault::KilledPrograms,
     LastingFault::WrongCertificate,
+    LastingFault::OtherAuthority,
+    LastingFault::HangingReads,
     LastingFault::NoStores,
     LastingFault::RefusedSnapshots,
     LastingFault::CutLinks,
@@ -88,7 +94,10 @@ impl Sim {
             LastingFault::KilledPrograms if starts => return Some(Outcome::Ok),
             LastingFault::MissingPrograms | LastingFault::KilledPrograms => starts || restores,
             LastingFault::RefusedSnapshots => saves,
-            LastingFault::WrongCertificate => {
+            LastingFault::HangingReads => {
+                restores && !matches!(effect, Effect::Data(DataEffect::OpenCopy))
+            }
+            LastingFault::WrongCertificate | LastingFault::OtherAuthority => {
                 self.machines[machine].cut_from_peers |= starts;
                 false
             }
@@ -97,10 +106,23 @@ impl Sim {
         fails.then(|| Outcome::unavailable(format!("{fault:?}")))
     }
 
+    pub(super) fn peer_trust(&self, machine: usize) -> PeerTrust {
+        let has_own = self.lasting.get(&machine) == Some(&LastingFault::OtherAuthority);
+        let signer = if has_own { machine as u32 + 1 } else { 0 };
+        PeerTrust::new(vec![signer], vec![0, signer])
+    }
+
     /// Whether a lasting fault makes this check fail.
     pub(super) fn fails_for_good(&self, machine: usize, kind: CheckKind) -> bool {
         match self.lasting.get(&machine) {
-            None | Some(LastingFault::NoStores | LastingFault::CutLinks) => false,
+            None
+            | Some(
+                LastingFault::NoStores | LastingFault::CutLinks | LastingFault::OtherAuthority,
+            ) => false,
+            Some(LastingFault::HangingReads) => matches!(
+                kind,
+                CheckKind::Look | CheckKind::LookWithNode | CheckKind::Verify | CheckKind::Rehearse
+            ),
             Some(LastingFault::RefusedSnapshots) => kind == CheckKind::Upload,
             Some(_) => kind == CheckKind::Node,
         }

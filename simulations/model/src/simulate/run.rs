@@ -47,12 +47,10 @@ pub fn judge_in(profile: Option<Profile>, options: Options, keep_log: bool) -> R
         (finish(&mut sim, Sim::judge_a_statement), sim.choice)
     };
     let (mut result, first) = run(0);
-    if let Some(lost) = first.lost.filter(|lost| *lost > 0 && result.broken.is_none())
-        && let Some(better) = (1..first.offered).find(|taken| run(*taken).1.lost == Some(0))
-    {
-        let text =
-            format!("S34: the first choice loses {lost} writes, and choice {} none", better + 1);
-        result.broken = Some(text);
+    if result.broken.is_none() {
+        let others = (1..first.offered).map(|taken| run(taken).1);
+        result.broken =
+            super::first_choice::compare(&Vec::from_iter([first].into_iter().chain(others))).err();
     }
     result
 }

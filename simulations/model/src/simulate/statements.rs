@@ -15,7 +15,7 @@ use protocol::{
 
 /// The stated age of the evidence, in milliseconds. A fault that is younger excuses a statement.
 const EVIDENCE_AGE: u64 = 125_000;
-/// The same for the bucket's refusal of snapshots.
+/// The same for a bucket that does not take snapshots, or does not hand them out.
 const UPLOAD_AGE: u64 = 935_000;
 /// How long an election may take, and how long after a failure a promise is read.
 const MINUTE: u64 = 60_000;
@@ -132,7 +132,8 @@ impl Sim {
             Some(_) => None,
             None => Some(Statement::Serves(Span(PATIENCE))), // "no action required", without a time
         });
-        if self.now - self.history.last_fault_at < EVIDENCE_AGE {
+        let hangs = self.lasting.values().any(|it| *it == LastingFault::HangingReads);
+        if self.now - self.history.last_fault_at < if hangs { UPLOAD_AGE } else { EVIDENCE_AGE } {
             return all;
         }
         all.extend(advice.protection.gaps.is_empty().then_some(Statement::Protected));

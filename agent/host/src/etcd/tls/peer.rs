@@ -3,9 +3,9 @@
 use super::certificates::signing_key;
 use agent_ports::limits;
 use agent_tls::{verifier::Verifier, x509::X509};
-use protocol::url::MemberUrl;
+use protocol::{checks::PeerTrust, cluster::Digest, url::MemberUrl};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject as _};
-use std::{fs::File, io::ErrorKind, path::Path};
+use std::{collections::BTreeSet, fs::File, io::ErrorKind, path::Path};
 
 const CERTIFICATE: &str = "ETCD_PEER_CERT_FILE";
 const KEY: &str = "ETCD_PEER_KEY_FILE";
@@ -20,9 +20,7 @@ pub(crate) fn peer_names(environment: &[(String, String)]) -> Option<Vec<String>
 /// Whether a member that trusts the same authorities as this one would accept it at `peer_url`. `None` if the variables
 /// name no certificate or no authorities for it.
 pub fn verify(environment: &[(String, String)], peer_url: &str) -> Option<Result<(), String>> {
-    let url = Some(MemberUrl::new(peer_url)).filter(|url| url.is_secure())?;
-    let (own, trusted) = (file(environment, CERTIFICATE)?, file(environment, AUTHORITIES)?);
-    let name = url.ip().map(ServerName::from).or_else(|| url.name().try_into().ok())?;
+    let (own, trusted, name) = identity(environment, peer_url)?;
     Some(read(own).and_then(|chain| {
         Verifier::like_etcdctl(read(trusted)?)
             .verify(&chain[0], &chain[1..], &name, UnixTime::now())
@@ -39,6 +37,34 @@ pub fn verify(environment: &[(String, String)], peer_url: &str) -> Option<Result
             .and_then(|it| it.check_client(UnixTime::now()))
             .map_err(|why| format!("{client}: {why}"))
     }))
+}
+
+/// The keys of the authorities in these variables, and those of which one is enough to accept the peer certificate.
+pub fn trust(environment: &[(String, String)], peer_url: &str) -> Result<PeerTrust, String> {
+    let Some((own, trusted, name)) = identity(environment, peer_url) else {
+        return Ok(PeerTrust::default());
+    };
+    let (chain, trusted) = (read(own)?, read(trusted)?);
+    let signers = chain.iter().chain(&trusted).filter(|it| {
+        let verifier = Verifier::like_etcdctl(vec![(*it).clone()]);
+        verifier.verify(&chain[0], &chain[1..], &name, UnixTime::now()).is_ok()
+    });
+    let fingerprint = |der: &CertificateDer<'_>| {
+        let [a, b, c, d, ..] = Digest::of(&X509::parse(der).ok()?.public_key()?).0;
+        Some(u32::from_be_bytes([a, b, c, d]))
+    };
+    let signers = BTreeSet::from_iter(signers.filter_map(fingerprint));
+    Ok(PeerTrust::new(Vec::from_iter(signers), trusted.iter().filter_map(fingerprint).collect()))
+}
+
+/// The files of the peer certificate and of the authorities, and the name that the certificate must have.
+fn identity<'a>(
+    environment: &'a [(String, String)],
+    peer_url: &str,
+) -> Option<(&'a str, &'a str, ServerName<'static>)> {
+    let url = Some(MemberUrl::new(peer_url)).filter(|url| url.is_secure())?;
+    let name = url.ip().map(ServerName::from).or_else(|| url.name().to_owned().try_into().ok())?;
+    Some((file(environment, CERTIFICATE)?, file(environment, AUTHORITIES)?, name))
 }
 
 /// Whether etcd could load the certificates, keys and authorities in these variables. `None` if they name none.

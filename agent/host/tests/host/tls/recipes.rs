@@ -270,3 +270,22 @@ fn a_peer_certificate_that_other_members_would_refuse_is_named() {
     }
     assert_eq!(peer::verify(&environment, "http://127.0.0.1:2380"), None);
 }
+
+#[test]
+fn a_peer_certificate_is_reported_with_the_authority_that_signed_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    shell(dir.path(), USUAL);
+    shell(dir.path(), "cat ca.pem clients.pem >both.pem");
+    let trust = |authorities| {
+        let environment =
+            [("CERT", "server.pem"), ("TRUSTED_CA", authorities)].map(|(name, file)| {
+                (format!("ETCD_PEER_{name}_FILE"), dir.path().join(file).display().to_string())
+            });
+        peer::trust(&environment, "https://127.0.0.1:2380").expect("readable")
+    };
+    let (old, both) = (trust("ca.pem"), trust("both.pem"));
+    assert!(old.accepts(&both) && both.accepts(&old));
+    shell(dir.path(), "sign server clients $SAN");
+    let new = trust("both.pem");
+    assert!(new.accepts(&old) && both.accepts(&new) && !old.accepts(&new));
+}

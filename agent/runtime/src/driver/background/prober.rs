@@ -20,9 +20,8 @@ use protocol::{
     },
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
-    registry::ClusterRecord,
     time::Span,
-    turn::{Command, CommandReply},
+    turn::{Command, CommandReply, Failure},
 };
 use std::sync::Arc;
 use tokio::{
@@ -90,13 +89,12 @@ impl Prober {
         };
         let view = ask_loop(&self.to_loop, AgentMessage::Status).await;
         let uid = view.and_then(|view| view.status.ok()).map(|status| status.uid);
-        let refusal =
-            match timeout(lasting(COMMAND_TIMEOUT), self.executor.cluster_record(uid)).await {
-                Ok(Ok(Some(ctrl))) => self.round(ctrl).await.refusal(&command),
-                Ok(Ok(None)) => None, // the coordinator says why there is no record
-                Ok(Err(failure)) => unread(&failure.text),
-                Err(_) => unread("the lock table does not answer"),
-            };
+        let refusal = match timeout(lasting(COMMAND_TIMEOUT), self.new_round(uid)).await {
+            Ok(Ok(Some(probes))) => self.round(probes).await.refusal(&command),
+            Ok(Ok(None)) => None, // the coordinator says why there is no record
+            Ok(Err(failure)) => unread(&failure.text),
+            Err(_) => unread("the lock table does not answer"),
+        };
         match refusal {
             Some(reason) => drop(reply.send(CommandReply::Refused(reason))),
             None => drop(self.to_loop.send(AgentMessage::Command(command, by, reply)).await),
@@ -104,19 +102,20 @@ impl Prober {
     }
 
     async fn ask_regularly(self: Arc<Self>, period: Span) {
-        let mut ctrl: Option<ClusterRecord> = None;
+        let (mut unasked, mut read_at) = (None, None);
         while let Some(view) = ask_loop(&self.to_loop, AgentMessage::Status).await {
             let mut probes = None;
             if let Some(status) = view.status.ok().filter(probes::are_needed) {
-                // Reads cost money, so the record is kept until it changes.
-                if ctrl.as_ref().is_none_or(|ctrl| ctrl.version != status.version) {
-                    let read =
-                        timeout(lasting(period), self.executor.cluster_record(Some(status.uid)))
-                            .await;
-                    ctrl = read.ok().and_then(Result::ok).flatten().or(ctrl);
+                // Reads cost money, so the records are kept until the cluster's changes, or an agent comes or goes.
+                let state = (status.version, status.members.iter().filter(|it| it.fresh).count());
+                if read_at != Some(state)
+                    && let Ok(Ok(Some(read))) =
+                        timeout(lasting(period), self.new_round(Some(status.uid))).await
+                {
+                    (unasked, read_at) = (Some(read), Some(state));
                 }
-                if let Some(ctrl) = ctrl.clone() {
-                    probes = Some(self.round(ctrl).await);
+                if let Some(unasked) = unasked.clone() {
+                    probes = Some(self.round(unasked).await);
                 }
             }
             self.latest.send_replace(probes);
@@ -124,8 +123,12 @@ impl Prober {
         }
     }
 
-    async fn round(&self, ctrl: ClusterRecord) -> Probes {
-        let mut probes = Probes::new(ctrl);
+    async fn new_round(&self, uid: Option<String>) -> Result<Option<Probes>, Failure> {
+        let read = self.executor.records(uid).await?;
+        Ok(read.and_then(|(records, added)| Probes::of(&records, &added)))
+    }
+
+    async fn round(&self, mut probes: Probes) -> Probes {
         let etcd = &*self.executor.ports.etcd;
         let ask =
             |(name, url)| async move { (name, etcd.probe(&MemberEndpoint::Client(url)).await) };

@@ -2,9 +2,10 @@
 
 use crate::driver::{executor::Executor, perform::EffectContext};
 use protocol::{
-    registry::ClusterRecord,
+    registry::{AddedFields, ClusterRecord, Records},
     turn::{Failure, Outcome, TableEffect},
 };
+use std::sync::Arc;
 
 impl Executor {
     /// The record of the cluster `uid` or, without one, of the cluster under the prefix.
@@ -15,6 +16,13 @@ impl Executor {
         &self,
         uid: Option<String>,
     ) -> Result<Option<ClusterRecord>, Failure> {
+        Ok(self.records(uid).await?.and_then(|(records, _)| records.ctrl.clone()))
+    }
+
+    pub(crate) async fn records(
+        &self,
+        uid: Option<String>,
+    ) -> Result<Option<(Arc<Records>, Arc<AddedFields>)>, Failure> {
         let missing = |outcome: &Outcome| outcome.failure().cloned().map_or(Ok(None), Err);
         let mut cluster = EffectContext { uid, seat_id: None };
         if cluster.uid.is_none() {
@@ -23,7 +31,7 @@ impl Executor {
             cluster.uid = Some(uid);
         }
         let read = self.perform(&cluster, &TableEffect::ReadRecords.into()).await;
-        let Outcome::Records(records, _) = read else { return missing(&read) };
-        Ok(records.ctrl.clone())
+        let Outcome::Records(records, added) = read else { return missing(&read) };
+        Ok(Some((records, added)))
     }
 }

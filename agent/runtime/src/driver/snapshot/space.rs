@@ -58,7 +58,8 @@ impl SnapshotStore {
         let own = self.own_dir();
         let (advice, free) = (advice(&own), self.ports.snapshots.free_space());
         let free = free.map_or_else(String::new, |free| {
-            format!("; {} MB are free on the disk of {}", free / 1_000_000, own.display())
+            let (free, own) = (free / 1_000_000, own.display());
+            format!("; {free} MB are free on the disk of {own}, and `df -i` shows its inodes")
         });
         Failure { text: format!("{}{free}. {advice}", failure.text), ..failure }
     }
