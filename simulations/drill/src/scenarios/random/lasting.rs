@@ -25,8 +25,7 @@ pub(super) enum LastingFault {
     CutLinks,
 }
 
-pub(super) const ALL: [LastingFault; 11] = [
-    LastingFault::Nothing,
+pub(super) const ALL: [LastingFault; 10] = [
     LastingFault::FullDisk,
     LastingFault::ReadOnlyDisk,
     LastingFault::FrozenDisk,

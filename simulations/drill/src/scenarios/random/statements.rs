@@ -35,6 +35,14 @@ enum Statement {
     FirstChoice(Vec<String>, usize),
 }
 
+/// What happens after the lasting fault has become as old as the evidence.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Calm,
+    MembersFail,
+    MachinesVanish,
+}
+
 /// The draws of one round.
 pub(super) struct Trial {
     rng: Rng,
@@ -43,11 +51,15 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    /// Consecutive rounds take the lasting faults in turn.
+    /// Every third round has no lasting fault, because each withholds most statements. The others take them in turn.
     pub(super) fn draw(seed: u64, round: u64, members: usize) -> Self {
         let mut rng = Rng::with_seed(Rng::with_seed(!seed).u64(..) ^ round).fork();
         let count = if rng.bool() { 1 } else { rng.usize(1..=members) };
-        let fault = ALL[(seed.wrapping_add(round) % ALL.len() as u64) as usize];
+        let turn = seed.wrapping_add(round);
+        let fault = match turn % 3 {
+            0 => LastingFault::Nothing,
+            _ => ALL[((turn - turn / 3) % ALL.len() as u64) as usize],
+        };
         Self { on: rng.choose_multiple(0..members, count), rng, fault }
     }
 
@@ -62,11 +74,22 @@ impl Trial {
         self.on.iter().try_for_each(|at| self.fault.inject(round, &exposed, *at))?;
         round.writer.go_on();
         sleep(self.age_of_evidence(round)).await;
-        let is_calm = self.rng.bool();
-        if !is_calm {
-            self.cause_trouble(round).await?;
+        // Most statements are withheld, so a round goes on until a node has made one that is worth a test.
+        let first = [0, 0, 1, 1, 2][self.rng.usize(..5)];
+        for stage in
+            [Stage::Calm, Stage::MembersFail, Stage::MachinesVanish].into_iter().skip(first)
+        {
+            self.enter(round, stage).await?;
+            if self.judge(round, stage == Stage::Calm).await? {
+                return Ok(());
+            }
         }
-        // Each node is asked, because most statements are withheld, and then there is nothing to judge.
+        round.count("rounds without a statement", 1);
+        Ok(())
+    }
+
+    /// Tests one statement of the first node that makes any, and returns whether there was one.
+    async fn judge(&mut self, round: &mut Round, is_calm: bool) -> Result<bool, Trouble> {
         let mut readers = Vec::from_iter(round.machines().filter(|at| !is_frozen(round, *at)));
         self.rng.shuffle(&mut readers);
         for reader in readers {
@@ -78,13 +101,12 @@ impl Trial {
             let text = format!("{statement:?}");
             round.print(&format!("{} says: {text}", round.cluster.hosts[reader].name));
             round.count(format!("statement {}", text.split('(').next().unwrap_or_default()), 1);
-            if self.comes_out_true(round, statement, &status).await? {
-                return Ok(());
+            if !self.comes_out_true(round, statement, &status).await? {
+                return Err(Trouble(format!("S34: {text} is untrue: {}", status["overview"])));
             }
-            return Err(Trouble(format!("S34: {text} is untrue: {}", status["overview"])));
+            return Ok(true);
         }
-        round.count("rounds without a statement", 1);
-        Ok(())
+        Ok(false)
     }
 
     /// As stated in docs/protocol/checks.md#ready. A younger fault would excuse a statement.
@@ -99,18 +121,34 @@ impl Trial {
         )
     }
 
-    /// Promises are made soon after a failure, so this adds one that the votes show at once.
-    async fn cause_trouble(&mut self, round: &mut Round) -> Result<(), Trouble> {
+    /// Promises and choices follow a failure, so this adds one that the votes show at once.
+    async fn enter(&mut self, round: &mut Round, stage: Stage) -> Result<(), Trouble> {
         let watched = self.harmable(round).filter(|at| !round.is_out(Outage::Agent(*at)));
-        let count = self.rng.usize(1..=round.machines().len());
+        let (members, timers) = (round.machines().len(), round.cluster.pace.timers());
+        let count = self.rng.usize(1..=members - usize::from(stage == Stage::MachinesVanish));
         let victims = self.rng.choose_multiple(Vec::from_iter(watched), count);
-        let wipes = self.rng.bool();
-        round.print(&format!("etcd is killed on {victims:?}; its data is deleted: {wipes}"));
-        for host in victims.iter().map(|at| &round.cluster.hosts[*at]) {
-            if wipes { host.wipe(Wipe::Data) } else { host.kill_etcd() }?;
-        }
-        let lin = round.cluster.pace.timers().lin.0;
-        sleep(Duration::from_millis(self.rng.u64(lin..2 * lin))).await;
+        let until_shown = match stage {
+            Stage::Calm => Span(0),
+            Stage::MembersFail => {
+                let wipes = self.rng.bool();
+                round
+                    .print(&format!("etcd is killed on {victims:?}; its data is deleted: {wipes}"));
+                for host in victims.iter().map(|at| &round.cluster.hosts[*at]) {
+                    if wipes { host.wipe(Wipe::Data) } else { host.kill_etcd() }?;
+                }
+                Span(self.rng.u64(timers.lin.0..2 * timers.lin.0))
+            }
+            Stage::MachinesVanish => {
+                round.print(&format!("the machines {victims:?} are gone"));
+                for at in victims {
+                    round.cluster.hosts[at].power_off()?;
+                    round.outages.insert(Outage::Agent(at), Instant::now());
+                    round.destroyed.insert(at);
+                }
+                timers.slow_poll + timers.lin.times(4)
+            }
+        };
+        sleep(lasting(until_shown)).await;
         Ok(())
     }
 
