@@ -248,5 +248,6 @@ async fn a_learner_is_promoted_through_a_follower_with_certificates_as_users() {
     let (endpoint, lost, client) = (&endpoints[followers[0]], followers[1], etcd(&root));
     let id = cluster.replace(lost, of[lost].member_id, &client, endpoint).await;
     wait_until("the learner is promoted", async || client.promote(endpoint, id).await.ok()).await;
-    assert!(!serves(&etcd(&root), &endpoints[lost]).await.learner);
+    let votes = async || (!serves(&client, &endpoints[lost]).await.learner).then_some(());
+    wait_until("the learner has applied its promotion", votes).await;
 }
