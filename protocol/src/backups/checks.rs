@@ -18,6 +18,8 @@ const ETCD_MEMORY: u64 = 256 << 20;
 
 /// How long a check of the kind [`CheckKind::Node`] or [`CheckKind::Upload`] may take.
 pub const READY_TIMEOUT: Span = Span::seconds(20);
+/// The same for [`CheckKind::Transfer`], which may share a slow link with a snapshot.
+const TRANSFER_TIMEOUT: Span = Span::seconds(120);
 
 /// A check that the agent has to run.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -48,8 +50,17 @@ pub enum CheckKind {
     Node,
     /// Write a small object to the bucket, with a key like that of a snapshot.
     Upload,
+    /// Write a large object to the bucket, and read all of it.
+    Transfer,
     /// Connect to the peer URLs of the other nodes. A host that refuses the connection counts as reached.
     Links,
+}
+
+impl CheckKind {
+    /// How long a check of a node's readiness may take.
+    pub const fn timeout(self) -> Span {
+        if matches!(self, Self::Transfer) { TRANSFER_TIMEOUT } else { READY_TIMEOUT }
+    }
 }
 
 impl Check {
@@ -72,7 +83,10 @@ impl Check {
 
     /// Whether it checks that the node is ready for a restore, and no snapshot.
     pub const fn is_of_readiness(&self) -> bool {
-        matches!(self.kind, CheckKind::Node | CheckKind::Upload | CheckKind::Links)
+        matches!(
+            self.kind,
+            CheckKind::Node | CheckKind::Upload | CheckKind::Transfer | CheckKind::Links
+        )
     }
 
     /// The seats and peer URLs of a check of the links.

@@ -81,7 +81,8 @@ async fn small_requests_pass_two_uploads_and_a_download_on_the_slowest_link() {
 async fn saves_go_on_during_an_export() {
     let (cluster, links) = filled(3, &[NO_TESTS], 0, 2).await;
     let most = || links.iter().map(Link::uploaded).max();
-    let is_exporting = async |_: &Cluster| most().filter(|it| *it > 2 * MB as u64);
+    // Each agent's check of large transfers sends 2 MB.
+    let is_exporting = async |_: &Cluster| most().filter(|it| *it > 4 * MB as u64);
     cluster.until("an export runs", is_exporting).await.expect("in time");
     let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     for _ in 0..2 {

@@ -1,10 +1,13 @@
 //! Runs the checks of the backups that the coordinator asks for (docs/protocol/checks.md), and ends any other.
 
-use super::{executor::Executor, store_probe::probe_upload};
+use super::{
+    executor::Executor,
+    transfer_probe::{probe_transfer, probe_upload},
+};
 use crate::report::rehearsed::TestAnswer;
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser};
-use futures_util::future::join_all;
-use protocol::checks::{Check, CheckKind, CheckResult, Fault, READY_TIMEOUT};
+use futures_util::{FutureExt as _, TryFutureExt as _, future::join_all};
+use protocol::checks::{Check, CheckKind, CheckResult, Fault};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     task::{AbortHandle, JoinSet},
@@ -94,19 +97,21 @@ async fn run(
 }
 
 async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>) -> CheckResult {
-    let limit = Duration::from_millis(READY_TIMEOUT.0);
-    let late = |what| format!("{what} has not ended within {} s", limit.as_secs());
-    let tried = if kind == CheckKind::Upload {
-        let written = timeout(limit, probe_upload(&*executor.ports.store, &executor.config.prefix));
-        let written = written.await.map_err(|_| late("a write to the bucket"));
-        written
-            .and_then(|it| it.map_err(|why| format!("it may be unable to save a snapshot: {why}")))
-            .map(|()| CheckResult::Passed)
+    let (store, prefix) = (&*executor.ports.store, &executor.config.prefix);
+    let unable = |why| format!("it may be unable to save or fetch a snapshot: {why}");
+    let passed = |tried: Result<(), _>| tried.map(|()| CheckResult::Passed).map_err(unable);
+    let (what, tried) = if kind == CheckKind::Upload {
+        ("a write to the bucket", probe_upload(store, prefix).map(passed).boxed())
+    } else if kind == CheckKind::Transfer {
+        let tried = probe_transfer(store, prefix, &executor.config.instance.0);
+        ("the transfer of a large object to the bucket and back", tried.map(passed).boxed())
     } else {
-        let checked = timeout(limit, node.run()).await;
-        let late = |_| Err(late("the check of its disks and of etcd's programs"));
-        checked.unwrap_or_else(late).map(CheckResult::Ready)
+        let tried = node.run().map_ok(CheckResult::Ready);
+        ("the check of its disks and of etcd's programs", tried.boxed())
     };
+    let limit = Duration::from_millis(kind.timeout().0);
+    let late = |_| Err(format!("{what} has not ended within {} s", limit.as_secs()));
+    let tried = timeout(limit, tried).await.unwrap_or_else(late);
     tried.unwrap_or_else(|why| CheckResult::Failed(Fault::Unready, None, why))
 }
 

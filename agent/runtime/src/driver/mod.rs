@@ -7,6 +7,7 @@
 //! `reporting`, `events` and `history` are for operators, and `background` runs beside the loop.
 
 pub mod store_probe;
+pub mod transfer_probe;
 pub mod lock;
 pub mod perform;
 pub(crate) mod executor;

@@ -17,7 +17,7 @@ use crate::{
         history::{EventKind, HistoryEvent},
         node::{NodeReport, RuleDocument},
         overview::{OverviewDocument, OverviewSources, agent_reports},
-        promise::PromiseDocument,
+        promise::{PromiseDocument, name_long_work},
     },
 };
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser, watchdog::Watchdog};
@@ -414,6 +414,7 @@ impl Agent {
         let nodes = overview.iter().flat_map(|it| &it.members);
         let work = Vec::from_iter(nodes.filter_map(|it| Some((&*it.name, it.progress.as_ref()?))));
         shared.promise = promise.map(|it| PromiseDocument::new(it, own.written, &work));
+        name_long_work(&mut advice.actions, &work);
         let mut overview = overview.map(|it| it.with_advice(&advice));
         if self.core.own_member_lacks_quorum(now) {
             overview.iter_mut().for_each(OverviewDocument::mark_without_quorum);

@@ -40,21 +40,6 @@ const SIGN: &str = "agent";
 /// The row that the test's transactions check.
 const CHECKED: &str = "probe#checked";
 
-/// Writes an object whose key ends like that of a snapshot, because policies tell snapshots from votes by their keys.
-/// A conflict with another node's write shows the permission too.
-///
-/// # Errors
-/// The bucket refuses it, or does not answer.
-pub async fn probe_upload(store: &dyn ObjectStore, prefix: &str) -> Result<(), StoreError> {
-    let key = Keys::probe(prefix, "inc/0/data/check.pack");
-    // Larger than any packet, because a link may lose only those of full size.
-    let content = uuid::Uuid::new_v4().as_bytes().repeat(4096);
-    match store.get(&key, 1 << 20).await? {
-        Some(old) => store.put_if_match(&key, content, &old.etag).await.map(drop),
-        None => store.put_if_absent(&key, content).await.map(drop),
-    }
-}
-
 /// Why an agent must not act on its own.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProbeError {

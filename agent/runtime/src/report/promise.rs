@@ -4,7 +4,11 @@ use super::{
     progress::ProgressDocument,
     units::{duration, moment},
 };
-use protocol::{coordinator::Promise, time::Span};
+use protocol::{
+    coordinator::{OperatorAction, Promise},
+    reason::ReasonCode,
+    time::Span,
+};
 use serde::{Deserialize, Serialize};
 
 /// The rate of a younger transfer says little.
@@ -59,6 +63,14 @@ impl PromiseDocument {
     }
 }
 
+/// Adds what the nodes are in the middle of to each action for a repair that is stuck. A call that hangs has no error yet.
+pub(crate) fn name_long_work(actions: &mut [OperatorAction], work: &[(&str, &ProgressDocument)]) {
+    for action in actions.iter_mut().filter(|it| it.code == ReasonCode::Retrying) {
+        let long = work.iter().filter(|(_, it)| it.elapsed_ms >= MEASURED_MS);
+        action.text.extend(long.map(|(name, it)| format!("; {name} {}", it.what)));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -75,5 +87,20 @@ mod tests {
         assert_eq!(said(1_000, 1_000).served_by, Some(100));
         let slow = said(1_000_000, 10_000);
         assert!(slow.served_by.is_none() && slow.sentence(0).ends_with("16m30s left"), "{slow:?}");
+    }
+
+    #[test]
+    fn a_stuck_repair_names_the_work_that_does_not_end() {
+        let work =
+            |elapsed_ms| ProgressDocument { what: "uploads".into(), done: 0, total: 0, elapsed_ms };
+        let mut actions = [ReasonCode::Retrying, ReasonCode::NoSpace].map(|code| OperatorAction {
+            code,
+            text: "late".into(),
+            node: None,
+            argv: Vec::new(),
+            precondition: None,
+        });
+        name_long_work(&mut actions, &[("a", &work(60_000)), ("b", &work(1))]);
+        assert_eq!(actions.map(|it| it.text), ["late; a uploads", "late"]);
     }
 }

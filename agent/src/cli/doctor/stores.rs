@@ -13,7 +13,8 @@ use crate::{
     config::Settings,
     driver::{
         Ports,
-        store_probe::{ProbeError, probe_lock, probe_store, probe_upload},
+        store_probe::{ProbeError, probe_lock, probe_store},
+        transfer_probe::probe_transfer,
     },
     exit::Problem,
     local::doctor::{CheckOutcome, Finding},
@@ -95,9 +96,10 @@ async fn check_bucket(
     };
     let upload = Keys::probe(&settings.prefix, "upload");
     let transfer = Keys::probe(&settings.prefix, &format!("transfer/{}", settings.instance));
+    let own = format!("{}.doctor", settings.instance);
     let (listed, saved, aborted, transferred, versioned, lifecycle) = tokio::join!(
         check_listing(store, &settings.prefix),
-        probe_upload(store, &settings.prefix),
+        probe_transfer(store, &settings.prefix, &own),
         bucket.aborts_an_upload(&upload),
         bucket.transfers(&transfer),
         check_versions(bucket, settings, written.outcome),
@@ -119,7 +121,7 @@ async fn check_bucket(
         finding(
             "snapshots",
             saved,
-            "an object with a key like that of a snapshot can be written",
+            "a large object with a key like that of a snapshot can be written and read",
             "allow s3:GetObject and s3:PutObject on all objects below the prefix",
         ),
         finding(

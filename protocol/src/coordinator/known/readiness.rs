@@ -2,7 +2,7 @@
 
 use super::promised::Promised;
 use crate::{
-    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, PeerTrust, READY_TIMEOUT, short},
+    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, PeerTrust, short},
     cluster::SeatId,
     limits::Timers,
     time::{Moment, Span},
@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Readiness {
     /// These must all have passed recently.
-    pub(crate) checks: [RepeatedCheck; 2],
+    pub(crate) checks: [RepeatedCheck; 3],
     /// From the last check of the node that passed.
     pub(crate) trust: PeerTrust,
     pub(crate) links: Links,
@@ -44,7 +44,7 @@ impl Readiness {
     pub(crate) fn new() -> Self {
         let check =
             |kind| RepeatedCheck { kind, running: None, ended: None, passed: None, failed: None };
-        let checks = [CheckKind::Node, CheckKind::Upload].map(check);
+        let checks = [CheckKind::Node, CheckKind::Upload, CheckKind::Transfer].map(check);
         let (trust, links, promised) = Default::default();
         Self { checks, trust, links, promised }
     }
@@ -90,7 +90,7 @@ impl Readiness {
     /// Whether every check has passed within the time in which a fault would have been found and confirmed.
     pub(crate) fn is_proven(&self, now: Moment, timers: &Timers) -> bool {
         let is_recent = |it: &RepeatedCheck| {
-            let limit = it.period(timers) + READY_TIMEOUT.times(2) + timers.vote.times(2);
+            let limit = it.period(timers) + it.kind.timeout().times(2) + timers.vote.times(2);
             it.passed.is_some_and(|at| now.since(at) <= limit)
         };
         self.failure().is_none() && self.checks.iter().all(is_recent)
@@ -98,9 +98,11 @@ impl Readiness {
 }
 
 impl RepeatedCheck {
-    /// An upload costs money. A check of the node starts processes, which short timers must not make its main work.
+    /// Uploads cost money. A check of the node starts processes, which short timers must not make its main work.
     fn period(&self, timers: &Timers) -> Span {
-        if self.kind == CheckKind::Upload {
+        if self.kind == CheckKind::Transfer {
+            timers.slow_vote.times(60)
+        } else if self.kind == CheckKind::Upload {
             timers.slow_vote.times(2)
         } else {
             timers.reconcile.half().max(Span::seconds(10))
@@ -129,7 +131,7 @@ mod tests {
 
     /// Runs the checks that are due; that of the node has this result.
     fn run(readiness: &mut Readiness, second: u64, of_node: &CheckResult) {
-        for index in 0..2 {
+        for index in 0..readiness.checks.len() {
             let it = &mut readiness.checks[index];
             if it.is_due(at(second), &TIMERS) {
                 let (kind, check) = (it.kind, Check::of_node(second, it.kind, Vec::new()));
@@ -151,6 +153,17 @@ mod tests {
         run(&mut readiness, 0, &CheckResult::Passed);
         assert!(readiness.is_proven(at(80), &TIMERS));
         assert!(!readiness.is_proven(at(81), &TIMERS) && readiness.failure().is_none());
+    }
+
+    #[test]
+    fn each_check_must_have_passed() {
+        let mut passed = Readiness::new();
+        run(&mut passed, 0, &CheckResult::Passed);
+        for index in 0..passed.checks.len() {
+            let mut readiness = passed.clone();
+            readiness.checks[index].passed = None;
+            assert!(!readiness.is_proven(at(0), &TIMERS), "{:?}", passed.checks[index].kind);
+        }
     }
 
     #[test]

@@ -25,10 +25,12 @@ pub(super) enum LastingFault {
     NoStores,
     /// The bucket takes votes, and no snapshots.
     RefusedSnapshots,
+    /// A proxy passes only small objects.
+    SmallObjects,
     CutLinks,
 }
 
-const ALL: [LastingFault; 11] = [
+const ALL: [LastingFault; 12] = [
     LastingFault::FullDisk,
     LastingFault::ReadOnlyDisk,
     LastingFault::FrozenDisk,
@@ -39,6 +41,7 @@ const ALL: [LastingFault; 11] = [
     LastingFault::HangingReads,
     LastingFault::NoStores,
     LastingFault::RefusedSnapshots,
+    LastingFault::SmallObjects,
     LastingFault::CutLinks,
 ];
 
@@ -61,6 +64,13 @@ impl Sim {
                     (here.cut_from_table, here.cut_from_bucket) = (true, true)
                 }
                 LastingFault::CutLinks => here.cut_from_peers = true,
+                // A new agent checks at once, so the run need not last as long as that evidence does.
+                LastingFault::SmallObjects
+                    if !here.frozen && self.agents.iter().any(|it| it.machine == machine) =>
+                {
+                    self.kill_agent(machine);
+                    self.start_agent(machine);
+                }
                 _ => {}
             }
         }
@@ -94,7 +104,8 @@ impl Sim {
             LastingFault::KilledPrograms if starts => return Some(Outcome::Ok),
             LastingFault::MissingPrograms | LastingFault::KilledPrograms => starts || restores,
             LastingFault::RefusedSnapshots => saves,
-            LastingFault::HangingReads => {
+            LastingFault::SmallObjects if saves => true,
+            LastingFault::HangingReads | LastingFault::SmallObjects => {
                 restores && !matches!(effect, Effect::Data(DataEffect::OpenCopy))
             }
             LastingFault::WrongCertificate | LastingFault::OtherAuthority => {
@@ -121,9 +132,18 @@ impl Sim {
             ) => false,
             Some(LastingFault::HangingReads) => matches!(
                 kind,
-                CheckKind::Look | CheckKind::LookWithNode | CheckKind::Verify | CheckKind::Rehearse
+                CheckKind::Look
+                    | CheckKind::LookWithNode
+                    | CheckKind::Verify
+                    | CheckKind::Rehearse
+                    | CheckKind::Transfer
             ),
-            Some(LastingFault::RefusedSnapshots) => kind == CheckKind::Upload,
+            Some(LastingFault::RefusedSnapshots) => {
+                matches!(kind, CheckKind::Upload | CheckKind::Transfer)
+            }
+            Some(LastingFault::SmallObjects) => {
+                matches!(kind, CheckKind::Transfer | CheckKind::Verify | CheckKind::Rehearse)
+            }
             Some(_) => kind == CheckKind::Node,
         }
     }

@@ -126,16 +126,24 @@ async fn an_idle_cluster_is_protected_only_while_its_nodes_are_ready() {
     fs::write(&authorities, &pem).expect("written");
     all_report(&cluster, None).await;
 
-    bucket.answer(|request, pass| match request.is("PUT", "/data/") {
-        true => Message::error(403, "AccessDenied"),
-        false => pass(),
-    });
-    assert_eq!(run_doctor(&cluster.hosts[1]).await.1["snapshots"].0, "failure");
-    cluster.hosts[1].kill_agent(); // the next regular upload may be far off
-    cluster.hosts[1].start_agent().expect("started");
-    shows(&cluster, &["status"], &["NOT PROTECTED", "etcd2 is not ready", "AccessDenied"]).await;
-    bucket.answer(|_, pass| pass());
-    all_report(&cluster, None).await;
+    let refusals: [fn(&Message, &Message) -> bool; 3] = [
+        |request, _| request.is("PUT", "/data/"),
+        |request, _| request.body.len() > 1 << 20,
+        |_, answer| answer.body.len() > 1 << 20,
+    ];
+    for is_refused in refusals {
+        bucket.answer(move |request, pass| match pass() {
+            answer if is_refused(request, &answer) => Message::error(403, "AccessDenied"),
+            answer => answer,
+        });
+        assert_eq!(run_doctor(&cluster.hosts[1]).await.1["snapshots"].0, "failure");
+        cluster.hosts[1].kill_agent(); // the next regular check may be far off
+        cluster.hosts[1].start_agent().expect("started");
+        shows(&cluster, &["status"], &["NOT PROTECTED", "etcd2 is not ready", "AccessDenied"])
+            .await;
+        bucket.answer(|_, pass| pass());
+        all_report(&cluster, None).await;
+    }
 }
 
 async fn refused_uploads(cluster: &Cluster, bucket: &Front) {
