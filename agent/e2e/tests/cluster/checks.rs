@@ -89,7 +89,7 @@ async fn damage_newest(cluster: &Cluster, object_of: fn(&Manifest) -> &String) {
 async fn delete_snapshots_and_await_repair(cluster: &Cluster) {
     let store = bucket(cluster).await;
     for key in store.list(PREFIX).await.expect("listed") {
-        if key.contains("/snap/") || key.contains("/data/") {
+        if key.contains("/snap/") || cluster::is_snapshot_data(&key) {
             store.delete(&key).await.expect("deleted");
         }
     }
@@ -166,7 +166,9 @@ async fn damage_stays_reported_after_the_node_that_found_it_is_removed() {
     exits(&cluster.hosts[0], "save", 0).await;
     until_all(&cluster, "all writes are backed up", is_backed_up).await;
     let store = bucket(&cluster).await;
-    for key in store.list(PREFIX).await.expect("listed").iter().filter(|it| it.contains("/data/")) {
+    for key in
+        store.list(PREFIX).await.expect("listed").iter().filter(|it| cluster::is_snapshot_data(it))
+    {
         let mut object = store.get(key, usize::MAX).await.expect("read").expect("it exists");
         object.bytes[20] ^= 1;
         store.put_if_match(key, object.bytes, &object.etag).await.expect("written");
@@ -430,7 +432,7 @@ async fn adopt_and_prune_name_an_object_that_they_cannot_read() {
     let (store, host) = (bucket(&cluster).await, &cluster.hosts[0]);
     let key = save(host, "value").await;
     let all = store.list(PREFIX).await.expect("listed");
-    for data in all.iter().filter(|it| it.contains("/data/")) {
+    for data in all.iter().filter(|it| cluster::is_snapshot_data(it)) {
         store.delete(data).await.expect("deleted");
     }
     let refusal = exits(host, &format!("snapshot adopt {key} --because test"), 10).await;

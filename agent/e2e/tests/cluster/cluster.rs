@@ -40,6 +40,11 @@ pub(crate) async fn cluster() -> Cluster {
     cluster
 }
 
+/// Whether this is the key of a snapshot's data. The objects of the agents' checks have keys that end alike.
+pub(crate) fn is_snapshot_data(key: &str) -> bool {
+    key.contains("/data/") && !key.contains("/requorum/probe/")
+}
+
 /// The bucket, with the rights of its owner.
 pub(crate) async fn bucket(cluster: &Cluster) -> S3Store {
     let env = cluster.stores.env(Client::Owner);

@@ -207,7 +207,11 @@ async fn either_of_two_nodes_is_away_without_a_restore() {
         hosts[stays].kill_etcd().expect("it ends");
         sites.writer.go_on();
         sites.lose(away).await;
-        exits(&sites.cluster.hosts[stays], &cancel, 0).await;
+        // On a busy machine the restart may outlast the short failure period, and an attempt is begun and aborted.
+        let words = Vec::from_iter(cancel.split(' '));
+        let cancelled =
+            async |it: &Cluster| (run(&it.hosts[stays], &words).await.0 == 0).then_some(());
+        sites.cluster.until("the absence is cancelled", cancelled).await.expect("in time");
         sites.bring_back(away).await;
     }
     sites.until_all("nothing was restored", |it| it.inc() == 1).await;

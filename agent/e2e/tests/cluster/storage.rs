@@ -26,7 +26,7 @@ async fn save(cluster: &Cluster, number: usize) {
 
 async fn snapshot_objects(cluster: &Cluster) -> Vec<String> {
     let all = bucket(cluster).await.list(PREFIX).await.expect("the bucket answers");
-    all.into_iter().filter(|key| key.contains("/snap/") || key.contains("/data/")).collect()
+    all.into_iter().filter(|key| key.contains("/snap/") || cluster::is_snapshot_data(key)).collect()
 }
 
 /// Restarts one agent with automatic pruning.
