@@ -24,6 +24,8 @@ pub(crate) struct InstanceHistory {
     terminated: BTreeSet<Instance>,
     /// The times of the first and the last of the consecutive answers that did not list each machine.
     unlisted: BTreeMap<Instance, (Moment, Moment)>,
+    /// The time of the last answer that did not list each machine, also if a later one did.
+    omitted: BTreeMap<Instance, Moment>,
     /// Since when each machine is on record.
     recorded: BTreeMap<Instance, Moment>,
     /// The machines that have voted while the cloud did not list them.
@@ -44,6 +46,7 @@ impl InstanceHistory {
             if *state == InstanceState::Unlisted {
                 let first = self.unlisted_at(machine, asked).map_or(asked, |(first, _)| first);
                 self.unlisted.insert(machine.clone(), (first, asked));
+                self.omitted.insert(machine.clone(), asked);
             } else {
                 self.unlisted.remove(machine);
             }
@@ -57,7 +60,7 @@ impl InstanceHistory {
 
     /// Records a vote from `machine`, which proves that it runs even if the cloud does not list it.
     pub(crate) fn voted(&mut self, machine: &Instance, now: Moment) {
-        if self.unlisted_at(machine, now).is_some() {
+        if self.omitted.get(machine).is_some_and(|at| now.since(*at) <= UNLISTED_FOR) {
             self.voted_unlisted.insert(machine.clone());
         }
         self.unlisted.remove(machine);
@@ -86,6 +89,7 @@ impl InstanceHistory {
         let on_record: BTreeSet<&Instance> = machines.flatten().collect();
         self.recorded.retain(|machine, _| on_record.contains(machine));
         self.unlisted.retain(|machine, _| on_record.contains(machine));
+        self.omitted.retain(|machine, _| on_record.contains(machine));
         self.voted_unlisted.retain(|machine| on_record.contains(machine));
         self.terminated.retain(|machine| on_record.contains(machine));
         for machine in on_record {
@@ -143,6 +147,18 @@ mod tests {
 
     fn answer(state: InstanceState) -> [(Instance, InstanceState); 1] {
         [(Instance("i-1".into()), state)]
+    }
+
+    #[test]
+    fn a_vote_soon_after_an_omission_counts_although_the_machine_is_listed_again() {
+        let machine = Instance("i-1".into());
+        for (voted, counts) in [(UNLISTED_FOR, true), (UNLISTED_FOR + Span(1), false)] {
+            let mut history = InstanceHistory::default();
+            history.take(Moment(0), &answer(InstanceState::Unlisted));
+            history.take(Moment(60_000), &answer(InstanceState::Present));
+            history.voted(&machine, Moment(0) + voted);
+            assert_eq!(history.has_voted_unlisted(&machine), counts);
+        }
     }
 
     #[test]
