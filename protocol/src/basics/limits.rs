@@ -235,6 +235,11 @@ impl Timers {
         self.poll.half().max(self.hurry)
     }
 
+    /// The longest wait between two votes or two tries while a replacement is hurried.
+    pub(crate) const fn hurried_step(&self) -> Span {
+        self.hurry.times(5)
+    }
+
     /// For how long after its boot a machine allows no early attempt.
     pub const fn just_booted(&self) -> Span {
         self.confirm.times(5)

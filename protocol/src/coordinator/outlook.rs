@@ -308,7 +308,9 @@ impl ClusterView<'_> {
             }
             None => {
                 let is_from_before = vote.learner_applied.is_some();
-                is_from_before && vote.health == Health::NoQuorum && ctrl.is_member(seat_id)
+                let starts =
+                    matches!(vote.health, Health::NeverRan | Health::Stopped | Health::NoQuorum);
+                is_from_before && starts && ctrl.is_member(seat_id)
             }
         }
     }

@@ -21,6 +21,9 @@ use crate::{
     vote::Vote,
 };
 
+/// The longest time between two pings at the slow pace. The repair of a member waits until the other agents have noticed it.
+const PING_PERIOD: Span = Span::seconds(5);
+
 /// How often the regular reads are made.
 #[derive(Clone, Copy)]
 pub(crate) struct Periods {
@@ -37,8 +40,12 @@ impl Coordinator {
         let view = self.last_view(now).ok();
         let hurries = view.as_ref().is_some_and(ClusterView::hurries);
         let compares = hurries && view.as_ref().is_some_and(|view| view.check_at().is_some());
-        let hurries_votes =
-            view.as_ref().is_some_and(|it| it.hurries_votes() || it.hurries_joins());
+        let learns = view.as_ref().is_some_and(ClusterView::hurries_own_learner);
+        let hurries = hurries || view.as_ref().is_some_and(ClusterView::hurries_replacement);
+        let vote = view.as_ref().map_or(timers.vote, |view| match view.hurries_votes() {
+            true => timers.hurried_vote(),
+            false => view.hurried(timers.vote),
+        });
         match view.map_or(Some("it has just started, or could not use the records"), |view| {
             view.disturbance()
         }) {
@@ -46,7 +53,7 @@ impl Coordinator {
             None => _ = self.known.pace.calm_since.get_or_insert(now),
         }
         let poll = |hurries: bool| if hurries { timers.hurry } else { timers.poll };
-        let (observe, discover) = (poll(compares), timers.reconcile);
+        let (observe, discover) = (poll(compares || learns), timers.reconcile);
         match self.slow_poll(now) {
             Some(read) => Periods {
                 observe,
@@ -54,10 +61,7 @@ impl Coordinator {
                 vote: self.slow_vote_period(),
                 discover: timers.slow_reread(),
             },
-            None => {
-                let vote = if hurries_votes { timers.hurried_vote() } else { timers.vote };
-                Periods { observe, read: poll(hurries), vote, discover }
-            }
+            None => Periods { observe, read: poll(hurries), vote, discover },
         }
     }
 
@@ -184,7 +188,7 @@ impl ClusterView<'_> {
     /// Pings the other members, which needs no request to the stores. Their votes would show a dead machine only after
     /// minutes.
     fn ping(&self) -> Option<Step> {
-        let poll = self.core.slow_poll(self.now)?;
+        let poll = self.core.slow_poll(self.now)?.min(PING_PERIOD);
         let is_due = self.core.known.pace.pinged.is_none_or(|(at, _)| self.now.since(at) >= poll);
         is_due.then(|| {
             Step::act(

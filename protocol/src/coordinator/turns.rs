@@ -148,6 +148,14 @@ impl Coordinator {
             let is_learner = lane == Lane::Machine && self.known.etcd.is_learner;
             let doublings = if is_learner { LEARNER_DOUBLINGS } else { BACKOFF_DOUBLINGS };
             self.lanes.failed(lane, now, failure.kind, &self.policy.timers, doublings);
+            // etcd refuses these until a condition holds that only a try can show.
+            if matches!(
+                effect,
+                Effect::Etcd(EtcdEffect::AddLearner { .. } | EtcdEffect::Promote(_))
+            ) && self.last_view(now).is_ok_and(|view| view.hurries_replacement())
+            {
+                self.lanes.retry_by(lane, now + self.policy.timers.hurried_step());
+            }
             self.known.failed(now, &effect, failure.clone());
         } else {
             self.lanes.succeeded(lane);

@@ -70,6 +70,11 @@ impl Lanes {
         }
     }
 
+    /// Ends the lane's backoff at this moment at the latest.
+    pub(crate) fn retry_by(&mut self, lane: Lane, at: Moment) {
+        self.not_before.entry(lane).and_modify(|not_before| *not_before = at.min(*not_before));
+    }
+
     /// Whether a lane failed at least `often` times in a row, the last time less than `pause` ago.
     pub(crate) fn is_failing(&self, lane: Lane, now: Moment, often: u32, pause: Span) -> bool {
         let repeated = self.repeated.get(&lane);

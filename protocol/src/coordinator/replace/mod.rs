@@ -6,3 +6,4 @@ pub(crate) mod blocked;
 pub(crate) mod cancel;
 pub(crate) mod candidates;
 pub(crate) mod removing;
+pub(crate) mod hurrying;

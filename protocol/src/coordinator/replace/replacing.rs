@@ -118,8 +118,12 @@ impl ClusterView<'_> {
             None => self.await_seal().or_else(|| self.begin_operation(listed)),
         });
         let age = self.now.since(*asked);
-        let is_new =
-            age <= self.timers().poll.times(2) || *asked >= known.table.records.as_ref()?.0;
+        // Only a new list shows that the learner has started.
+        let awaits_start = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Added)
+            && matches!(step, Some(Step::Wait(_)));
+        let usual = self.timers().poll.times(2);
+        let is_new = age <= if awaits_start { self.hurried(usual) } else { usual }
+            || *asked >= known.table.records.as_ref()?.0;
         // Over a slow link each renewal of the lease outlasts a new list, and the write would never get its turn.
         let may_write = matches!(step, Some(Step::Do(Effect::Table(_), _)))
             && age <= self.timers().gap
@@ -403,7 +407,7 @@ impl ClusterView<'_> {
             );
             // If clients write nothing, the learner needs another entry to show that it receives them.
             let last = self.core.known.etcd.empty_entry;
-            if last.is_none_or(|at| self.now.since(at) >= self.timers().vote) {
+            if last.is_none_or(|at| self.now.since(at) >= self.hurried(self.timers().vote)) {
                 return Some(Step::Do(EtcdEffect::CommitEmptyEntry.into(), waits(text)));
             }
             return Some(Step::Wait(waits(text)));

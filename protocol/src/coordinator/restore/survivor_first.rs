@@ -129,13 +129,6 @@ impl<'a> ClusterView<'a> {
         })
     }
 
-    /// Whether votes are exchanged more often, because each step to a further voter waits for one.
-    pub(crate) fn hurries_joins(&self) -> bool {
-        self.local_source().is_some()
-            && matches!(self.ctrl.phase, Phase::Open | Phase::Healing)
-            && self.in_phase() < self.timers().confirm
-    }
-
     /// Any further plan needs its source in the bucket.
     pub(super) fn await_upload(&self, source: &RestoreSource) -> Option<Step> {
         let local =
