@@ -283,7 +283,8 @@ bench-growth: build
 # Compares the time of a restore with a scripted recovery. Run it on an idle machine.
 bench-recovery: tools
 	cargo build --release --locked --workspace --bin requorum --bin bench-recovery
-	target/release/bench-recovery $(if $(CASES),--cases $(CASES)) $(if $(LINKS),--links $(LINKS))
+	target/release/bench-recovery $(if $(CASES),--cases $(CASES)) $(if $(LINKS),--links $(LINKS)) \
+		$(if $(REDUNDANCY),--redundancy $(REDUNDANCY))
 
 # Prices the requests of a healthy cluster. Takes 70 minutes, mostly idle.
 bench-cost: build

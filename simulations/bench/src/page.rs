@@ -40,6 +40,8 @@ pub(super) const GROWTH: &str = "## Growth";
 pub(super) const RECOVERY: &str = "## Recovery";
 /// The heading of its part for `--links`.
 pub(super) const LINK: &str = "## Over a link";
+/// The heading of its part for `--redundancy`.
+pub(super) const REDUNDANCY: &str = "## Back to full redundancy";
 /// The heading of its part for `--latency`.
 pub(super) const LATENCY: &str = "## Write latency";
 /// The heading of the part that `bench-cost` writes.
@@ -57,7 +59,7 @@ pub(super) fn write_part(file: &std::path::Path, part: &str) -> std::io::Result<
 }
 
 fn with_part(page: &str, part: &str) -> String {
-    let headings = [GROWTH, RECOVERY, LINK, LATENCY, COST, STORAGE, KEYS, KUBE];
+    let headings = [GROWTH, RECOVERY, LINK, REDUNDANCY, LATENCY, COST, STORAGE, KEYS, KUBE];
     let (mut parts, mut rest) = (Vec::new(), page);
     for heading in headings.iter().rev() {
         let (before, old) = rest.split_at(rest.find(heading).unwrap_or(rest.len()));

@@ -18,6 +18,9 @@ struct Arguments {
     /// Cases with a link to the bucket, as MB@MBITS. Behind one, `:first` sets REQUORUM_RESTORE=survivor-first.
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "1000@100,1000@100:first,1000@10:first,4000@100:first")]
     links: Vec<recovery::link::LinkCase>,
+    /// Cases in which members are added again, as MB and :disk, :machine, :link or :first.
+    #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10:disk,10:machine,10:link,10:first,1000:first")]
+    redundancy: Vec<recovery::redundancy::RedundancyCase>,
     /// Sizes in MB for which etcd's write latency is measured. Each of these flags without a value leaves its part out.
     #[arg(long, num_args = 0.., value_delimiter = ',', default_value = "10,1000")]
     latency: Vec<u64>,
@@ -36,6 +39,14 @@ async fn run(arguments: Arguments) -> Fallible<String> {
         + "\n"
         + &recovery::link::run(&options, &arguments.links, arguments.rounds, &arguments.paths.page)
             .await?
+        + "\n"
+        + &recovery::redundancy::run(
+            &options,
+            &arguments.redundancy,
+            arguments.rounds,
+            &arguments.paths.page,
+        )
+        .await?
         + "\n"
         + &recovery::run_latency(&options, &arguments.latency, &arguments.paths.page).await?)
 }

@@ -1,7 +1,7 @@
 //! Measures recoveries with a slow link between each node and the bucket, beside two that need only the survivor.
 
 use super::{
-    SETTINGS, await_rest,
+    SETTINGS, SURVIVOR_FIRST, await_rest,
     case::{Case, Variant},
     check_space, manual,
     outage::{self, Outage},
@@ -18,9 +18,6 @@ use sim_drill::{
 };
 use sim_pace::Pace;
 use std::{path::Path, str::FromStr, time::Instant};
-
-const SURVIVOR_FIRST: &[(&str, &str)] =
-    &[SETTINGS[0], SETTINGS[1], ("REQUORUM_RESTORE", "survivor-first")];
 
 /// The MB of the database and the Mbit/s of the link: `1000@100`, or with survivor first `1000@100:first`.
 #[derive(Clone, Copy, Debug)]

@@ -6,7 +6,12 @@ use agent::{
     ports::object_store::ObjectStore as _,
 };
 use futures::future::try_join_all;
-use sim_drill::{cluster::Cluster, host::Host, writer::Writer};
+use sim_drill::{
+    cluster::Cluster,
+    host::Host,
+    verdict,
+    writer::{Writer, connect},
+};
 use std::{path::Path, slice::from_mut, time::Instant};
 use tokio::process::Command;
 
@@ -71,6 +76,71 @@ pub(super) async fn recover_alone(cluster: &mut Cluster, etcd_dir: &Path) -> Fal
     let forced = first_write(cluster, from_mut(&mut survivor), etcd_dir).await? - began;
     survivor.vanish()?;
     Ok([restored, forced].map(|took| took.as_secs_f64()))
+}
+
+/// Ends the agents, and replaces the last `count` members by new ones beside them. Returns the seconds from the end of
+/// the removals until all are voters that serve clients.
+pub(super) async fn replace_members(
+    cluster: &mut Cluster,
+    count: usize,
+    etcd_dir: &Path,
+) -> Fallible<f64> {
+    cluster.ready().await?;
+    cluster.hosts.iter_mut().for_each(Host::kill_agent);
+    super::await_rest(cluster).await?;
+    let kept = cluster.hosts.len() - count;
+    for host in &cluster.hosts[kept..] {
+        change_member(cluster, "remove", &host.peer_url, etcd_dir).await?;
+        host.kill_etcd()?;
+    }
+    let (mut new, mut urls) = (cluster.second()?.split_off(kept), cluster.urls()[..kept].to_vec());
+    cluster
+        .until("the others serve", async |_| verdict::all_serve(&urls, kept).await.then_some(()))
+        .await?;
+    let pair = |host: &Host| format!("{}={}", host.name, host.peer_url);
+    let mut members = Vec::from_iter(cluster.hosts[..kept].iter().map(pair));
+    let (writer, began) = (Writer::start(&urls), Instant::now());
+    for host in &mut new {
+        let add = ["add", &host.name, "--learner", "--peer-urls", &host.peer_url];
+        until_etcdctl_succeeds(cluster, &add, etcd_dir).await?;
+        members.push(pair(host));
+        host.set("ETCD_INITIAL_CLUSTER", &members.join(","));
+        host.set("ETCD_INITIAL_CLUSTER_STATE", "existing");
+        host.start_etcd(etcd_dir)?;
+        change_member(cluster, "promote", &host.peer_url, etcd_dir).await?;
+        urls.push(host.client_url.clone());
+    }
+    cluster
+        .until("all serve", async |_| verdict::all_serve(&urls, urls.len()).await.then_some(()))
+        .await?;
+    let took = began.elapsed();
+    writer.stop().await;
+    new.iter_mut().try_for_each(Host::vanish)?;
+    Ok(took.as_secs_f64())
+}
+
+async fn change_member(
+    cluster: &Cluster,
+    verb: &str,
+    peer_url: &str,
+    etcd_dir: &Path,
+) -> Fallible<()> {
+    let find = async |it: &Cluster| {
+        let listed = connect(&it.hosts[0].client_url).await.ok()?.member_list().await.ok()?;
+        listed.members().iter().find(|it| it.peer_urls() == [peer_url]).map(|it| it.id())
+    };
+    let id = cluster.until("etcd lists the member", find).await?;
+    until_etcdctl_succeeds(cluster, &[verb, &format!("{id:x}")], etcd_dir).await
+}
+
+/// Repeats `etcdctl member`, because etcd refuses a change until its members have been connected or are in sync.
+async fn until_etcdctl_succeeds(cluster: &Cluster, args: &[&str], etcd_dir: &Path) -> Fallible<()> {
+    let attempt = async |it: &Cluster| {
+        let mut command = Command::new(etcd_dir.join("etcdctl"));
+        command.args(["--endpoints", &it.hosts[0].client_url.url, "member"]).args(args);
+        done(command).await.ok()
+    };
+    Ok(cluster.until("etcd changes a member", attempt).await?)
 }
 
 /// Starts etcd on these hosts.

@@ -12,6 +12,7 @@ pub mod link;
 mod manual;
 mod outage;
 mod page_cache;
+pub mod redundancy;
 mod tables;
 
 use super::{
@@ -37,6 +38,8 @@ use tokio::sync::Mutex;
 /// With etcd's defaults the filling would end at 2 GB, and each member would keep all of it in its log and in memory.
 const SETTINGS: &[(&str, &str)] =
     &[("ETCD_QUOTA_BACKEND_BYTES", "8589934592"), ("ETCD_SNAPSHOT_COUNT", "1000")];
+const SURVIVOR_FIRST: &[(&str, &str)] =
+    &[SETTINGS[0], SETTINGS[1], ("REQUORUM_RESTORE", "survivor-first")];
 /// With short timers a regular save would run at nearly every loss, and none runs beside the script.
 const QUICK_SETTINGS: &[(&str, &str)] =
     &[SETTINGS[0], SETTINGS[1], ("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
