@@ -9,7 +9,7 @@ use crate::{
     bundle::saving::BundleSaver,
     config::{
         EtcdOwner, Settings, SourcedValues, boot_id,
-        restores::{rehearsal_interval, survivor_first},
+        restores::{rehearsal_interval, replaces_early, survivor_first},
     },
     driver::{
         Executor, NodeConfig, Ports,
@@ -201,6 +201,7 @@ pub async fn run_with(
         &policy,
     );
     let mut agent = Agent::new(policy, identity(settings), ports, node_config)
+        .with_early_replacement(replaces_early(&values))
         .with_survivor_first(survivor_first(&values))
         .with_watchdog(watchdog)
         .with_unit(settings.owner.kind().unit())

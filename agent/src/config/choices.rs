@@ -37,6 +37,10 @@ impl<T: Clone + PartialEq> Choice<T> {
 pub(super) const CLUSTER_LIMIT: [&str; 2] =
     ["ETCDADM_CLUSTER_FAILURE_PERIOD_LIMIT", "ETCD_CLUSTER_FAILURE_PERIOD_LIMIT"];
 
+/// The names of the time for which a member must have failed before it is replaced.
+pub(super) const MEMBER_LIMIT: [&str; 2] =
+    ["ETCDADM_MEMBER_FAILURE_PERIOD_LIMIT", "ETCD_MEMBER_FAILURE_PERIOD_LIMIT"];
+
 /// Applies kube-aws's two failure limits: how long the cluster must be down before a restore, and a member
 /// before its replacement. Each has two names. A limit below the time needed to detect quorum is raised to
 /// that time; kube-aws's default is only 10 s.
@@ -60,9 +64,8 @@ pub(super) fn limited(env: &Environment, timers: Timers) -> Result<Timers, Probl
             .unwrap_or_default();
         Ok::<Span, Problem>(Span::seconds(seconds).max(least))
     };
-    let member = ["ETCDADM_MEMBER_FAILURE_PERIOD_LIMIT", "ETCD_MEMBER_FAILURE_PERIOD_LIMIT"];
     let confirm = limit(CLUSTER_LIMIT, timers.lin, timers.confirm)?;
-    Ok(Timers { confirm, replace: limit(member, timers.lin, timers.replace)?, ..timers })
+    Ok(Timers { confirm, replace: limit(MEMBER_LIMIT, timers.lin, timers.replace)?, ..timers })
 }
 
 pub(super) fn lock(env: &Environment) -> Result<Option<LockKind>, Problem> {

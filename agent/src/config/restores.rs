@@ -2,12 +2,13 @@
 //! already refused invalid values.
 
 use super::{
+    choices::MEMBER_LIMIT,
     snapshots::{DAY, REHEARSAL_INTERVAL, rehearsals},
     sources::SourcedValues,
-    table::RESTORE,
+    table::{RESTORE, TIMERS},
     variables::Environment,
 };
-use protocol::time::Span;
+use protocol::{limits::Timers, time::Span};
 
 fn only(name: &str, values: &SourcedValues) -> Environment {
     Environment::from_iter(
@@ -22,4 +23,10 @@ pub(crate) fn rehearsal_interval(values: &SourcedValues) -> Span {
 
 pub(crate) fn survivor_first(values: &SourcedValues) -> bool {
     RESTORE.read(&only(RESTORE.0, values)).unwrap_or_default()
+}
+
+/// Whether no setting names the time for which a member must have failed. The timers of drills name one too.
+pub(crate) fn replaces_early(values: &SourcedValues) -> bool {
+    MEMBER_LIMIT.iter().all(|name| only(name, values).is_empty())
+        && TIMERS.read(&only(TIMERS.0, values)).is_ok_and(|it| it == Timers::PRODUCTION)
 }

@@ -479,13 +479,17 @@ impl ClusterView<'_> {
             let failing = self.core.known.votes.failing_since(seat_id, self.now, self.timers())?;
             let recorded = self.core.known.since.ran.get(&seat_id).map(|(_, since)| *since);
             let since = failing.max(recorded.unwrap_or(failing));
-            Some((self.left_of(self.timers().replace, since), seat_id))
+            let left = self.left_of(self.timers().replace, since);
+            let early = self.early_replacement_due().filter(|_| seat_id == self.seat_id);
+            Some((early.map_or(left, |early| early.min(left)), seat_id))
         });
         let now = self.candidates().next().map(|candidate| (Span(0), candidate.seat_id));
         let (due, seat_id) = now.or_else(|| lost.min())?;
         Some(if self.policy().mode == Mode::Off {
             (NextStep::AwaitRequest(Some(self.name(seat_id))), None)
-        } else if self.conflict_of(seat_id).is_some() {
+        } else if self.conflict_of(seat_id).is_some()
+            || (now.is_none() && self.is_left_to_operator(seat_id))
+        {
             (NextStep::AwaitOperator, None)
         } else {
             (NextStep::Replace(self.name(seat_id)), Some(due))

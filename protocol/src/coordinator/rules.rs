@@ -50,6 +50,7 @@ const AGENT: &[Rules] = &[
     // Before the member's own records, which must not delay a restore or let the lease expire.
     Rule("lead", |view| view.leader_part()),
     Rule("lead", |view| view.wait_beside_renewal()),
+    Rule("replace-early", |view| view.replace_early()),
     Rule("record-stop", |view| view.record_stop()),
     Rule("record-volume", |view| view.record_volume()),
     Rule("record-origin", |view| view.record_origin()),

@@ -3,7 +3,8 @@
 use crate::{
     coordinator::{
         known::{
-            checks::Checks, commands::PendingCommands, lanes::Lanes, volatile_state::VolatileState,
+            checks::Checks, commands::PendingCommands, lanes::Lanes, losses::Losses,
+            volatile_state::VolatileState,
         },
         policy::Policy,
     },
@@ -23,6 +24,8 @@ pub struct Coordinator {
     pub(crate) lanes: Lanes,
     /// `None` if this agent does not check the backups.
     pub(crate) checks: Option<Box<Checks>>,
+    /// `None` if the time of a replacement depends on `timers.replace` alone.
+    pub(crate) losses: Option<Losses>,
     /// `REQUORUM_RESTORE=survivor-first`.
     pub(crate) survivor_first: bool,
     /// `REQUORUM_LOCK_NOT_ATOMIC=allow`.

@@ -42,6 +42,7 @@ impl Coordinator {
             commands,
             lanes,
             checks: None,
+            losses: None,
             survivor_first: false,
             allows_not_atomic: false,
             counter: 0,
@@ -102,6 +103,7 @@ impl Coordinator {
         }
         self.settle_uid();
         self.watch_for_original(now);
+        self.watch_losses(now);
         if concerns_checks {
             self.advance_checks(now);
         }

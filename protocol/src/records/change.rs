@@ -385,6 +385,11 @@ pub fn operator_command(ctrl: &ClusterRecord, after: ClusterRecord) -> Change {
     Change { name: "operator", guard: number("v", ctrl.version), record, checks: Vec::new() }
 }
 
+/// Begins a replacement without the lease. The agent of the lost member may.
+pub(crate) fn early_replacement(ctrl: &ClusterRecord, after: ClusterRecord) -> Change {
+    Change { name: "early replacement", ..operator_command(ctrl, after) }
+}
+
 /// Records a draft, or removes it. Any agent may, because a draft decides nothing.
 pub fn draft(ctrl: &ClusterRecord, draft: Option<Plan>) -> Change {
     let after = ClusterRecord { draft: draft.map(Box::new), ..ctrl.clone() };

@@ -1,4 +1,5 @@
-//! A drill of an early attempt (docs/protocol/detection.md#early-attempts).
+//! A drill of an early replacement (docs/protocol/membership.md#early-replacements) and of an early attempt
+//! (docs/protocol/detection.md#early-attempts).
 //!
 //! The agents have their default timers: with the short ones, a delay of two seconds turns an early attempt into an
 //! ordinary one. The drill checks the leader's reason and measures no time.
@@ -18,13 +19,31 @@ fn uptime() -> Duration {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn two_lost_disks_begin_an_early_attempt() {
+async fn one_lost_disk_is_replaced_early_and_two_begin_an_early_attempt() {
     let pace = Pace::Production;
     let options = DrillOptions { pace, ..DrillOptions::new(etcd_dir(), program()) };
     let cluster = Cluster::start(&options).await.expect("it starts");
     cluster.healed(1).await.expect("it serves");
     let is_up = async |_: &Cluster| (uptime() > lasting(pace.timers().just_booted())).then_some(());
     cluster.until("this machine has not just booted", is_up).await.expect("it has not");
+    cluster.hosts[0].wipe(Wipe::Data).expect("wiped");
+    let is_begun = async |it: &Cluster| {
+        it.hosts[0]
+            .log()
+            .contains("replaces etcd1: its data is lost, and waiting can't help")
+            .then_some(())
+    };
+    cluster.until("its own agent begins the replacement", is_begun).await.expect("in time");
+    cluster.healed(1).await.expect("it is replaced");
+    let is_healthy = async |it: &Cluster| {
+        it.statuses()
+            .await?
+            .iter()
+            .all(|it| it.fresh_vote_of("etcd1").as_deref() == Some("healthy"))
+            .then_some(())
+    };
+    cluster.until("all know that it serves", is_healthy).await.expect("in time");
+
     // The survivor answers this write, so no other member has a higher revision.
     let mut survivor = connect_patiently(&cluster.hosts[0].client_url).await.expect("etcd answers");
     survivor.put("last", "write", None).await.expect("written");

@@ -10,6 +10,7 @@ mod diverged;
 mod doctor;
 mod drill_parts;
 mod early_attempt;
+mod failing_disk;
 mod keys;
 mod kubernetes;
 mod leased_keys;

@@ -168,6 +168,12 @@ impl Agent {
         Self { core: self.core.with_readiness(), ..self }
     }
 
+    /// Sets whether it may have its member replaced early.
+    #[must_use]
+    pub fn with_early_replacement(self, is_on: bool) -> Self {
+        Self { core: self.core.with_early_replacement(is_on), ..self }
+    }
+
     /// Sets whether it has `REQUORUM_RESTORE=survivor-first`.
     #[must_use]
     pub fn with_survivor_first(self, is_on: bool) -> Self {

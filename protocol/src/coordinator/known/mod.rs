@@ -9,6 +9,7 @@ pub(crate) mod snapshots;
 pub(crate) mod contradictions;
 pub(crate) mod instance_history;
 pub(crate) mod operator_stops;
+pub(crate) mod losses;
 pub(crate) mod pace;
 pub(crate) mod preparation;
 pub(crate) mod progress;

@@ -85,6 +85,7 @@ impl ClusterView<'_> {
             (None, Health::DataLost | Health::NeverRan | Health::Stopped) if stale.is_some() => {
                 "its member was never started"
             }
+            (Some(_), Health::DataLost) if self.is_left_to_operator(seat_id) => return None,
             (Some(_), Health::DataLost) if self.has_failed_long(seat_id) => "its data is lost",
             (Some(_), Health::NeverRan) if self.records.is_attested(seat_id, self.ctrl.inc) => {
                 "its machine was attested to be gone"
@@ -227,27 +228,12 @@ impl ClusterView<'_> {
         if let Some(refusal) = self.why_no_replacement(seat_id, waits.is_some()) {
             return Err(refusal);
         }
-        let begun = || {
-            let members = &self.ctrl.members;
-            let (its, others): (Vec<Member>, Vec<Member>) =
-                members.iter().partition(|member| member.seat_id == seat_id);
-            let removed = its.first().map(|member| member.id);
-            let op = Operation {
-                seat_id,
-                removed,
-                added: None,
-                stage: Stage::Intent,
-                on_other_volume: elsewhere,
-                because,
-            };
-            ClusterRecord { op: Some(op), intent: Some(others), ..self.ctrl.clone() }
-        };
         let after = match waits {
             Some(op) => {
                 let op = Some(Operation { on_other_volume: elsewhere, ..op.clone() });
                 ClusterRecord { op, ..self.ctrl.clone() }
             }
-            None => begun(),
+            None => self.with_replacement(seat_id, because, elsewhere),
         };
         let aside = if elsewhere {
             "its volume is not mounted, so the new member uses what is mounted now"
@@ -258,8 +244,28 @@ impl ClusterView<'_> {
         Ok((change::operator_command(self.ctrl, after), Reason::new(ReasonCode::Replacing, text)))
     }
 
+    /// The cluster record with the first stage of a replacement that no leader has chosen.
+    pub(super) fn with_replacement(
+        &self,
+        seat_id: SeatId,
+        because: String,
+        on_other_volume: bool,
+    ) -> ClusterRecord {
+        let (its, others): (Vec<Member>, Vec<Member>) =
+            self.ctrl.members.iter().partition(|member| member.seat_id == seat_id);
+        let op = Operation {
+            seat_id,
+            removed: its.first().map(|member| member.id),
+            added: None,
+            stage: Stage::Intent,
+            on_other_volume,
+            because,
+        };
+        ClusterRecord { op: Some(op), intent: Some(others), ..self.ctrl.clone() }
+    }
+
     /// Why an operator's `replace` is refused, if it is. `begun`: the request only continues the present replacement.
-    fn why_no_replacement(&self, seat_id: SeatId, begun: bool) -> Option<Reason> {
+    pub(super) fn why_no_replacement(&self, seat_id: SeatId, begun: bool) -> Option<Reason> {
         let refuse = |why: Cow<'static, str>| Some(Reason::new(ReasonCode::ReplaceWaits, why));
         if let Some(why) = &self.ctrl.paused {
             let text =

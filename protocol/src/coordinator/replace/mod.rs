@@ -6,4 +6,5 @@ pub(crate) mod blocked;
 pub(crate) mod cancel;
 pub(crate) mod candidates;
 pub(crate) mod removing;
+pub(crate) mod early;
 pub(crate) mod hurrying;

@@ -75,6 +75,7 @@ impl Sim {
             Coordinator::new(here.policy(&self.policy), self.identity(machine, process));
         let coordinator =
             self.checking(coordinator, machine).with_survivor_first(self.seed.has_survivor_first());
+        let coordinator = coordinator.with_early_replacement(self.seed.replaces_early());
         let wake_at = self.now;
         let reasons = Vec::new();
         let (vote, read) = (None, None);

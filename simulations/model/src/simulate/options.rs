@@ -183,6 +183,11 @@ impl Seed {
             && fastrand::Rng::with_seed(self.number ^ 0x4A2D).bool()
     }
 
+    /// Whether no operator has set the time for which a member must have failed, as in two seeds of three in a profile.
+    pub(super) fn replaces_early(self) -> bool {
+        self.has_profile() && fastrand::Rng::with_seed(self.number ^ 0xEA71).u8(0..3) > 0
+    }
+
     fn has_scenario(self) -> bool {
         !self.has_sites() && (takes_turn(self.number) || rare_scenario(self.number).is_some())
     }

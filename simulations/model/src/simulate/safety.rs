@@ -64,6 +64,7 @@ impl Sim {
             name,
             "acquire"
                 | "operator"
+                | "early replacement"
                 | "draft"
                 | "local salvage"
                 | "pace"

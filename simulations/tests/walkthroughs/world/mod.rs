@@ -116,6 +116,7 @@ pub(crate) struct World {
     /// Observations include the provenance of the data.
     reads_provenance: bool,
     survivor_first: bool,
+    replaces_early: bool,
     /// The clusters that operators have started without the gate since the last commit.
     started_manually: BTreeSet<ClusterId>,
     acked: Vec<u64>,
@@ -160,6 +161,7 @@ impl World {
             quota: 1000,
             reads_provenance: false,
             survivor_first: false,
+            replaces_early: false,
             started_manually: BTreeSet::new(),
             acked: Vec::new(),
             lines: Vec::new(),
@@ -191,6 +193,7 @@ impl World {
             process,
             machine,
             core: Coordinator::new(self.policy_of(machine), me)
+                .with_early_replacement(self.replaces_early)
                 .with_survivor_first(self.survivor_first)
                 .allowing_not_atomic(self.faults[machine].allows_not_atomic),
             paused: false,

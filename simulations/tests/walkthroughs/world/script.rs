@@ -57,6 +57,7 @@ impl World {
             ("restore", how) => self.survivor_first = how == "survivor-first",
             ("prepare", "off") => self.policy.prepares = false,
             ("failure-period", "unset") => self.policy.confirms_early = true,
+            ("member-failure-period", "unset") => self.replaces_early = true,
             ("provenance", "read") => self.reads_provenance = true,
             ("pace", "fast") => self.policy.slows = false,
             ("exports", "no") => self.policy.exports = false,

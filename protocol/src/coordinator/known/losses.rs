@@ -1,0 +1,22 @@
+//! Remembers lost and replaced members, to decide when the next one is replaced.
+
+use crate::{cluster::SeatId, time::Moment};
+use alloc::collections::BTreeMap;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Losses {
+    /// No setting names the time for which a member must have failed.
+    pub(crate) replaces_early: bool,
+    /// Tracked only with `replaces_early`.
+    pub(crate) own: Option<OwnLoss>,
+    /// When an operation that removes a seat's member was last on record.
+    pub(crate) removed: BTreeMap<SeatId, Moment>,
+}
+
+/// The loss of the data of this seat's voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct OwnLoss {
+    pub(crate) since: Moment,
+    /// A revision that the others reported afterwards. A database has only committed writes, so none beyond this one.
+    pub(crate) revision: Option<u64>,
+}

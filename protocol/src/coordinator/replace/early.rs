@@ -1,0 +1,119 @@
+//! Replaces a member early if waiting can't help, and late if its disk keeps failing
+//! (docs/protocol/membership.md#early-replacements).
+//!
+//! Only the lost member's own agent knows what is left on its disk, so that agent decides. It writes what an operator's
+//! `requorum replace` would, and the leader goes on from there with the same checks.
+
+use crate::{
+    change,
+    cluster::SeatId,
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        known::losses::{Losses, OwnLoss},
+        policy::Mode,
+        state::Coordinator,
+    },
+    member_data::DataCondition,
+    pace::AgentPace,
+    reason::ReasonCode,
+    registry::Phase,
+    time::{Moment, Span},
+    turn::TableEffect,
+    vote::Health,
+};
+use alloc::format;
+
+/// For how long after the removal of a seat's member a further loss there counts as a repeated one.
+const REPEATED_WITHIN: Span = Span::seconds(24 * 3600);
+
+impl Coordinator {
+    /// Sets whether this agent may have its member replaced before `timers.replace` has elapsed. Either way it then
+    /// backs off for a disk that keeps failing.
+    #[must_use]
+    pub fn with_early_replacement(self, replaces_early: bool) -> Self {
+        Self { losses: Some(Losses { replaces_early, ..Losses::default() }), ..self }
+    }
+
+    pub(crate) fn watch_losses(&mut self, now: Moment) {
+        let Some(losses) = &self.losses else { return };
+        let observed = self.known.machine.observation.as_ref();
+        let is_stopped = observed.is_some_and(|(_, it)| it.process.is_stopped());
+        let own = (losses.replaces_early && is_stopped)
+            .then(|| self.last_view(now).ok()?.own_loss(losses.own))
+            .flatten();
+        let op = self.known.table.ctrl().and_then(|it| it.op.as_ref());
+        if let Some(losses) = &mut self.losses {
+            losses.own = own;
+            losses.removed.extend(op.filter(|it| it.removed.is_some()).map(|it| (it.seat_id, now)));
+        }
+    }
+}
+
+impl ClusterView<'_> {
+    fn own_loss(&self, before: Option<OwnLoss>) -> Option<OwnLoss> {
+        self.my_member().filter(|_| self.my_health() == Health::DataLost)?;
+        let OwnLoss { since, revision } =
+            before.unwrap_or(OwnLoss { since: self.now, revision: None });
+        let is_confirmed =
+            self.now.since(since) >= self.timers().confirm_early() && self.others_serve_now();
+        let reported = is_confirmed.then(|| self.core.known.votes.highest_revision());
+        Some(OwnLoss { since, revision: revision.or(reported) })
+    }
+
+    /// A dead agent's vote stays fresh for longer than the early confirmation takes, so only new votes count.
+    fn others_serve_now(&self) -> bool {
+        let is_new = |age: Span| age <= self.timers().vote;
+        self.ctrl.seats.iter().filter(|it| it.id != self.seat_id).all(|it| {
+            self.is_healthy(it.id) && self.core.known.votes.age(it.id, self.now).is_some_and(is_new)
+        })
+    }
+
+    /// Whether no restore could get a write from this disk that it does not get from the bucket.
+    fn has_nothing_unsaved(&self, loss: OwnLoss) -> bool {
+        let is_empty = self.data_condition() == DataCondition::NoLog && !self.data().occupied;
+        is_empty || loss.revision.is_some_and(|it| self.saved_revision() >= Some(it))
+    }
+
+    fn fails_again(&self, seat_id: SeatId) -> bool {
+        let removed = self.core.losses.as_ref().and_then(|it| it.removed.get(&seat_id));
+        removed.is_some_and(|at| self.now.since(*at) < REPEATED_WITHIN)
+    }
+
+    /// Whether only an operator may have a seat's lost member replaced. Each replacement may leave an old member on the
+    /// disk, and the node's check fails before those have filled it.
+    pub(crate) fn is_left_to_operator(&self, seat_id: SeatId) -> bool {
+        self.fails_again(seat_id) && self.has_failed_its_checks(seat_id)
+    }
+
+    /// The time until this agent has its member replaced if nothing changes; `None` if all of `timers.replace` is needed.
+    pub(crate) fn early_replacement_due(&self) -> Option<Span> {
+        let (ctrl, loss) = (self.ctrl, self.core.losses.as_ref()?.own?);
+        let is_well = |id| ctrl.is_member(id) && (id == self.seat_id || self.is_healthy(id));
+        let is_only_fault = ctrl.phase == Phase::Idle
+            && ctrl.op.is_none()
+            && ctrl.request.is_none()
+            && ctrl.drift.is_none()
+            && ctrl.unattended.is_empty()
+            && ctrl.seats.iter().all(|it| is_well(it.id));
+        let applies = is_only_fault
+            && self.policy().mode != Mode::Off
+            && self.allows_early_attempt()
+            && self.is_ready(self.seat_id)
+            && self.has_nothing_unsaved(loss)
+            && !self.fails_again(self.seat_id)
+            && self.why_no_replacement(self.seat_id, false).is_none();
+        applies.then(|| self.left_of(self.timers().confirm_early(), loss.since))
+    }
+
+    pub(crate) fn replace_early(&self) -> Option<Step> {
+        self.early_replacement_due().filter(|due| *due == Span(0))?;
+        self.owner().filter(|_| self.ctrl.pace == AgentPace::Fast && self.others_serve_now())?;
+        let because = "its data is lost, and waiting can't help";
+        let after = self.with_replacement(self.seat_id, because.into(), false);
+        Step::act(
+            TableEffect::write(change::early_replacement(self.ctrl, after)),
+            ReasonCode::Replacing,
+            format!("replaces {}: {because}", self.name(self.seat_id)),
+        )
+    }
+}
