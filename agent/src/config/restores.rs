@@ -30,3 +30,19 @@ pub(crate) fn replaces_early(values: &SourcedValues) -> bool {
     MEMBER_LIMIT.iter().all(|name| only(name, values).is_empty())
         && TIMERS.read(&only(TIMERS.0, values)).is_ok_and(|it| it == Timers::PRODUCTION)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::sources::SourcedValue;
+
+    #[test]
+    fn a_limit_that_is_set_applies_even_if_it_is_the_default() {
+        let is_early_with = |name: &str, value: &str| {
+            replaces_early(&[(name.into(), SourcedValue::new(value.into(), "environment"))].into())
+        };
+        assert!(replaces_early(&SourcedValues::new()));
+        assert_eq!(MEMBER_LIMIT.map(|name| is_early_with(name, "600")), [false; 2]);
+        assert!(!is_early_with(TIMERS.0, "quick"));
+    }
+}
