@@ -300,7 +300,8 @@ impl Agent {
             self.crashes.started(self.now());
         }
         let Outcome::Observed(seen, _) = &answer.outcome else { return };
-        if seen.etcd.status().is_some_and(|it| it.linearizable) {
+        // A learner answers no linearizable read.
+        if seen.etcd.status().is_some_and(|it| it.linearizable || (it.learner && it.applied > 0)) {
             self.crashes.has_served();
         }
         if let Some(text) =
