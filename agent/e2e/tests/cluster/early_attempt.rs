@@ -11,15 +11,18 @@ use sim_drill::{
     verdict::connect_patiently,
 };
 use sim_pace::{Pace, lasting};
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 fn uptime() -> Duration {
     let text = fs::read_to_string("/proc/uptime").expect("Linux");
     Duration::from_secs(text.split('.').next().and_then(|it| it.parse().ok()).expect("seconds"))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn one_lost_disk_is_replaced_early_and_two_begin_an_early_attempt() {
+/// A cluster whose first member has lost its disk, and is being replaced early.
+async fn replacing_early() -> Cluster {
     let pace = Pace::Production;
     let options = DrillOptions { pace, ..DrillOptions::new(etcd_dir(), program()) };
     let cluster = Cluster::start(&options).await.expect("it starts");
@@ -34,6 +37,30 @@ async fn one_lost_disk_is_replaced_early_and_two_begin_an_early_attempt() {
             .then_some(())
     };
     cluster.until("its own agent begins the replacement", is_begun).await.expect("in time");
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_promised_time_allows_for_the_wait_after_a_second_loss() {
+    let cluster = replacing_early().await;
+    let is_voter = async |it: &Cluster| it.all_serve().await.then_some(());
+    cluster.until("the new member serves", is_voter).await.expect("in time");
+    // Before its agent has seen the cluster whole, which would end the first promise.
+    cluster.hosts[0].wipe(Wipe::Data).expect("wiped");
+    let earliest = SystemTime::now() + lasting(Pace::Production.timers().replace);
+    let is_later = async |it: &Cluster| {
+        let promised = it.statuses().await?[0].0["promise"]["whole_by"].as_u64()?;
+        (UNIX_EPOCH + Duration::from_secs(promised) > earliest).then_some(())
+    };
+    cluster
+        .until("its agent names a time after the failure period", is_later)
+        .await
+        .expect("in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_lost_disk_is_replaced_early_and_two_begin_an_early_attempt() {
+    let cluster = replacing_early().await;
     cluster.healed(1).await.expect("it is replaced");
     let is_healthy = async |it: &Cluster| {
         it.statuses()

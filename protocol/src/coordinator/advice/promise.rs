@@ -96,7 +96,8 @@ impl Coordinator {
                 Err("the state has just changed".into())
             }
             (Ok(_), None) => {
-                promised.by.filter(|by| now < *by).ok_or_else(|| "it is overdue".into())
+                let first_step = now + view.wait_for_replacement();
+                promised.by.filter(|by| first_step < *by).ok_or_else(|| "it is overdue".into())
             }
         };
         Some(match time {
@@ -140,6 +141,12 @@ impl ClusterView<'_> {
         self.expected_step().max(STEP_MIN)
     }
 
+    /// It grows if a condition of an early replacement ends.
+    fn wait_for_replacement(&self) -> Span {
+        let (next, due) = self.next();
+        due.filter(|_| matches!(next, NextStep::Replace(_))).unwrap_or(Span(0))
+    }
+
     fn serves_clients(&self) -> bool {
         matches!(self.cluster_state(), ClusterState::Healthy | ClusterState::Degraded)
     }
@@ -158,9 +165,10 @@ impl ClusterView<'_> {
     }
 
     fn failures_to_repair(&self) -> BTreeSet<(SeatId, Failure)> {
+        let voter = |id| self.ctrl.members.iter().find(|it| it.seat_id == id).map(|it| it.id);
         let failure = |id: SeatId| match self.vote(id).map(|vote| vote.health) {
             None => Some(Failure::Silent),
-            Some(Health::DataLost) => Some(Failure::DataLost),
+            Some(Health::DataLost) => Some(Failure::DataLost(voter(id))),
             Some(Health::Healthy) => None,
             Some(_) => self.serves_clients().then_some(Failure::Down),
         };

@@ -1,6 +1,9 @@
 //! Remembers the time that `status` has named, so that it does not move (`advice/promise.rs`).
 
-use crate::{cluster::SeatId, time::Moment};
+use crate::{
+    cluster::{MemberId, SeatId},
+    time::Moment,
+};
 use alloc::collections::BTreeSet;
 
 /// What this agent has promised since the cluster was last healthy.
@@ -20,5 +23,6 @@ pub(crate) struct Promised {
 pub(crate) enum Failure {
     Down,
     Silent,
-    DataLost,
+    /// Of this voter, if the seat has one. The loss of its successor is a further failure.
+    DataLost(Option<MemberId>),
 }
