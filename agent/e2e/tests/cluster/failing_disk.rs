@@ -1,4 +1,4 @@
-//! A disk that keeps failing (docs/protocol/membership.md#early-replacements).
+//! A disk that keeps failing (docs/protocol/membership.md#a-disk-that-keeps-failing).
 
 use crate::{
     cluster::cluster,

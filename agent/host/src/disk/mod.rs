@@ -218,6 +218,11 @@ impl Disk {
         let member = self.paths.member();
         let (snap, file) = (member.join("snap"), member.join("snap/db"));
         if matches!(self.log.find(), Ok(None)) && bolt::is_unused(&file).unwrap_or(false) {
+            // etcd allocates the next file of its log in advance, with 64 MB.
+            for spare in ["wal/0.tmp", "wal/1.tmp"] {
+                drop(fs::remove_file(member.join(spare)));
+            }
+            drop(fs::remove_dir(member.join("wal")));
             let deleted = durable::remove(&file).and_then(|()| fs::remove_dir(snap));
             drop(deleted.and_then(|()| fs::remove_dir(member)));
         }

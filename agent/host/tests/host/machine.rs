@@ -331,6 +331,9 @@ async fn a_database_without_a_log_is_deleted_only_if_it_was_never_used() {
     etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
     let exited = etcd.arg(format!("--initial-cluster=a={own},b={peer}")).output().expect("it runs");
     assert!(String::from_utf8_lossy(&exited.stderr).contains("cannot fetch cluster info"));
+    // as if it had lost its log just after making it
+    fs::create_dir_all(dirs.data().join("member/wal")).expect("made");
+    fs::write(dirs.data().join("member/wal/0.tmp"), [0; 64]).expect("allocated");
     dirs.disk().remember_ran(&ran(4)).await.expect("ran");
     let data = dirs.disk().data().await;
     assert_eq!((data.log, data.occupied), (LogState::Missing, true));

@@ -1,6 +1,9 @@
 //! Remembers lost and replaced members, to decide when the next one is replaced.
 
-use crate::{cluster::SeatId, time::Moment};
+use crate::{
+    cluster::{MemberId, SeatId},
+    time::Moment,
+};
 use alloc::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -11,6 +14,16 @@ pub(crate) struct Losses {
     pub(crate) own: Option<OwnLoss>,
     /// When an operation that removes a seat's member was last on record.
     pub(crate) removed: BTreeMap<SeatId, Moment>,
+    /// Since this seat last had a voter and no operation.
+    pub(crate) left_behind: Option<LeftBehind>,
+}
+
+/// The learners of this seat that found the data of an earlier member in their place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct LeftBehind {
+    pub(crate) count: u32,
+    pub(crate) latest: MemberId,
+    pub(crate) since: Moment,
 }
 
 /// The loss of the data of this seat's voter.

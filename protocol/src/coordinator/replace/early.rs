@@ -1,12 +1,10 @@
-//! Replaces a member early if waiting can't help, and late if its disk keeps failing
-//! (docs/protocol/membership.md#early-replacements).
+//! Replaces a member early if waiting can't help (docs/protocol/membership.md#early-replacements).
 //!
 //! Only the lost member's own agent knows what is left on its disk, so that agent decides. It writes what an operator's
 //! `requorum replace` would, and the leader goes on from there with the same checks.
 
 use crate::{
     change,
-    cluster::SeatId,
     coordinator::{
         cluster_view::{ClusterView, Step},
         known::losses::{Losses, OwnLoss},
@@ -23,9 +21,6 @@ use crate::{
 };
 use alloc::format;
 
-/// For how long after the removal of a seat's member a further loss there counts as a repeated one.
-const REPEATED_WITHIN: Span = Span::seconds(24 * 3600);
-
 impl Coordinator {
     /// Sets whether this agent may have its member replaced before `timers.replace` has elapsed. Either way it then
     /// backs off for a disk that keeps failing.
@@ -41,11 +36,10 @@ impl Coordinator {
         let own = (losses.replaces_early && is_stopped)
             .then(|| self.last_view(now).ok()?.own_loss(losses.own))
             .flatten();
-        let op = self.known.table.ctrl().and_then(|it| it.op.as_ref());
         if let Some(losses) = &mut self.losses {
             losses.own = own;
-            losses.removed.extend(op.filter(|it| it.removed.is_some()).map(|it| (it.seat_id, now)));
         }
+        self.watch_replacements(now);
     }
 }
 
@@ -74,17 +68,6 @@ impl ClusterView<'_> {
         is_empty || loss.revision.is_some_and(|it| self.saved_revision() >= Some(it))
     }
 
-    fn fails_again(&self, seat_id: SeatId) -> bool {
-        let removed = self.core.losses.as_ref().and_then(|it| it.removed.get(&seat_id));
-        removed.is_some_and(|at| self.now.since(*at) < REPEATED_WITHIN)
-    }
-
-    /// Whether only an operator may have a seat's lost member replaced. Each replacement may leave an old member on the
-    /// disk, and the node's check fails before those have filled it.
-    pub(crate) fn is_left_to_operator(&self, seat_id: SeatId) -> bool {
-        self.fails_again(seat_id) && self.has_failed_its_checks(seat_id)
-    }
-
     /// The time until this agent has its member replaced if nothing changes; `None` if all of `timers.replace` is needed.
     pub(crate) fn early_replacement_due(&self) -> Option<Span> {
         let (ctrl, loss) = (self.ctrl, self.core.losses.as_ref()?.own?);
@@ -105,8 +88,27 @@ impl ClusterView<'_> {
         applies.then(|| self.left_of(self.timers().confirm_early(), loss.since))
     }
 
+    /// Names the conditions that `status` does not show otherwise.
+    fn why_not_early(&self) -> Option<Step> {
+        let loss = self.core.losses.as_ref()?.own.filter(|_| self.ctrl.op.is_none())?;
+        let why = if self.fails_again(self.seat_id) {
+            "it was replaced in the last 24 hours already, so its disk may be failing"
+        } else if loss.revision.is_some() && !self.has_nothing_unsaved(loss) {
+            "its database may have writes that no snapshot has yet"
+        } else {
+            return None;
+        };
+        self.why_no_replacement(self.seat_id, false).is_none().then_some(())?;
+        let name = self.name(self.seat_id);
+        Step::wait(
+            ReasonCode::DataLost,
+            format!("{name} is not replaced early: {why}; `requorum replace {name}` does not wait"),
+        )
+    }
+
     pub(crate) fn replace_early(&self) -> Option<Step> {
-        self.early_replacement_due().filter(|due| *due == Span(0))?;
+        let Some(due) = self.early_replacement_due() else { return self.why_not_early() };
+        (due == Span(0)).then_some(())?;
         self.owner().filter(|_| self.ctrl.pace == AgentPace::Fast && self.others_serve_now())?;
         let because = "its data is lost, and waiting can't help";
         let after = self.with_replacement(self.seat_id, because.into(), false);

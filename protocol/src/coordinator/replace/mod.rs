@@ -7,4 +7,5 @@ pub(crate) mod cancel;
 pub(crate) mod candidates;
 pub(crate) mod removing;
 pub(crate) mod early;
-pub(crate) mod hurrying;
+pub(crate) mod failing_disk;
+mod hurrying;

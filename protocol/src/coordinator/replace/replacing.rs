@@ -543,8 +543,8 @@ impl ClusterView<'_> {
         if !(self.data().occupied || is_swapping) || log_alone {
             return None;
         }
-        if let Some(foreign) = self.leave_anothers_voter() {
-            return Some(foreign);
+        if let Some(wait) = self.leave_anothers_voter().or_else(|| self.await_disk()) {
+            return Some(wait);
         }
         let inc = self.data_inc().unwrap_or(0);
         let plain = || Reason::new(ReasonCode::Replacing, "moves the old member's data aside");
