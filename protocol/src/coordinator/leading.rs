@@ -58,7 +58,7 @@ impl ClusterView<'_> {
             return self.renew_or_release(lease);
         }
         if known.watch.held(self.now, self.ctrl, &self.core.me.nonce, self.timers()).is_some() {
-            return self.lead();
+            return self.hand_over().or_else(|| self.lead());
         }
         if !self.needs_leader() {
             return self.report_cluster_state();
@@ -99,6 +99,14 @@ impl ClusterView<'_> {
     fn lost_seat(&self) -> Option<Step> {
         let lost = self.core.known.cluster.owned_seat && self.mine.owner.is_some();
         lost.then(|| Step::Wait(Reason::new(ReasonCode::SeatTaken, self.who_owns_seat())))
+    }
+
+    /// Releases the lease before its renewal is due, if a seat lacks its voter and only another agent can add it.
+    fn hand_over(&self) -> Option<Step> {
+        let is_due = self.core.known.watch.unchanged_for(self.now) >= self.timers().hurried_step()
+            && self.hurries_replacement()
+            && self.is_left_to_others();
+        self.renew_or_release(self.ctrl.lease.as_ref().filter(|_| is_due)?)
     }
 
     fn renew_or_release(&self, lease: &Lease) -> Option<Step> {
