@@ -6,7 +6,7 @@
 //! failures that votes prove (`received_votes.rs`).
 
 use crate::{
-    cluster::{SeatId, blocking, quorum},
+    cluster::{Member, SeatId, blocking, quorum},
     coordinator::{
         cluster_view::ClusterView, known::lanes::BACKOFF_DOUBLINGS, policy::Mode,
         state::Coordinator,
@@ -201,10 +201,19 @@ impl ClusterView<'_> {
             .collect()
     }
 
-    /// Whether the members that report intact data form a quorum, and no half of them goes on alone.
+    /// Whether the members that report intact data form a quorum, and no half of them goes on alone. A learner whose
+    /// promotion may have succeeded must be counted both ways.
     pub(crate) fn is_restart_enough(&self) -> bool {
         let intact = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
-        self.voters_that_are(&intact).len() >= quorum(self.ctrl.members.len())
+        let is_intact = |it: &&Member| {
+            self.ctrl.seat(it.seat_id).is_some()
+                && self.health_of(it.seat_id).is_some_and(|health| intact.contains(&health))
+                && !self.is_attested_away(it.seat_id)
+        };
+        let is_quorum = |of: &[Member]| of.iter().filter(is_intact).count() >= quorum(of.len());
+        let is_promoting = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Promoting);
+        is_quorum(&self.ctrl.members)
+            && self.ctrl.intent.as_deref().filter(|_| is_promoting).is_none_or(is_quorum)
             && self.winning_half().is_none()
     }
 
