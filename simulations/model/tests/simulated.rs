@@ -64,17 +64,19 @@ fn seeds_that_failed_once_hold() {
             panic!("{line}: SEED MEMBERS MINUTES and a sentence");
         };
         let (mut profile, mut pace, mut lock) = (None, Pace::Quick, LockKind::DynamoDb);
+        let mut play: fn(_, _, _) -> _ = run::run_in;
         for flag in words.take_while(|word| word.starts_with("--")) {
             match flag.split_once('=').unwrap_or((flag, "")) {
                 ("--profile", name) => profile = Some(Profile::from_str(name, false).expect(line)),
                 ("--production", "") => pace = Pace::Production,
+                ("--statements", "") => play = run::judge_in,
                 ("--lock", "s3") => lock = LockKind::S3,
                 _ => panic!("{line}: there is no flag {flag}"),
             }
         }
         let members = usize::try_from(members).expect("a handful");
         let options = Options { lock, ..Seed::new(seed, profile).options(members, pace, minutes) };
-        let verdict = run::run_in(profile, options, false);
+        let verdict = play(profile, options, false);
         assert_eq!(verdict.broken, None, "{line}");
         played += 1;
     }

@@ -236,7 +236,12 @@ impl ClusterView<'_> {
         let awaits = is_anyone_absent && !self.fails_over();
         let absent = if awaits { timers.permanent + timers.gather } else { Span(0) };
         let restore = step.times(STEPS_TO_RESTORE);
+        let lost = self.voters_that_are(&[Health::DataLost]);
         let wait = match self.next() {
+            // A new member that is lost is awaited, or a further restore follows.
+            (NextStep::Found | NextStep::FinishRestore, _) if !lost.is_empty() => {
+                return Err(format!("the new data of {} is lost", lost.join(", ")));
+            }
             (NextStep::Found, _) if !is_anyone_absent => return Ok(timers.confirm + restore),
             (NextStep::Start(_), _) if self.can_start_a_quorum(&nodes) => {
                 return Ok(step.times(STEPS_TO_START));
