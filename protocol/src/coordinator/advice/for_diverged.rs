@@ -74,14 +74,14 @@ impl ClusterView<'_> {
         let is_repairing =
             self.quorum_is_proven() && all.iter().any(|(seat, _)| self.is_being_replaced(seat.id));
         // The operator has chosen the cluster that has quorum, or soon can. A restore must not seem the only choice.
-        let choices = if is_repairing || all.iter().all(|(seat, _)| self.replace_waits(seat)) {
+        // Nor must waiting, because the change that is under way may itself wait for the diverged members.
+        let waits = is_repairing || all.iter().all(|(seat, _)| self.replace_waits(seat));
+        let choices = if waits && !(self.ctrl.op.is_some() && self.is_overdue()) {
             replace
-        } else if replace.is_empty() {
-            keep.chain([self.unless_refused(self.go_back(ungated), None)])
-                .chain(keep_older)
-                .collect()
         } else {
-            replace.into_iter().chain(keep).chain(keep_older).collect()
+            let back = waits || replace.is_empty();
+            let back = back.then(|| self.unless_refused(self.go_back(ungated), None));
+            replace.into_iter().chain(keep).chain(back).chain(keep_older).collect()
         };
         all.iter().filter_map(|(seat, it)| mount(seat, it)).chain(choices).collect()
     }
@@ -175,11 +175,13 @@ impl ClusterView<'_> {
         self.ctrl.opened && self.quorum_is_proven() && (self.vote(seat.id).is_none() || is_busy)
     }
 
-    /// The change that must end first. One that has just reached the stage at which it yields is about to leave it.
+    /// Another seat's change that must end first. One that has just reached the stage at which it yields is about to
+    /// leave it.
     pub(super) fn change_before(&self, seat: &Seat) -> Option<&Operation> {
         let unchanged = self.core.known.since.version;
         let stands = unchanged.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin);
-        self.ctrl.op.as_ref().filter(|op| !(stands && self.yields_to(op, seat.id)))
+        let other = self.ctrl.op.as_ref().filter(|op| op.seat_id != seat.id);
+        other.filter(|op| !(stands && self.yields_to(op, seat.id)))
     }
 
     fn replace_diverged(&self, seat: &Seat) -> Option<OperatorAction> {
@@ -198,7 +200,9 @@ impl ClusterView<'_> {
         } else if self.diverged_seats().count() > 1 {
             text += "; members are replaced one at a time";
         }
-        if let Some(op) = self.ctrl.op.as_ref().filter(|_| before.is_none()) {
+        if let Some(op) =
+            self.ctrl.op.as_ref().filter(|op| before.is_none() && op.seat_id != seat.id)
+        {
             let waiting = self.name(op.seat_id);
             text += &format!(
                 ". The replacement of {waiting} gives way to it, and must be requested again"

@@ -341,7 +341,7 @@ impl ClusterView<'_> {
     pub(super) fn replace_action(&self, seat: &Seat, text: String) -> Option<OperatorAction> {
         let argv = ["requorum", "replace", &seat.name];
         let is_accepted = self.is_at_rest()
-            && self.change_before(seat).is_none_or(|op| op.seat_id == seat.id)
+            && self.change_before(seat).is_none()
             && self.decide_replace(seat.id, String::new()).is_ok();
         is_accepted.then(|| OperatorAction::new(ReasonCode::ReplaceNeeded, text, &argv))
     }

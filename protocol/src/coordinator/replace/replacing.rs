@@ -420,7 +420,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the present stage has lasted longer than a few rounds of votes take.
-    pub(super) fn is_overdue(&self) -> bool {
+    pub(crate) fn is_overdue(&self) -> bool {
         let since = self.core.known.since.version;
         since.is_some_and(|(_, at)| self.now.since(at) >= self.timers().lin.times(2))
     }
