@@ -55,15 +55,14 @@ impl CallError {
     }
 }
 
-/// The text of an error. If etcd refuses the user, its own message says all, and gRPC's details are omitted.
+/// The text of an error: etcd's own message, or why the connection failed. A status would print both as Rust values.
 pub(crate) fn cause(error: &(dyn Error + 'static)) -> String {
-    let denied = status_in(error).filter(|status| is_denied(status));
-    denied.map_or_else(|| describe(error), |status| status.message().into())
-}
-
-/// An error with its causes. A status would print the failure of its connection as a Rust value.
-fn describe(error: &(dyn Error + 'static)) -> String {
-    chain(status_in(error).and_then(Error::source).unwrap_or(error))
+    let Some(status) = status_in(error) else { return chain(error) };
+    match status.source() {
+        Some(source) => chain(source),
+        None if status.message().is_empty() => status.code().to_string(),
+        None => status.message().into(),
+    }
 }
 
 /// Whether etcd received the request and denied the user.
@@ -127,6 +126,14 @@ pub(crate) fn late(limit: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_answer_of_etcd_is_given_in_its_own_words() {
+        let text = "etcdserver: unhealthy cluster";
+        for status in [Status::unavailable(text), Status::permission_denied(text)] {
+            assert_eq!(cause(&etcd_client::Error::GRpcStatus(status)), text);
+        }
+    }
 
     #[tokio::test]
     async fn a_broken_connection_is_described_in_words() {
