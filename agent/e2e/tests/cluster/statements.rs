@@ -4,7 +4,7 @@ use crate::{
     cluster::cluster,
     doctor::protection::{ADDRESSES, all_report, shows, write},
 };
-use sim_drill::{host::Wipe, status::says};
+use sim_drill::{cluster::Cluster, host::Wipe, peer_link::PeerLink, status::says};
 use sim_stores::relay::Relay;
 use std::{
     fs,
@@ -93,4 +93,26 @@ async fn a_restore_keeps_its_time_and_says_after_when_writes_may_be_missing() {
         says(&text, &format!("snapshot revision {saved}, saved")) && !says(&text, "was not read"),
         "{text}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_announced_only_once_it_serves_clients() {
+    let _alone = ADDRESSES.lock().await;
+    let mut cluster = cluster().await;
+    let link = PeerLink::between(&mut cluster).await.expect("it is laid");
+    write(&cluster).await;
+    shows(&cluster, &["status"], &["snapshot revision 2, saved"]).await;
+    link.set_up(false);
+    cluster.hosts.iter().for_each(|host| host.wipe(Wipe::Data).expect("wiped"));
+    let is_open = async |it: &Cluster| {
+        let status = it.statuses().await?.swap_remove(0);
+        (status.inc() == 2 && status.phase() == "open").then_some(())
+    };
+    cluster.until("the prepared members are opened", is_open).await.expect("they are");
+    shows(&cluster, &["history", "--all"], &["a repair needs an operator"]).await;
+    let history = cluster.hosts[0].run(&["history"]).await.expect("it runs").stdout;
+    let history = String::from_utf8_lossy(&history);
+    assert!(!says(&history, "was restored from"), "{history}");
+    link.set_up(true);
+    shows(&cluster, &["history"], &["was restored from revision 2"]).await;
 }

@@ -2,7 +2,7 @@
 
 use crate::report::units::duration;
 use protocol::{
-    observation::Process,
+    observation::{EtcdStatus, Process},
     time::{Moment, Span},
 };
 
@@ -36,8 +36,11 @@ impl CrashCounter {
         (self.is_up, self.is_stopping, self.started) = (true, false, now);
     }
 
-    pub(super) const fn has_served(&mut self) {
-        self.in_a_row = 0;
+    /// Ends a series of crashes if etcd works. A learner answers no linearizable read.
+    pub(super) const fn answered(&mut self, status: &EtcdStatus) {
+        if status.linearizable || (status.learner && status.applied > 0) {
+            self.in_a_row = 0;
+        }
     }
 
     /// Whether etcd has crashed at each of its last starts.
@@ -86,6 +89,7 @@ impl CrashCounter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use protocol::{cluster::MemberId, example};
 
     /// The events for ten runs of etcd that are `apart` seconds apart.
     fn events(apart: u64, end: Process, is_ordered: bool) -> Vec<String> {
@@ -114,6 +118,25 @@ mod tests {
         assert!(counter.is_looping());
         counter.observed(Moment(1_260_000), Process::Running { quarantined: false }, None);
         assert!(!counter.is_looping());
+    }
+
+    #[test]
+    fn a_series_of_crashes_ends_once_etcd_has_quorum_or_receives_entries_as_a_learner() {
+        for (linearizable, learner, applied, works) in [
+            (true, false, 9, true),
+            (false, true, 9, true),
+            (false, true, 0, false),
+            (false, false, 9, false),
+        ] {
+            let mut counter = CrashCounter { in_a_row: CRASHES, ..CrashCounter::default() };
+            counter.answered(&EtcdStatus {
+                linearizable,
+                learner,
+                applied,
+                ..example::status(MemberId(1), 1)
+            });
+            assert_eq!(counter.is_looping(), !works);
+        }
     }
 
     #[test]

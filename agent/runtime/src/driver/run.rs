@@ -300,9 +300,8 @@ impl Agent {
             self.crashes.started(self.now());
         }
         let Outcome::Observed(seen, _) = &answer.outcome else { return };
-        // A learner answers no linearizable read.
-        if seen.etcd.status().is_some_and(|it| it.linearizable || (it.learner && it.applied > 0)) {
-            self.crashes.has_served();
+        if let Some(status) = seen.etcd.status() {
+            self.crashes.answered(status);
         }
         if let Some(text) =
             self.crashes.observed(answer.asked, seen.process, seen.etcd_error.as_deref())

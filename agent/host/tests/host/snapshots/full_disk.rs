@@ -11,7 +11,7 @@ use super::{
     snapshot,
 };
 use agent_host::{
-    disk::{Disk, swap::Swap},
+    disk::{Disk, swap::Swap, trial::try_write},
     systemd::permit::PermitFiles,
 };
 use agent_ports::{
@@ -102,6 +102,18 @@ impl Writes {
             (".requorum/scratch", salvaged.err().map(|why| text(&why))),
         ]
     }
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn a_disk_with_free_space_and_few_inodes_fails_the_trial() {
+    if !has_own_mounts() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a mount point");
+    let _mounted = Mount::new(&["-t", "tmpfs", "-o", "nr_inodes=16", "none"], dir.path());
+    let why = try_write(dir.path()).await.expect_err("a restore needs more files");
+    assert!(why.contains("df -i"), "{why}");
 }
 
 #[tokio::test]
