@@ -3,8 +3,8 @@
 use super::{action::OperatorAction, reported::AgentReports};
 use crate::{
     checks::{CheckSummary, FailedCheck, Fault},
-    cluster::{Seat, quorum},
-    coordinator::{cluster_view::ClusterView, state::Coordinator},
+    cluster::{Member, Seat, quorum},
+    coordinator::{cluster_view::ClusterView, outlook::MemberState, state::Coordinator},
     reason::{Reason, ReasonCode},
     time::Moment,
 };
@@ -19,7 +19,9 @@ impl Coordinator {
         let view = self.last_view(now).ok()?;
         let (checks, voters) = (view.checks()?, view.ctrl.members.len());
         let failures = checks.failures(&view).into_iter();
-        let spare = view.healthy_voters().saturating_sub(quorum(voters));
+        // A member in quarantine votes healthy too, but must still be restarted.
+        let serves = |it: &&Member| view.current_state(it.seat_id) == MemberState::Healthy;
+        let spare = view.ctrl.members.iter().filter(serves).count().saturating_sub(quorum(voters));
         let due = checks.due(&view);
         Some(CheckSummary {
             tested: checks.own.tested.clone(),

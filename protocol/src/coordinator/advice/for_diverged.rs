@@ -50,19 +50,18 @@ impl ClusterView<'_> {
             .enumerate()
             .filter(|(at, (_, it))| !all[..*at].iter().any(|(_, seen)| is_alike(seen, it)));
         let with_data = distinct.map(|(_, it)| it).filter(|(_, it)| !it.is_missing());
+        let is_repairing =
+            self.quorum_is_proven() && all.iter().any(|(seat, _)| self.is_being_replaced(seat.id));
+        let waits = is_repairing || all.iter().all(|(seat, _)| self.replace_waits(seat));
         // An empty cluster, and the copy beside a missing directory, lack writes that a snapshot or a peer may have.
-        // So do unused data from before the last restore, and data with a lower revision than the recorded cluster's.
-        let began = self
-            .ctrl
-            .source
-            .as_ref()
-            .filter(|_| self.ctrl.opened)
-            .map_or(0, |it| it.revision + it.bump);
-        let (older, newest): (Vec<_>, Vec<_>) = with_data.partition(|(seat, it)| {
-            let is_outdated = it.data.revision < began && !self.serves_diverged(seat, it);
-            let is_behind = self.recorded_revision().is_some_and(|at| it.data.revision < at);
-            it.data.missing.is_some() || it.data.revision <= 1 || is_outdated || is_behind
-        });
+        // So does any data beside a recorded cluster that takes writes.
+        let (older, newest): (Vec<_>, Vec<_>) =
+            with_data.partition(|(_, Diverged { data, .. })| {
+                waits
+                    || data.missing.is_some()
+                    || data.revision <= 1
+                    || self.is_behind(data.revision)
+            });
         let keep = |or, seat: &Seat, it| {
             self.unless_refused(keep(or, seat, it, ungated), Some(node_source(&seat.name)))
         };
@@ -71,11 +70,8 @@ impl ClusterView<'_> {
         let keep = self.stop_forced().into_iter().chain(keep);
         let replace =
             Vec::from_iter(all.iter().filter_map(|(seat, _)| self.replace_diverged(seat)));
-        let is_repairing =
-            self.quorum_is_proven() && all.iter().any(|(seat, _)| self.is_being_replaced(seat.id));
         // The operator has chosen the cluster that has quorum, or soon can. A restore must not seem the only choice.
         // Nor must waiting, because the change that is under way may itself wait for the diverged members.
-        let waits = is_repairing || all.iter().all(|(seat, _)| self.replace_waits(seat));
         let choices = if waits && !(self.ctrl.op.is_some() && self.is_overdue()) {
             replace
         } else {
@@ -219,6 +215,13 @@ impl ClusterView<'_> {
         let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
         let condition = format!("the writes that only {name} has may be set aside");
         Some(action.only_if(PreconditionKind::AcceptsLoss, Some(name), condition))
+    }
+
+    /// Whether the recorded cluster is known to have as much as data with this revision. The bump of its restore is no write.
+    fn is_behind(&self, revision: u64) -> bool {
+        let (source, bump) = self.ctrl.source.as_ref().map_or((0, 0), |it| (it.revision, it.bump));
+        revision <= source
+            || self.recorded_revision().is_some_and(|at| at > revision.max(source + bump))
     }
 
     /// The highest revision that the recorded cluster is known to have reached.

@@ -62,7 +62,8 @@ impl ClusterView<'_> {
         Some(doctor.on(name))
     }
 
-    /// Replaces the commands that give up data or a machine while a vote that may be about to arrive could show a better way.
+    /// Replaces the commands that give up data or a machine while a vote that may be about to arrive could show a better way,
+    /// and those that this agent would refuse because it has no view.
     pub(super) fn withhold_choices(&self, actions: &mut Vec<OperatorAction>) {
         let is_awaited = |seat: &&Seat| {
             self.vote(seat.id).is_none()
@@ -71,7 +72,8 @@ impl ClusterView<'_> {
                 && self.silence_of(seat.id).is_none()
         };
         let names = Vec::from_iter(self.ctrl.seats.iter().filter(is_awaited).map(|it| &*it.name));
-        let text = if self.core.why_silent(self.now).is_some() {
+        let is_hindered = self.core.why_silent(self.now).is_some();
+        let text = if is_hindered {
             "this node's agent takes no commands now, so further choices are shown only on other nodes".into()
         } else if names.is_empty() {
             return;
@@ -81,14 +83,21 @@ impl ClusterView<'_> {
                 names.join(", ")
             )
         };
-        let Some(at) = actions.iter().position(OperatorAction::gives_something_up) else { return };
+        let is_withheld =
+            |it: &OperatorAction| it.gives_something_up() || (is_hindered && it.is_for_any_agent());
+        let Some(at) = actions.iter().position(is_withheld) else { return };
         let look = OperatorAction::new(actions[at].code, text, &["requorum", "status"]);
         actions.insert(at, look);
-        actions.retain(|it| !it.gives_something_up());
+        actions.retain(|it| !is_withheld(it));
     }
 }
 
 impl OperatorAction {
+    fn is_for_any_agent(&self) -> bool {
+        let looks = self.only_diagnoses() || self.argv[1..] == ["status"];
+        self.node.is_none() && self.argv[0] == "requorum" && !looks
+    }
+
     /// An approval is not among these: its question rests on fences, which no vote can change.
     fn gives_something_up(&self) -> bool {
         let is_final = |kind| !matches!(kind, PreconditionKind::CauseFixed);
