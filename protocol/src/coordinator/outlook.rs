@@ -192,13 +192,15 @@ impl ClusterView<'_> {
         Some(since.max(self.served()))
     }
 
-    /// The names of the voters with such a vote, apart from machines that were attested to be gone.
+    /// Whether a seat has such a vote, and not from a machine that was attested to be gone.
+    fn votes_one_of(&self, seat_id: SeatId, healths: &[Health]) -> bool {
+        self.health_of(seat_id).is_some_and(|it| healths.contains(&it))
+            && !self.is_attested_away(seat_id)
+    }
+
+    /// The names of the voters with such a vote.
     pub(crate) fn voters_that_are(&self, healths: &[Health]) -> Vec<String> {
-        let is_so = |id: &SeatId| self.health_of(*id).is_some_and(|it| healths.contains(&it));
-        self.voters()
-            .filter(|id| is_so(id) && !self.is_attested_away(*id))
-            .map(|seat_id| self.name(seat_id))
-            .collect()
+        self.voters().filter(|id| self.votes_one_of(*id, healths)).map(|id| self.name(id)).collect()
     }
 
     /// Whether the members that report intact data form a quorum, and no half of them goes on alone. A learner whose
@@ -206,9 +208,7 @@ impl ClusterView<'_> {
     pub(crate) fn is_restart_enough(&self) -> bool {
         let intact = [Health::NoQuorum, Health::Stopped, Health::StoppedByOperator];
         let is_intact = |it: &&Member| {
-            self.ctrl.seat(it.seat_id).is_some()
-                && self.health_of(it.seat_id).is_some_and(|health| intact.contains(&health))
-                && !self.is_attested_away(it.seat_id)
+            self.ctrl.seat(it.seat_id).is_some() && self.votes_one_of(it.seat_id, &intact)
         };
         let is_quorum = |of: &[Member]| of.iter().filter(is_intact).count() >= quorum(of.len());
         let is_promoting = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Promoting);
@@ -428,17 +428,18 @@ impl ClusterView<'_> {
 
     fn next_at_rest(&self) -> Next {
         let has_failed_before = |id| self.vote(id).is_some_and(|vote| vote.etcd_error.is_some());
-        let can_start = |id: &SeatId| {
-            self.health_of(*id) == Some(Health::Stopped) && !self.is_attested_away(*id)
-        };
-        let stopped = Vec::from_iter(self.voters().filter(can_start).map(|id| self.name(id)));
+        let stopped = self.voters_that_are(&[Health::Stopped]);
         let keeps_failing = self.voters().any(has_failed_before);
         if self.ctrl.request.is_some() && self.ctrl.phase == Phase::Idle {
             return (NextStep::BeginRequested, None);
         }
         if self.quorum_is_proven() {
             let start = (!stopped.is_empty()).then_some((NextStep::Start(stopped), None));
-            return self.next_replacement().or(start).unwrap_or((NextStep::Nothing, None));
+            // The operation ends with the promotion, which the new voter's vote shows only later.
+            let promoted = self.voters().find(|id| self.member_state(*id) == MemberState::Learning);
+            let rest = promoted.map(|id| NextStep::ContinueReplacement(self.name(id)));
+            let rest = (rest.unwrap_or(NextStep::Nothing), None);
+            return self.next_replacement().or(start).unwrap_or(rest);
         }
         let Some(due) = self.attempt_due() else {
             let step =

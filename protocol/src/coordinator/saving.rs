@@ -209,10 +209,7 @@ impl ClusterView<'_> {
     /// Reports that the latest snapshot is doubtful, so no restore would choose it automatically. Every agent learns
     /// that from the saver's vote.
     pub(crate) fn report_doubtful_snapshot(&self) -> Option<Step> {
-        let (key, doubt) = self.latest_doubt().filter(|_| self.is_at_rest())?;
-        // A snapshot of a stopped member's possibly uncommitted entries needs no operator.
-        let doubt = Some(doubt).filter(|doubt| *doubt != Doubt::Uncommitted)?;
-        let doubt = Some(doubt).filter(|_| !adoption::includes_key(&self.ctrl.adopted, &key))?;
+        let (key, doubt) = self.open_doubt().filter(|_| self.is_at_rest())?;
         let text = alloc::format!(
             "the latest snapshot is doubtful ({}), so no restore chooses it automatically: if its data is \
              correct, run `requorum snapshot adopt {key} --force {} --because TEXT`",
@@ -220,6 +217,14 @@ impl ClusterView<'_> {
             doubt.name()
         );
         Step::wait(ReasonCode::DoubtfulSnapshot, text)
+    }
+
+    /// [`Self::latest_doubt`], if a restore would ask an operator about it. A snapshot of a stopped member's possibly
+    /// uncommitted entries needs none.
+    pub(crate) fn open_doubt(&self) -> Option<(String, Doubt)> {
+        self.latest_doubt().filter(|(key, doubt)| {
+            *doubt != Doubt::Uncommitted && !adoption::includes_key(&self.ctrl.adopted, key)
+        })
     }
 
     /// The manifest key and the doubt of the latest snapshot, if it is doubtful. Both are from the vote of the member

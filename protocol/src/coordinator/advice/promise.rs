@@ -287,7 +287,7 @@ impl ClusterView<'_> {
 
     fn why_no_restore(&self, nodes: &[Seat]) -> Option<String> {
         let gap = self.restore_gaps().into_iter().find(|gap| gap.code != ReasonCode::Requested);
-        let doubt = || self.latest_doubt().map(|_| "the latest snapshot is doubtful".into());
+        let doubt = || self.open_doubt().map(|_| "the latest snapshot is doubtful".into());
         let none = || self.has_no_source().then(|| "no usable snapshot is known".into());
         let unread = || self.unread_snapshot(nodes);
         gap.map(|gap| gap.text.into()).or_else(doubt).or_else(none).or_else(unread)

@@ -47,7 +47,7 @@ impl ClusterView<'_> {
             ClusterState::Healthy | ClusterState::Degraded => {
                 let mut gaps = self.restore_gaps();
                 gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
-                gaps.extend(DISABLING.iter().filter_map(|code| reports.any(*code)).cloned());
+                gaps.extend(DISABLING.iter().filter_map(|code| reports.any_with_node(*code)));
                 gaps.extend(self.unready_node());
                 gaps.extend(self.doubtful_link().map(|why| Reason::new(ReasonCode::Degraded, why)));
                 if gaps.is_empty() { Vec::from_iter(self.unchecked_nodes()) } else { gaps }

@@ -10,7 +10,7 @@ use crate::{
     observation::LogState,
     reason::{EndedBy, Reason, ReasonCode, Remedy},
 };
-use alloc::{collections::BTreeMap, string::String, vec::Vec};
+use alloc::{collections::BTreeMap, format, string::String, vec::Vec};
 
 /// The reports of the running agents, including this one. Members are identified by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,6 +31,12 @@ impl AgentReports {
     /// A reason with this code from any agent.
     pub(super) fn any(&self, code: ReasonCode) -> Option<&Reason> {
         self.reasons.iter().map(|(_, reason)| reason).find(|reason| reason.code == code)
+    }
+
+    /// The same, for a text that is read on other nodes too.
+    pub(super) fn any_with_node(&self, code: ReasonCode) -> Option<Reason> {
+        let (node, reason) = self.reasons.iter().find(|(_, it)| it.code == code)?;
+        Some(Reason::new(code, format!("{node}: {}", reason.text)))
     }
 
     pub(super) fn of(&self, member: &str, code: ReasonCode) -> Option<&Reason> {

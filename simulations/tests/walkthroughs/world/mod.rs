@@ -8,6 +8,7 @@
 mod advice;
 mod alarms;
 mod backups;
+mod checks;
 mod gates;
 mod machines;
 mod manual;
@@ -23,6 +24,7 @@ mod watch;
 
 use machines::Faults;
 use protocol::{
+    checks::{Check, CheckReport},
     cluster::{ClusterId, SeatId},
     coordinator::{Coordinator, Policy},
     limits::Timers,
@@ -45,6 +47,7 @@ enum QueuedEvent {
     Wake,
     Perform { lane: Lane, asked: Moment, effect: Box<Effect>, why: Option<Explanation> },
     Answer { lane: Lane, asked: Moment, outcome: Box<Outcome> },
+    CheckEnds(Box<Check>),
 }
 
 /// An agent process.
@@ -63,6 +66,8 @@ struct Agent {
     saw_quorum: bool,
     /// The lanes whose effects it no longer needs.
     cancelled: Vec<Lane>,
+    /// The checks that are running.
+    checks: Vec<Check>,
 }
 
 /// The simulated cluster.
@@ -88,6 +93,8 @@ pub(crate) struct World {
     regions: BTreeMap<String, String>,
     /// When each seat last voted.
     voted_at: BTreeMap<SeatId, u64>,
+    /// The report in each seat's vote; `None` if the agents make no checks.
+    check_reports: Option<BTreeMap<SeatId, CheckReport>>,
     policy: Policy,
     s3_cut: bool,
     table_cut: bool,
@@ -145,6 +152,7 @@ impl World {
             unlisted: BTreeSet::new(),
             regions: BTreeMap::new(),
             voted_at: BTreeMap::new(),
+            check_reports: None,
             policy,
             s3_cut: false,
             table_cut: false,
@@ -192,7 +200,8 @@ impl World {
         self.agents.push(Agent {
             process,
             machine,
-            core: Coordinator::new(self.policy_of(machine), me)
+            core: self
+                .checking(Coordinator::new(self.policy_of(machine), me))
                 .with_early_replacement(self.replaces_early)
                 .with_survivor_first(self.survivor_first)
                 .allowing_not_atomic(self.faults[machine].allows_not_atomic),
@@ -204,6 +213,7 @@ impl World {
             cut: false,
             saw_quorum: false,
             cancelled: Vec::new(),
+            checks: Vec::new(),
         });
         self.push(0, process, QueuedEvent::Wake);
     }
@@ -235,6 +245,7 @@ impl World {
         match what {
             QueuedEvent::Wake if self.now < self.agents[index].wake_at => {}
             QueuedEvent::Wake => self.handle(index, Event::Tick),
+            QueuedEvent::CheckEnds(check) => self.end_check(index, check),
             QueuedEvent::Perform { lane, asked, effect, why } => {
                 let after = self.delay(&effect);
                 let mut outcome = self.perform(index, *effect, why.as_ref());
@@ -273,6 +284,7 @@ impl World {
             self.print_reply(told);
         }
         self.push(wait, process, QueuedEvent::Wake);
+        self.begin_checks(index);
         for RequestedEffect { effect, why, .. } in turn.effects {
             self.check_fence_marker(index, &effect);
             let lane = effect.lane();

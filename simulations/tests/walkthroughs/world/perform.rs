@@ -89,7 +89,12 @@ impl World {
                 Outcome::votes(Vec::new())
             }
             Effect::ReadVotes => self.exchange(&uid, None),
-            Effect::ExchangeVotes(vote, _) => self.exchange(&uid, Some(&vote)),
+            Effect::ExchangeVotes(vote, report) => {
+                if let Some((reports, report)) = self.check_reports.as_mut().zip(report) {
+                    reports.insert(vote.seat_id, *report);
+                }
+                self.exchange(&uid, Some(&vote))
+            }
             Effect::Observe { check_at } => {
                 let seen = self.observe(machine, check_at);
                 let history = self.read_history(machine, &seen.etcd);
@@ -240,7 +245,7 @@ impl World {
             unreadable,
             failed,
             ages: self.voted_at.iter().map(age).collect(),
-            checks: None,
+            checks: self.check_reports.clone().map(|it| (it, self.now / 1000)),
         }
     }
 

@@ -9,6 +9,7 @@ use protocol::{
     time::Span,
 };
 use simulations::world::seats;
+use std::collections::BTreeMap;
 
 /// Runs a walkthrough and returns its text with the output of this run.
 pub(crate) fn replay(text: &str) -> String {
@@ -59,6 +60,7 @@ impl World {
             ("failure-period", "unset") => self.policy.confirms_early = true,
             ("member-failure-period", "unset") => self.replaces_early = true,
             ("provenance", "read") => self.reads_provenance = true,
+            ("checks", "on") => self.check_reports = Some(BTreeMap::new()),
             ("pace", "fast") => self.policy.slows = false,
             ("exports", "no") => self.policy.exports = false,
             ("proven", "no") => self.policy.proven = false,

@@ -102,6 +102,7 @@ impl World {
             ("run", [span]) => drop(self.run(seconds(span), |_| false)),
             ("advice", words) => self.show_advice(words),
             ("gaps", words) => self.show_gaps(words),
+            ("promise", [name]) => self.show_promise(name),
             ("outlook", []) => self.show_outlook(),
             ("preview", [kind]) => self.show_preview(kind),
             ("records", []) => self.show_records(),

@@ -1,0 +1,62 @@
+//! Answers the agents' checks after `policy checks=on`, and prints what they then promise. Only a full disk and a cut link
+//! fail a check.
+
+use super::{QueuedEvent, World};
+use protocol::{
+    checks::{Check, CheckInput, CheckKind, CheckResult, Fault, NodeKeys, PeerTrust},
+    coordinator::{AgentReports, Coordinator},
+    time::Span,
+    turn::Event,
+};
+
+/// How long a check takes, in milliseconds.
+const CHECK_TIME: u64 = 50;
+
+impl World {
+    pub(super) fn checking(&self, core: Coordinator) -> Coordinator {
+        match self.check_reports {
+            Some(_) => core.with_checks(Span(0), NodeKeys::default()).with_readiness(),
+            None => core,
+        }
+    }
+
+    pub(super) fn begin_checks(&mut self, index: usize) {
+        let agent = &mut self.agents[index];
+        let wanted = Vec::from_iter(agent.core.running_checks().cloned());
+        let (process, running) =
+            (agent.process, std::mem::replace(&mut agent.checks, wanted.clone()));
+        for check in wanted.into_iter().filter(|it| !running.contains(it)) {
+            self.push(CHECK_TIME, process, QueuedEvent::CheckEnds(check.into()));
+        }
+    }
+
+    pub(super) fn end_check(&mut self, index: usize, check: Box<Check>) {
+        let machine = self.agents[index].machine;
+        let is_cut = |url: &str| {
+            let at = self.machines.iter().position(|it| it.peer_url == url);
+            at.is_none_or(|at| (at < self.behind_link) != (machine < self.behind_link))
+        };
+        let result = match check.kind() {
+            CheckKind::Node if self.machines[machine].disk_full => {
+                CheckResult::Failed(Fault::Unready, None, "the disk is full".into())
+            }
+            CheckKind::Node => CheckResult::Ready(PeerTrust::default()),
+            CheckKind::Links => {
+                let cut = check.peers().iter().filter(|(_, url)| is_cut(url));
+                CheckResult::Unreached(cut.map(|(id, _)| *id).collect())
+            }
+            _ => CheckResult::Passed,
+        };
+        self.handle(index, Event::Checks(CheckInput::Ended(check, result)));
+    }
+
+    /// Handles `promise NAME`: what this node promises, and how many voters it says may fail.
+    pub(super) fn show_promise(&mut self, name: &str) {
+        let machine = self.machine(name);
+        let core = &self.agents.iter().find(|it| it.machine == machine).expect("it runs").core;
+        let now = self.machines[machine].moment(self.now);
+        let promise = core.promise(now, &AgentReports::default()).expect("checks are on");
+        let spare = core.check_summary(now).and_then(|it| it.spare);
+        self.print(name, &format!("{promise:?}, spare voters: {spare:?}"));
+    }
+}
