@@ -397,6 +397,11 @@ impl<'a> ClusterView<'a> {
             && checks.report_of(self, seat_id).is_some_and(|it| it.is_ready)
     }
 
+    /// Why this seat's node is known not to be ready.
+    pub(crate) fn failed_node_check(&self, seat_id: SeatId) -> Option<&'a str> {
+        Some(&self.checks()?.report_of(self, seat_id)?.failed_node.as_ref()?.why)
+    }
+
     /// Whether this seat's node is known not to be ready, or to be unable to read the snapshots.
     pub(crate) fn has_failed_its_checks(&self, seat_id: SeatId) -> bool {
         let report = self.checks().and_then(|it| it.report_of(self, seat_id));

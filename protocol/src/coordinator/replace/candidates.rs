@@ -335,8 +335,14 @@ impl ClusterView<'_> {
             return refuse(alloc::format!("{text}: {next} first").into());
         }
         let loses_a_voter = self.is_healthy(seat_id) && !mutant::is(Mutant::ReplacesAtTheEdge);
-        self.check_learner(Some(seat_id))
-            .err()
+        let unready = self.failed_node_check(seat_id).map(|why| {
+            let text = alloc::format!(
+                "{} is healthy, and its node may be unable to run a new member: {why}; correct that first",
+                self.name(seat_id)
+            );
+            Reason::new(ReasonCode::ReplaceWaits, text)
+        });
+        (self.check_learner(Some(seat_id)).err().or(unready))
             .filter(|_| loses_a_voter)
             .or_else(|| self.refuse_before_seal())
     }
