@@ -319,7 +319,9 @@ impl ClusterView<'_> {
                 let is_from_before = vote.learner_applied.is_some();
                 let starts =
                     matches!(vote.health, Health::NeverRan | Health::Stopped | Health::NoQuorum);
-                is_from_before && starts && ctrl.is_member(seat_id)
+                let runs = matches!(vote.health, Health::NoQuorum | Health::Unknown);
+                let is_starting = runs && self.is_just_promoted(seat_id) && self.quorum_is_proven();
+                (is_from_before && starts && ctrl.is_member(seat_id)) || is_starting
             }
         }
     }

@@ -31,6 +31,14 @@ pub(crate) struct Periods {
     pub(crate) read: Span,
     pub(crate) vote: Span,
     pub(crate) discover: Span,
+    pub(crate) early: Option<EarlyExchange>,
+}
+
+/// An exchange of votes that is due before the next regular one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum EarlyExchange {
+    Read,
+    Vote,
 }
 
 impl Coordinator {
@@ -40,7 +48,8 @@ impl Coordinator {
         let view = self.last_view(now).ok();
         let hurries = view.as_ref().is_some_and(ClusterView::hurries);
         let compares = hurries && view.as_ref().is_some_and(|view| view.check_at().is_some());
-        let learns = view.as_ref().is_some_and(ClusterView::hurries_own_learner);
+        let is_awaited = view.as_ref().is_some_and(ClusterView::hurries_own_member);
+        let early = view.as_ref().and_then(ClusterView::early_exchange);
         let hurries = hurries || view.as_ref().is_some_and(ClusterView::hurries_replacement);
         let vote = view.as_ref().map_or(timers.vote, |view| match view.hurries_votes() {
             true => timers.hurried_vote(),
@@ -53,15 +62,16 @@ impl Coordinator {
             None => _ = self.known.pace.calm_since.get_or_insert(now),
         }
         let poll = |hurries: bool| if hurries { timers.hurry } else { timers.poll };
-        let (observe, discover) = (poll(compares || learns), timers.reconcile);
+        let (observe, discover) = (poll(compares || is_awaited), timers.reconcile);
         match self.slow_poll(now) {
             Some(read) => Periods {
                 observe,
                 read,
                 vote: self.slow_vote_period(),
                 discover: timers.slow_reread(),
+                early,
             },
-            None => Periods { observe, read: poll(hurries), vote, discover },
+            None => Periods { observe, read: poll(hurries), vote, discover, early },
         }
     }
 

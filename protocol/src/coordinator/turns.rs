@@ -5,7 +5,7 @@ use super::known::{
     lanes::{BACKOFF_DOUBLINGS, LEARNER_DOUBLINGS, Lanes},
     volatile_state::VolatileState,
 };
-use super::pacing::Periods;
+use super::pacing::{EarlyExchange, Periods};
 use super::restore::terms::Decided;
 use super::{
     cluster_view::{ClusterView, Step},
@@ -424,7 +424,12 @@ impl Coordinator {
     /// votes look like silence.
     fn begin_exchange(&mut self, now: Moment, periods: Periods, turn: &mut Turn) {
         let is_due = self.known.asked.votes.is_none_or(|last| now.since(last) >= periods.vote);
-        let is_wanted = is_due || self.known.exchange.is_vote_late;
+        let is_wanted = is_due
+            || self.known.exchange.is_vote_late
+            || periods.early == Some(EarlyExchange::Vote);
+        if !is_wanted && periods.early == Some(EarlyExchange::Read) {
+            self.begin(now, Effect::ReadVotes, None, turn);
+        }
         if self.known.cluster.uid.is_none() || !is_wanted || !self.lanes.is_free(Lane::Votes, now) {
             return;
         }

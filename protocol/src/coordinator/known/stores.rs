@@ -85,6 +85,8 @@ pub(crate) struct RecordAges {
     pub(crate) milestone: Option<(Milestone, Moment)>,
     /// Since when each seat's last member is on record.
     pub(crate) ran: BTreeMap<SeatId, (MemberId, Moment)>,
+    /// The seat that last got a new voter in a running incarnation, and when.
+    pub(crate) promoted: Option<(SeatId, Moment)>,
     /// Since when each seat's owner is on record.
     pub(crate) owner: BTreeMap<SeatId, (Nonce, Moment)>,
     /// Since when the fences of this attempt block every quorum.

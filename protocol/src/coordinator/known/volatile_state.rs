@@ -358,6 +358,21 @@ impl VolatileState {
         }
     }
 
+    /// Notices the end of a replacement, all of which may fit between two reads.
+    fn track_members(&mut self, now: Moment, ctrl: &ClusterRecord) {
+        let Some(before) = self.table.ctrl() else { return };
+        let new = ctrl.members.iter().find(|it| !before.members.contains(it));
+        let new = new.filter(|_| before.inc == ctrl.inc);
+        // A new member replays the leader's log, which may lack writes of its database after `--force-new-cluster`.
+        if new.is_some() || (before.op.is_some() && ctrl.op.is_none()) {
+            self.saves.peers_asked = None;
+        }
+        if let Some(new) = new {
+            self.since.promoted = Some((new.seat_id, now));
+            self.asked.votes = None; // the seat's last vote may be about its old member
+        }
+    }
+
     fn read(&mut self, now: Moment, asked: Moment, records: Arc<Records>, timers: &Timers) {
         self.table.must_read = false;
         self.instance_history.see(now, &records);
@@ -365,10 +380,7 @@ impl VolatileState {
             self.watch.record(now, ctrl.lease.as_ref(), timers);
             self.track_pace_and_draft(now, ctrl);
             self.since.read(now, ctrl, &records);
-            // A new member replays the leader's log, which may lack writes of its database after `--force-new-cluster`.
-            if ctrl.op.is_none() && self.table.ctrl().is_some_and(|before| before.op.is_some()) {
-                self.saves.peers_asked = None;
-            }
+            self.track_members(now, ctrl);
             for (seat_id, record) in &records.seats {
                 self.machine.stops.read(now, *seat_id, record);
             }
