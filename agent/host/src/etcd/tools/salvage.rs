@@ -234,7 +234,7 @@ fn append_checksum(path: &Path, last: u64) -> io::Result<Digest> {
     // the bucket. bbolt does not read the rest of a meta page.
     file.write_all_at(uuid::Uuid::new_v4().as_bytes(), META as u64)?;
     let mut sha = Sha256::default();
-    io::copy(&mut &file, &mut sha)?;
+    io::copy(&mut io::BufReader::with_capacity(1 << 20, &file), &mut sha)?;
     let trailer = sha.digest().0;
     (&file).write_all(&trailer)?;
     sha.update(&trailer);
