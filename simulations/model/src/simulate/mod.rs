@@ -174,6 +174,7 @@ pub struct Sim {
     sites: sites::Sites,
     syncs: commit_index::Syncs,
     local: survivor_first::LocalSalvages,
+    answers: survivor_first::Answers,
     /// The local salvages that were never uploaded.
     unsent: BTreeSet<Digest>,
     /// The member that `incarnation.json` names, by file system. The released `Volume` has no field for it.
@@ -252,6 +253,7 @@ impl Sim {
             sites: sites::Sites::default(),
             syncs: BTreeMap::new(),
             local: survivor_first::LocalSalvages::default(),
+            answers: BTreeMap::new(),
             unsent: BTreeSet::new(),
             started: BTreeMap::new(),
             hash: DefaultHasher::new(),

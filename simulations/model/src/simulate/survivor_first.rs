@@ -10,7 +10,7 @@ use crate::world::etcd::MemberState;
 use protocol::{
     cluster::Digest,
     manifest::{Manifest, SnapshotTrigger},
-    registry::{AddedFields, ClusterRecord, Phase, Records, RestoreSource},
+    registry::{AddedFields, Approval, ClusterRecord, Phase, Records, RestoreSource},
     turn::Outcome,
 };
 use std::collections::BTreeMap;
@@ -31,13 +31,21 @@ const STRIKES: [Fault; 9] = [
 /// The salvages that a commit has used before their upload was on record.
 pub(super) type LocalSalvages = BTreeMap<Digest, Manifest>;
 
-/// Whether an operator has answered a question that proposed no better source.
-fn is_approved(old: &ClusterRecord, source: &RestoreSource) -> bool {
-    let answered = old.asked.as_ref().filter(|it| old.approved.contains(&it.approval));
-    answered.and_then(|it| it.proposal).is_some_and(|it| it.revision <= source.revision)
+/// The revision that each approved question proposed. The record keeps only the latest question.
+pub(super) type Answers = BTreeMap<Approval, u64>;
+
+fn answer(ctrl: &ClusterRecord) -> Option<(Approval, u64)> {
+    let answered = ctrl.asked.as_ref().filter(|it| ctrl.approved.contains(&it.approval))?;
+    Some((answered.approval, answered.proposal?.revision))
 }
 
 impl Sim {
+    /// Whether an operator has answered a question that proposed no better source.
+    fn is_approved(&self, old: &ClusterRecord, source: &RestoreSource) -> bool {
+        let earlier = old.approved.iter().filter_map(|it| self.answers.get(it).copied());
+        answer(old).map(|(_, it)| it).into_iter().chain(earlier).any(|it| it <= source.revision)
+    }
+
     /// Every other time a fault follows, because random ones seldom come before the upload.
     pub(super) fn keep_local(
         &mut self,
@@ -147,8 +155,9 @@ impl Sim {
         source: &RestoreSource,
     ) -> Option<u64> {
         let inc = self.local_source(old).filter(|_| old.resume != Some(Phase::Idle))?.inc;
-        (Manifest::inc_of(&source.object.as_ref()?.key) == Some(inc) && is_approved(old, source))
-            .then_some(inc)
+        (Manifest::inc_of(&source.object.as_ref()?.key) == Some(inc)
+            && self.is_approved(old, source))
+        .then_some(inc)
     }
 
     /// S33, for a write that was applied to `before` and `added`.
@@ -159,6 +168,7 @@ impl Sim {
         added: &AddedFields,
     ) {
         let Some((old, new)) = before.ctrl.as_ref().zip(after.ctrl.as_ref()) else { return };
+        self.answers.extend(answer(old));
         if old.phase != Phase::Idle && new.phase == Phase::Idle && self.unsent_source(new).is_some()
         {
             self.fail("S33: the predecessor's snapshots may be pruned before the upload".into());
@@ -189,7 +199,7 @@ impl Sim {
             || after_commit.or(before_commit).is_some_and(|it| source.revision < it.revision);
         if is_lost && old.named_source().is_none() {
             self.history.count("sole voter lost");
-            if !is_approved(old, source) {
+            if !self.is_approved(old, source) {
                 self.fail(
                     "S33: the writes of a survivor that went first are given up without approval"
                         .into(),
