@@ -59,7 +59,10 @@ impl Coordinator {
     pub(crate) fn advance_checks(&mut self, now: Moment) {
         let Some(mut checks) = self.checks.take() else { return };
         let listed = checks.listed.take();
-        let told = |checks: &Checks| (checks.own.is_ready, checks.own.failed_node.is_some());
+        // The other nodes check a new authority of this one against their own.
+        let told = |Checks { own, .. }: &Checks| {
+            (own.is_ready, own.failed_node.is_some(), own.signers.clone())
+        };
         let before = told(&checks);
         checks.advance_readiness(self, now);
         match self.last_view(now) {
