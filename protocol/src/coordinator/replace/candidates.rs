@@ -264,6 +264,14 @@ impl ClusterView<'_> {
         ClusterRecord { op: Some(op), intent: Some(others), ..self.ctrl.clone() }
     }
 
+    fn why_unready(&self, seat_id: SeatId) -> Option<Reason> {
+        let (name, why) = (self.name(seat_id), self.failed_node_check(seat_id)?);
+        let text = alloc::format!(
+            "{name} is healthy, and its node may be unable to run a new member: {why}; correct that first"
+        );
+        Some(Reason::new(ReasonCode::ReplaceWaits, text))
+    }
+
     /// Why an operator's `replace` is refused, if it is. `begun`: the request only continues the present replacement.
     pub(super) fn why_no_replacement(&self, seat_id: SeatId, begun: bool) -> Option<Reason> {
         let refuse = |why: Cow<'static, str>| Some(Reason::new(ReasonCode::ReplaceWaits, why));
@@ -335,14 +343,7 @@ impl ClusterView<'_> {
             return refuse(alloc::format!("{text}: {next} first").into());
         }
         let loses_a_voter = self.is_healthy(seat_id) && !mutant::is(Mutant::ReplacesAtTheEdge);
-        let unready = self.failed_node_check(seat_id).map(|why| {
-            let text = alloc::format!(
-                "{} is healthy, and its node may be unable to run a new member: {why}; correct that first",
-                self.name(seat_id)
-            );
-            Reason::new(ReasonCode::ReplaceWaits, text)
-        });
-        (self.check_learner(Some(seat_id)).err().or(unready))
+        (self.check_learner(Some(seat_id)).err().or_else(|| self.why_unready(seat_id)))
             .filter(|_| loses_a_voter)
             .or_else(|| self.refuse_before_seal())
     }
