@@ -76,6 +76,11 @@ impl Coordinator {
                 let passing =
                     matches!(reason.code, ReasonCode::Blind | ReasonCode::StoreUnreachable);
                 let waits = passing && now.since(pending.received_at) < COMMAND_TIMEOUT;
+                let cause = self.why_silent(now).filter(|_| reason.code == ReasonCode::Blind);
+                let text = cause.map(|it| {
+                    alloc::format!("this agent takes no commands now: {it}; use another node")
+                });
+                let reason = text.map_or(reason, |it| Reason::new(ReasonCode::Blind, it));
                 return (!waits).then_some(CommandReply::Refused(reason));
             }
         };

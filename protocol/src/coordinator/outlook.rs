@@ -267,11 +267,13 @@ impl ClusterView<'_> {
             let retry = timers.poll.times(1 << BACKOFF_DOUBLINGS) + limit;
             let may_lack_table =
                 self.core.known.table.back_at.is_some_and(|at| self.now.since(at) < retry);
+            let active = self.core.known.since.active.get(&seat_id);
+            let has_started = active.is_some_and(|at| self.now.since(*at) < timers.lin);
             let is_gone = self.records.is_attested(seat_id, ctrl.inc)
                 && self.diverged_successor(seat_id).is_none();
             return if is_gone || self.is_vacant(seat_id) {
                 MemberState::Dead
-            } else if unchanged >= limit && !may_lack_table {
+            } else if unchanged >= limit && !may_lack_table && !has_started {
                 MemberState::Unreachable
             } else {
                 MemberState::Unknown

@@ -254,6 +254,9 @@ impl Coordinator {
             return None; // it follows a failed preparation, whose error is not its own
         }
         let lane = effect.lane();
+        if lane == Lane::Etcd && self.known.etcd.failed_call != Some(effect.name()) {
+            return None;
+        }
         let other = self.lanes.running(lane).is_some_and(|running| running != effect);
         let failure = self.known.why_failed(effect).filter(|_| lane == Lane::Data || !other)?;
         let text =

@@ -117,7 +117,10 @@ impl ChecksDocument {
                 "no failure: one voter has no redundancy, so its loss stops etcd until a restore"
                     .into()
             }
-            (0, _) => "no further failure: the loss of any healthy member stops etcd".into(),
+            (0, _) => {
+                "no further failure for certain: the loss of any healthy member may stop etcd"
+                    .into()
+            }
             (1, _) => "the loss of 1 member without an outage".into(),
             (spare, _) => format!("the loss of {spare} members without an outage"),
         };

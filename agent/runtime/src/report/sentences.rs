@@ -91,7 +91,7 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             format!("etcd {serves} clients, but {divergence}")
         }
         ClusterState::Unknown if !named(MemberState::NoQuorum).is_empty() => format!(
-            "{} has just lost quorum, and the others have not reported since; try again in a few seconds",
+            "quorum was just lost on {}, and the others have not reported since; try again in a few seconds",
             listed(&named(MemberState::NoQuorum))
         ),
         ClusterState::Unknown => {
@@ -122,6 +122,9 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
         (MemberState::Fenced, _) if has_lost_data => "kept down for the restore; its data is lost",
         (MemberState::Fenced, _) => "its agent keeps etcd down for the restore",
         (MemberState::Learning, Some(Health::NeverRan)) => "a new member that has not started yet",
+        (MemberState::Learning, Some(Health::Stopped | Health::DataLost)) => {
+            "a new member whose etcd is not running"
+        }
         (MemberState::Learning, _) => "a new member that receives its data from the others",
         (MemberState::Restoring, _) => "it is set up from the snapshot",
         (MemberState::Unknown, None) => "no current report was read",

@@ -86,9 +86,7 @@ pub(super) fn peer_certificate(factory: &dyn PortFactory, settings: &Settings) -
             Finding::new("peer tls", CheckOutcome::Ok, says)
         }
         Err(why) => {
-            let says = format!(
-                "the other members may refuse this one, so it is not ready for a restore: {why}"
-            );
+            let says = format!("the other members may refuse this one after its next start: {why}");
             Finding::new("peer tls", CheckOutcome::Warning, says)
                 .next("correct etcd's --peer-cert-file, --peer-key-file or --peer-trusted-ca-file")
         }
@@ -182,8 +180,10 @@ fn free_space(dir: &Path, disks: &DiskFacts) -> Finding {
     if disks.free >= needed {
         return Finding::new("room", CheckOutcome::Ok, says);
     }
-    let cure =
-        format!("du -sh {}/.requorum/old/*, and remove what you no longer need", dir.display());
+    let cure = format!(
+        "enlarge the disk, or remove what you no longer need: du -h -d 3 {}",
+        dir.display()
+    );
     Finding::new("room", CheckOutcome::Failure, says).next(cure)
 }
 

@@ -253,8 +253,16 @@ impl ClusterView<'_> {
         // etcd exits when its member is removed.
         let ran = self.records.seat(vote.seat_id).ran.as_ref().map(|it| it.member_id);
         let is_removed = ran.is_some() && ran == self.ctrl.op.as_ref().and_then(|op| op.removed);
+        // A restored member that has not started yet has only the error of the one before.
+        let is_held = reports
+            .reasons
+            .iter()
+            .any(|(node, it)| node == name && it.detail() == Some(Detail::Held));
+        let is_old = (is_held || vote.health == Health::NeverRan)
+            && self.ctrl.attempt > 0
+            && !self.is_at_rest();
         let is_expected =
-            vote.health == Health::DataLost || (is_removed && self.quorum_is_proven());
+            vote.health == Health::DataLost || is_old || (is_removed && self.quorum_is_proven());
         let error = vote.etcd_error.as_ref().filter(|_| !is_expected);
         let failed = error.map(|why| {
             doctor(ReasonCode::EtcdFailed, format!("{name}: its etcd exited with: {why}"))

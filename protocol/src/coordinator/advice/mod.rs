@@ -26,6 +26,7 @@ use crate::{
     coordinator::state::Coordinator,
     detail::Detail,
     reason::{Reason, ReasonCode},
+    registry::Phase,
     time::{Moment, Span},
 };
 pub use action::{OperatorAction, Precondition, PreconditionKind};
@@ -65,7 +66,10 @@ impl Coordinator {
         // The choices come from the records. Reports lag behind them, and may still ask for one that was made.
         let mut reasons = reports.reasons.clone();
         reasons.retain(|(_, it)| it.detail() != Some(Detail::ChoiceNeeded));
-        if !view.ctrl.opened {
+        reasons.retain(|(node, it)| {
+            it.code != ReasonCode::NoSeat || view.ctrl.seat_named(node).is_none()
+        });
+        if !view.ctrl.opened || view.ctrl.phase == Phase::Open {
             reasons.retain(|(_, it)| it.detail() != Some(Detail::Held)); // the restore has replaced that data
         }
         if view.awaits_setup(reports).is_some() {
@@ -78,7 +82,10 @@ impl Coordinator {
         if actions.iter().all(|it| it.only_diagnoses() && it.code != ReasonCode::Retrying) {
             actions.extend(view.for_broken_promise(reports));
         }
-        actions.sort_by_key(OperatorAction::only_diagnoses);
+        // Without a quorum, the end of a pause begins a restore, which may have to do without a node that is still broken.
+        let is_last =
+            |it: &OperatorAction| it.argv == ["requorum", "resume"] && !view.quorum_is_proven();
+        actions.sort_by_key(|it| (is_last(it), it.only_diagnoses()));
         Advice { protection: view.protection(reports), actions }
     }
 

@@ -217,7 +217,9 @@ impl ClusterView<'_> {
                             + step.times(STEPS_TO_REPLACE)
                             + self.promotion_delay().unwrap_or(Span(0))
                     }
-                    (state, _) => return Err(format!("{} is {}", seat.name, state.name())),
+                    (state, _) => {
+                        return Err(format!("the state of {} is {}", seat.name, state.name()));
+                    }
                 };
         }
         let lost = self.voters_that_are(&[Health::DataLost]).len();

@@ -21,7 +21,7 @@ impl Coordinator {
         Some(CheckReport { silence, ..checks.own.clone() })
     }
 
-    fn why_silent(&self, now: Moment) -> Option<String> {
+    pub(crate) fn why_silent(&self, now: Moment) -> Option<String> {
         let checks = self.checks.as_ref().filter(|it| it.readiness.is_some() && !self.observes)?;
         self.known.blind_since.filter(|since| now.since(*since) >= self.policy.timers.vote)?;
         let why = self.view(now).err()?;
@@ -79,7 +79,7 @@ impl ClusterView<'_> {
             return;
         } else {
             format!(
-                "it is not known yet whether the agents of {} run; further choices are shown once they vote or stay silent",
+                "it is not known yet whether an agent runs on {}; further choices are shown after its votes, or its silence",
                 names.join(", ")
             )
         };
@@ -87,7 +87,9 @@ impl ClusterView<'_> {
             |it: &OperatorAction| it.gives_something_up() || (is_hindered && it.is_for_any_agent());
         let Some(at) = actions.iter().position(is_withheld) else { return };
         let look = OperatorAction::new(actions[at].code, text, &["requorum", "status"]);
-        actions.insert(at, look);
+        let votes = |it: &&Seat| it.id != self.seat_id && self.vote(it.id).is_some();
+        let other = self.ctrl.seats.iter().find(votes).filter(|_| is_hindered);
+        actions.insert(at, OperatorAction { node: other.map(|it| it.name.clone()), ..look });
         actions.retain(|it| !is_withheld(it));
     }
 }

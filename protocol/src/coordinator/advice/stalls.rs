@@ -24,8 +24,15 @@ const PASSES: u64 = 3;
 impl ClusterView<'_> {
     pub(super) fn stall_actions(&self, reports: &AgentReports) -> Vec<OperatorAction> {
         let limit = self.expected_step().times(STALL_FACTOR);
-        let stalled = self.current_operation().filter(|(_, since)| self.now.since(*since) >= limit);
-        let Some((operation, _)) = stalled else { return Vec::new() };
+        let Some((operation, since)) = self.current_operation() else { return Vec::new() };
+        // etcd takes a learner within seconds or not at all, whatever the size of the database.
+        let is_refused = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Removed)
+            && self.now.since(since) >= self.timers().lin;
+        let blocking = self.blocking_voters(None).into_iter().filter(|_| is_refused);
+        let actions = blocking.filter_map(|voter| self.for_blocking_voter(voter));
+        if self.now.since(since) < limit {
+            return actions.collect();
+        }
         let errors = self.about_seats(|id| self.last_error(self.ctrl.seat(id)?, reports));
         let errors = errors.or_else(|| self.cut_link(&self.able_seats(None)));
         let no_error = if matches!(
@@ -43,9 +50,6 @@ impl ClusterView<'_> {
             errors.as_deref().unwrap_or(no_error)
         );
         let explain = OperatorAction::new(ReasonCode::Retrying, text, &["requorum", "explain"]);
-        let awaits_learner = self.ctrl.op.as_ref().is_some_and(|op| op.stage == Stage::Removed);
-        let blocking = self.blocking_voters(None).into_iter().filter(|_| awaits_learner);
-        let actions = blocking.filter_map(|voter| self.for_blocking_voter(voter));
         actions.chain(self.for_blocked_removal()).chain([explain]).collect()
     }
 

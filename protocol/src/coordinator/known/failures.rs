@@ -138,6 +138,9 @@ impl VolatileState {
     /// Records a failure.
     pub(crate) fn failed(&mut self, now: Moment, effect: &Effect, failure: Failure) {
         self.pace.disturb("a request failed");
+        if effect.lane() == Lane::Etcd {
+            self.etcd.failed_call = Some(effect.name());
+        }
         match effect {
             Effect::Draft(effect) => self.preparation.ended_in_failure(effect),
             // An early salvage is optional, so its failure is not reported as a lack of space that other agents wait

@@ -73,6 +73,8 @@ pub(crate) struct EtcdHistory {
     pub(crate) listed: Option<(Moment, Vec<ListedMember>)>,
     /// When a membership change last failed, and why. Kept here because the next member list clears the lane's failure.
     pub(crate) failed_change: Option<(Moment, String)>,
+    /// The name of the last call to etcd that failed.
+    pub(crate) failed_call: Option<&'static str>,
     /// When this agent last disarmed alarms, or tried to.
     pub(crate) disarmed: Option<Moment>,
     /// When this agent last committed an empty entry.

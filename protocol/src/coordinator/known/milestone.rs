@@ -21,7 +21,9 @@ pub(crate) struct Milestone {
 
 impl Milestone {
     pub(crate) fn of(ctrl: &ClusterRecord, records: &Records) -> Self {
-        let steps = records.seats.iter().flat_map(|(_, seat)| {
+        // The records of a finished restore change when an agent claims its seat again.
+        let seats = records.seats.iter().filter(|_| ctrl.phase != Phase::Idle);
+        let steps = seats.flat_map(|(_, seat)| {
             let restore = seat.restore.as_ref().filter(|it| !it.failed);
             [
                 seat.fence.as_ref().map(|it| it.attempt),

@@ -87,6 +87,8 @@ pub(crate) struct RecordAges {
     pub(crate) ran: BTreeMap<SeatId, (MemberId, Moment)>,
     /// The seat that last got a new voter in a running incarnation, and when.
     pub(crate) promoted: Option<(SeatId, Moment)>,
+    /// When an agent was last seen to claim each seat, or to record diverged data there.
+    pub(crate) active: BTreeMap<SeatId, Moment>,
     /// Since when each seat's owner is on record.
     pub(crate) owner: BTreeMap<SeatId, (Nonce, Moment)>,
     /// Since when the fences of this attempt block every quorum.

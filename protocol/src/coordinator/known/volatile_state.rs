@@ -199,6 +199,7 @@ impl VolatileState {
                 self.table.must_read = true;
             }
             (_, Outcome::Records(records, added)) => {
+                self.track_agents(now, &records, &added);
                 self.take_attributes(added);
                 self.read(now, asked, records, timers);
             }
@@ -355,6 +356,20 @@ impl VolatileState {
         }
         if self.table.ctrl().is_some_and(|before| before.draft != ctrl.draft) {
             self.preparation.draft_changed = Some(now);
+        }
+    }
+
+    /// Notices the writes of agents that have just started, whose votes count only some seconds later.
+    fn track_agents(&mut self, now: Moment, records: &Records, added: &AddedFields) {
+        let Some((_, before)) = &self.table.records else { return };
+        for (id, record) in &records.seats {
+            let earlier = before.seat(*id).owner.as_ref().map(|it| &it.nonce);
+            let has_claimed = record.owner.as_ref().is_some_and(|it| Some(&it.nonce) != earlier);
+            let has_diverged = added.diverged(records, *id).is_some()
+                && self.attributes.diverged(before, *id).is_none();
+            if has_claimed || has_diverged {
+                self.since.active.insert(*id, now);
+            }
         }
     }
 

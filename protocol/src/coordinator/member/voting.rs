@@ -94,7 +94,7 @@ impl ClusterView<'_> {
         Step::wait(
             ReasonCode::EtcdRefuses,
             format!(
-                "etcd is running but refuses the agent's requests: {why}; if etcd requires a \
+                "etcd is running, but the agent can't use it: {why}; if etcd requires a \
                  user, give the agent a certificate for the root user (ETCDCTL_CACERT, ETCDCTL_CERT, \
                  ETCDCTL_KEY) or its password (ETCDCTL_USER)"
             ),

@@ -45,7 +45,7 @@ impl ClusterView<'_> {
     }
 
     /// What this agent does between its regular votes while a replacement is hurried. Writes cost more than reads, so only
-    /// a change is written at once, and only the leader looks for one.
+    /// a change is written at once, and only the leader looks for one, for a short time after each progress.
     pub(crate) fn early_exchange(&self) -> Option<EarlyExchange> {
         let votes = &self.core.known.votes;
         let is_due = self.now.since(votes.read_at()?) >= self.timers().hurry;
@@ -56,6 +56,10 @@ impl ClusterView<'_> {
         if own.is_some_and(|(next, last)| awaited(&next) != awaited(last)) {
             return Some(EarlyExchange::Vote);
         }
+        let since = &self.core.known.since;
+        let progress =
+            since.active.values().copied().chain(since.milestone.map(|(_, at)| at)).max();
+        progress.filter(|at| self.now.since(*at) < self.timers().lin)?;
         let lease = self.ctrl.lease.as_ref();
         lease
             .filter(|it| !it.released && it.nonce == self.core.me.nonce)

@@ -507,7 +507,7 @@ impl ClusterView<'_> {
         if !may_recover && !standing.missing.is_empty() && blocking < self.timers().gather {
             return Step::wait(
                 ReasonCode::Gathering,
-                "enough members are fenced; waits briefly for the others",
+                "enough members are fenced; waits for the others",
             );
         }
         let names: Vec<String> =
