@@ -81,11 +81,7 @@ impl World {
         let words: Vec<&str> = order.split_whitespace().collect();
         let Some((verb, rest)) = words.split_first() else { return };
         match (*verb, rest) {
-            ("quietly", _) => {
-                let before = self.lines.len();
-                self.run_command(&rest.join(" "));
-                self.lines.truncate(before);
-            }
+            ("quietly", _) => self.run_quietly(&rest.join(" ")),
             ("policy", _) => rest.iter().for_each(|setting| self.set_policy(setting)),
             ("cluster", names) => self.create_machines(names),
             ("bootstrap", _) => (0..self.machines.len()).for_each(|it| self.start_agent(it)),
@@ -149,6 +145,12 @@ impl World {
         }
         self.raft();
         self.watch();
+    }
+
+    fn run_quietly(&mut self, order: &str) {
+        let before = self.lines.len();
+        self.run_command(order);
+        self.lines.truncate(before);
     }
 
     pub(super) fn machine(&self, name: &str) -> usize {
