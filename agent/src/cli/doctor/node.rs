@@ -180,10 +180,8 @@ fn free_space(dir: &Path, disks: &DiskFacts) -> Finding {
     if disks.free >= needed {
         return Finding::new("room", CheckOutcome::Ok, says);
     }
-    let cure = format!(
-        "enlarge the disk, or remove what you no longer need: du -h -d 3 {}",
-        dir.display()
-    );
+    let cure =
+        format!("du -sh {}/.requorum/old/*, and remove what you no longer need", dir.display());
     Finding::new("room", CheckOutcome::Failure, says).next(cure)
 }
 
