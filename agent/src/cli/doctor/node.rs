@@ -99,8 +99,9 @@ pub(super) async fn disks(factory: &dyn PortFactory, settings: &Settings) -> Vec
         Ok(mut disks) => {
             let (data, state) = (&settings.data_dir, &settings.state_dir);
             disks.free = disks.free.saturating_add(factory.temporary_bytes(settings));
-            let mut findings =
-                vec![data_dir(data, &disks), free_space(data, &disks), state_dir(state, &disks)];
+            let has_old = factory.old_members(settings).list().is_ok_and(|it| !it.is_empty());
+            let room = free_space(data, &disks, has_old);
+            let mut findings = vec![data_dir(data, &disks), room, state_dir(state, &disks)];
             if disks.writable == Some(true) {
                 findings.extend(factory.try_writes(settings).await.map(writes));
             }
@@ -171,7 +172,7 @@ fn data_dir(dir: &Path, disks: &DiskFacts) -> Finding {
 }
 
 /// Checks the free space. A restore keeps the old data and writes the new data beside it.
-fn free_space(dir: &Path, disks: &DiskFacts) -> Finding {
+fn free_space(dir: &Path, disks: &DiskFacts, has_old_members: bool) -> Finding {
     let needed = space::needed_to_restore(disks.database);
     let says = format!(
         "a restore needs free space on etcd's data volume: {}",
@@ -180,8 +181,11 @@ fn free_space(dir: &Path, disks: &DiskFacts) -> Finding {
     if disks.free >= needed {
         return Finding::new("room", CheckOutcome::Ok, says);
     }
-    let cure =
-        format!("du -sh {}/.requorum/old/*, and remove what you no longer need", dir.display());
+    let dir = dir.display();
+    let cure = match has_old_members {
+        true => format!("du -sh {dir}/.requorum/old/*, and remove what you no longer need"),
+        false => format!("enlarge the disk of {dir}, or delete files on it that are not etcd's"),
+    };
     Finding::new("room", CheckOutcome::Failure, says).next(cure)
 }
 
@@ -320,8 +324,12 @@ mod tests {
 
     #[test]
     fn a_restore_needs_free_space_beside_the_data() {
-        let outcome = |free| free_space(Path::new("/data"), &DiskFacts { free, ..GOOD }).outcome;
-        assert_eq!(outcome(GOOD.free), CheckOutcome::Ok);
-        assert_eq!(outcome(GOOD.free - 1), CheckOutcome::Failure);
+        let room = |free, old| free_space(Path::new("/data"), &DiskFacts { free, ..GOOD }, old);
+        assert_eq!(room(GOOD.free, false).outcome, CheckOutcome::Ok);
+        for has_old_members in [false, true] {
+            let full = room(GOOD.free - 1, has_old_members);
+            assert_eq!(full.outcome, CheckOutcome::Failure);
+            assert_eq!(full.next.is_some_and(|it| it.contains("/old/")), has_old_members);
+        }
     }
 }
