@@ -190,6 +190,17 @@ impl ClusterView<'_> {
             self.decide_replace_diverged(seat.id, String::new()).ok()?;
         }
         let name = &seat.name;
+        let wait = |text: String, condition: String| {
+            let look = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "status"]);
+            Some(look.only_if(PreconditionKind::CauseFixed, Some(name), condition))
+        };
+        // The vote that shows a quorum may be this node's last one from before its data diverged.
+        if only_waits && before.is_none() {
+            let text = format!(
+                "the data of {name} has diverged; the choices are shown after its agent's next vote"
+            );
+            return wait(text, format!("the agent of {name} reports"));
+        }
         let mut text = format!("keep the cluster that has quorum, and give {name} a new member");
         if let Some(op) = before {
             text += &format!(". It must wait, because {}", self.why_busy(op));
@@ -205,12 +216,7 @@ impl ClusterView<'_> {
             );
         }
         if only_waits {
-            let condition = match before {
-                Some(_) => "the other change has ended".into(),
-                None => format!("the agent of {name} reports"),
-            };
-            let look = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "status"]);
-            return Some(look.only_if(PreconditionKind::CauseFixed, Some(name), condition));
+            return wait(text, "the other change has ended".into());
         }
         let action = OperatorAction::new(ReasonCode::Foreign, text, &["requorum", "replace", name]);
         let condition = format!("the writes that only {name} has may be set aside");

@@ -69,8 +69,10 @@ impl Coordinator {
         reasons.retain(|(node, it)| {
             it.code != ReasonCode::NoSeat || view.ctrl.seat_named(node).is_none()
         });
-        if !view.ctrl.opened || view.ctrl.phase == Phase::Open {
-            reasons.retain(|(_, it)| it.detail() != Some(Detail::Held)); // the restore has replaced that data
+        // A restore replaces the data that was held, and its agent then ends the hold within a vote or two.
+        let is_opening = view.ctrl.phase == Phase::Open && view.in_phase() < view.timers().lin;
+        if !view.ctrl.opened || is_opening {
+            reasons.retain(|(_, it)| it.detail() != Some(Detail::Held));
         }
         if view.awaits_setup(reports).is_some() {
             reasons.retain(|(_, it)| it.code != ReasonCode::GateMissing); // each choice adds the gate

@@ -56,7 +56,7 @@ impl World {
         self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
     }
 
-    /// Handles `advice` and `advice gate-missing=NAME`.
+    /// Handles `advice`, `advice texts` and `advice gate-missing=NAME`.
     pub(super) fn show_advice(&mut self, words: &[&str]) {
         let names = words.iter().filter_map(|it| it.strip_prefix("gate-missing="));
         let reasons = names.map(|it| (it.into(), Reason::new(ReasonCode::GateMissing, "no gate")));
@@ -66,7 +66,8 @@ impl World {
         let unprotected = format!("not protected: {}", gaps.join(", "));
         self.lines.push(if gaps.is_empty() { "protected".into() } else { unprotected });
         for OperatorAction { code, text, node, argv, precondition } in actions {
-            self.lines.extend((code == ReasonCode::Retrying).then_some(text));
+            self.lines
+                .extend((code == ReasonCode::Retrying || words.contains(&"texts")).then_some(text));
             let condition = precondition.map(|it| format!(" if {}", it.kind.name()));
             let node = node.as_deref().unwrap_or("any node");
             self.lines.push(format!(
