@@ -232,7 +232,7 @@ pub struct CheckReport {
     pub(crate) failed_node: Option<FailedCheck>,
     /// Those of the node's [`PeerTrust`].
     pub(crate) signers: Vec<u32>,
-    /// A look has passed since the member last gained or lost quorum, and none has failed after it.
+    /// No quorum is proven, a look has passed since one last was, and none has failed after it.
     pub(crate) has_looked: bool,
     /// The seats whose nodes this one does not reach; `None` without a recent check, as in a healthy cluster.
     pub(crate) unreached: Option<Vec<SeatId>>,

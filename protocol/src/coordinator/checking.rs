@@ -260,15 +260,15 @@ impl Checks {
         let basis = LookBasis {
             keys: self.own.keys.clone(),
             kind,
+            is_outage: !view.quorum_is_proven(),
             inc: view.ctrl.inc,
             has_targets: !targets.is_empty(),
             is_replaced: self.own.failed_look.as_ref().is_some_and(|it| is_replaced(it, targets)),
         };
         let is_current = self.looked_with.as_ref() == Some(&basis);
-        let is_same_kind = self.looked_with.as_ref().is_some_and(|it| it.kind == kind);
         let has_read = is_current && basis.has_targets && self.looks.ended.is_some();
         self.own.has_looked = (self.own.has_looked || has_read)
-            && is_same_kind
+            && basis.is_outage
             && self.looks.failed == 0
             && self.readiness.is_some();
         if self.looking.is_none() && (!is_current || self.is_look_due(view)) {

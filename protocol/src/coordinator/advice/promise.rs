@@ -6,7 +6,7 @@
 
 use super::{action::OperatorAction, reported::AgentReports};
 use crate::{
-    cluster::{Seat, SeatId, quorum},
+    cluster::{Member, Seat, SeatId, quorum},
     coordinator::{
         cluster_view::ClusterView,
         known::promised::{Failure, Promised},
@@ -15,12 +15,14 @@ use crate::{
         state::Coordinator,
     },
     detail::Detail,
+    manifest::Manifest,
     reason::ReasonCode,
     registry::Phase,
     time::{Moment, Span},
     vote::Health,
+    witness::allows_failover,
 };
-use alloc::{collections::BTreeSet, format, string::String};
+use alloc::{collections::BTreeSet, format, string::String, vec::Vec};
 
 /// The steps of a restore: fence, salvage, test, restore, start, compare, and open.
 const STEPS_TO_RESTORE: u64 = 7;
@@ -292,7 +294,26 @@ impl ClusterView<'_> {
         let doubt = || self.open_doubt().map(|_| "the latest snapshot is doubtful".into());
         let none = || self.has_no_source().then(|| "no usable snapshot is known".into());
         let unread = || self.unread_snapshot(nodes);
-        gap.map(|gap| gap.text.into()).or_else(doubt).or_else(none).or_else(unread)
+        let lacking = || self.writes_beyond_the_half();
+        gap.map(|gap| gap.text.into()).or_else(doubt).or_else(none).or_else(unread).or_else(lacking)
+    }
+
+    /// A failover asks first if its source lacks a revision that any vote has shown.
+    fn writes_beyond_the_half(&self) -> Option<String> {
+        self.witness().filter(|_| allows_failover(self.ctrl))?;
+        let half = self.winning_half();
+        let reached = self.ctrl.members.iter().filter_map(|Member { seat_id, .. }| {
+            let has_data = matches!(self.health_of(*seat_id)?, Health::NoQuorum | Health::Stopped);
+            (has_data && half.as_ref().is_none_or(|it| it.contains(seat_id))).then_some(())?;
+            let salvage = self.records.seat(*seat_id).salvage.as_ref();
+            let salvage = salvage.filter(|it| it.attempt == self.ctrl.attempt);
+            let saved = salvage.and_then(|it| Manifest::revision_of(it.manifest.as_ref()?));
+            saved.max(Some(self.vote(*seat_id)?.revision))
+        });
+        let (reached, seen) = (Vec::from_iter(reached), self.core.known.votes.highest_revision());
+        let best = reached.iter().max().filter(|_| reached.len() * 2 == self.ctrl.members.len())?;
+        (!self.reaches(*best, seen))
+            .then(|| format!("a member has reported revision {seen}, which the others may lack"))
     }
 
     fn unread_snapshot(&self, nodes: &[Seat]) -> Option<String> {

@@ -69,6 +69,8 @@ pub(crate) struct Tries {
 pub(crate) struct LookBasis {
     pub(crate) keys: NodeKeys,
     pub(crate) kind: CheckKind,
+    /// A node without a voter learns of an outage only from the votes.
+    pub(crate) is_outage: bool,
     pub(crate) inc: u64,
     pub(crate) has_targets: bool,
     pub(crate) is_replaced: bool,

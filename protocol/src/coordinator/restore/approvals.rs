@@ -204,7 +204,7 @@ impl ClusterView<'_> {
 
     /// Whether a snapshot of `revision` has all writes up to `wanted`. No write has revision 1, or a revision that the
     /// bump skipped.
-    pub(super) fn reaches(&self, revision: u64, wanted: u64) -> bool {
+    pub(crate) fn reaches(&self, revision: u64, wanted: u64) -> bool {
         let again =
             self.ctrl.source.as_ref().filter(|it| self.ctrl.opened && it.revision == revision);
         (revision + again.map_or(0, |source| source.bump)).max(1) >= wanted

@@ -32,6 +32,13 @@ impl World {
 
     pub(super) fn end_check(&mut self, index: usize, check: Box<Check>) {
         let machine = self.agents[index].machine;
+        if check.kind() == CheckKind::Look && self.faults[machine].has_hanging_looks {
+            return self.push(
+                CHECK_TIME,
+                self.agents[index].process,
+                QueuedEvent::CheckEnds(check),
+            );
+        }
         let is_cut = |url: &str| {
             let at = self.machines.iter().position(|it| it.peer_url == url);
             at.is_none_or(|at| (at < self.behind_link) != (machine < self.behind_link))

@@ -38,6 +38,8 @@ pub(super) struct Faults {
     /// None of its snapshots reaches the bucket.
     pub(super) mute: bool,
     pub(super) fails_seals: bool,
+    /// Its looks at the snapshots never end.
+    pub(super) has_hanging_looks: bool,
     /// Its disks can be read, but not written.
     pub(super) is_read_only: bool,
     /// Its next agent has `REQUORUM_LOCK_NOT_ATOMIC=allow`, and finds the lock table in the bucket.
@@ -141,6 +143,7 @@ impl World {
             }
             "manifest-removed" => faults.lacks_manifest = true,
             "other-prefix" => faults.has_other_prefix = true,
+            "hang-looks" | "mend-looks" => faults.has_hanging_looks = verb == "hang-looks",
             "damage-log" => here.damage_log(),
             // the same files on another file system
             "copied-disk" => here.dir_mut().fs = format!("fs-copy-{}", here.name),

@@ -93,6 +93,8 @@ pub(crate) struct World {
     regions: BTreeMap<String, String>,
     /// When each seat last voted.
     voted_at: BTreeMap<SeatId, u64>,
+    /// How often agents have read the votes.
+    vote_reads: u64,
     /// The report in each seat's vote; `None` if the agents make no checks.
     check_reports: Option<BTreeMap<SeatId, CheckReport>>,
     policy: Policy,
@@ -152,6 +154,7 @@ impl World {
             unlisted: BTreeSet::new(),
             regions: BTreeMap::new(),
             voted_at: BTreeMap::new(),
+            vote_reads: 0,
             check_reports: None,
             policy,
             s3_cut: false,
@@ -288,6 +291,7 @@ impl World {
         for RequestedEffect { effect, why, .. } in turn.effects {
             self.check_fence_marker(index, &effect);
             let lane = effect.lane();
+            self.vote_reads += u64::from(lane == Lane::Votes);
             let effect = Box::new(effect);
             let after = self.delay(&effect) + self.agents[index].machine as u64 * 7;
             self.push(after, process, QueuedEvent::Perform { lane, asked: now, effect, why });

@@ -41,6 +41,8 @@ const DISTURBANCES: &[&str] = &[
     "let-in",
     "break-saves",
     "mend-saves",
+    "hang-looks",
+    "mend-looks",
     "spoil",
     "wipe",
     "delete-log",
@@ -431,6 +433,12 @@ impl World {
                 let pin = records.ctrl.as_ref().and_then(|ctrl| ctrl.plan.as_ref());
                 let because = &pin.and_then(|pin| self.bucket.plan(pin)).expect("a plan").because;
                 assert!(because.contains(&words.join(" ")), "{because}");
+            }
+            ["vote-reads", "below", count, "in", time] => {
+                let before = self.vote_reads;
+                self.run(seconds(time), |_| false);
+                let reads = self.vote_reads - before;
+                assert!(reads < number(count), "the votes were read {reads} times");
             }
             ["holds", condition] => assert!(self.holds(condition), "{condition}"),
             ["fails", condition] => assert!(!self.holds(condition), "{condition}"),
