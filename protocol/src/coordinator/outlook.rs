@@ -296,6 +296,8 @@ impl ClusterView<'_> {
             return MemberState::Restoring;
         }
         match vote.health {
+            // A vote may reach the bucket long after it was sent.
+            Health::Healthy if vote.inc < ctrl.inc => MemberState::Unknown,
             Health::Healthy => MemberState::Healthy,
             Health::NoQuorum => MemberState::NoQuorum,
             Health::StoppedByOperator => MemberState::Stopped,

@@ -239,9 +239,18 @@ impl ClusterView<'_> {
             return Some((key.clone(), doubt?));
         }
         let saved = self.core.known.saves.last.as_ref().map(|(_, manifest)| manifest);
-        let mine = saved.filter(|manifest| manifest.inc == self.ctrl.inc)?;
-        let doubt = mine.doubt?;
-        Some((mine.key(), doubt))
+        match saved.filter(|manifest| manifest.inc == self.ctrl.inc) {
+            Some(mine) => Some((mine.key(), mine.doubt?)),
+            None => self.inherited_doubt(),
+        }
+    }
+
+    /// The doubt in this seat's last vote, while it is the saver. It must outlast a restart of the agent, because no
+    /// new snapshot is saved during an outage.
+    pub(crate) fn inherited_doubt(&self) -> Option<(String, Doubt)> {
+        self.records.save.as_ref().filter(|saver| saver.member == self.seat_id)?;
+        let vote = self.core.known.votes.last(self.seat_id).filter(|it| it.inc == self.ctrl.inc)?;
+        vote.manifest.clone().zip(vote.doubt)
     }
 
     /// This process's claim, if it has saved no snapshot since writing the claim.

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     change::ACQUIRE,
-    checks::CheckInput,
+    checks::{CheckInput, CheckResult},
     cluster::{Digest, Seat},
     mutant::{self, Mutant},
     observation::Identity,
@@ -111,6 +111,9 @@ impl Coordinator {
     }
 
     pub(crate) fn take_check_input(&mut self, now: Moment, input: CheckInput) {
+        if matches!(input, CheckInput::Ended(_, CheckResult::Ready(_))) {
+            self.known.found_room();
+        }
         if self.checks.as_mut().is_some_and(|checks| checks.take(now, input, &self.me.name)) {
             self.known.pace.disturb("a check of the snapshots has news");
         }

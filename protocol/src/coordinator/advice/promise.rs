@@ -125,7 +125,7 @@ impl ClusterView<'_> {
             Some(&crashes.text)
         });
         let mut text = match self.time_needed() {
-            _ if crashes.is_some() => format!("the agents are unable to {what}"),
+            _ if crashes.is_some() => format!("the agents may be unable to {what}"),
             Err(missing) if is_undecided => {
                 format!("the agents may be unable to {what}: {missing}")
             }
@@ -270,7 +270,8 @@ impl ClusterView<'_> {
             }
             _ => {
                 return Err(
-                    "too few members are known to have failed, or to be able to start".into()
+                    "too few members are known to have failed, or to be able to start; `requorum restore --dry-run` \
+                     shows what a restore lacks".into()
                 );
             }
         };
@@ -356,11 +357,16 @@ impl ClusterView<'_> {
 
     /// A restored cluster is opened only once all of its members follow one leader.
     pub(super) fn cut_link(&self, nodes: &[Seat]) -> Option<String> {
-        nodes.iter().find_map(|node| {
-            let unreached = self.checks()?.report_of(self, node.id)?.unreached.as_ref()?;
-            let other = nodes.iter().find(|it| unreached.contains(&it.id))?;
-            Some(format!("{} does not reach {} at {}", node.name, other.name, other.peer_url))
-        })
+        let misses = |node: &Seat, other: &Seat| {
+            let report = self.checks().and_then(|it| it.report_of(self, node.id));
+            report.and_then(|it| it.unreached.as_ref()).is_some_and(|it| it.contains(&other.id))
+        };
+        let (node, other) = nodes
+            .iter()
+            .find_map(|node| Some((node, nodes.iter().find(|it| misses(node, it))?)))?;
+        let more = nodes.iter().filter(|it| it.id != node.id && misses(it, other));
+        let more = String::from_iter(more.map(|it| format!(", nor does {}", it.name)));
+        Some(format!("{} does not reach {} at {}{more}", node.name, other.name, other.peer_url))
     }
 }
 

@@ -11,6 +11,7 @@ use crate::{
     limits::TURNS_MISSED,
     reason::{Reason, ReasonCode},
     time::Span,
+    vote::Health,
 };
 use alloc::{format, string::String, vec, vec::Vec};
 
@@ -47,8 +48,8 @@ impl ClusterView<'_> {
             ClusterState::Healthy | ClusterState::Degraded => {
                 let mut gaps = self.restore_gaps();
                 gaps.extend(self.snapshot_gaps(reports).chain(self.check_gaps(reports)));
-                gaps.extend(DISABLING.iter().filter_map(|code| reports.any_with_node(*code)));
-                gaps.extend(self.unready_node());
+                gaps.extend(DISABLING.iter().filter_map(|code| self.disabled_by(*code, reports)));
+                gaps.extend(self.unready_node().into_iter().chain(self.unread_log()));
                 gaps.extend(self.doubtful_link().map(|why| Reason::new(ReasonCode::Degraded, why)));
                 if gaps.is_empty() { Vec::from_iter(self.unchecked_nodes()) } else { gaps }
             }
@@ -66,6 +67,12 @@ impl ClusterView<'_> {
         Protection { gaps, needs_approval: self.policy().mode == Mode::Ask, unsaved }
     }
 
+    /// Every agent reports the full disks of all nodes, so the reporter's name would mislead.
+    fn disabled_by(&self, code: ReasonCode, reports: &AgentReports) -> Option<Reason> {
+        let reported = reports.any_with_node(code)?;
+        Some(self.shortages().filter(|it| it.code == code).unwrap_or(reported))
+    }
+
     /// A firewall that rejects connections passes the check of the links, but still keeps a member out of the quorum.
     fn doubtful_link(&self) -> Option<String> {
         let nodes = self.able_seats(None);
@@ -79,6 +86,24 @@ impl ClusterView<'_> {
         self.cut_link(&nodes)
             .or_else(outside)
             .filter(|_| self.cluster_state() != ClusterState::Healthy)
+    }
+
+    /// A log that can't be read may hide a membership change, after which a voter without a fence is a quorum of its own.
+    fn unread_log(&self) -> Option<Reason> {
+        let voters = || self.ctrl.members.iter().map(|it| it.seat_id);
+        let health = |seat_id| self.vote(seat_id).map(|it| it.health);
+        let may_stay_unfenced = |seat_id| {
+            matches!(health(seat_id), None | Some(Health::Unknown))
+                && !self.records.is_attested(seat_id, self.ctrl.inc)
+        };
+        let (unread, other) = voters()
+            .filter(|it| matches!(health(*it), Some(Health::Unknown | Health::Unmounted)))
+            .find_map(|it| Some((it, voters().find(|id| *id != it && may_stay_unfenced(*id))?)))?;
+        let (unread, other) = (self.name(unread), self.name(other));
+        let text = format!(
+            "the log of {unread} may be unreadable, so a restore would wait for {other}, whose state is not known"
+        );
+        Some(Reason::new(ReasonCode::EvidenceMissing, text))
     }
 
     /// That no problem is known is not enough: each node that a restore would use must have shown that it is ready.

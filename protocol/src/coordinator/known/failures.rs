@@ -92,6 +92,13 @@ impl VolatileState {
         }
     }
 
+    /// The node's check has found room for a restore. A copy that lacked it is not tried again once etcd runs.
+    pub(crate) fn found_room(&mut self) {
+        self.unfinished.retain(|(failed, why)| {
+            why.kind != FailureKind::NoSpace || *failed != Effect::Data(DataEffect::OpenCopy)
+        });
+    }
+
     fn copy_failed(&mut self, kind: FailureKind) {
         let attempt = self.since.phase.map_or(0, |((_, attempt, _), _)| attempt);
         let before = self.fence.copies.filter(|(of, _)| *of == attempt).map(|(_, copies)| copies);

@@ -23,6 +23,8 @@ impl ClusterView<'_> {
         let voted = known.votes.last(self.seat_id).filter(|vote| vote.inc == self.ctrl.inc);
         let voted = voted.map_or(0, |vote| vote.revision).min(REVISION_MAX);
         let joins = self.ctrl.op.as_ref().is_some_and(|op| op.seat_id == self.seat_id);
+        let saved = known.saves.last.as_ref().map(|(_, it)| (it.key(), it.doubt));
+        let saved = saved.or_else(|| self.inherited_doubt().map(|(key, it)| (key, Some(it))));
         Some(Vote {
             seat_id: self.seat_id,
             instance: self.core.me.instance.clone(),
@@ -36,8 +38,8 @@ impl ClusterView<'_> {
             } else {
                 voted
             },
-            manifest: known.saves.last.as_ref().map(|(_, manifest)| manifest.key()),
-            doubt: known.saves.last.as_ref().and_then(|(_, manifest)| manifest.doubt),
+            manifest: saved.as_ref().map(|it| it.0.clone()),
+            doubt: saved.and_then(|it| it.1),
             conflict: self.my_conflict().map(Into::into),
             full: known.shortage().map(Into::into),
             versions: self.my_versions(),

@@ -8,7 +8,7 @@ use crate::{
     cluster::SeatId,
     coordinator::cluster_view::{ClusterView, Step},
     mutant::{self, Mutant},
-    reason::ReasonCode,
+    reason::{Reason, ReasonCode},
     registry::RestoreSource,
     vote::{Health, Vote},
     witness::NOT_ATOMIC,
@@ -43,8 +43,12 @@ impl<'a> ClusterView<'a> {
 
     /// Reports nodes whose disk was too full for their last work.
     pub(crate) fn report_shortages(&self) -> Option<Step> {
+        self.shortages().map(Step::Wait)
+    }
+
+    pub(crate) fn shortages(&self) -> Option<Reason> {
         let lines = self.about_seats(|seat_id| self.shortage_of(seat_id))?;
-        Step::wait(ReasonCode::NoSpace, alloc::format!("a disk is too full: {lines}"))
+        Some(Reason::new(ReasonCode::NoSpace, alloc::format!("a disk is too full: {lines}")))
     }
 
     /// How much space a node lacks, according to its agent.
