@@ -346,9 +346,16 @@ impl<'a> SeatHistory<'a> {
             || self.left_behind(found).count() >= quorum(self.ctrl.members.len())
     }
 
-    /// The index of the first entry that forced a recorded voter out.
+    /// The recorded voters, and a learner whose promotion has begun: etcd may have made it a voter.
+    fn possible_voters(&self) -> impl Iterator<Item = &'a Member> {
+        let added = self.ctrl.op.as_ref().and_then(|op| op.added);
+        let promoted = self.ctrl.intent.iter().flatten().filter(move |it| Some(it.id) == added);
+        self.ctrl.members.iter().chain(promoted)
+    }
+
+    /// The index of the first entry that forced a voter out.
     pub(crate) fn split_at(&self, found: &Provenance) -> Option<u64> {
-        let is_voter = |id| self.ctrl.members.iter().any(|voter| voter.id == id);
+        let is_voter = |id| self.possible_voters().any(|voter| voter.id == id);
         found.forced_out.iter().find(|(_, id)| is_voter(*id)).map(|(index, _)| *index)
     }
 
@@ -403,7 +410,7 @@ impl<'a> SeatHistory<'a> {
 
     /// Whether another voter may still run the recorded history.
     pub(crate) fn has_recorded_voter(self) -> bool {
-        self.ctrl.members.iter().map(|it| it.seat_id).any(|id| {
+        self.possible_voters().map(|it| it.seat_id).any(|id| {
             id != self.seat_id
                 && self.added.diverged(self.records, id).is_none()
                 && !self.records.is_attested(id, self.ctrl.inc)
