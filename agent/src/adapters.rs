@@ -1,6 +1,6 @@
 //! The implementations of the [`ports`](crate::ports), from the crates `agent-aws` and `agent-host`.
 
-pub use agent_aws::{aws, clock, dynamodb, s3, webhook};
+pub use agent_aws::{aws, clock, dynamodb, kubernetes, s3, webhook};
 pub use agent_host::{disk, etcd, pod, process, service_kind, wal};
 
 /// Controls etcd's unit.

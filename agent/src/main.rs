@@ -10,9 +10,11 @@ use agent::{
         etcd::{
             client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
         },
-        pod::{answers, files::GateFiles},
+        kubernetes,
+        pod::{answers, files::GateFiles, sidecar::Sidecar},
         process::pruner::PruneCommand,
         s3::{S3Store, target::OpenUploads},
+        service_kind::ServiceKind,
         systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
         webhook::HttpWebhook,
     },
@@ -33,7 +35,7 @@ use agent::{
         clock::Clock,
         cloud::Cloud,
         etcd::Etcd,
-        machine::Machine,
+        machine::{Claim, Machine},
         object_store::StoreError,
         old_members::OldMembers,
         permits::StartPermits,
@@ -178,7 +180,10 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
     {
         tracing::warn!("{}", warning.sentence);
     }
-    let factory = RealPortFactory::new(settings.as_ref().ok(), is_agent);
+    let pod = config::pod::of(&values);
+    let sidecar = pod.as_ref().map(|it| it.sidecar.clone());
+    let factory =
+        RealPortFactory { sidecar, ..RealPortFactory::new(settings.as_ref().ok(), is_agent) };
     if let Ok(settings) = &settings
         && is_agent
     {
@@ -201,7 +206,10 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
         factory: &factory,
         progress: ProgressMeter::default(),
     };
-    let done = act(cli, &context, &factory).await;
+    let mut done = act(cli, &context, &factory).await;
+    if let (Err(problem), Some(pod)) = (&mut done, &pod) {
+        cli::pod::adapt_hint(pod, &mut problem.next);
+    }
     factory.unfinished.wait_until_done().await;
     done
 }
@@ -255,6 +263,7 @@ async fn act(
     let settings = &context.settings.clone()?;
     let agent = async {
         let watchdog = Arc::new(Notify::default());
+        let bootstrap = cli::pod::begin(context).await?.unwrap_or(bootstrap);
         let (ports, proven) = proven_ports(settings, factory, create_table).await?;
         let background = background(settings, &cli.flags, factory).await?;
         let rehearser = Arc::new(RehearseCommand::new(cli.flags.as_environment()));
@@ -267,20 +276,29 @@ async fn act(
         .with_node_checks(cli::node_checks(Arc::new(factory.clone()), settings));
         cli::agent::run_with(settings, ports, bootstrap, proven, parts).await
     };
-    let EtcdOwner::StaticPod(pod) = &settings.owner else { return agent.await };
+    let files = match (&factory.sidecar, &settings.owner) {
+        (Some(sidecar), _) => sidecar.files(),
+        (None, EtcdOwner::StaticPod(pod)) => update_gate(settings, pod.files(&settings.state_dir)),
+        (None, EtcdOwner::Exec | EtcdOwner::Systemd(_)) => return agent.await,
+    };
     tokio::select! {
         done = agent => done,
-        never = serve_gate(context, settings, pod.files(&settings.state_dir)) => match never {},
+        never = serve_gate(context, settings, files) => match never {},
+        problem = cli::pod::attend(context) => Err(problem),
     }
 }
 
-/// Gives a static pod the gate of this version for its next container, and answers that gate.
-async fn serve_gate(context: &Context<'_>, settings: &Settings, files: GateFiles) -> Infallible {
+/// Gives a static pod the gate of this version for its next container.
+fn update_gate(settings: &Settings, files: GateFiles) -> GateFiles {
     let instance = config::named_instance(settings);
     let own = std::env::current_exe();
     if let Err(error) = own.and_then(|own| files.install(&own.with_file_name(""), instance)) {
         tracing::warn!(%error, "cannot update the gate of etcd's pod");
     }
+    files
+}
+
+async fn serve_gate(context: &Context<'_>, settings: &Settings, files: GateFiles) -> Infallible {
     loop {
         let decide = async || cli::decide_for_pod(context, settings).await;
         let Err(error) = answers::serve(&files, &settings.data_dir, decide).await;
@@ -350,6 +368,8 @@ struct RealPortFactory {
     unfinished: OpenUploads,
     /// Counts the requests of all clients that are made.
     requests: RequestCounter,
+    /// Set in the pod of a StatefulSet.
+    sidecar: Option<Sidecar>,
 }
 
 impl RealPortFactory {
@@ -358,6 +378,14 @@ impl RealPortFactory {
             etcd: Arc::new(etcd_client(settings, is_agent)),
             unfinished: OpenUploads::default(),
             requests: RequestCounter::default(),
+            sidecar: None,
+        }
+    }
+
+    fn kind<'a>(&'a self, settings: &'a Settings) -> &'a dyn ServiceKind {
+        match &self.sidecar {
+            Some(sidecar) => sidecar,
+            None => settings.owner.kind(),
         }
     }
 
@@ -415,7 +443,7 @@ impl PortFactory for RealPortFactory {
             store,
             registry: Arc::new(locks.allowing_not_atomic(settings.allows_not_atomic)),
             etcd: self.etcd.clone(),
-            service: settings.owner.kind().service(settings.exec_config()),
+            service: self.kind(settings).service(settings.exec_config()),
             machine: self.machine(settings),
             snapshots: self.snapshots(settings),
             cloud: (settings.cloud != CloudTrust::Off)
@@ -453,7 +481,7 @@ impl PortFactory for RealPortFactory {
     }
 
     fn other_data_dir(&self, settings: &Settings) -> Option<OtherDataDir> {
-        settings.owner.kind().service(settings.exec_config()).other_data_dir()
+        self.kind(settings).service(settings.exec_config()).other_data_dir()
     }
 
     fn machine(&self, settings: &Settings) -> Arc<dyn Machine> {
@@ -479,11 +507,11 @@ impl PortFactory for RealPortFactory {
     }
 
     async fn unit(&self, settings: &Settings) -> Result<Vec<String>, NotOwned> {
-        settings.owner.kind().check(settings.exec_config()).await
+        self.kind(settings).check(settings.exec_config()).await
     }
 
     async fn conflict(&self, settings: &Settings) -> Option<String> {
-        let service = settings.owner.kind().service(settings.exec_config());
+        let service = self.kind(settings).service(settings.exec_config());
         service.state().await; // reads the flags of a running etcd, which may come from a script
         service.conflict().await
     }
@@ -497,7 +525,11 @@ impl PortFactory for RealPortFactory {
     }
 
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>> {
-        settings.owner.kind().permits(settings.exec_config())
+        self.kind(settings).permits(settings.exec_config())
+    }
+
+    async fn claim(&self, name: &str) -> Result<Claim, String> {
+        kubernetes::claim(name).await
     }
 }
 

@@ -162,6 +162,19 @@ mutants! {
     SameContentSaved "same-content-saved" "a damaged snapshot of an idle cluster is replaced by the same file",
 }
 
+mutants! {
+    /// A fault in one rule of signing off.
+    #[non_exhaustive]
+    SignOffMutant:
+    NoMarker "sign-off-unmarked" "a sign-off is recorded without its marker",
+    NoSecondLook "sign-off-unchecked" "etcd is not checked again after the sign-off marker was written",
+    MarkerRemovedEarly "withdrawal-unawaited" "the sign-off marker is removed before the seat is claimed again",
+    SuccessionUnguarded "succession-unguarded" "a new volume attests the old one although that has claimed the seat again",
+    OldSignOffCounts "old-sign-off-counts" "the sign-off of an earlier process still counts",
+    AlwaysCovered "last-writes-unsaved" "a member that signs off assumes that the others have its writes, and records no log",
+    UnsavedLogIgnored "last-writes-unasked" "a restore does not ask about a recorded log that no snapshot holds",
+}
+
 /// The switches of the further kinds of fault. The numbers of the first kind begin at `$first`.
 macro_rules! switches {
     ($first:expr;) => {};
@@ -188,7 +201,7 @@ macro_rules! switches {
     };
 }
 
-switches!(Mutant::ALL.len(); WitnessMutant, SurvivorMutant, DivergenceMutant, CheckMutant,);
+switches!(Mutant::ALL.len(); WitnessMutant, SurvivorMutant, DivergenceMutant, CheckMutant, SignOffMutant,);
 
 #[cfg(debug_assertions)]
 static ACTIVE: core::sync::atomic::AtomicUsize = core::sync::atomic::AtomicUsize::new(usize::MAX);

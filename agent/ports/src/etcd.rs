@@ -122,6 +122,11 @@ pub trait Etcd: Send + Sync {
     async fn repeat_own_urls(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
         Err(EtcdError("this client does not update members".into()))
     }
+    /// Unless etcd requires a login already, gives this client's user its password and the role `root`, and turns
+    /// authentication on.
+    async fn require_login(&self, _endpoint: &MemberEndpoint) -> Result<(), EtcdError> {
+        Err(EtcdError("this client does not change users".into()))
+    }
     /// Removes a member, after trying to take the leadership from it. Succeeds if there is no such member.
     async fn remove(&self, endpoint: &MemberEndpoint, id: MemberId) -> Result<(), EtcdError>;
     /// Disarms this alarm and no other. Succeeds if it is not raised.

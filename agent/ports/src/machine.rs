@@ -6,7 +6,7 @@
 
 use async_trait::async_trait;
 use protocol::{
-    cluster::{Digest, SeatId},
+    cluster::{Digest, Nonce, SeatId},
     observation::{
         AttemptId, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState, TableState,
     },
@@ -75,6 +75,14 @@ pub trait Machine: Send + Sync {
     async fn hold(&self, _why: Option<&str>) -> Result<(), MachineError> {
         Ok(())
     }
+    /// The process in the marker of a sign-off. One that can't be read counts, and names no process.
+    async fn read_sign_off(&self) -> Option<Nonce> {
+        None
+    }
+    /// Writes that marker, or with `None` removes it.
+    async fn mark_sign_off(&self, _process: Option<&Nonce>) -> Result<(), MachineError> {
+        Err(MachineError::Failed("this machine can't sign off".into()))
+    }
     /// Records the high-water mark of cluster `uid`'s lock table, before the agent acts on that state. Does nothing if
     /// this machine belongs to another cluster.
     async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError>;
@@ -105,4 +113,16 @@ impl From<MachineError> for Failure {
         };
         Self { kind, text: error.to_string() }
     }
+}
+
+/// A PersistentVolumeClaim.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Claim {
+    /// No other claim has ever had it.
+    pub uid: String,
+    /// Its namespace.
+    pub namespace: String,
+    /// An id of the Kubernetes cluster: the digest of its certificate authority.
+    pub cluster: String,
 }

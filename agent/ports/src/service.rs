@@ -31,6 +31,10 @@ pub enum NotOwned {
 pub trait Service: Send + Sync {
     /// Whether etcd runs.
     async fn state(&self) -> Process;
+    /// Why [`Self::state`] is unknown, if it still is.
+    async fn doubt(&self) -> Option<String> {
+        None
+    }
     /// The storage quota in bytes of the running etcd, as its arguments set it. [`u64::MAX`] means none,
     /// `None` unknown.
     async fn quota(&self) -> Option<u64> {
@@ -73,6 +77,10 @@ pub trait Service: Send + Sync {
     /// How etcd's last run ended, such as `signal: 9 (SIGKILL)`, if its supervisor knows.
     async fn last_exit(&self) -> Option<String> {
         None
+    }
+    /// Whether the container of etcd's gate has ended. The kubelet then stops the agent because their pod ends.
+    fn has_container_ended(&self) -> bool {
+        false
     }
     /// Starts etcd, and returns once the process exists. In quarantine it also waits until etcd's sockets
     /// show that clients can't reach it. Fails if etcd already runs.

@@ -1,8 +1,8 @@
-//! The program `requorum-gate`: the first process of etcd's container in a static pod. `build.rs` links it
+//! The program `requorum-gate`: the first process of etcd's container in a pod. `build.rs` links it
 //! statically, because etcd's images have no C library.
 
 use agent::{
-    adapters::pod::{files::GateFiles, gate},
+    adapters::pod::{files::GateFiles, gate, sidecar::Sidecar},
     config::instance_or_default,
 };
 use std::{error::Error, process::ExitCode};
@@ -29,6 +29,9 @@ async fn run() -> Result<u8, Box<dyn Error>> {
                 return Err("requorum-gate is not static, so it can't run in etcd's image: build it on a machine that has libc.a".into());
             }
             Ok(0)
+        }
+        [flag, pod_dir, state_dir, command @ ..] if flag == "--sidecar" => {
+            Ok(Sidecar::new(pod_dir).run_gate(state_dir.as_ref(), command).await?)
         }
         [state_dir, runtime_dir, command @ ..] if !command.is_empty() => {
             let files = GateFiles { state_dir: state_dir.into(), runtime_dir: runtime_dir.into() };

@@ -8,7 +8,7 @@ pub use agent_runtime::commands::stores::store_problem;
 use crate::{
     bundle::saving::BundleSaver,
     config::{
-        EtcdOwner, Settings, SourcedValues, boot_id,
+        EtcdOwner, Settings, SourcedValues, boot_id, pod,
         restores::{rehearsal_interval, replaces_early, survivor_first},
     },
     driver::{
@@ -200,6 +200,8 @@ pub async fn run_with(
         Executor::new(ports.clone(), node_config.clone()),
         &policy,
     );
+    let service = ports.service.clone();
+    let marker = ports.machine.read_sign_off().await;
     let mut agent = Agent::new(policy, identity(settings), ports, node_config)
         .with_early_replacement(replaces_early(&values))
         .with_survivor_first(survivor_first(&values))
@@ -208,6 +210,9 @@ pub async fn run_with(
         .with_request_counter(requests);
     if let Some((interval, rehearser)) = checks {
         agent = agent.with_checks(interval, Some(rehearser));
+    }
+    if let Some(pod) = pod::of(&values) {
+        agent = agent.in_pod(pod.settings, marker);
     }
     if node_checks.is_some() {
         agent = agent.with_readiness(node_checks);
@@ -234,7 +239,10 @@ pub async fn run_with(
     agent.run(inbox, stopped).await;
     tasks.shutdown().await;
     drop(std::fs::remove_file(&socket));
-    tracing::info!("agent stopped; etcd keeps running");
+    tracing::info!(
+        "agent stopped{}",
+        if service.has_container_ended() { "" } else { "; etcd keeps running" }
+    );
     Ok(())
 }
 

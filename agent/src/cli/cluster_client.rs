@@ -91,10 +91,14 @@ impl ClusterClient {
         let policy = policy(settings, false, true);
         let messages =
             with_probes(messages, Executor::new(ports.clone(), node_config(settings)), &policy);
-        let observer = Agent::observer(policy, identity(settings), ports, node_config(settings))
-            .with_unit(settings.owner.kind().unit())
-            .with_checks(rehearsal_interval(&context.values), None)
-            .with_readiness(None);
+        let mut observer =
+            Agent::observer(policy, identity(settings), ports, node_config(settings))
+                .with_unit(settings.owner.kind().unit())
+                .with_checks(rehearsal_interval(&context.values), None)
+                .with_readiness(None);
+        if let Some(pod) = crate::config::pod::of(&context.values) {
+            observer = observer.in_pod(pod.settings, None);
+        }
         let executor = observer.executor();
         tokio::spawn(observer.run(inbox, stopped));
         tokio::time::sleep(watch).await;

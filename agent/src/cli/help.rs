@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Change members", "replace join remove rename"),
     ("Maintain", "pause resume away compact defrag repair-table move-lock"),
     ("Set up", "setup doctor witness config create-table generate"),
-    ("For units and scripts", "agent reconfigure cluster-is-healthy member-is-leader"),
+    ("For units and scripts", "agent pod reconfigure cluster-is-healthy member-is-leader"),
 ];
 
 /// Each example is a purpose and the arguments, of which the first names the command.

@@ -26,6 +26,7 @@ mod gate;
 mod doctor;
 pub mod interrupted;
 mod places;
+pub mod pod;
 mod progress;
 pub mod history;
 pub mod keys;
@@ -113,6 +114,9 @@ enum FeatureVerb {
     /// Bring deleted Kubernetes objects back, or rebuild a lost control plane
     #[command(subcommand)]
     Kube(kube::KubeVerb),
+    /// Prepare the pod of a StatefulSet, or let its volume start etcd
+    #[command(subcommand)]
+    Pod(pod::PodVerb),
 }
 
 impl AddedFlags {
@@ -423,6 +427,10 @@ pub trait PortFactory: Send + Sync {
     async fn bucket(&self, settings: &Settings) -> Result<Arc<dyn BucketChecks>, Problem>;
     /// What the agent and etcd's unit pass to each other; `None` if the agent starts etcd itself.
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>>;
+    /// The PersistentVolumeClaim with this name in the namespace of this pod.
+    async fn claim(&self, _name: &str) -> Result<agent_ports::machine::Claim, String> {
+        Err("this program does not reach Kubernetes".into())
+    }
 }
 
 /// What a verb needs: the settings, the output format, and the ways to etcd, the stores and this machine.
@@ -490,6 +498,7 @@ pub async fn execute(
         Some(FeatureVerb::Kube(verb)) => {
             return context.with_progress(kube::run(context, &verb)).await;
         }
+        Some(FeatureVerb::Pod(verb)) => return pod::run(context, &verb).await,
         None => {}
     }
     let verb = verb.ok_or_else(|| Problem::new(Code::Usage, "no verb was given"))?;

@@ -24,6 +24,7 @@ mod variables;
 mod tools;
 mod spelling;
 mod operating;
+pub mod pod;
 pub(crate) mod snapshots;
 pub(crate) mod restores;
 
@@ -155,6 +156,7 @@ pub(crate) fn refuse_flaws(values: &SourcedValues) -> Result<(), Problem> {
 pub fn parse_settings(env: &Environment) -> Result<Settings, Problem> {
     names::refuse_unknown(env)?;
     table::RESTORE.read(env)?; // the released `Settings` has no field for it
+    pod::read(env)?;
     let settings = read(env, true)?;
     seats::check(env, &settings.seats)?;
     Ok(settings)

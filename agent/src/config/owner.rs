@@ -28,7 +28,7 @@ const RESTART_KUBELET: Choice<bool> =
 /// What starts and stops etcd.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum EtcdOwner {
-    /// The agent, as a child process that keeps running when the agent ends.
+    /// The agent, as a child process that keeps running when the agent ends, or through the gate in `REQUORUM_POD_DIR`.
     Exec,
     /// systemd, as this unit.
     Systemd(EtcdUnit),

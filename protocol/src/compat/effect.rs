@@ -170,7 +170,7 @@ convert! {
     }
     released {
         turn::MachineEffect::Start(start, check) => (Self::Start(start), check.map(Addition::PeerCheck)),
-        turn::MachineEffect::StoreHold(_) => return None,
+        turn::MachineEffect::StoreHold(_) | turn::MachineEffect::StoreSignOff(_) => return None,
     }
 }
 
@@ -217,6 +217,7 @@ convert! {
     }
     current {}
     released {
+        turn::EtcdEffect::ReadThroughPeers(urls, _) => (Self::Ping(urls), None),
         turn::EtcdEffect::PingMember(url, _) => (Self::Ping(vec![url]), None),
         turn::EtcdEffect::Seal => (Self::CommitEmptyEntry, Some(Addition::Seal)),
     }

@@ -100,7 +100,7 @@ macro_rules! convert {
                     turn::Outcome::Votes { read, unreadable, failed, ages, .. } => Self::Votes { read, unreadable, failed, ages },
                     turn::Outcome::Observed(seen, _) => Self::Observed(seen),
                     turn::Outcome::InstanceStates(states, _) => Self::InstanceStates(states),
-                    turn::Outcome::MemberAnswers(answers) => Self::Answering(answers.into()),
+                    turn::Outcome::MemberAnswers(answers) | turn::Outcome::PeerHasQuorum(answers) => Self::Answering(answers.into()),
                     turn::Outcome::Sealed => Self::Ok,
                 }
             }

@@ -108,6 +108,12 @@ impl Coordinator {
             return Step::wait(ReasonCode::NotFounded, text);
         }
         let ran_before_us = matches!(observation.data.log, LogState::Present { .. });
+        if self.volume.is_some() && (ran_before_us || !self.policy.bootstrap) {
+            let text = "there is no cluster.json under this prefix, and no empty cluster is created, because the prefix \
+                        has snapshots, this volume has data, or `founding` is `never`: check the value `snapshots`, or \
+                        see docs/guides/run-in-kubernetes.md#how-a-cluster-begins";
+            return Step::wait(ReasonCode::NotFounded, text);
+        }
         if !ran_before_us && !self.policy.bootstrap {
             let text = "there is no cluster.json under this prefix and no etcd data here: to \
                         create a new cluster, run `requorum agent --bootstrap` on each node; if \

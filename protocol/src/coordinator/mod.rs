@@ -6,7 +6,8 @@
 //! Begin with `rules`, which lists all rules in their order, and `turns`, which applies them. `known/` is what an agent
 //! remembers, and `cluster_view` what the rules decide from. `member/` runs this machine's etcd, `leading` holds the
 //! lease, `restore/` restores the whole cluster, `replace/` replaces one member, `saving` takes snapshots, `checking`
-//! tests them, and `pacing` sets how often the stores are polled. `witness/` lets half of the voters go on alone.
+//! tests them, and `pacing` sets how often the stores are polled. `witness/` lets half of the voters go on alone,
+//! and `pod/` lets the volumes of a StatefulSet come and go.
 
 mod policy;
 pub(crate) mod known;
@@ -32,6 +33,7 @@ pub(crate) mod member;
 pub(crate) mod restore;
 pub(crate) mod replace;
 mod witness;
+mod pod;
 mod rules;
 mod turns;
 
@@ -43,6 +45,7 @@ pub use advice::{
     Protection,
 };
 pub use alarms::RaisedAlarm;
+pub use known::own_volume::PodSettings;
 pub use member::takeover::THE_CLOUD;
 pub use outlook::{ClusterState, MemberState, NextStep, Outlook};
 pub use policy::{CloudTrust, Mode, Policy, Threshold};

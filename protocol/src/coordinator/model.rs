@@ -123,6 +123,12 @@ impl Coordinator {
         self.answer_in_turn(lane, Outcome::Observed(observation, None))
     }
 
+    /// Tells the agent between two turns that its pod ends.
+    pub fn end_pod(&mut self) {
+        self.begin_ending(NOW);
+        self.end_turn();
+    }
+
     /// Takes an outcome within a turn, and decides.
     pub fn answer_in_turn(&mut self, lane: Lane, outcome: Outcome) -> Turn {
         self.turn_at_once(NOW, Event::Done { lane, asked: NOW, outcome })
@@ -172,6 +178,9 @@ impl Coordinator {
         (self.policy.timers, self.witness_timers) = (PATIENT, PATIENT);
         self.counter = 0;
         self.lanes.forget_failures();
+        if let Some(ending) = self.volume.as_mut().and_then(|it| it.ending.as_mut()) {
+            ending.failures = 0;
+        }
         self.forget_what_is_over();
         let (before, known) = (core::mem::take(&mut self.known), &mut self.known);
         known.cluster = Discovery { founding: None, ..before.cluster };

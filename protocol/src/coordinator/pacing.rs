@@ -102,13 +102,6 @@ impl Coordinator {
         ctrl.flat_map(|ctrl| &ctrl.seats).filter_map(period).fold(timers.slow_vote, Span::min)
     }
 
-    /// The write that wakes the other agents, or ends a wake-up. An agent without a seat does that only for an
-    /// operator's command.
-    pub(crate) fn wake_for_command(&self, now: Moment, ctrl: &ClusterRecord) -> Option<Step> {
-        self.known.pace.commanded.filter(|at| now.since(*at) < self.policy.timers.calm)?;
-        self.wake(now, ctrl)
-    }
-
     /// Why a command that depends on missing votes must be retried: the agents are not at the fast pace yet.
     pub(crate) fn await_fast_pace(&self, ctrl: &ClusterRecord) -> Option<Reason> {
         let timers = &self.policy.timers;
@@ -155,6 +148,14 @@ impl ClusterView<'_> {
     /// This agent's pacing step: wake the other agents, switch to the slow pace, or ping the other members.
     pub(crate) fn pace_part(&self) -> Option<Step> {
         self.core.wake(self.now, self.ctrl).or_else(|| self.slow_down()).or_else(|| self.ping())
+    }
+
+    /// An agent without a seat wakes the others only for an operator's command, or to join as a new pod.
+    pub(crate) fn wake_for_join(&self) -> Option<Step> {
+        let is_recent = |at| self.now.since(at) < self.policy().timers.calm;
+        let is_wanted =
+            self.core.known.pace.commanded.is_some_and(is_recent) || self.is_added_replica();
+        is_wanted.then(|| self.core.wake(self.now, self.ctrl))?
     }
 
     /// Whether this agent is at the slow pace.

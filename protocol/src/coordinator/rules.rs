@@ -32,6 +32,7 @@ const AGENT: &[Rules] = &[
         Rule("record-forgotten-member", |view| view.record_forgotten_member()),
         Rule("take-seat", |view| view.take_seat()),
         Rule("remember", |view| view.remember()),
+        Rule("withdraw-sign-off", |view| view.remove_sign_off_marker()),
         Rule("diverged-data", |view| view.diverged_part()),
         Rule("take-over-member", |view| view.take_over_member()),
         Rule("follow-phase", |view| view.own_phase_part()),
@@ -51,6 +52,7 @@ const AGENT: &[Rules] = &[
     Rule("lead", |view| view.leader_part()),
     Rule("lead", |view| view.wait_beside_renewal()),
     Rule("replace-early", |view| view.replace_early()),
+    Rule("replace-silent-volume", |view| view.replace_silent_volume()),
     Rule("record-stop", |view| view.record_stop()),
     Rule("record-volume", |view| view.record_volume()),
     Rule("record-origin", |view| view.record_origin()),
@@ -103,12 +105,17 @@ const OBSERVER: &[Rules] = &[
 const WITHOUT_SEAT: &[Rules] = &[
     Rule("stop-former-member", |view| view.stop_former_member()),
     // A join needs the fast pace.
-    Rule("pace", |view| view.core.wake_for_command(view.now, view.ctrl)),
+    Rule("pace", |view| view.wake_for_join()),
     FirstOf(&[
         Rule("add-own-seat", |view| view.add_own_seat()),
+        Rule("join-as-replica", |view| view.join_as_replica()),
         Rule("join-unattended", |view| view.join_unattended()),
     ]),
 ];
+
+/// The rules of an agent whose pod ends.
+const ENDING: &[Rules] =
+    &[Rule("lead", |view| view.release_lease()), Rule("sign-off", |view| view.sign_off())];
 
 const CHOICE: Rules = Rule("choice", |view| view.open_choice().map(Step::Wait));
 const ALARMS: Rules = Each("alarms", |view| view.report_alarms());
@@ -163,6 +170,10 @@ impl Coordinator {
             }
             let text = "no agent is running on this machine; this status comes from the lock table and the votes";
             steps.add("observe", Step::wait(ReasonCode::Observing, text));
+            return steps;
+        }
+        if self.ending().is_some() {
+            view.iter().for_each(|view| steps.apply(ENDING, view));
             return steps;
         }
         // The agent's rules wait until the stores are proven to honour conditions, and have a cluster.

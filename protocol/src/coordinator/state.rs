@@ -4,7 +4,7 @@ use crate::{
     coordinator::{
         known::{
             checks::Checks, commands::PendingCommands, lanes::Lanes, losses::Losses,
-            volatile_state::VolatileState,
+            own_volume::OwnVolume, volatile_state::VolatileState,
         },
         policy::Policy,
     },
@@ -26,6 +26,8 @@ pub struct Coordinator {
     pub(crate) checks: Option<Box<Checks>>,
     /// `None` if the time of a replacement depends on `timers.replace` alone.
     pub(crate) losses: Option<Losses>,
+    /// `None` unless this agent runs in the pod of a StatefulSet.
+    pub(crate) volume: Option<Box<OwnVolume>>,
     /// `REQUORUM_RESTORE=survivor-first`.
     pub(crate) survivor_first: bool,
     /// `REQUORUM_LOCK_NOT_ATOMIC=allow`.

@@ -43,6 +43,7 @@ impl Coordinator {
             lanes,
             checks: None,
             losses: None,
+            volume: None,
             survivor_first: false,
             allows_not_atomic: false,
             counter: 0,
@@ -93,6 +94,7 @@ impl Coordinator {
         );
         match event {
             Event::Tick => {}
+            Event::PodEnds => self.begin_ending(now),
             Event::Done { lane, asked, outcome } => self.take_outcome(now, lane, asked, outcome),
             Event::Checks(input) => self.take_check_input(now, input),
             Event::Operator(ticket, command) => {
@@ -132,6 +134,9 @@ impl Coordinator {
             self.take_check_input(now, CheckInput::Reports(reports, unix_time));
         }
         let Some(effect) = self.lanes.end(lane) else { return };
+        if let Some(volume) = &mut self.volume {
+            volume.take_outcome(now, &effect, &outcome);
+        }
         if lane == Lane::Data && self.known.take_local(now, &effect, &outcome) {
             return self.lanes.succeeded(lane);
         }
@@ -429,7 +434,8 @@ impl Coordinator {
     /// Begins the regular exchange of votes. A late vote is written as soon as there is a view, because two missed
     /// votes look like silence.
     fn begin_exchange(&mut self, now: Moment, periods: Periods, turn: &mut Turn) {
-        let is_due = self.known.asked.votes.is_none_or(|last| now.since(last) >= periods.vote);
+        let is_due = self.known.asked.votes.is_none_or(|last| now.since(last) >= periods.vote)
+            || self.awaits_first_vote();
         let is_wanted = is_due
             || self.known.exchange.is_vote_late
             || periods.early == Some(EarlyExchange::Vote);

@@ -21,6 +21,9 @@ use alloc::{boxed::Box, format, string::String, vec::Vec};
 /// the reason.
 pub const HOLD_FILE: &str = "start-held";
 
+/// The marker of a sign-off, in the state directory (`docs/protocol/pods.md#signing-off`). It names the agent's process.
+pub const SIGN_OFF_FILE: &str = "signed-off";
+
 /// Who is about to start etcd.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -96,6 +99,8 @@ pub struct StartFacts<'a> {
     pub state: &'a PersistentState,
     /// The reason in [`HOLD_FILE`].
     pub held_for: Option<&'a str>,
+    /// Whether [`SIGN_OFF_FILE`] exists, or may.
+    pub has_signed_off: bool,
     /// What the data shows of its history.
     pub provenance: Option<&'a Provenance>,
     /// Another directory in which etcd has run here.
@@ -143,6 +148,10 @@ impl Verdict {
 
 /// Decides whether etcd may start.
 pub fn decide(facts: &StartFacts<'_>) -> Verdict {
+    if facts.has_signed_off {
+        let why = "this volume has signed off, so its agent must first claim its seat again in the lock table";
+        return Verdict::Decided(StartDecision::Pending(why.into()));
+    }
     let diverged = facts.diverged();
     let decision = unless_elsewhere(facts.by_this_machine(diverged.is_some()), facts.other_dir);
     if let Some(diverged) = diverged {
@@ -197,6 +206,7 @@ impl<'a> StartFacts<'a> {
             log_damage: None,
             state,
             held_for: None,
+            has_signed_off: false,
             provenance: None,
             other_dir: None,
             name: "",

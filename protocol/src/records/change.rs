@@ -7,6 +7,7 @@
 
 mod diverged;
 mod seats;
+mod volumes;
 
 use crate::{
     cluster::{ClusterId, Instance, Member, Seat, SeatId},
@@ -24,6 +25,7 @@ use crate::{
 use alloc::{borrow::ToOwned, boxed::Box, string::String, vec, vec::Vec};
 pub(crate) use diverged::{RECORD_DIVERGED, record_diverged, record_origin, unless_diverged_since};
 pub use seats::*;
+pub(crate) use volumes::{move_volume, sign_off, succeed, withdraw};
 
 /// The name of the write that [`acquire`] makes.
 pub(crate) const ACQUIRE: &str = "acquire";

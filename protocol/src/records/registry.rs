@@ -13,6 +13,7 @@ mod membership;
 mod predecessor;
 mod question;
 mod records;
+mod volume;
 mod witness;
 
 #[allow(deprecated)]
@@ -39,6 +40,7 @@ pub(crate) use membership::seat_numbers;
 pub use predecessor::{Predecessor, Survivor};
 pub use question::{Proposal, Question};
 pub use records::{Records, Saver};
+pub(crate) use volume::{ITS_AGENT, LeftLog, VolumeRecord};
 pub(crate) use witness::{NamedHalf, Witness};
 
 /// What the cluster is doing (`docs/protocol.md#phases`).

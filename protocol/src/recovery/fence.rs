@@ -289,16 +289,20 @@ pub fn log_shown_before<'a>(
     let fence = records.seat(seat_id).fence.as_ref();
     let fence = fence.filter(|fence| fence.inc == ctrl.inc && fence.attempt > ctrl.members_seen)?;
     let log = fence.log.as_ref().or(fence.earlier_log.as_ref())?;
+    (!is_outgrown(ctrl, records, log) && !log.is_misread()).then_some(log)
+}
+
+/// Whether a recorded voter that no configuration of `log` names has a longer log.
+pub(crate) fn is_outgrown(ctrl: &ClusterRecord, records: &Records, log: &LogSummary) -> bool {
     let is_named = |id| log.configs.iter().any(|config| config.contains(&id));
-    let went_on = records.seats.iter().any(|(_, record)| {
+    records.seats.iter().any(|(_, record)| {
         let ran = record.ran.as_ref().filter(|ran| ran.inc == ctrl.inc);
         let newer = record.reached.filter(|reached| reached.index > log.last_index);
         ran.zip(newer).is_some_and(|(ran, newer)| {
             let votes = ctrl.members.iter().any(|member| member.id == ran.member_id);
             votes && ran.member_id == newer.member_id && !is_named(newer.member_id)
         })
-    });
-    (!went_on && !log.is_misread()).then_some(log)
+    })
 }
 
 /// Whether the seat's fence record of this attempt does not count because its log was misread.

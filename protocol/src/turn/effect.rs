@@ -5,7 +5,7 @@
 
 use crate::{
     checks::CheckReport,
-    cluster::{ClusterId, Digest, Instance, MemberId},
+    cluster::{ClusterId, Digest, Instance, MemberId, Nonce},
     limits::HASHED_ALWAYS,
     manifest::{Doubt, Manifest, SnapshotTrigger},
     observation::{Alarm, AttemptId, MemberHost},
@@ -111,6 +111,9 @@ pub enum MachineEffect {
     StoreSeat(String, crate::cluster::SeatId),
     /// Write to `start::HOLD_FILE` why etcd must not start, or with `None` delete that file.
     StoreHold(Option<String>),
+    /// Write this process to `start::SIGN_OFF_FILE`, or with `None` delete that file. The write must precede the sign-off, and
+    /// the deletion follow a claim of the seat.
+    StoreSignOff(Option<Nonce>),
     /// Write the copy of `ran` to the root disk. Must follow the write of `ran` to the lock table and precede
     /// the member's first start.
     StoreRan(MemberHost),
@@ -232,6 +235,8 @@ pub enum EtcdEffect {
     Ping(Vec<String>),
     /// Ask whether this member answers at this client URL. The own member is stopped.
     PingMember(String, ExpectedMember),
+    /// Ask whether a member of this cluster at one of these client URLs answers a linearizable read.
+    ReadThroughPeers(Vec<String>, ClusterId),
     /// Remove a member. The cluster record must already name the intended voters.
     RemoveMember(MemberId),
     /// Add a learner with this peer URL, unless etcd lists one already.
@@ -470,6 +475,7 @@ impl MachineEffect {
             Self::StoreOpened(_) => "remember opened",
             Self::StoreSeat(..) => "remember seat",
             Self::StoreHold(_) => "remember hold",
+            Self::StoreSignOff(_) => "remember sign-off",
             Self::StoreRan(_) => "remember ran",
             Self::TakePrepared { .. } => "take prepared",
             Self::Swap { .. } => "swap",
@@ -524,6 +530,7 @@ impl EtcdEffect {
         match self {
             Self::ListMembers => "list members",
             Self::Ping(_) | Self::PingMember(..) => "ping",
+            Self::ReadThroughPeers(..) => "read through peers",
             Self::RemoveMember(_) => "remove member",
             Self::AddLearner { .. } => "add learner",
             Self::Promote(_) => "promote",

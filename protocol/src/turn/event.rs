@@ -37,6 +37,8 @@ pub enum Event {
     Operator(Ticket, Command),
     /// A check of the backups has ended, or something that they depend on has changed.
     Checks(CheckInput),
+    /// The agent's pod ends. From now on it only signs off, until `Coordinator::may_exit`.
+    PodEnds,
 }
 
 /// The result of an effect.
@@ -109,6 +111,8 @@ pub enum Outcome {
     Answering(usize),
     /// Of `PingMember`: whether that member has answered.
     MemberAnswers(bool),
+    /// Of `ReadThroughPeers`.
+    PeerHasQuorum(bool),
     /// Of `Seal`: both entries are committed.
     Sealed,
     /// Of `ListMembers`.

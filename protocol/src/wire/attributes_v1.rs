@@ -8,14 +8,15 @@ use super::{
     manifest_v1::{encode_manifest, parse_manifest},
     names::parse_row,
     registry_v1::WireChange,
+    slot_v1::{log, read_log},
 };
 use crate::{
     cluster::{Instance, Nonce},
     provenance::LogSamples,
     registry::{
-        AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, FieldChange, Listing,
-        LocalSalvage, NamedHalf, OtherDataDir, Proposal, RecordedOrigin, Row, SkippedSave, Upload,
-        Witness,
+        AddedFields, Cause, Confirmation, Diverged, DivergedData, Field, FieldChange, LeftLog,
+        Listing, LocalSalvage, NamedHalf, OtherDataDir, Proposal, RecordedOrigin, Row, SkippedSave,
+        Upload, VolumeRecord, Witness,
     },
 };
 use alloc::{
@@ -58,6 +59,7 @@ pub fn parse_added<'a>(
                 let skipped = at.get("skipped_save").optional(read_skipped_save)?;
                 added.skipped_saves.extend(skipped.map(|it| (id, it)));
                 added.listings.extend(at.get("listed").optional(read_listing)?.map(|it| (id, it)));
+                added.volumes.extend(at.get("volume").optional(read_volume)?.map(|it| (id, it)));
                 added.origins.extend(at.get("origin").optional(read_origin)?.map(|it| (id, it)));
                 added
                     .diverged
@@ -89,6 +91,7 @@ impl WireChange {
             Field::Listing(it) => {
                 ("listed", Some(json!({ "instance": it.instance.0, "scope": it.scope })))
             }
+            Field::Volume(it) => ("volume", Some(volume(it))),
             Field::Origin(it) => ("origin", Some(origin(it))),
             Field::Diverged(it) => ("diverged", it.as_ref().map(diverged)),
         };
@@ -202,6 +205,30 @@ fn read_listing(node: &Node<'_>) -> Result<Listing, WireError> {
     })
 }
 
+fn volume(it: &VolumeRecord) -> Value {
+    let left = it.log.as_ref().map(|it| {
+        json!({ "inc": it.inc, "instance": it.instance.0, "log": log(&it.summary), "covered": it.is_covered })
+    });
+    json!({ "cluster": it.cluster, "signed_off": it.signed_off.as_ref().map(|it| &it.0), "left": left })
+}
+
+fn read_volume(node: &Node<'_>) -> Result<VolumeRecord, WireError> {
+    let at = node.map()?;
+    Ok(VolumeRecord {
+        cluster: at.get("cluster").text()?,
+        signed_off: at.get("signed_off").optional(Node::text)?.map(Nonce),
+        log: at.get("left").optional(|left| {
+            let at = left.map()?;
+            Ok(LeftLog {
+                inc: at.get("inc").number()?,
+                instance: Instance(at.get("instance").text()?),
+                summary: read_log(&at.get("log"))?,
+                is_covered: at.get("covered").flag()?,
+            })
+        })?,
+    })
+}
+
 fn origin(it: &RecordedOrigin) -> Value {
     json!({
         "inc": it.inc,
@@ -298,6 +325,7 @@ mod tests {
     use crate::{
         change,
         cluster::{ClusterId, Digest, MemberId, SeatId},
+        observation::{LogSummary, LogTerms},
         registry::ClusterRecord,
         version::EtcdVersion,
         wire::changed,
@@ -323,6 +351,7 @@ mod tests {
             Field::SurvivorFirst(it) => expected.survivor_first.extend([(SeatId(1), it)]),
             Field::SkippedSave(it) => expected.skipped_saves.extend([(SeatId(1), it)]),
             Field::Listing(it) => expected.listings.extend([(SeatId(1), it)]),
+            Field::Volume(it) => expected.volumes.extend([(SeatId(1), it)]),
             Field::Origin(it) => expected.origins.extend([(SeatId(1), it)]),
             Field::Diverged(it) => expected.diverged.extend(it.map(|it| (SeatId(1), it))),
         }
@@ -381,6 +410,25 @@ mod tests {
         check("listed_excluded", Field::Listing(it.clone()));
         let scope = Some("123456789012/eu-central-1".into());
         check("listed", Field::Listing(Listing { scope, ..it }));
+    }
+
+    #[test]
+    fn volumes_keep_their_stored_format() {
+        let it = VolumeRecord { cluster: "5e1f".into(), signed_off: None, log: None };
+        check("volume_claimed", Field::Volume(it.clone()));
+        let summary = LogSummary {
+            last_term: 2,
+            last_index: 9,
+            commit: 8,
+            in_force: [MEMBER].into(),
+            configs: [[MEMBER].into()].into(),
+            config_indexes: [1].into(),
+            settled: true,
+            terms: LogTerms([(1, 2)].into()),
+        };
+        let log = LeftLog { inc: 3, instance: Instance("i-1".into()), summary, is_covered: true };
+        let it = VolumeRecord { signed_off: Some(Nonce("n-1".into())), log: Some(log), ..it };
+        check("volume_signed_off", Field::Volume(it));
     }
 
     #[test]

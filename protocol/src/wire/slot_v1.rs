@@ -97,7 +97,7 @@ struct EntryV1 {
 }
 
 #[derive(Serialize)]
-struct LogV1 {
+pub(super) struct LogV1 {
     last_term: u64,
     last_index: u64,
     commit: u64,
@@ -310,7 +310,7 @@ fn read_fence(node: &Node<'_>) -> Result<Fence, WireError> {
     })
 }
 
-fn log(log: &LogSummary) -> LogV1 {
+pub(super) fn log(log: &LogSummary) -> LogV1 {
     let ids = |config: &Vec<MemberId>| config.iter().map(|id| format!("{id}")).collect();
     LogV1 {
         last_term: log.last_term,
@@ -324,7 +324,7 @@ fn log(log: &LogSummary) -> LogV1 {
     }
 }
 
-fn read_log(node: &Node<'_>) -> Result<LogSummary, WireError> {
+pub(super) fn read_log(node: &Node<'_>) -> Result<LogSummary, WireError> {
     let at = node.map()?;
     Ok(LogSummary {
         last_term: at.get("last_term").number()?,

@@ -11,7 +11,9 @@ use crate::{
     },
     simulate::{Options, Profile, Seed, run},
 };
-use protocol::mutant::{CheckMutant, DivergenceMutant, Mutant, SurvivorMutant, WitnessMutant};
+use protocol::mutant::{
+    CheckMutant, DivergenceMutant, Mutant, SignOffMutant, SurvivorMutant, WitnessMutant,
+};
 use sim_pace::Pace;
 use std::panic::catch_unwind;
 
@@ -112,6 +114,7 @@ pub fn switch_on(name: &str) -> Option<()> {
         .or_else(|| of_kind!(SurvivorMutant))
         .or_else(|| of_kind!(DivergenceMutant))
         .or_else(|| of_kind!(CheckMutant))
+        .or_else(|| of_kind!(SignOffMutant))
 }
 
 /// Where `mutants.txt` says that the mutant was noticed. A line is `NAME explore SUB-MODEL` or `NAME simulate

@@ -29,14 +29,14 @@ use log_dir::LogDir;
 use memory_file::MemoryFiles;
 use protocol::{
     boot,
-    cluster::{Digest, SeatId},
+    cluster::{Digest, Nonce, SeatId},
     member_data,
     observation::{
         AttemptId, LogState, LogSummary, MemberData, MemberDatabase, MemberHost, PersistentState,
         TableState,
     },
     provenance::{Hold, Provenance},
-    start::HOLD_FILE,
+    start::{HOLD_FILE, SIGN_OFF_FILE},
 };
 use rustix::{
     fs::{Access, Mode, OFlags, access, open, stat, statvfs},
@@ -123,8 +123,9 @@ impl Disk {
         let (swap, belongs) = (self.paths.unfinished(), self.paths.belongs());
         let unreadable_note =
             swap.as_ref().err().or_else(|| belongs.as_ref().err()).map(ToString::to_string);
+        let of_pod = volumes::pod_volume(&self.state_dir).map(|id| format!("volume:{id}"));
         MemberData {
-            stated_fs: stated_id(&self.data_dir),
+            stated_fs: stated_id(&self.data_dir).filter(|_| of_pod.is_none()),
             mounted: are_apart(&self.data_dir, &self.state_dir),
             attached: attached().filter(|_| self.knows_its_volume()),
             writable: is_writable(&self.data_dir, &self.paths.own()),
@@ -134,7 +135,7 @@ impl Disk {
             swap: swap.unwrap_or_else(|_| Some("unreadable".to_owned())),
             restored: self.paths.restored(&self.name).unwrap_or_default(),
             incarnation: belongs.unwrap_or_default(),
-            ..MemberData::empty(file_system(&self.data_dir))
+            ..MemberData::empty(of_pod.or_else(|| file_system(&self.data_dir)))
         }
     }
 
@@ -233,6 +234,19 @@ impl Disk {
         let plan = Some(ran.plan.as_str()).filter(|plan| !plan.is_empty());
         self.paths.note(ran.inc, plan, Some(ran.member_id), objection)?;
         self.memory.remember_ran(ran) // last: after it, the member may start without the stores
+    }
+
+    /// Writes a file of the state directory, or with `None` removes it.
+    async fn store_line(&self, name: &str, line: Option<&str>) -> Result<(), MachineError> {
+        let (path, line) = (self.state_dir.join(name), line.map(|line| format!("{line}\n")));
+        self.change(move |_| {
+            let done = match line {
+                Some(line) => durable::write(&path, line.as_bytes()),
+                None => durable::remove(&path),
+            };
+            done.map_err(|why| memory_file::failed(&path, &why))
+        })
+        .await
     }
 
     /// Runs `work`, which changes files, while no other change runs.
@@ -342,15 +356,17 @@ impl Machine for Disk {
     }
 
     async fn hold(&self, why: Option<&str>) -> Result<(), MachineError> {
-        let (path, line) = (self.state_dir.join(HOLD_FILE), why.map(|why| format!("{why}\n")));
-        self.change(move |_| {
-            let done = match line {
-                Some(line) => durable::write(&path, line.as_bytes()),
-                None => durable::remove(&path),
-            };
-            done.map_err(|why| memory_file::failed(&path, &why))
-        })
-        .await
+        self.store_line(HOLD_FILE, why).await
+    }
+
+    async fn read_sign_off(&self) -> Option<Nonce> {
+        let read = self.on_disk(|disk| Ok(durable::read(&disk.state_dir.join(SIGN_OFF_FILE)).ok()));
+        let bytes = read.await.ok().flatten().unwrap_or_else(|| Some(Vec::new()))?;
+        Some(Nonce(String::from_utf8_lossy(&bytes).trim().into()))
+    }
+
+    async fn mark_sign_off(&self, process: Option<&Nonce>) -> Result<(), MachineError> {
+        self.store_line(SIGN_OFF_FILE, process.map(|it| &*it.0)).await
     }
 
     async fn remember_table(&self, uid: &str, state: TableState) -> Result<(), MachineError> {

@@ -13,6 +13,14 @@ const BY_UUID: &str = "/dev/disk/by-uuid";
 /// How udev writes the UUID of a file system.
 const UUID_LINE: &str = "E:ID_FS_UUID=";
 
+/// The file in the state directory of a pod with the random id of its volume.
+pub(crate) const POD_VOLUME_FILE: &str = "volume-id";
+
+/// That id, which stands for the file system: a container has no udev, and the volume may get another device.
+pub(crate) fn pod_volume(state_dir: &Path) -> Option<String> {
+    Some(fs::read_to_string(state_dir.join(POD_VOLUME_FILE)).ok()?.trim().to_owned())
+}
+
 /// The nearest directory at or above `dir` that exists.
 pub(crate) fn nearest(dir: &Path) -> Option<&Path> {
     dir.ancestors().find(|at| at.is_dir())

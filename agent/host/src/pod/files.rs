@@ -2,8 +2,9 @@
 
 use crate::{
     disk::durable,
-    process::{member_process::is_locked, stored_start::StoredStart},
+    process::{exec_config::ExecConfig, member_process::is_locked, stored_start::StoredStart},
 };
+use protocol::turn::StartEtcd;
 use serde::{Deserialize, Serialize};
 use std::{
     fs::{self, File, Permissions},
@@ -32,6 +33,17 @@ pub(super) struct Permit {
     /// They replace the flags of the manifest. An empty one removes its flag.
     pub(super) variables: Vec<(String, String)>,
     pub(super) skips_check: bool,
+}
+
+impl Permit {
+    pub(super) fn new(config: &ExecConfig, start: &StartEtcd) -> Self {
+        Self {
+            start: StoredStart::new(start),
+            data_dir: DirId::of(&config.data_dir),
+            variables: config.variables(Some(start)),
+            skips_check: config.is_in_restore(start),
+        }
+    }
 }
 
 /// Device and inode of a directory. A container keeps the directory that it mounted, even if the host has another

@@ -43,18 +43,34 @@ const RETRY: Duration = Duration::from_secs(10);
 const SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 
 /// What a decision was based on.
-type Seen = (MemberData, PersistentState);
+#[derive(PartialEq)]
+struct Seen {
+    data: MemberData,
+    state: PersistentState,
+    has_signed_off: bool,
+}
 
 /// Runs etcd until the container has to end, and returns the exit code. `command`: etcd and its flags.
 ///
 /// # Errors
 /// A directory is not mounted or was replaced, or etcd can't be run. A new container may succeed.
 pub async fn run(files: GateFiles, instance: Instance, command: &[String]) -> io::Result<u8> {
+    let (state_dir, start_lock) = (files.state_dir.clone(), files.start_lock());
+    run_with(files, (&state_dir, start_lock), instance, command).await
+}
+
+/// The same in any kind of pod, with the agent's state directory and the start lock.
+pub(super) async fn run_with(
+    files: GateFiles,
+    (state_dir, start_lock): (&Path, PathBuf),
+    instance: Instance,
+    command: &[String],
+) -> io::Result<u8> {
     let (program, arguments) = command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let etcd = EtcdCommand { program: program.clone(), arguments: arguments.to_vec() };
     let data_dir = etcd.setting("data-dir").map(PathBuf::from);
     let data_dir = data_dir.ok_or_else(|| io::Error::other("etcd has no --data-dir"))?;
-    let disk = Disk::new(&etcd.setting("name").unwrap_or_default(), &data_dir, &files.state_dir);
+    let disk = Disk::new(&etcd.setting("name").unwrap_or_default(), &data_dir, state_dir);
     let mut signals = Signals::new()?;
     let _presence = lock(&files.presence()).await?;
     let copied = etcd.copy_tools(&files.tools());
@@ -63,13 +79,15 @@ pub async fn run(files: GateFiles, instance: Instance, command: &[String]) -> io
     }
     let (has_copied, was_refused) = (copied.is_ok(), Cell::new(false));
     let began = Instant::now();
-    let gate = Gate { files, instance, etcd, data_dir, disk, has_copied, began, was_refused };
+    let gate =
+        Gate { files, start_lock, instance, etcd, data_dir, disk, has_copied, began, was_refused };
     gate.note("");
     gate.run(&mut signals).await
 }
 
 struct Gate {
     files: GateFiles,
+    start_lock: PathBuf,
     instance: Instance,
     etcd: EtcdCommand,
     data_dir: PathBuf,
@@ -123,14 +141,14 @@ impl Gate {
             match decided {
                 Some(Err(why)) => self.note(&why),
                 Some(Ok(seen)) => {
-                    let lock = lock(&self.files.start_lock()).await?;
+                    let lock = lock(&self.start_lock).await?;
                     if self.read().await.is_ok_and(|now| now == seen) {
                         return Ok((lock, None));
                     }
                     pause = POLL;
                 }
                 None => {
-                    let lock = lock(&self.files.start_lock()).await?;
+                    let lock = lock(&self.start_lock).await?;
                     match self.take_permit().await? {
                         Ok(permit) => return Ok((lock, Some(permit))),
                         Err(why) => self.note(&why),
@@ -147,12 +165,12 @@ impl Gate {
                 "the state directory was emptied; the next container copies etcd's programs again",
             ));
         }
-        let (data, state) = match self.read().await {
+        let seen = match self.read().await {
             Ok(seen) => seen,
             Err(why) => return Ok(Err(why)),
         };
         // After a boot the kubelet may be quicker than the agent, which alone can ask the peers.
-        let expected_by = state.uid.as_ref().map(|_| self.began + answers::TIMEOUT);
+        let expected_by = seen.state.uid.as_ref().map(|_| self.began + answers::TIMEOUT);
         let agent_agrees = match answers::ask(&self.files, expected_by).await {
             Some(answer) => {
                 let refusal = self.check_mount(answer.data_dir)?.or(answer.refusal);
@@ -171,18 +189,14 @@ impl Gate {
         let joins = self.etcd.setting("initial-cluster-state").is_some_and(|it| it == "existing");
         let ran_at_setup = self.files.ran_at_setup().exists();
         let starter = Starter::Pod { joins, ran_at_setup, agent_agrees };
-        Ok(self.allows(starter, &data, &state).await.map(|()| (data, state)))
+        Ok(self.allows(starter, &seen).await.map(|()| seen))
     }
 
-    async fn allows(
-        &self,
-        starter: Starter<'_>,
-        data: &MemberData,
-        state: &PersistentState,
-    ) -> Result<(), String> {
+    async fn allows(&self, starter: Starter<'_>, seen: &Seen) -> Result<(), String> {
         let me = self.instance();
         let (hold, damage) = (self.disk.read_hold().await, self.disk.log_damage().await);
-        let mut facts = StartFacts::new(starter, &me, data, state);
+        let mut facts = StartFacts::new(starter, &me, &seen.data, &seen.state);
+        facts.has_signed_off = seen.has_signed_off;
         (facts.held_for, facts.log_damage) = (hold.reason(), damage.as_deref());
         match start::decide(&facts).alone() {
             StartDecision::Start(_) => Ok(()),
@@ -202,14 +216,14 @@ impl Gate {
             self.was_refused.set(true);
             return Ok(Err(why));
         }
-        let (data, state) = match self.read().await {
+        let mut seen = match self.read().await {
             Ok(seen) => seen,
             Err(why) => return Ok(Err(why)),
         };
         // A container can't look up the volume's UUID, but this is the directory that the agent checked.
-        let data = MemberData { mounted: true, ..data };
+        seen.data.mounted = true;
         let start = permit.start.to_start();
-        Ok(self.allows(Starter::Agent(&start), &data, &state).await.map(|()| permit))
+        Ok(self.allows(Starter::Agent(&start), &seen).await.map(|()| permit))
     }
 
     /// An operator may have changed `REQUORUM_INSTANCE` since the container began.
@@ -221,7 +235,8 @@ impl Gate {
         let state = self.disk.memory().await;
         let state =
             state.map_err(|why| format!("this machine's stored state can't be read: {why}"))?;
-        Ok((self.disk.stopped_data().await, state))
+        let has_signed_off = self.disk.read_sign_off().await.is_some();
+        Ok(Seen { data: self.disk.stopped_data().await, state, has_signed_off })
     }
 
     /// Fails if the agent has another data directory, so that the next container mounts that one. If the last container

@@ -1,7 +1,7 @@
 //! Runs etcd as a static pod of the kubelet, as kubeadm does. Implements the port [`Service`].
 //!
 //! The manifest stays in place. The container's first process is the [`gate`], which takes the agent's permit and
-//! runs etcd as its child. etcd counts as stopped only if [`member_process`] finds no sign of it, and whatever the
+//! runs etcd as its child. etcd counts as stopped only if `member_process` finds no sign of it, and whatever the
 //! kubelet may start next has the gate (A3).
 
 pub mod answers;
@@ -10,6 +10,7 @@ mod authority;
 pub mod control_plane;
 pub mod files;
 pub mod gate;
+mod gated;
 mod image;
 pub mod installer;
 mod kubelet;
@@ -18,6 +19,7 @@ mod patches;
 mod variables;
 mod probes;
 mod requirements;
+pub mod sidecar;
 mod sighting;
 pub mod static_pod;
 
@@ -28,10 +30,8 @@ use crate::{
         etcd_command::is_decided,
         etcd_settings,
         exec_config::ExecConfig,
-        member_process::{self, MemberPaths, MemberProcess},
+        member_process::{MemberPaths, MemberProcess},
         other_data_dir::DataDirNotes,
-        process_table::Reachability,
-        stored_start::StoredStart,
     },
     service_kind::{Checked, ServiceKind},
 };
@@ -40,7 +40,8 @@ use agent_ports::{
     service::{Service, ServiceError},
 };
 use async_trait::async_trait;
-use files::{DirId, GateFiles, Permit};
+use files::{GateFiles, Permit};
+use gated::Gated;
 use kubelet::Kubelet;
 use protocol::{
     divergence::OtherDataDir, observation::Process, reason::Reason, turn::StartEtcd,
@@ -49,17 +50,9 @@ use protocol::{
 use sighting::Sightings;
 use static_pod::StaticPod;
 use std::{
-    io,
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
-use tokio::time::{sleep, timeout};
-
-/// How long a start may take until etcd listens, and a stop until it has ended.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often the state is read meanwhile.
-const POLL: Duration = Duration::from_millis(20);
 
 #[async_trait]
 impl ServiceKind for StaticPod {
@@ -124,50 +117,7 @@ struct Inner {
 
 impl Pod {
     async fn observe(&self) -> MemberProcess {
-        let inner = Arc::clone(&self.0);
-        let observed = tokio::task::spawn_blocking(move || inner.observe()).await;
-        observed.unwrap_or_else(|why| {
-            MemberProcess::Unknown(format!("the process thread exited: {why}"))
-        })
-    }
-
-    /// Waits until etcd runs as decided, or the gate has taken the permit in vain.
-    async fn wait_until_started(&self, start: &StartEtcd) -> Result<(), ServiceError> {
-        loop {
-            let is_taken = !self.0.files.permit().exists();
-            match self.observe().await {
-                seen if seen.process() == (Process::Running { quarantined: start.quarantined }) => {
-                    return Ok(());
-                }
-                MemberProcess::Running(_, Reachability::Clients) => {
-                    self.stop().await?;
-                    return Err(ServiceError(
-                        "etcd was started without the permit, and was stopped".into(),
-                    ));
-                }
-                MemberProcess::Stopped if is_taken => {
-                    let why = self.0.files.refusal().unwrap_or_else(|| "it exited at once".into());
-                    return Err(ServiceError(format!("etcd was not started: {why}")));
-                }
-                MemberProcess::Running(..) | MemberProcess::Stopped | MemberProcess::Unknown(_) => {
-                }
-            }
-            sleep(POLL).await;
-        }
-    }
-
-    async fn kill_until_stopped(&self) -> Result<(), ServiceError> {
-        loop {
-            match self.observe().await {
-                MemberProcess::Stopped => return Ok(()),
-                MemberProcess::Running(found, _) => {
-                    let killed =
-                        tokio::task::spawn_blocking(move || member_process::kill_all(&found));
-                    killed.await.map_err(|why| ServiceError(why.to_string()))??;
-                }
-                MemberProcess::Unknown(_) => sleep(POLL).await,
-            }
-        }
+        gated::observe(&self.0).await
     }
 }
 
@@ -189,6 +139,10 @@ impl Service for Pod {
             }
             seen @ MemberProcess::Stopped => seen.process(),
         }
+    }
+
+    async fn doubt(&self) -> Option<String> {
+        self.observe().await.doubt()
     }
 
     async fn quota(&self) -> Option<u64> {
@@ -254,13 +208,7 @@ impl Service for Pod {
             }
             return Err(ServiceError("the kubelet does not run etcd's pod".into()));
         }
-        let failed = |why: io::Error| ServiceError(format!("the gate's permit: {why}"));
-        inner.issue(start, is_in_restore).map_err(failed)?;
-        let started = timeout(TIMEOUT, self.wait_until_started(start)).await;
-        // a permit that was not taken must not apply to a later start
-        durable::remove(&inner.files.permit()).map_err(failed)?;
-        let late = format!("the gate has not started etcd within {} s", TIMEOUT.as_secs());
-        started.unwrap_or(Err(ServiceError(late)))?;
+        gated::start(inner, start, &Permit::new(&inner.config, start)).await?;
         if is_in_restore && !start.quarantined && inner.pod.restarts_kubelet {
             let inner = Arc::clone(inner);
             tokio::spawn(async move { inner.kubelet.revive_api_server(&inner.pod.manifest).await });
@@ -269,25 +217,13 @@ impl Service for Pod {
     }
 
     async fn stop(&self) -> Result<(), ServiceError> {
-        if let Err(why) = durable::remove(&self.0.files.permit()) {
-            tracing::warn!(%why, "a permit could not be removed"); // a fenced etcd is stopped anyway
-        }
-        match timeout(TIMEOUT, self.kill_until_stopped()).await {
-            Ok(ended) => ended,
-            Err(_) => Err(member_process::not_stopped(&self.observe().await)),
-        }
+        gated::stop(&self.0).await
     }
 }
 
-impl Inner {
-    fn member_paths(&self) -> MemberPaths<'_> {
-        MemberPaths {
-            data_dir: &self.config.data_dir,
-            listen_peer_urls: &self.config.listen_peer_urls,
-            start_lock: Some(self.files.start_lock()),
-            log: self.config.log_dir(),
-            other_dir: DataDirNotes::of(&self.config),
-        }
+impl Gated for Inner {
+    fn files(&self) -> (&GateFiles, &ExecConfig) {
+        (&self.files, &self.config)
     }
 
     fn observe(&self) -> MemberProcess {
@@ -297,6 +233,12 @@ impl Inner {
             (MemberProcess::Stopped, Some(why)) => MemberProcess::Unknown(why),
             (seen, _) => seen,
         }
+    }
+}
+
+impl Inner {
+    fn member_paths(&self) -> MemberPaths<'_> {
+        gated::member_paths(&self.config, self.files.start_lock())
     }
 
     /// The gate admits only the protected cluster, so the keys beside its etcd are that cluster's.
@@ -373,16 +315,5 @@ impl Inner {
             .or(differ)
             .or_else(keys)
             .or_else(|| self.config.log_dir().conflict())
-    }
-
-    fn issue(&self, start: &StartEtcd, skips_check: bool) -> io::Result<()> {
-        let permit = Permit {
-            start: StoredStart::new(start),
-            data_dir: DirId::of(&self.config.data_dir),
-            variables: self.config.variables(Some(start)),
-            skips_check,
-        };
-        self.config.free_socket()?;
-        durable::write(&self.files.permit(), &serde_json::to_vec(&permit)?)
     }
 }

@@ -160,6 +160,10 @@ impl Service for Exec {
         observed.map_or(Process::Unknown, |observed| observed.process())
     }
 
+    async fn doubt(&self) -> Option<String> {
+        self.blocking(|inner| Ok(inner.observe())).await.ok()?.doubt()
+    }
+
     fn other_data_dir(&self) -> Option<OtherDataDir> {
         DataDirNotes::of(&self.inner.config).read()
     }

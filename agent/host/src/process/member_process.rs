@@ -60,6 +60,10 @@ impl MemberProcess {
         }
     }
 
+    pub(crate) fn doubt(self) -> Option<String> {
+        if let Self::Unknown(why) = self { Some(why) } else { None }
+    }
+
     pub(crate) fn quota(&self) -> Option<u64> {
         match self {
             Self::Running(found, _) => found.first()?.quota,

@@ -349,6 +349,10 @@ impl Service for Systemd {
         }
     }
 
+    async fn doubt(&self) -> Option<String> {
+        self.observe().await.doubt()
+    }
+
     fn other_data_dir(&self) -> Option<OtherDataDir> {
         DataDirNotes::of(&self.inner.config).read()
     }

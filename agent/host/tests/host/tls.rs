@@ -5,7 +5,7 @@ use crate::common;
 mod recipes;
 
 use agent_host::{
-    etcd::client::{Certificates, EtcdClient},
+    etcd::client::{Certificates, EtcdClient, User},
     process::exec_config::ExecConfig,
 };
 use agent_ports::{
@@ -223,6 +223,24 @@ async fn a_certificate_names_its_user_if_authentication_is_enabled() {
     assert_eq!(client.refusal_after_restore(&file).await, Ok(None));
     let refusal = etcd(&nobody).refusal_after_restore(&file).await.expect("it is read");
     assert!(refusal.is_some_and(|why| why.contains("no user nobody")));
+}
+
+#[tokio::test]
+async fn a_password_counts_if_the_certificate_names_no_user_with_permissions() {
+    let member = Member::new();
+    let (root, nobody) = (member.client("root"), member.client("nobody"));
+    member.open(&root).await;
+    let (url, endpoint) = (member.etcd.client(), member.endpoint());
+    let with = |certificates, password: &str| {
+        etcd(certificates).with_user(Some(User { name: "root".into(), password: password.into() }))
+    };
+    with(&nobody, "secret").require_login(&endpoint).await.expect("authentication is turned on");
+    assert!(is_refused(&etcd(&nobody), &endpoint).await, "the certificate alone is not enough");
+    with(&root, "other").require_login(&endpoint).await.expect("it is on, and the password stays");
+
+    assert_eq!(with(&nobody, "secret").live_keys(&endpoint, 1).await, Ok(0), "an unknown user");
+    etcdctl(url, &root, &["user", "add", "nobody", "--no-password"]);
+    assert_eq!(with(&nobody, "secret").live_keys(&endpoint, 1).await, Ok(0), "one without roles");
 }
 
 /// An agent asks for the promotion through its own member, which is a follower here.

@@ -3,6 +3,7 @@
 use crate::report::units::duration;
 use protocol::{
     observation::{EtcdStatus, Process},
+    reason::{Reason, ReasonCode},
     time::{Moment, Span},
 };
 
@@ -11,6 +12,8 @@ const CRASHES: usize = 3;
 const WINDOW: Span = Span::seconds(3600);
 /// A run of this length ends a series of crashes, even without a quorum.
 const STEADY: Span = Span::seconds(60);
+/// Each stop and start of etcd leaves its state unknown for a moment.
+const DOUBT_MAX: Span = Span::seconds(15);
 
 /// Counts the exits of etcd that neither the agent nor an operator asked for.
 #[derive(Debug, Default)]
@@ -25,6 +28,9 @@ pub(super) struct CrashCounter {
     /// The crashes since etcd last worked.
     in_a_row: usize,
     reported: Option<Moment>,
+    /// The error of the last crash. etcd's log no longer ends with it once the next start has begun.
+    error: Option<String>,
+    in_doubt_since: Option<Moment>,
 }
 
 impl CrashCounter {
@@ -46,6 +52,29 @@ impl CrashCounter {
     /// Whether etcd has crashed at each of its last starts.
     pub(super) const fn is_looping(&self) -> bool {
         self.in_a_row >= CRASHES
+    }
+
+    /// What to report. `exit`: how etcd last ended. `doubt`: why it is unknown whether it runs.
+    pub(super) fn reasons(
+        &mut self,
+        now: Moment,
+        exit: Option<String>,
+        doubt: Option<String>,
+    ) -> Vec<Reason> {
+        self.in_doubt_since = doubt.as_ref().map(|_| self.in_doubt_since.unwrap_or(now));
+        let lasts = self.in_doubt_since.is_some_and(|it| now.since(it) >= DOUBT_MAX);
+        let cause = exit
+            .into_iter()
+            .chain(self.error.clone())
+            .reduce(|exit, error| format!("{exit}: {error}"));
+        let crashes = self.is_looping().then(|| Reason::crash_loop(cause.as_deref()));
+        let doubt = doubt
+            .filter(|_| lasts)
+            .map(|why| format!("its agent can't tell whether etcd runs: {why}"));
+        crashes
+            .into_iter()
+            .chain(doubt.map(|text| Reason::new(ReasonCode::Retrying, text)))
+            .collect()
     }
 
     /// Takes an observation that began at `asked`. Returns the text of an event if one is due.
@@ -75,6 +104,7 @@ impl CrashCounter {
         self.crashes.retain(|at| asked.since(*at) < WINDOW);
         self.crashes.push(asked);
         self.in_a_row += 1;
+        self.error = error.map(Into::into);
         if self.crashes.len() < CRASHES || self.reported.is_some_and(|at| asked.since(at) < WINDOW)
         {
             return None;
@@ -148,5 +178,24 @@ mod tests {
         assert!(events(3000, Process::Stopped, false).is_empty());
         assert!(events(5, Process::Stopped, true).is_empty());
         assert!(events(5, Process::StoppedByOperator, false).is_empty());
+    }
+
+    #[test]
+    fn the_cause_of_crashes_and_of_a_lasting_doubt_is_reported() {
+        let mut counter = CrashCounter::default();
+        let texts = |counter: &mut CrashCounter, at, doubt: Option<&str>| {
+            let reasons =
+                counter.reasons(Moment(at), Some("status 1".into()), doubt.map(Into::into));
+            String::from_iter(reasons.into_iter().map(|it| it.text))
+        };
+        assert_eq!(texts(&mut counter, 0, Some("the port is open")), "");
+        assert!(
+            texts(&mut counter, DOUBT_MAX.0, Some("the port is open")).contains("the port is open")
+        );
+        for at in (0..=CRASHES as u64).map(Moment) {
+            counter.observed(at, Process::Stopped, Some("address in use"));
+            counter.started(at);
+        }
+        assert!(texts(&mut counter, 2 * DOUBT_MAX.0, None).ends_with("status 1: address in use"));
     }
 }

@@ -24,6 +24,7 @@ pub async fn decide_at_gate(
     let mut facts: StartFacts<'_> = facts; // for a shorter lifetime
     (facts.provenance, facts.held_for) = (provenance.as_ref(), hold.reason());
     facts.log_damage = damage.as_deref();
+    facts.has_signed_off = machine.read_sign_off().await.is_some();
     let mut verdict = start::decide(&facts);
     if let Verdict::AskPeers(urls) = verdict {
         answers = peers::ask(etcd, urls, facts.data.log == LogState::Missing).await;

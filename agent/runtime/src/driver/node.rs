@@ -60,6 +60,9 @@ impl Executor {
             let exit = self.ports.service.last_exit().await;
             self.reports.lock().last_exit = exit;
         }
+        let is_in_doubt = process == Process::Unknown && etcd.status().is_none();
+        let doubt = if is_in_doubt { self.ports.service.doubt().await } else { None };
+        self.reports.lock().doubt = doubt;
         let hold = self.ports.machine.read_hold().await;
         let missing_dir = other_dir.as_ref().and_then(|it| it.missing_path()).map(String::from);
         let history = match other_dir.filter(|_| missing_dir.is_none()) {
@@ -141,6 +144,7 @@ impl Executor {
             MachineEffect::StoreOpened(inc) => machine.remember_opened(*inc).await?,
             MachineEffect::StoreSeat(uid, seat_id) => machine.remember_seat(uid, *seat_id).await?,
             MachineEffect::StoreHold(why) => machine.hold(why.as_deref()).await?,
+            MachineEffect::StoreSignOff(process) => machine.mark_sign_off(process.as_ref()).await?,
             MachineEffect::StoreRan(ran) => machine.remember_ran(ran).await?,
             MachineEffect::TakePrepared { draft, plan } => {
                 machine.take_prepared(*draft, *plan).await?
@@ -189,6 +193,9 @@ impl Executor {
             }
             EtcdEffect::PingMember(url, member) => {
                 Ok(Outcome::MemberAnswers(peers::answers_at(&**etcd, url, member).await))
+            }
+            EtcdEffect::ReadThroughPeers(urls, cluster) => {
+                Ok(Outcome::PeerHasQuorum(peers::have_quorum(&**etcd, urls, *cluster).await))
             }
             EtcdEffect::RemoveMember(id) => {
                 etcd.remove(&endpoint, *id).await.map_err(unavailable)?;

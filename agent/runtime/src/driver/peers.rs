@@ -36,6 +36,12 @@ pub(super) async fn answers_at(etcd: &dyn Etcd, url: &str, member: &ExpectedMemb
     status_at(etcd, url).await.is_some_and(|it| member.is(it.cluster_id, it.member_id))
 }
 
+/// Whether a member of this cluster at one of these client URLs answers a linearizable read.
+pub(super) async fn have_quorum(etcd: &dyn Etcd, urls: &[String], cluster: ClusterId) -> bool {
+    let asked = FuturesUnordered::from_iter(urls.iter().map(|url| status_at(etcd, url)));
+    asked.any(async |it| it.is_some_and(|it| it.linearizable && it.cluster_id == cluster)).await
+}
+
 async fn status_at(etcd: &dyn Etcd, client_url: &str) -> Option<EtcdStatus> {
     etcd.probe(&MemberEndpoint::Client(client_url.into())).await.status().cloned()
 }

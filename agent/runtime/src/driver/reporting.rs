@@ -50,6 +50,8 @@ pub(crate) struct ReportState {
     pub(crate) rules: Vec<RuleDocument>,
     /// How etcd's last run ended, as last observed.
     pub(crate) last_exit: Option<String>,
+    /// Why it is unknown whether etcd runs.
+    pub(crate) doubt: Option<String>,
     pub(crate) disk: DiskReport,
     /// Reasons that the coordinator can't know, such as an expired certificate.
     pub(crate) local_reasons: Vec<Reason>,

@@ -23,8 +23,8 @@ use crate::{
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser, watchdog::Watchdog};
 use protocol::{
     checks::{Check, CheckInput, CheckKind, CheckResult},
-    cluster::SeatId,
-    coordinator::{BackupState, ClusterStatus, Coordinator, Outlook, Policy},
+    cluster::{Nonce, SeatId},
+    coordinator::{BackupState, ClusterStatus, Coordinator, Outlook, PodSettings, Policy},
     observation::Identity,
     reason::{Reason, ReasonCode},
     registry::WriteOutcome,
@@ -180,21 +180,31 @@ impl Agent {
         Self { core: self.core.with_survivor_first(is_on), ..self }
     }
 
+    /// Makes this the agent of a pod in a StatefulSet. `marker`: that of a sign-off on its volume.
+    #[must_use]
+    pub fn in_pod(self, settings: PodSettings, marker: Option<Nonce>) -> Self {
+        Self { core: self.core.in_pod(settings, marker), ..self }
+    }
+
     /// An executor that shares this agent's reports and events.
     pub fn executor(&self) -> Executor {
         self.executor.clone()
     }
 
-    /// Runs until `stop` is sent. etcd keeps running afterwards.
+    /// Runs until `stop` is sent. etcd keeps running afterwards. If its pod ends, the agent signs off first.
     pub async fn run(
         mut self,
         mut messages: mpsc::Receiver<AgentMessage>,
         mut stop: oneshot::Receiver<()>,
     ) {
         let mut turn = self.core.turn(self.now(), Event::Tick);
+        let mut is_ending = false;
         loop {
             self.stop_if_held().await;
             self.process(&turn);
+            if is_ending && self.core.may_exit(self.now()) {
+                return;
+            }
             if let Some(watchdog) = &self.watchdog {
                 watchdog.keep_alive();
             }
@@ -203,7 +213,13 @@ impl Agent {
             let rest = Duration::from_millis(rest.max(1));
             let event = tokio::select! {
                 biased;
-                _ = &mut stop => return,
+                _ = &mut stop, if !is_ending => {
+                    if !self.executor.ports.service.has_container_ended() {
+                        return;
+                    }
+                    is_ending = true;
+                    Event::PodEnds
+                }
                 Some(answer) = self.answers.1.recv() => {
                     self.count_crashes(&answer);
                     let EffectAnswer { lane, asked, outcome, .. } = answer;
@@ -453,8 +469,11 @@ impl Agent {
         if !shown.is_empty() {
             self.executor.reports.lock().rules = reasons.map(RuleDocument::from).collect();
             shown.extend(self.executor.reports.lock().local_reasons.iter().cloned());
-            let exit = self.executor.reports.lock().last_exit.clone();
-            shown.extend(self.crashes.is_looping().then(|| Reason::crash_loop(exit.as_deref())));
+            let (exit, doubt) = {
+                let reports = self.executor.reports.lock();
+                (reports.last_exit.clone(), reports.doubt.clone())
+            };
+            shown.extend(self.crashes.reasons(self.now(), exit, doubt));
             shown.extend(self.core.findings(self.now()));
             shown.sort_by_key(|reason| !reason.code.needs_operator());
         }

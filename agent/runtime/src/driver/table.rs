@@ -103,6 +103,22 @@ impl Executor {
         Ok(Some((uid, incs)))
     }
 
+    /// Whether this prefix has snapshots or plans of any cluster, or may. Lock tables do not count, because a cluster
+    /// that is being founded has one before it has `cluster.json`.
+    pub async fn has_remains(&self) -> Result<bool, Failure> {
+        let (store, prefix) = (&*self.ports.store, &self.config.prefix);
+        let file = Keys::cluster_json(prefix);
+        let uids = subfolders(store, file.trim_end_matches("cluster.json"), RECORDS_TRIED).await;
+        let uids = uids.map_err(store_failed)?;
+        let folders = uids.iter().map(|uid| self.keys(uid).under("inc/"));
+        for start in folders.chain([Keys::exported_snapshot(prefix)]) {
+            if !store.list_after(&start, "", 1).await.map_err(store_failed)?.objects.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(uids.len() > RECORDS_TRIED)
+    }
+
     /// The uid that has both objects under this prefix and a cluster record in the lock table. `None` if
     /// there is no such uid, or more than one.
     async fn only_uid_on_record(&self) -> Result<Option<String>, StoreError> {

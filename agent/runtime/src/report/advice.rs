@@ -104,7 +104,12 @@ impl ActionDocument {
     /// Where to run the command.
     pub fn place(&self) -> &str {
         let joins = self.argv.get(1).is_some_and(|verb| verb == "join");
-        self.node.as_deref().unwrap_or(if joins { "the new node" } else { "any node" })
+        match &self.node {
+            Some(node) => node,
+            None if joins => "the new node",
+            None if self.argv.first().is_some_and(|it| it == "kubectl") => "your workstation",
+            None => "any node",
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 
 /// Makes all checks and prints the findings.
 pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
-    let findings = match &context.settings {
+    let mut findings = match &context.settings {
         Ok(settings) => check_all(context, settings).await,
         Err(problem) => {
             let rest = "skipped: the other checks require valid settings";
@@ -34,6 +34,11 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
             ]
         }
     };
+    if let Some(pod) = crate::config::pod::of(&context.values) {
+        // A pod has neither a unit nor a second disk.
+        findings.retain(|it| !matches!(it.what, "unit" | "memory"));
+        findings.iter_mut().for_each(|it| super::pod::adapt_hint(&pod, &mut it.next));
+    }
     let document = DoctorDocument::new(findings);
     render::doctor(&document, context.output);
     conclude(&document)

@@ -3,7 +3,7 @@
 
 mod dry_run;
 mod keep;
-mod new_cluster;
+pub(super) mod new_cluster;
 mod precheck;
 
 use super::{

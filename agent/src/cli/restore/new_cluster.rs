@@ -12,13 +12,29 @@ use crate::{
 use agent_runtime::commands::new_cluster::{Founder, NewClusterRequest, members};
 
 pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(), Problem> {
-    let settings = context.settings()?;
-    let executor = context.executor(node_config_with_keys(settings)?).await?;
     let mut request = NewClusterRequest::default();
     request.from = flags.from.clone().unwrap_or_default();
     request.snapshot.clone_from(&flags.snapshot);
-    request.by = operator_name();
     request.because.clone_from(&flags.because);
+    begin(context, request, flags.dry_run, "; start the agent on").await
+}
+
+/// The same for an agent that is about to start.
+pub(in crate::cli) async fn found(context: &Context<'_>, source: &str) -> Result<(), Problem> {
+    let mut request = NewClusterRequest::default();
+    (request.from, request.because) = (source.into(), Some("the value `founding`".into()));
+    begin(context, request, false, " for").await
+}
+
+async fn begin(
+    context: &Context<'_>,
+    mut request: NewClusterRequest,
+    is_dry_run: bool,
+    then: &str,
+) -> Result<(), Problem> {
+    let settings = context.settings()?;
+    let executor = context.executor(node_config_with_keys(settings)?).await?;
+    request.by = operator_name();
     request.seats.clone_from(&settings.seats);
     request.bucket.clone_from(&settings.bucket);
     request.data_dir.clone_from(&settings.data_dir);
@@ -29,22 +45,18 @@ pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(
     let founder = Founder::new(executor, other, request, &notices);
     let mut plan = founder.plan().await?;
     render::warnings(&plan.warnings, output);
-    if !flags.dry_run {
+    if !is_dry_run {
         plan = founder.execute(plan).await?;
     }
     let (revision, members) = (plan.revision, members(&settings.seats));
     let result = if plan.is_begun() {
-        format!(
-            "this cluster was already begun with revision {revision}; start the agent on this node"
-        )
-    } else if flags.dry_run {
+        format!("this cluster was already begun with revision {revision}{then} this node")
+    } else if is_dry_run {
         format!(
             "dry run, nothing was changed: a new cluster of {members} would begin with revision {revision}"
         )
     } else {
-        format!(
-            "a new cluster of {members} begins with revision {revision}; start the agent on each node"
-        )
+        format!("a new cluster of {members} begins with revision {revision}{then} each node")
     };
     render::message_after_warnings(&result, &plan.warnings, output);
     Ok(())

@@ -63,11 +63,20 @@ impl ClusterView<'_> {
             && !self.records.is_attested(seat.id, self.ctrl.inc)
         {
             let (old, new) = (&ran.instance, &vote.instance);
-            let text = format!(
-                "the machine id of {name} changed from {old} to {new}; if it still has its disk, set \
-                 REQUORUM_INSTANCE={old} there and restart the agent"
+            let in_pod = self.core.volume.is_some();
+            let text = match in_pod {
+                true => format!(
+                    "{name} has a new volume, and the old one has not signed off, so its etcd may still run"
+                ),
+                false => format!(
+                    "the machine id of {name} changed from {old} to {new}; if it still has its disk, set \
+                     REQUORUM_INSTANCE={old} there and restart the agent"
+                ),
+            };
+            let is_replaced = in_pod && self.quorum_is_proven() && self.policy().mode != Mode::Off;
+            actions.extend(
+                self.attest_action(seat, ReasonCode::MachineChanged, text).filter(|_| !is_replaced),
             );
-            actions.extend(self.attest_action(seat, ReasonCode::MachineChanged, text));
         }
         if let Some(choices) = self.for_moved_node(seat) {
             actions.retain(|action| action.code != ReasonCode::Degraded);
@@ -82,6 +91,14 @@ impl ClusterView<'_> {
     fn for_moved_node(&self, seat: &Seat) -> Option<Vec<OperatorAction>> {
         let (Seat { name, peer_url, .. }, code) = (seat, ReasonCode::SeatsDiffer);
         let url = self.new_url(seat).filter(|_| self.quorum_is_proven())?;
+        if self.core.volume.is_some() {
+            let text = format!(
+                "the peer URL of {name} changed from {peer_url} to {url}: give the values `tls` and `clusterDomain` \
+                 what they had before, and restart the pod"
+            );
+            let restart = OperatorAction::new(code, text, &["systemctl", "restart", "requorum"]);
+            return Some(vec![restart.once_fixed_on(name)]);
+        }
         let voter = self.ctrl.members.iter().find(|voter| voter.seat_id == seat.id)?;
         let mut text = format!(
             "the peer URL of {name} changed from {peer_url} to {url}; if that is intended, tell etcd"
@@ -103,6 +120,9 @@ impl ClusterView<'_> {
     fn for_silent_agent(&self, seat: &Seat) -> Vec<OperatorAction> {
         let (name, inc) = (&seat.name, self.ctrl.inc);
         let state = self.reported_state(seat.id);
+        if self.has_new_volume(seat.id) {
+            return Vec::new();
+        }
         if state == MemberState::Dead {
             return [new_machine(name, "start")]
                 .into_iter()
@@ -121,6 +141,9 @@ impl ClusterView<'_> {
         }
         if state != MemberState::Unreachable || (seat.id == self.seat_id && !self.core.observes) {
             return Vec::new();
+        }
+        if let Some(action) = self.for_ended_pod(seat) {
+            return vec![action];
         }
         let code = if inc == 0 { ReasonCode::NotFounded } else { ReasonCode::WaitingForMachine };
         let text =

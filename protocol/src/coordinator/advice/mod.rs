@@ -4,7 +4,8 @@
 //!
 //! `protection` answers whether a lost quorum would be restored, and `backup` how much is not saved. The actions come
 //! from `for_members`, `for_pods` and `for_cluster`, which read records and votes, and from `reported`, for what only one
-//! agent knows. `for_checks` covers the checks of the backups. `findings` adds this agent's own problems to its report.
+//! agent knows. `for_checks` covers the checks of the backups, and `for_statefulsets` turns commands for machines into
+//! those for pods. `findings` adds this agent's own problems to its report.
 //! `stalls` covers any operation that stops making progress, `silence` missing votes, and `promise` what is said if there is
 //! no action.
 
@@ -16,6 +17,7 @@ mod for_cluster;
 mod for_diverged;
 mod for_members;
 mod for_pods;
+mod for_statefulsets;
 mod promise;
 mod protection;
 mod reported;
@@ -48,6 +50,14 @@ pub struct Advice {
 impl Coordinator {
     /// The advice at this moment.
     pub fn advice(&self, now: Moment, reports: &AgentReports) -> Advice {
+        let mut advice = self.advice_for_machines(now, reports);
+        if let Some(volume) = &self.volume {
+            advice.actions.iter_mut().for_each(|it| it.adapt_to_pods(&volume.settings.namespace));
+        }
+        advice
+    }
+
+    fn advice_for_machines(&self, now: Moment, reports: &AgentReports) -> Advice {
         let view = self.last_view(now).and_then(|view| view.why_unknown().map_or(Ok(view), Err));
         let view = match view {
             Ok(view) => view,
@@ -110,6 +120,7 @@ impl Coordinator {
         }
         let mut actions = Vec::from_iter(self.action_without_records(&why, reports));
         reported::add_remedies(&mut actions, &own);
+        actions.extend(self.for_signed_off_volume());
         let protection = Protection { gaps: vec![why], needs_approval: false, unsaved: None };
         Advice { protection, actions }
     }

@@ -295,7 +295,9 @@ impl ClusterView<'_> {
         let doubt = || self.open_doubt().map(|_| "the latest snapshot is doubtful".into());
         let none = || self.has_no_source().then(|| "no usable snapshot is known".into());
         let unread = || self.unread_snapshot(nodes);
-        let lacking = || self.writes_beyond_the_half();
+        let unsaved = |names| format!("no snapshot is known to hold the last writes of {names}");
+        let lacking =
+            || self.writes_beyond_the_half().or_else(|| self.with_unsaved_writes().map(unsaved));
         gap.map(|gap| gap.text.into()).or_else(doubt).or_else(none).or_else(unread).or_else(lacking)
     }
 

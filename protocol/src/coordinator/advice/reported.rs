@@ -91,7 +91,7 @@ impl Coordinator {
             .observation
             .as_ref()
             .filter(|_| why.code == ReasonCode::NotFounded)?;
-        if observation.data.log == LogState::Missing {
+        if observation.data.log == LogState::Missing && self.volume.is_none() {
             let condition = "you want a new, empty cluster, its lock table exists, and no agent is running there";
             let found = action(&["requorum", "agent", "--bootstrap"]);
             return (!self.policy.bootstrap)

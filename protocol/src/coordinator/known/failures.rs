@@ -171,6 +171,7 @@ impl VolatileState {
                 EtcdEffect::ListMembers
                 | EtcdEffect::Ping(_)
                 | EtcdEffect::PingMember(..)
+                | EtcdEffect::ReadThroughPeers(..)
                 | EtcdEffect::CommitEmptyEntry
                 | EtcdEffect::Seal,
             ) => {}
@@ -227,6 +228,7 @@ impl VolatileState {
             | MachineEffect::StoreOpened(_)
             | MachineEffect::StoreSeat(..)
             | MachineEffect::StoreHold(_)
+            | MachineEffect::StoreSignOff(_)
             | MachineEffect::StoreRan(_) => {}
         }
     }

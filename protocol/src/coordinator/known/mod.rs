@@ -10,6 +10,7 @@ pub(crate) mod contradictions;
 pub(crate) mod instance_history;
 pub(crate) mod operator_stops;
 pub(crate) mod losses;
+pub(crate) mod own_volume;
 pub(crate) mod pace;
 pub(crate) mod preparation;
 pub(crate) mod progress;

@@ -231,6 +231,7 @@ impl VolatileState {
                 self.pinged(now, asked, answers.into(), timers);
             }
             (Effect::Table(TableEffect::ProbeStores), Outcome::Ok) => self.cluster.proven = true,
+            (_, Outcome::PeerHasQuorum(_)) => {}
             (_, Outcome::Members(listed)) => self.etcd.listed = Some((asked, listed)),
             (_, Outcome::InstanceStates(answers, scope)) => {
                 if let Some(scope) = scope {
@@ -586,6 +587,7 @@ impl VolatileState {
             | MachineEffect::StoreOpened(_)
             | MachineEffect::StoreSeat(..)
             | MachineEffect::StoreHold(_)
+            | MachineEffect::StoreSignOff(_)
             | MachineEffect::StoreRan(_)
             | MachineEffect::ReadLog => {}
         }

@@ -244,6 +244,9 @@ impl ClusterView<'_> {
         if let Some(step) = self.refuse_first_seat().or_else(|| self.why_stray().map(Step::Wait)) {
             return Some(step);
         }
+        if let Some(step) = self.take_seat_in_pod() {
+            return Some(step);
+        }
         let free = match &self.mine.owner {
             None => true,
             Some(_) if self.is_claimed_by_a_clone() => true,
@@ -279,7 +282,7 @@ impl ClusterView<'_> {
             None => "claims its seat",
         };
         let claim = change::claim(self.seat_id, self.mine, owner, ran);
-        Step::act(TableEffect::write(claim), ReasonCode::Leading, text)
+        Step::act(TableEffect::write_with(claim, self.claimed_volume()), ReasonCode::Leading, text)
     }
 
     /// This process as the owner of a seat.
@@ -368,7 +371,7 @@ impl ClusterView<'_> {
     }
 
     /// The fence in force for this seat: it belongs to the present incarnation, and its attempt was not aborted.
-    pub(super) fn binding_fence(&self) -> Option<AttemptId> {
+    pub(crate) fn binding_fence(&self) -> Option<AttemptId> {
         let fence = self.mine.fence.as_ref().filter(|fence| fence.inc == self.ctrl.inc)?;
         let over = self
             .ctrl

@@ -50,6 +50,7 @@ impl Coordinator {
         let records = known.table.records.as_ref();
         StartFacts {
             held_for: provenance.and_then(|it| it.hold.reason()),
+            has_signed_off: self.volume.as_ref().is_some_and(|it| it.marker.is_some()),
             provenance,
             other_dir: known.other_data_dir.as_ref(),
             name: &self.me.name,

@@ -245,7 +245,7 @@ impl ClusterView<'_> {
     }
 
     /// The cluster record with the first stage of a replacement that no leader has chosen.
-    pub(super) fn with_replacement(
+    pub(crate) fn with_replacement(
         &self,
         seat_id: SeatId,
         because: String,
@@ -273,7 +273,7 @@ impl ClusterView<'_> {
     }
 
     /// Why an operator's `replace` is refused, if it is. `begun`: the request only continues the present replacement.
-    pub(super) fn why_no_replacement(&self, seat_id: SeatId, begun: bool) -> Option<Reason> {
+    pub(crate) fn why_no_replacement(&self, seat_id: SeatId, begun: bool) -> Option<Reason> {
         let refuse = |why: Cow<'static, str>| Some(Reason::new(ReasonCode::ReplaceWaits, why));
         if let Some(why) = &self.ctrl.paused {
             let text =

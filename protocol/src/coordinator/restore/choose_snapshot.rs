@@ -68,12 +68,12 @@ impl ClusterView<'_> {
         Some(read.as_ref()?.asked)
     }
 
-    pub(super) fn list_snapshots(&self) -> DataEffect {
+    pub(crate) fn list_snapshots(&self) -> DataEffect {
         DataEffect::ReadCatalogue { inc: source::lineage(self.ctrl), pointers: self.pointers() }
     }
 
     /// Snapshots that this attempt could not restore.
-    pub(super) fn bad_snapshots(&self) -> Vec<Digest> {
+    pub(crate) fn bad_snapshots(&self) -> Vec<Digest> {
         self.core.known.bad_in(self.ctrl.attempt)
     }
 
@@ -139,6 +139,7 @@ impl ClusterView<'_> {
             .or_else(|| self.ask_about_doubtful(self.went_back_to(&chosen.0)?, &chosen.0, proposal))
             .or_else(|| self.ask_about_copies(standing, proposal))
             .or_else(|| self.ask_about_going_back(&chosen.0, proposal))
+            .or_else(|| self.ask_about_last_writes(proposal))
             .or_else(|| self.ask_about_loss(proposal))
             .map(|question| self.keep_looking(question))
             .or_else(|| self.count_members(&chosen.0))

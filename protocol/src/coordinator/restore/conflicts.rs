@@ -72,7 +72,7 @@ impl<'a> ClusterView<'a> {
             if seat_id == self.seat_id && !self.core.observes {
                 return Some("its agent is running, but has not voted yet".into());
             }
-            if self.records.is_attested(seat_id, self.ctrl.inc) {
+            if self.records.is_attested(seat_id, self.ctrl.inc) && !self.has_new_volume(seat_id) {
                 return Some("its machine was declared gone: start the agent on a new one".into());
             }
             if let Some(why) = self.silence_of(seat_id) {

@@ -23,7 +23,7 @@ use crate::{
     mutant::{self, Mutant},
     observation::{AttemptId, EntryId, LogState, LogSummary},
     reason::{Reason, ReasonCode},
-    registry::{Evidence, Fence, Phase},
+    registry::{Evidence, Fence, ITS_AGENT, Phase},
     snapshot_checks,
     time::{Moment, Span},
     turn::{DataEffect, Effect, Lane, MachineEffect, TableEffect},
@@ -381,8 +381,9 @@ impl ClusterView<'_> {
         let record = self.records.seat(seat_id);
         let machine = record.attest.as_ref()?.instance.clone();
         // An operator's attestation omits the machine's old log, so members that only this log names are not awaited.
-        let by_cloud = record.attest.as_ref().is_some_and(|attest| attest.by == THE_CLOUD);
-        let log = by_cloud.then(|| self.log_shown_before(seat_id)).flatten();
+        let by = record.attest.as_ref().map_or("", |attest| &attest.by);
+        let log = self.uncovered_log(seat_id).cloned().or_else(|| self.log_shown_before(seat_id));
+        let log = log.filter(|_| [THE_CLOUD, ITS_AGENT].contains(&by));
         let change = change::fence_attested(seat_id, record, self.ctrl, &machine, log);
         Step::act(
             TableEffect::write(change),

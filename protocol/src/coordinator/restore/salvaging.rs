@@ -255,7 +255,7 @@ impl ClusterView<'_> {
     }
 
     /// Whether the snapshots were listed longer ago than a vote stays fresh.
-    fn catalogue_is_old(&self) -> bool {
+    pub(crate) fn catalogue_is_old(&self) -> bool {
         let old = self.listed_at().is_none_or(|asked| self.now.since(asked) >= self.timers().lin);
         old && !mutant::is(Mutant::StaleListTrusted)
     }
@@ -375,11 +375,11 @@ impl ClusterView<'_> {
     /// Says that writes may be lost which no vote has reported.
     pub(super) fn describe_damaged_data(&self) -> Option<String> {
         let names = self.with_half_their_data().join(", ");
-        (!names.is_empty()).then(|| {
-            alloc::format!(
-                "the last writes may be lost, because the log or the database is unusable on {names}"
-            )
-        })
+        let why = match names.is_empty() {
+            true => alloc::format!("no snapshot holds the log of {}", self.with_unsaved_writes()?),
+            false => alloc::format!("the log or the database is unusable on {names}"),
+        };
+        Some(alloc::format!("the last writes may be lost, because {why}"))
     }
 
     /// Whether a log that can't be restored may have writes that no intact member has.

@@ -107,7 +107,7 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the local salvage holds this fenced log.
-    pub(super) fn is_held_locally(&self, log: &LogSummary) -> bool {
+    pub(crate) fn is_held_locally(&self, log: &LogSummary) -> bool {
         self.offered().is_some_and(|it| holds_log(it, log))
     }
 

@@ -115,15 +115,19 @@ pub fn take_over(
 ) -> Change {
     assert_eq!(ran.inc, ctrl.inc, "only the recorded incarnation is ever started");
     let mut guards = as_owner(before, me);
-    let old = before.ran.as_ref().map(|ran| ran.instance.0.as_str()).unwrap_or_default();
-    guards.extend([number("ran.inc", ran.inc), text("ran.instance", old), unfenced(ctrl)]);
-    guards.push(match &before.attest {
-        None => Guard::Absent("attest"),
-        Some(earlier) => text("attest.instance", &earlier.instance.0),
-    });
+    guards.extend(may_take_over(ctrl, before));
     // a stop on the old machine says nothing about this one
     let after = SeatRecord { ran: Some(ran), stopped: None, ..before.clone() };
     slot_change("take over", seat_id, before, Guard::All(guards), after)
+}
+
+pub(super) fn may_take_over(ctrl: &ClusterRecord, before: &SeatRecord) -> Vec<Guard> {
+    let old = before.ran.as_ref().map(|ran| ran.instance.0.as_str()).unwrap_or_default();
+    let unattested = match &before.attest {
+        None => Guard::Absent("attest"),
+        Some(earlier) => text("attest.instance", &earlier.instance.0),
+    };
+    vec![number("ran.inc", ctrl.inc), text("ran.instance", old), unfenced(ctrl), unattested]
 }
 
 /// There is no fence record, or its attempt was aborted.
@@ -243,7 +247,7 @@ pub fn fence_attested(
 
 /// `machine` may start the seat's member of `inc` (see
 /// [`SeatRecord::starter`](crate::registry::SeatRecord::starter)).
-fn may_start(inc: u64, machine: &Instance) -> Guard {
+pub(super) fn may_start(inc: u64, machine: &Instance) -> Guard {
     let unrun = Guard::Any(vec![Guard::Absent("ran"), Guard::Below("ran.inc", inc)]);
     Guard::Any(vec![
         Guard::All(vec![number("ran.inc", inc), text("ran.instance", &machine.0)]),

@@ -7,11 +7,13 @@ use super::{
     local_salvage::{LocalSalvage, SkippedSave, Upload},
     question::Proposal,
     records::Records,
+    volume::{LeftLog, VolumeRecord},
     witness::Witness,
 };
 use crate::{
     cluster::{Instance, Nonce, SeatId},
     manifest::Manifest,
+    mutant::SignOffMutant,
 };
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -27,6 +29,7 @@ pub struct AddedFields {
     pub(crate) origins: BTreeMap<SeatId, RecordedOrigin>,
     pub(crate) diverged: BTreeMap<SeatId, Diverged>,
     pub(crate) listings: BTreeMap<SeatId, Listing>,
+    pub(crate) volumes: BTreeMap<SeatId, VolumeRecord>,
 }
 
 /// A new value for one attribute of the row that a `Change` writes.
@@ -43,6 +46,7 @@ pub(crate) enum Field {
     Origin(RecordedOrigin),
     Diverged(Option<Diverged>),
     Listing(Listing),
+    Volume(VolumeRecord),
 }
 
 /// The attribute `listed` of a seat: the cloud has listed the machine that ran its member.
@@ -95,6 +99,21 @@ impl AddedFields {
             Some(None) => Some("it has voted while the cloud did not list it"),
             Some(its) => (its != scope).then_some("it is in another account or region"),
         }
+    }
+
+    /// Whether the seat's owner has ended, and its volume starts no etcd before it has claimed the seat again.
+    pub fn has_signed_off(&self, records: &Records, seat_id: SeatId) -> bool {
+        let process = self.volumes.get(&seat_id).and_then(|it| it.signed_off.as_ref());
+        let owner = records.seat(seat_id).owner.as_ref().map(|it| &it.nonce);
+        process.is_some() && (process == owner || SignOffMutant::OldSignOffCounts.is_on())
+    }
+
+    /// The log that the seat's member of the present incarnation had when it signed off.
+    pub(crate) fn left_log(&self, records: &Records, seat_id: SeatId) -> Option<&LeftLog> {
+        let log = self.volumes.get(&seat_id)?.log.as_ref()?;
+        let ran = records.seat(seat_id).ran.as_ref()?;
+        let inc = records.ctrl.as_ref()?.inc;
+        (log.inc == inc && ran.inc == inc && ran.instance == log.instance).then_some(log)
     }
 
     /// The salvage on record that has yet to be uploaded.

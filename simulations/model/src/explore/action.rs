@@ -27,6 +27,19 @@ pub(super) enum Action {
     Mishap(Mishap),
     /// etcd members exchange messages with each other or with a client.
     Raft(Raft),
+    /// A pod or a volume of a StatefulSet comes or goes.
+    Pod(PodChange),
+}
+
+/// What Kubernetes does to the pod on a volume.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum PodChange {
+    /// The agent is told that its pod ends.
+    Ends(usize),
+    /// The pod is gone, however far its agent was.
+    Exits(usize),
+    /// A pod with the same name gets a new volume.
+    NewVolume(usize),
 }
 
 /// Failures of machines, and what service managers do on them.

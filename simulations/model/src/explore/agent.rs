@@ -39,6 +39,8 @@ pub(super) struct ModelAgent {
     pub(super) core: Coordinator,
     /// The effects that it asked for and that are not done yet, in the order of lanes.
     pub(super) pending: Vec<Effect>,
+    /// Its pod ends.
+    pub(super) is_ending: bool,
 }
 
 impl ModelAgent {
@@ -69,6 +71,8 @@ pub(super) struct TurnView<'a> {
     /// The whole time for confirming a loss never passes.
     pub(super) only_early: bool,
     pub(super) survivor_first: bool,
+    /// In a pod: whether the other members have quorum without this one.
+    pub(super) peers_have_quorum: Option<bool>,
     /// How many other members answer a ping; `None`: all calls to etcd fail.
     pub(super) answering: Option<usize>,
 }
@@ -139,9 +143,10 @@ impl TurnState<'_> {
         self.run_effects(view, &mut effects_of(turn).collect());
         self.agent.pending.sort_by_key(Effect::lane);
         for effect in &mut self.agent.pending {
-            // Only witness mode and survivor first need the attributes, which would multiply the states.
+            // Only witness mode, survivor first and pods need the attributes, which would multiply the states.
             if let Effect::Table(TableEffect::Write { field, .. }) = effect {
-                field.take_if(|_| !view.added.has_witness() && !view.survivor_first);
+                let is_needed = view.survivor_first || view.peers_have_quorum.is_some();
+                field.take_if(|_| !view.added.has_witness() && !is_needed);
             }
         }
         self.agent.core.end_turn();
@@ -208,6 +213,9 @@ impl TurnState<'_> {
             Effect::Table(TableEffect::Write { .. }) => return None,
             Effect::Data(effect) => self.work_on_data(view, effect),
             Effect::Draft(effect) => self.work_on_draft(effect),
+            Effect::Etcd(EtcdEffect::ReadThroughPeers(..)) => {
+                Outcome::PeerHasQuorum(view.peers_have_quorum == Some(true))
+            }
             Effect::Etcd(call) => self.call_etcd(view, call)?,
             Effect::ReadInstanceStates(doubted) => view.instance_states(doubted),
             _ => unreachable!("{effect:?} is not modelled"),
@@ -270,6 +278,7 @@ impl TurnState<'_> {
                 Some(done(false))
             }
             EtcdEffect::PingMember(..) => unreachable!("no machine moves in the model"),
+            EtcdEffect::ReadThroughPeers(..) => unreachable!("it needs no member of its own"),
             _ => unreachable!("{call:?} is not modelled"),
         }
     }

@@ -7,7 +7,7 @@
 #![expect(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use super::{
-    SearchReport, run,
+    SearchReport, pods, run,
     submodels::{self, SubModel},
     survivor_first,
 };
@@ -15,7 +15,9 @@ use crate::mutation_gate::{
     Layer, MutantFound, attack, attack_in, attack_in_profile, attack_witness,
 };
 use clap::Parser;
-use protocol::mutant::{CheckMutant, DivergenceMutant, Mutant, SurvivorMutant, WitnessMutant};
+use protocol::mutant::{
+    CheckMutant, DivergenceMutant, Mutant, SignOffMutant, SurvivorMutant, WitnessMutant,
+};
 use std::{
     process::ExitCode,
     sync::{
@@ -43,7 +45,7 @@ const STATES: [(&str, u64); 9] = [
 #[derive(Debug, Parser)]
 #[command(name = "explore")]
 struct Cli {
-    /// Number of seats. The sub-models of witness mode and survivor first have their own.
+    /// Number of seats. The sub-models of witness mode, survivor first and pods have their own.
     #[arg(long, default_value = "3", value_parser = clap::value_parser!(u8).range(3..=5))]
     members: u8,
     /// Accepted and ignored: every sub-model runs with its own faults.
@@ -127,12 +129,17 @@ fn check_mutants(name: &str, seeds: u64) -> ExitCode {
     let of_survivor = of_survivor.map(|it| {
         (it.name(), it.what(), attack_in(survivor_first::model_for(*it), || it.switch_on()))
     });
+    let of_pods = SignOffMutant::ALL.iter().filter(|it| meant(it.name()));
+    let of_pods = of_pods
+        .map(|it| (it.name(), it.what(), attack_in(pods::model_for(*it), || it.switch_on())));
     let of_divergence = DivergenceMutant::ALL.iter().map(|it| (it.name(), it.what()));
     let of_checks = CheckMutant::ALL.iter().map(|it| (it.name(), it.what()));
     let in_profile = of_divergence.chain(of_checks).filter(|(name, _)| meant(name));
     let in_profile = in_profile.map(|(name, what)| (name, what, attack_in_profile(name, seeds)));
     let (mut killed, mut survived) = (0, Vec::new());
-    for (name, what, found) in general.chain(of_witness).chain(of_survivor).chain(in_profile) {
+    for (name, what, found) in
+        general.chain(of_witness).chain(of_survivor).chain(of_pods).chain(in_profile)
+    {
         let Some(MutantFound { by, after, broken }) = found else {
             println!("{name:<26} SURVIVED: {what}");
             survived.push(name);
@@ -158,7 +165,8 @@ const HEAD: &str = "sub-model        states  generated depth   turns  seconds  e
 fn chosen(cli: &Cli) -> Vec<SubModel> {
     let named = |sub: &&SubModel| cli.model.as_ref().is_none_or(|name| *name == sub.name);
     let sized = |sub: &SubModel| sub.clone().with_members(usize::from(cli.members));
-    let of_own_size = super::witness::ALL.iter().chain(survivor_first::ALL).filter(named).cloned();
+    let of_own_size = super::witness::ALL.iter().chain(survivor_first::ALL).chain(pods::ALL);
+    let of_own_size = of_own_size.filter(named).cloned();
     submodels::ALL.iter().filter(named).map(sized).chain(of_own_size).collect()
 }
 

@@ -89,7 +89,7 @@ impl World {
         if old_quorum(&machines, ctrl.inc) {
             return Some(OLD_QUORUM);
         }
-        if let Some(broken) = self.check_kept(state) {
+        if let Some(broken) = self.check_kept(state).or_else(|| self.check_sign_offs(state)) {
             return Some(broken);
         }
         if self.sub.has_witness()

@@ -48,6 +48,8 @@ pub(super) struct ModelMachine {
     pub(super) run: Option<Run>,
     /// The gate allowed the start, and the service manager is about to start etcd.
     pub(super) forking: bool,
+    /// The marker of a sign-off.
+    pub(super) signed_off: Option<Nonce>,
 }
 
 impl ModelVolume {
@@ -78,6 +80,7 @@ impl ModelMachine {
             root: PersistentState::default(),
             run: None,
             forking: false,
+            signed_off: None,
         }
     }
 
@@ -117,7 +120,9 @@ impl ModelMachine {
 
     /// Whether the member may start without the stores (boot rule 2).
     pub(super) fn is_startable(&self) -> bool {
-        let Some(member) = self.member().filter(|_| !self.gone) else { return false };
+        let Some(member) = self.member().filter(|_| !self.gone && self.signed_off.is_none()) else {
+            return false;
+        };
         let covers = |ran: &MemberHost| {
             let plan = self.volume.as_ref().and_then(|disk| disk.belongs.as_ref()?.plan.clone());
             ran.instance == self.instance
@@ -218,6 +223,7 @@ impl ModelMachine {
                 disk.aside.extend(disk.member.take());
             }
             MachineEffect::Start(start, _) => return self.start(start),
+            MachineEffect::StoreSignOff(marker) => self.signed_off.clone_from(marker),
             MachineEffect::ReadLog => {}
             MachineEffect::StoreHold(_) => unreachable!("no data diverges in the model"),
             _ => unreachable!("{effect:?} is not modelled"),

@@ -18,6 +18,7 @@ mod invariants;
 mod turn_invariants;
 mod machine;
 mod options;
+pub(crate) mod pods;
 mod raft;
 mod store;
 pub mod submodels;

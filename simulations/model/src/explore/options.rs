@@ -21,6 +21,7 @@ impl World {
             self.of_agent(state, at, into);
             self.of_machine(state, at, into);
             self.of_raft(state, at, into);
+            self.of_pod(state, at, into);
         }
         // the resulting records are the same whichever agent gets the command
         let agent = (0..MACHINES).rev().find(|at| state.agents[*at] != 0);
@@ -51,10 +52,10 @@ impl World {
                 );
             }
         }
-        if left.has(FaultKind::Crash) {
+        if left.has(FaultKind::Crash) && !self.only_votes(state, at) {
             into.push(Action::Crash(at));
         }
-        if !agent.pending.is_empty() || self.is_idle(state, at) {
+        if !agent.pending.is_empty() || self.is_idle(state, at) || self.only_votes(state, at) {
             return;
         }
         into.extend([
@@ -95,7 +96,8 @@ impl World {
         let (machine, left) = (self.machine(state, at), &state.left);
         if machine.gone {
             let new = self.sub.members + at; // the machine that took its seat
-            let free = new < MACHINES && self.machine(state, new).run.is_none();
+            let exists = new < MACHINES && state.machines[new] != 0;
+            let free = exists && self.machine(state, new).run.is_none();
             let moves = free && machine.volume.is_some() && left.has(FaultKind::MoveVolume);
             into.extend(moves.then_some(Action::Mishap(Mishap::MoveVolume(at, new))));
             return;
@@ -112,8 +114,9 @@ impl World {
         if left.has(FaultKind::Gate) && !runs {
             let (data, memory) = (machine.data(), machine.memory());
             let starter = Starter::Gate { joins: false };
-            let decision =
-                start::decide(&StartFacts::new(starter, &machine.instance, &data, &memory)).alone();
+            let mut facts = StartFacts::new(starter, &machine.instance, &data, &memory);
+            facts.has_signed_off = machine.signed_off.is_some();
+            let decision = start::decide(&facts).alone();
             may(FaultKind::Gate, matches!(decision, StartDecision::Start(_)), Mishap::AskGate(at));
         }
         into.extend(machine.forking.then_some(Action::Mishap(Mishap::Fork(at))));

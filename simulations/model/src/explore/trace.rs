@@ -4,7 +4,7 @@
 //! for.
 
 use super::{
-    action::{Action, Mishap, OperatorCommand, Raft, TurnConditions},
+    action::{Action, Mishap, OperatorCommand, PodChange, Raft, TurnConditions},
     machine::seat_name,
     world::{State, World},
 };
@@ -73,6 +73,9 @@ impl World {
             Action::StartAgent(at) => format!("{}: an agent starts", who(at)),
             Action::Mishap(mishap) => self.mishap(state, mishap),
             Action::Raft(action) => self.between_members(state, action),
+            Action::Pod(PodChange::Ends(at)) => format!("{}: the pod begins to end", who(at)),
+            Action::Pod(PodChange::Exits(at)) => format!("{}: the pod is gone", who(at)),
+            Action::Pod(PodChange::NewVolume(at)) => format!("a new volume follows {}", who(at)),
         }
     }
 

@@ -57,6 +57,7 @@ impl World {
             Action::StartAgent(at) => self.start_agent(before, at),
             Action::Raft(action) => self.raft(before, action),
             Action::Mishap(mishap) => self.apply_mishap(before, mishap),
+            Action::Pod(change) => step(self.change_pod(before, change)),
         }
     }
 
@@ -220,7 +221,7 @@ impl World {
     }
 
     /// Ends etcd and the agent on a machine, and then changes the machine.
-    fn power_off(
+    pub(super) fn power_off(
         &mut self,
         before: &State,
         at: usize,

@@ -16,7 +16,7 @@ use protocol::{
 
 impl World {
     /// Whether member `id` runs on some machine.
-    fn runs(&self, state: &State, id: MemberId) -> bool {
+    pub(super) fn runs(&self, state: &State, id: MemberId) -> bool {
         self.present(state)
             .into_iter()
             .any(|at| self.machine(state, at).running().is_some_and(|member| member.id == id))
@@ -62,7 +62,10 @@ impl World {
                 && owner.is_some_and(|owner| owner.nonce == machine.nonce)
                 && (!matches!(conditions, TurnConditions::NoVotes | TurnConditions::Alone)
                     || at == reader);
-            if let Some(record) = record.filter(|_| votes) {
+            // The last vote of an agent that has signed off stays in the bucket.
+            let has_left = owner.is_some_and(|owner| owner.instance == machine.instance)
+                && self.has_signed_off(state, at);
+            if let Some(record) = record.filter(|_| votes || has_left) {
                 let quorum = self.has_quorum(state, at, conditions);
                 let health = health(machine, record, self.ctrl(state).inc, quorum);
                 let quarantined = machine.run.as_ref().is_some_and(|run| run.quarantined);

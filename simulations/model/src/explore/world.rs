@@ -53,6 +53,7 @@ pub(super) struct TurnKey {
     pub(super) bucket: u32,
     pub(super) vote_bytes: [u8; MACHINES],
     pub(super) has_quorum: bool,
+    pub(super) peers_have_quorum: Option<bool>,
     pub(super) conditions: TurnConditions,
     pub(super) command: Option<super::action::OperatorCommand>,
     /// Terminated machines, one bit each.
@@ -292,8 +293,11 @@ impl World {
         };
         let mut core =
             Coordinator::new(policy, me).with_survivor_first(self.sub.has_survivor_first());
+        if self.sub.has_pods() {
+            core = core.in_pod(crate::world::pod_settings("k"), machine.signed_off.clone());
+        }
         core.end_turn();
-        self.agents.put(ModelAgent { core, pending: Vec::new() })
+        self.agents.put(ModelAgent { core, pending: Vec::new(), is_ending: false })
     }
 
     pub(super) fn machine(&self, state: &State, at: usize) -> &ModelMachine {
@@ -332,6 +336,7 @@ impl World {
             bucket: state.bucket,
             vote_bytes: self.vote_bytes(state, at, conditions),
             has_quorum: self.has_quorum(state, at, conditions),
+            peers_have_quorum: self.peers_have_quorum(state, at),
             conditions,
             command,
             terminated: self.terminated(state),
@@ -369,6 +374,7 @@ impl World {
             machine_at_once: self.sub.machine_at_once,
             only_early: self.sub.is_only_early(),
             survivor_first: self.sub.has_survivor_first(),
+            peers_have_quorum: key.peers_have_quorum,
             answering: self.sub.answering(),
         };
         turn.run(&view);

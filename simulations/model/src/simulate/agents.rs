@@ -76,6 +76,7 @@ impl Sim {
         let coordinator =
             self.checking(coordinator, machine).with_survivor_first(self.seed.has_survivor_first());
         let coordinator = coordinator.with_early_replacement(self.seed.replaces_early());
+        let coordinator = self.in_pod(coordinator, machine);
         let wake_at = self.now;
         let reasons = Vec::new();
         let (vote, read) = (None, None);
@@ -231,6 +232,9 @@ impl Sim {
             let uid = Rc::clone(&uid);
             let call = Call { process, machine, uid, lane, asked: now, effect };
             self.schedule(after, ScheduledEvent::Perform(Box::new(call)));
+        }
+        if self.is_ending(process) && self.agents[index].coordinator.may_exit(now) {
+            self.remove_pod(machine);
         }
     }
 

@@ -30,7 +30,9 @@ impl Sim {
         let ran = record.ran.as_ref().filter(|ran| ran.inc == inc).map(|ran| &ran.instance);
         let owner = record.owner.as_ref().map(|owner| &owner.instance);
         let meant = self.machines.iter().find(|m| Some(&m.instance) == ran.or(owner));
-        if let Some(machine) = meant.filter(|machine| !machine.terminated) {
+        if let Some(machine) =
+            meant.filter(|it| !it.terminated && !self.pods.was_succeeded(&it.instance))
+        {
             let name = machine.instance.clone();
             self.fail(format!(
                 "S5: {name} runs, and was fenced by an attestation about another machine"

@@ -49,6 +49,8 @@ pub(super) enum FollowUp {
     JoinAgain(usize, bool),
     ManualWork(ManualWork),
     Strike(usize, Planned),
+    /// The grace period of a machine's pod is over.
+    KillPod(usize),
 }
 
 /// A copy of a machine's disks.
@@ -107,6 +109,7 @@ impl Sim {
         if self.would_hide_old_table(planned.fault) {
             return;
         }
+        self.pods.note(planned.fault);
         if let Some(fault) = self.draw_profile_fault(machine, planned) {
             return self.inject_profile_fault(fault, machine, planned);
         }
@@ -404,6 +407,7 @@ impl Sim {
             }
             FollowUp::StartAfterGate(machine) => self.start_after_gate(machine),
             FollowUp::Strike(machine, planned) => self.strike(machine, planned),
+            FollowUp::KillPod(machine) => self.remove_pod(machine),
             FollowUp::ManualWork(work) => self.work_manually(work),
             FollowUp::PutBack(machine, image) => self.put_back(machine, *image),
             FollowUp::DeleteTable(copy) => self.delete_table(copy),

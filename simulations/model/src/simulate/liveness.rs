@@ -39,6 +39,7 @@ impl Sim {
         self.history.last_fault_at = self.now;
         self.operator_acted_at = self.now;
         self.finish_table_restore();
+        self.run_follow_ups_now(|it| matches!(it, FollowUp::KillPod(_)));
         self.run_follow_ups_now(|_| true);
         for machine in 0..self.machines.len() {
             if self.machines[machine].terminated {
@@ -82,7 +83,7 @@ impl Sim {
 
     /// Gives each machine the volume with its member again, or the one that it ran on if the member is gone.
     fn return_volumes(&mut self) {
-        if self.seed.has_only_outages() {
+        if self.seed.has_only_outages() || self.seed.has_pods() {
             return; // only an agent can have changed a member, and emptying its volume would be no outage
         }
         for machine in 0..self.machines.len() {
@@ -251,6 +252,7 @@ impl Sim {
         let waited =
             self.now >= self.operator_acted_at + MANUAL_AFTER * self.options.pace.stretch();
         self.seat_all_machines(lost, waited);
+        self.delete_refused_claims();
         let unhealthy = self.unhealthy_seats();
         // a lost machine is attested only if no quorum lives, or if its member is being replaced or should be
         let replaced = |seat_id: &SeatId| ctrl.op.as_ref().is_some_and(|op| op.seat_id == *seat_id);

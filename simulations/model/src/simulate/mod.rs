@@ -33,6 +33,7 @@ mod operators;
 mod turnover;
 mod sites;
 mod survivor_first;
+mod pods;
 mod history;
 mod closure;
 mod safety;
@@ -172,6 +173,7 @@ pub struct Sim {
     branches: diverged::Branches,
     backups: checks::Backups,
     sites: sites::Sites,
+    pods: pods::Pods,
     syncs: commit_index::Syncs,
     local: survivor_first::LocalSalvages,
     answers: survivor_first::Answers,
@@ -251,6 +253,7 @@ impl Sim {
             branches: diverged::Branches::default(),
             backups: checks::Backups::default(),
             sites: sites::Sites::default(),
+            pods: pods::Pods::default(),
             syncs: BTreeMap::new(),
             local: survivor_first::LocalSalvages::default(),
             answers: BTreeMap::new(),

@@ -169,6 +169,7 @@ impl Seed {
     pub fn has_turnover(self) -> bool {
         // the few seeds with a second cluster need machines that stay
         !self.has_scenario()
+            && !self.has_pods()
             && !has_second_cluster(self.number)
             && !self.has_only_outages()
             && fastrand::Rng::with_seed(self.number ^ 0x70E2).u8(0..10) < 3
@@ -179,6 +180,7 @@ impl Seed {
         self.is_extended()
             && !self.has_scenario()
             && !self.has_turnover()
+            && !self.has_pods()
             && !self.has_only_outages()
             && fastrand::Rng::with_seed(self.number ^ 0x4A2D).bool()
     }
@@ -189,7 +191,9 @@ impl Seed {
     }
 
     fn has_scenario(self) -> bool {
-        !self.has_sites() && (takes_turn(self.number) || rare_scenario(self.number).is_some())
+        !self.has_sites()
+            && !self.has_pods()
+            && (takes_turn(self.number) || rare_scenario(self.number).is_some())
     }
 
     /// Draws its options. `minutes` is how long faults happen with the quick timers.
@@ -219,7 +223,7 @@ impl Seed {
         let faults = faults(&mut rng, safety);
         let faults = with_second_cluster(seed, safety, with_rarer(seed, safety, faults));
         let faults = with_turnover(self, safety, faults);
-        let faults = with_sites(self, safety, faults);
+        let faults = with_pods(self, safety, with_sites(self, safety, faults));
         let slower = |planned: Planned| Planned {
             at: planned.at * stretch,
             duration: planned.duration * stretch,
@@ -254,6 +258,9 @@ impl Seed {
         if self.has_only_outages() {
             (drawn.lost_for_good, drawn.adopted, drawn.max_loss) = (0, None, None);
             drawn.rates.forged = 0; // a forged revision would make a failover ask
+        }
+        if self.has_pods() {
+            (drawn.cloud, drawn.adopted) = (CloudTrust::Off, None);
         }
         if self.has_manual_work() {
             drawn.faults.retain(|it| goes_with_manual_work(it.fault));
@@ -376,6 +383,22 @@ fn with_sites(seed: Seed, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned
         for fault in OF_SITES {
             for _ in 0..rng.usize(0..8) {
                 let (at, duration) = (rng.u64(FIRST_FAULT..safety), rng.u64(2_000..40_000));
+                planned.push(Planned { at, fault, pick: rng.u64(..), duration });
+            }
+        }
+        planned.sort_by_key(|planned| planned.at);
+    }
+    planned
+}
+
+/// Adds faults that end pods. Every other seed loses no data in any other way, so that S36 applies to its restores.
+fn with_pods(seed: Seed, safety: u64, mut planned: Vec<Planned>) -> Vec<Planned> {
+    let mut rng = fastrand::Rng::with_seed(seed.number ^ 0x90D5);
+    if seed.has_pods() && safety > FIRST_FAULT {
+        planned.retain(|it| it.fault.is_outage() || seed.number.is_multiple_of(2));
+        for fault in [Fault::Destroyed, Fault::VolumeMoved, Fault::Unmounted] {
+            for _ in 0..rng.usize(0..10) {
+                let (at, duration) = (rng.u64(FIRST_FAULT..safety), 50 << rng.u64(0..10));
                 planned.push(Planned { at, fault, pick: rng.u64(..), duration });
             }
         }

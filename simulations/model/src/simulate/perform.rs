@@ -132,6 +132,9 @@ impl Sim {
             Effect::Data(effect) => self.work_on_data(machine, uid, effect),
             Effect::Draft(effect) => self.work_on_draft(machine, &effect),
             Effect::Etcd(EtcdEffect::Ping(urls)) => self.ping(machine, &urls),
+            Effect::Etcd(EtcdEffect::ReadThroughPeers(urls, cluster)) => {
+                self.read_through_peers(machine, &urls, cluster)
+            }
             // No machine is cloned here.
             Effect::Etcd(EtcdEffect::PingMember(..)) => Outcome::MemberAnswers(false),
             Effect::Etcd(EtcdEffect::Seal) => return self.seal(machine),
@@ -215,6 +218,7 @@ impl Sim {
             self.changed(change, &before, &after);
             self.check_survivor_first(&before, &after, &added);
             self.check_new_fence(change, &before, &after);
+            self.check_pods(change.name, &before, &after);
             // The repair of an older table raises the incarnation too.
             let may_fail_over = added.has_witness() && change.name != "repair";
             if let Some(old) = before.ctrl.as_ref().filter(|_| may_fail_over) {
@@ -348,7 +352,8 @@ impl Sim {
         // the agent checks again right before the start, because without a unit there is no other gate
         let here = &self.machines[machine];
         let (data, memory) = (here.data(), here.memory());
-        let facts = StartFacts::new(Starter::Agent(start), &here.instance, &data, &memory);
+        let mut facts = StartFacts::new(Starter::Agent(start), &here.instance, &data, &memory);
+        facts.has_signed_off = here.signed_off.is_some();
         let gate = start::decide(&facts).alone();
         if let (
             Some(_),

@@ -1,12 +1,13 @@
 //! Faults that only seeds with a profile have. Each gets the time and the machine of a planned fault, so a run can be
 //! shrunk as usual, and the seeds without a profile stay the same runs.
 
-use super::{Fault, Planned, Sim};
+use super::{Fault, Planned, Sim, pods::PodFault};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ProfileFault {
     /// etcd's log is damaged, and its database is sound.
     DamagedLog,
+    Pod(PodFault),
 }
 
 impl Sim {
@@ -23,6 +24,7 @@ impl Sim {
             {
                 Some(ProfileFault::DamagedLog)
             }
+            _ if self.seed.has_pods() => PodFault::instead_of(planned).map(ProfileFault::Pod),
             _ => None,
         }
     }
@@ -36,6 +38,7 @@ impl Sim {
         let name = self.machines[machine].instance.0.clone();
         self.say(&name, &format!("!! {fault:?}"));
         match fault {
+            ProfileFault::Pod(fault) => self.inject_pod_fault(fault, machine, planned),
             ProfileFault::DamagedLog => {
                 // One cause, such as a faulty controller, often strikes several machines.
                 let all = (0..self.machines.len()).filter(|_| planned.pick.is_multiple_of(8));

@@ -20,7 +20,7 @@ const ABSENCES_FROM: u64 = SITES_FROM + 5_000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 #[non_exhaustive]
 pub enum Profile {
-    /// Neither of the following.
+    /// None of the following.
     Default,
     /// `REQUORUM_RESTORE=survivor-first`.
     SurvivorFirst,
@@ -28,6 +28,8 @@ pub enum Profile {
     Witness,
     /// Both.
     WitnessSurvivorFirst,
+    /// The pods of a StatefulSet, whose machines are their volumes.
+    Pods,
 }
 
 impl fmt::Display for Profile {
@@ -95,6 +97,10 @@ impl Seed {
             Some(it) => matches!(it, Profile::SurvivorFirst | Profile::WitnessSurvivorFirst),
             None => self.number >= SURVIVOR_FIRST_FROM[self.has_sites() as usize],
         }
+    }
+
+    pub(super) const fn has_pods(self) -> bool {
+        matches!(self.profile, Some(Profile::Pods))
     }
 
     /// Whether it has sites, and no fault loses data or needs an operator.

@@ -55,7 +55,7 @@ impl Sim {
             MemberHost { fs: new.fs.clone(), ..old.clone() } == *new
         };
         // these writes correct a record that a restored backup has made outdated
-        let renews = matches!(name, "take over" | "states its member");
+        let renews = matches!(name, "take over" | "move volume" | "states its member");
         let overwritten = old.ran.as_ref().filter(|_| !renews).filter(|ran| {
             let stays = |new: &MemberHost| new == *ran || (name == "moved" && same(new, ran));
             let again = new.ran.as_ref().is_some_and(|new| new.inc == ran.inc && !stays(new));
@@ -162,7 +162,7 @@ impl Sim {
 
     /// Checks what an agent asks its machine for against what the agent knows.
     pub(super) fn check_request(&mut self, agent: usize, effect: &Effect) {
-        let asks_own_etcd = matches!(effect, Effect::Etcd(call) if !matches!(call, EtcdEffect::Ping(_) | EtcdEffect::PingMember(..)));
+        let asks_own_etcd = matches!(effect, Effect::Etcd(call) if !matches!(call, EtcdEffect::Ping(_) | EtcdEffect::PingMember(..) | EtcdEffect::ReadThroughPeers(..)));
         if asks_own_etcd && self.agents[agent].observed_branch {
             self.check_followed(self.agents[agent].machine, "asks the etcd with");
         }
@@ -170,7 +170,9 @@ impl Sim {
             Effect::Machine(MachineEffect::WriteFenceMarker(wanted)) => {
                 self.check_marker_request(agent, *wanted)
             }
-            Effect::Machine(MachineEffect::Stop) => self.check_stop(agent),
+            Effect::Machine(MachineEffect::Stop) if !self.is_ending(self.agents[agent].process) => {
+                self.check_stop(agent)
+            }
             Effect::Machine(MachineEffect::RemoveFenceMarker(marker)) => {
                 if self.agents[agent].ctrl().map(|ctrl| ctrl.inc) != Some(marker.inc) {
                     self.fail("S6: a fence marker of another incarnation is removed".to_owned());
@@ -394,6 +396,7 @@ impl Sim {
 
     /// Checks after each call whether an old incarnation could still serve clients.
     pub(super) fn check_cluster(&mut self) {
+        self.check_succeeded();
         if self.history.clusters.len() > 2 {
             self.check_old_quorum();
         }

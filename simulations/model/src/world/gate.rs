@@ -23,6 +23,7 @@ impl Machine {
         let answers;
         let mut facts = StartFacts::new(starter, me, &data, &memory);
         (facts.held_for, facts.restart) = (self.held_for.as_deref(), restart);
+        facts.has_signed_off = self.signed_off.is_some();
         facts.log_damage = self.has_damaged_log().then_some("a record has a wrong length");
         if matches!(starter, Starter::Gate { .. }) {
             (facts.name, facts.configured, facts.table) = (&self.name, configured, table);

@@ -140,6 +140,8 @@ pub struct Machine {
     pub overridden: bool,
     /// The text of `start::HOLD_FILE` on the root disk.
     pub held_for: Option<String>,
+    /// The process in `start::SIGN_OFF_FILE`.
+    pub signed_off: Option<Nonce>,
     /// Its clock.
     pub clock: Clock,
     /// The last observation of the disks. It is used again while nothing changes.
@@ -185,6 +187,7 @@ impl Machine {
             at_quota: false,
             overridden: false,
             held_for: None,
+            signed_off: None,
             clock,
             last_observed: None,
         }
@@ -269,6 +272,7 @@ impl Machine {
             marker.is_none_or(|marker| ran.inc > marker.inc),
             "{name} starts although its fence marker forbids it"
         );
+        assert!(self.signed_off.is_none(), "{name} starts although it has signed off");
         assert!(self.etcd.is_none(), "{name} is started twice");
         assert!(!self.overridden || !start.quarantined, "{name} would let clients in");
         if self.dir().member.is_none() {
@@ -305,7 +309,7 @@ impl Machine {
         let (data, memory) = (self.data(), self.memory());
         let mut facts =
             StartFacts::new(Starter::Gate { joins: false }, &self.instance, &data, &memory);
-        facts.table = table;
+        (facts.table, facts.has_signed_off) = (table, self.signed_off.is_some());
         let decision = start::decide(&facts).alone();
         self.allow_start(&decision)
     }
@@ -464,7 +468,8 @@ impl Machine {
             && ran.plan == data.plan.clone().unwrap_or_default();
         let forbidden = memory.retired >= ran.inc
             || memory.fence_marker.is_some_and(|marker| marker.inc >= ran.inc);
-        let free = dir.swap.is_none() && !dir.older; // these need the lock table
+        // these need the lock table
+        let free = dir.swap.is_none() && !dir.older && self.signed_off.is_none();
         (covers && !forbidden && free && !self.terminated).then_some(ran.inc)
     }
 
@@ -509,6 +514,7 @@ impl Machine {
                 dir.swap = None;
             }
             MachineEffect::StoreHold(why) => self.held_for.clone_from(why),
+            MachineEffect::StoreSignOff(marker) => self.signed_off.clone_from(marker),
             // these need more than the machine, so the caller does them
             MachineEffect::Start(..) | MachineEffect::ReadLog => {}
             _ => unreachable!("{effect:?} is not simulated"),
@@ -531,6 +537,7 @@ impl Machine {
             MachineEffect::StoreRan(ran) if boot::why_not_recorded(&self.data(), ran).is_none() => {
                 self.dir_mut().incarnation = Some(incarnation_of(ran));
             }
+            MachineEffect::StoreSignOff(_) => self.perform(effect),
             MachineEffect::Swap { digest, old_inc, .. } => {
                 if first {
                     self.move_aside(*old_inc);

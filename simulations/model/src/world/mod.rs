@@ -14,10 +14,12 @@ mod gate;
 mod local;
 pub mod machine;
 mod manual;
+mod pod;
 pub mod stores;
 
 #[allow(deprecated)]
 pub use crate::compat::{bad, unavailable};
+pub use pod::pod_settings;
 pub use protocol::example::seats;
 use protocol::{
     cluster::{Member, MemberId},

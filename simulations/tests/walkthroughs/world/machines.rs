@@ -48,6 +48,8 @@ pub(super) struct Faults {
     opening: bool,
     /// The names in its peer certificate, if it has one.
     pub(super) peer_names: Option<Vec<String>>,
+    /// Its Kubernetes cluster, if that is not the usual one.
+    pub(super) kubernetes: Option<String>,
     /// How often it lost power.
     pub(super) boots: u32,
     /// A copy of both disks.

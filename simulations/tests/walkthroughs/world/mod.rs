@@ -15,6 +15,7 @@ mod manual;
 mod new_cluster;
 mod outlooks;
 mod perform;
+mod pods;
 mod regions;
 pub(crate) mod script;
 mod mishaps;
@@ -68,6 +69,8 @@ struct Agent {
     cancelled: Vec<Lane>,
     /// The checks that are running.
     checks: Vec<Check>,
+    /// Its pod ends.
+    is_ending: bool,
 }
 
 /// The simulated cluster.
@@ -126,6 +129,8 @@ pub(crate) struct World {
     reads_provenance: bool,
     survivor_first: bool,
     replaces_early: bool,
+    /// In a StatefulSet: whether the agents sign off.
+    signs_off: Option<bool>,
     /// The clusters that operators have started without the gate since the last commit.
     started_manually: BTreeSet<ClusterId>,
     acked: Vec<u64>,
@@ -173,6 +178,7 @@ impl World {
             reads_provenance: false,
             survivor_first: false,
             replaces_early: false,
+            signs_off: None,
             started_manually: BTreeSet::new(),
             acked: Vec::new(),
             lines: Vec::new(),
@@ -204,7 +210,7 @@ impl World {
             process,
             machine,
             core: self
-                .checking(Coordinator::new(self.policy_of(machine), me))
+                .checking(self.in_pod(Coordinator::new(self.policy_of(machine), me), machine))
                 .with_early_replacement(self.replaces_early)
                 .with_survivor_first(self.survivor_first)
                 .allowing_not_atomic(self.faults[machine].allows_not_atomic),
@@ -217,6 +223,7 @@ impl World {
             saw_quorum: false,
             cancelled: Vec::new(),
             checks: Vec::new(),
+            is_ending: false,
         });
         self.push(0, process, QueuedEvent::Wake);
     }
@@ -295,6 +302,10 @@ impl World {
             let effect = Box::new(effect);
             let after = self.delay(&effect) + self.agents[index].machine as u64 * 7;
             self.push(after, process, QueuedEvent::Perform { lane, asked: now, effect, why });
+        }
+        if self.agents[index].is_ending && self.agents[index].core.may_exit(now) {
+            let name = self.machines[self.agents.remove(index).machine].instance.0.clone();
+            self.print(&name, "exits");
         }
     }
 

@@ -123,22 +123,28 @@ impl World {
                 let found = self.peer_at(machine, &url).and_then(|at| self.machines[at].running());
                 Outcome::MemberAnswers(found.is_some_and(|(_, it)| member.is(it.cluster, it.id)))
             }
+            Effect::Etcd(EtcdEffect::ReadThroughPeers(urls, _)) => {
+                let mut peers = urls.iter().filter_map(|url| self.peer_at(machine, url));
+                Outcome::PeerHasQuorum(peers.any(|at| self.machines[at].leader().is_some()))
+            }
             Effect::Etcd(EtcdEffect::Seal) => self.seal(machine),
             Effect::Etcd(EtcdEffect::Disarm { alarms, same_as }) => self.disarm(&alarms, &same_as),
             Effect::Etcd(effect) => self.ask_etcd(machine, &effect),
             Effect::ReadInstanceStates(instances) => self.instance_states(instances),
-            Effect::Machine(effect) => {
-                let here = &mut self.machines[machine];
-                if let MachineEffect::Swap { digest, .. } = &effect {
-                    assert!(here.etcd.is_none(), "data is replaced only while etcd is stopped");
-                    let restored = here.dir().restored.contains_key(&digest.short());
-                    assert!(restored, "a member is restored before the swap");
-                }
-                here.perform(&effect);
-                Outcome::Ok
-            }
+            Effect::Machine(effect) => self.change_disks(machine, &effect),
             _ => unreachable!("{effect:?} is not simulated"),
         }
+    }
+
+    fn change_disks(&mut self, machine: usize, effect: &MachineEffect) -> Outcome {
+        let here = &mut self.machines[machine];
+        if let MachineEffect::Swap { digest, .. } = effect {
+            assert!(here.etcd.is_none(), "data is replaced only while etcd is stopped");
+            let restored = here.dir().restored.contains_key(&digest.short());
+            assert!(restored, "a member is restored before the swap");
+        }
+        here.perform(effect);
+        Outcome::Ok
     }
 
     fn work_on_data(&mut self, machine: usize, uid: &str, effect: DataEffect) -> Outcome {

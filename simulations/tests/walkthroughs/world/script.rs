@@ -56,6 +56,7 @@ impl World {
             ("cloud", "unlisted") => self.policy.cloud = CloudTrust::Unlisted,
             ("threshold", "1/N") => self.policy.threshold = Threshold::OneNth,
             ("restore", how) => self.survivor_first = how == "survivor-first",
+            ("pods", how) => self.signs_off = Some(how == "sign-off"),
             ("prepare", "off") => self.policy.prepares = false,
             ("failure-period", "unset") => self.policy.confirms_early = true,
             ("member-failure-period", "unset") => self.replaces_early = true,

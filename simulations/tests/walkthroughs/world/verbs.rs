@@ -142,7 +142,9 @@ impl World {
             ("new-machine", [name, instance]) => _ = self.add_machine(name, instance),
             ("move-volume", [from, to]) => self.move_volume(from, to),
             ("manually", [what, names @ ..]) => self.work_manually(what, names),
-            _ if self.disturb(verb, rest) || self.change_sites(verb, rest) => {}
+            _ if self.disturb(verb, rest)
+                || self.change_sites(verb, rest)
+                || self.change_pods(verb, rest) => {}
             _ => self.command(verb, rest),
         }
         self.raft();
@@ -345,6 +347,7 @@ impl World {
             None if what == "asking" => {
                 ctrl.parked_question().is_some_and(|it| !ctrl.approved.contains(&it.approval))
             }
+            None if what == "ended" => self.agents.iter().all(|it| !it.is_ending),
             None if what == "protected" => self.is_protected(),
             None if what == "called-dead" => self.is_any_called_dead(),
             None if what == "led" => self.is_any_leader_shown(),

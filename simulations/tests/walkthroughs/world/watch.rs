@@ -93,6 +93,9 @@ impl World {
                 let words = [Some(save.reason.name()), peers, export];
                 words.into_iter().flatten().collect::<Vec<_>>().join(" ")
             }
+            Effect::Machine(MachineEffect::StoreSignOff(marker)) => {
+                marker.as_ref().map_or("withdrawn", |_| "").to_owned()
+            }
             Effect::Data(DataEffect::PutPlan(plan)) => format!("revision {}", plan.source.revision),
             Effect::Etcd(EtcdEffect::Disarm { alarms, same_as }) => {
                 let kinds = alarms.iter().map(|alarm| alarm.kind.name());

@@ -225,6 +225,12 @@ impl Etcd for EtcdClient {
         Ok(Box::new(live_keys::MemberKeys::new(address.clone(), &client)))
     }
 
+    async fn require_login(&self, address: &MemberEndpoint) -> Result<(), EtcdError> {
+        let Some(session) = &self.session else { return Ok(()) };
+        let mut client = self.open(address).await?;
+        in_time(address, "auth enable", SLOW, session.enable(&mut client)).await
+    }
+
     async fn addresses(&self, address: &MemberEndpoint) -> Result<Vec<[String; 3]>, EtcdError> {
         let mut client = self.open(address).await?;
         let answer = in_time(address, "member list", self.call, client.member_list()).await?;

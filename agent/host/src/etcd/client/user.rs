@@ -10,7 +10,7 @@
 //! ([SRC] server/auth/simple_token.go isValidSimpleToken). A restored cluster begins its indexes anew, so it
 //! may never get there.
 
-use super::errors::{NO_USER, OLD_TOKEN};
+use super::errors::{NO_USER, OLD_TOKEN, is_denied};
 use agent_ports::etcd::MemberEndpoint;
 use etcd_client::{Channel, Client, Error, GetOptions};
 use http::{HeaderValue, Request};
@@ -30,6 +30,8 @@ pub(super) const PROOF_KEY: &str = "health";
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 /// etcd's message for a wrong password ([SRC] v3rpc/rpctypes/error.go ErrGRPCAuthFailed).
 const WRONG_PASSWORD: &str = "authentication failed";
+/// etcd's answer to any login while authentication is off ([SRC] v3rpc/rpctypes/error.go ErrGRPCAuthNotEnabled).
+const NOT_ENABLED: &str = "authentication is not enabled";
 /// etcd's answer to a login at a learner ([SRC] v3rpc/rpctypes/error.go ErrGRPCNotSupportedForLearner).
 const AT_LEARNER: &str = "not supported for learner";
 /// The fraction of a login's time in which etcd has to accept the kept token. It answers this from memory.
@@ -108,6 +110,24 @@ impl Session {
         }
     }
 
+    /// Turns authentication on with this user as root, unless it is on.
+    pub(super) async fn enable(&self, client: &mut Client) -> Result<(), Error> {
+        let User { name, password } = &self.user;
+        match client.auth_client().authenticate(name.clone(), password.clone()).await {
+            Err(Error::GRpcStatus(status)) if status.message().contains(NOT_ENABLED) => {}
+            Err(Error::GRpcStatus(status)) if status.message().contains(WRONG_PASSWORD) => {
+                return Ok(());
+            }
+            other => return other.map(drop),
+        }
+        // An earlier try may have ended after any step.
+        if client.user_add(&**name, &**password, None).await.is_err() {
+            client.user_change_password(&**name, &**password).await?;
+        }
+        client.user_grant_role(&**name, "root").await?;
+        client.auth_enable().await.map(drop)
+    }
+
     pub(super) fn is_at_learner(&self, address: &MemberEndpoint) -> bool {
         matches!(self.login(address), Login::AtLearner)
     }
@@ -149,7 +169,8 @@ impl Session {
     ) -> Option<HeaderValue> {
         let is_refused =
             matches!(&self.login(address), Login::Refused { until, .. } if Instant::now() < *until);
-        if is_user_accepted(client).await || is_refused {
+        // Without a token etcd takes the name in the client's certificate for the user.
+        if !refusal_of_read(client).await.is_some_and(|it| is_denied(&it)) || is_refused {
             return None;
         }
         let User { name, password } = self.user.clone();
@@ -198,11 +219,15 @@ impl Session {
 /// Whether etcd accepts the client's user, or requires none. A user that may not read this key is accepted
 /// too.
 async fn is_user_accepted(client: &mut Client) -> bool {
+    !refusal_of_read(client).await.is_some_and(|it| requires_token(&it))
+}
+
+async fn refusal_of_read(client: &mut Client) -> Option<Status> {
     // answered from memory, also by a member without a quorum
     let options = GetOptions::new().with_keys_only().with_limit(1).with_serializable();
     match client.get(PROOF_KEY, Some(options)).await {
-        Err(Error::GRpcStatus(status)) => !requires_token(&status),
-        Ok(_) | Err(_) => true,
+        Err(Error::GRpcStatus(status)) => Some(status),
+        Ok(_) | Err(_) => None,
     }
 }
 

@@ -84,7 +84,7 @@ impl Certificates {
             checked.map_err(|why| format!("{}: {why}", file.display()))
         };
         read_certificates(file).await.and_then(check).err().unwrap_or_else(|| {
-            format!("check that {} is signed by a CA in etcd's --trusted-ca-file", file.display())
+            format!("check that {} is signed by a CA in etcd's --trusted-ca-file, and that etcd was restarted after that file changed", file.display())
         })
     }
 }

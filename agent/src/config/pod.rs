@@ -1,0 +1,55 @@
+//! The settings of an agent in the pod of a StatefulSet. The chart and `requorum pod prepare` write them.
+
+use super::{
+    choices::Choice,
+    sources::SourcedValues,
+    variables::{Environment, wrong},
+};
+use crate::exit::Problem;
+use agent_host::pod::sidecar::Sidecar;
+use protocol::coordinator::PodSettings;
+
+pub(crate) const DIR: &str = "REQUORUM_POD_DIR";
+pub(crate) const CLUSTER: &str = "REQUORUM_POD_CLUSTER";
+pub(crate) const NAMESPACE: &str = "REQUORUM_POD_NAMESPACE";
+const FOUNDING: &str = "REQUORUM_POD_FOUNDING";
+const SIGN_OFF: Choice<bool> = Choice("REQUORUM_POD_SIGN_OFF", &[("on", true), ("off", false)]);
+
+/// The pod of this agent.
+#[derive(Clone, Debug)]
+pub struct Pod {
+    /// What starts etcd.
+    pub sidecar: Sidecar,
+    pub(crate) name: String,
+    pub(crate) settings: PodSettings,
+    pub(crate) founding: Founding,
+}
+
+/// What the pods do under a prefix that has nothing of a cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Founding {
+    Empty,
+    Never,
+    /// A snapshot file or another cluster's prefix.
+    From(String),
+}
+
+/// `None` outside such a pod. Making the [`Settings`](super::Settings) refuses invalid values.
+pub fn of(values: &SourcedValues) -> Option<Pod> {
+    read(&values.iter().map(|(name, set)| (name.clone(), set.value.clone())).collect()).ok()?
+}
+
+pub(super) fn read(env: &Environment) -> Result<Option<Pod>, Problem> {
+    let Some(dir) = env.get(DIR) else { return Ok(None) };
+    let set = |name: &str| env.get(name).cloned().unwrap_or_default();
+    let mut settings = PodSettings::default();
+    (settings.cluster, settings.namespace) = (set(CLUSTER), set(NAMESPACE));
+    settings.signs_off = SIGN_OFF.read(env)?;
+    let founding = match &*set(FOUNDING) {
+        "" | "empty" => Founding::Empty,
+        "never" => Founding::Never,
+        from if from.starts_with("s3://") => Founding::From(from.into()),
+        other => return Err(wrong(FOUNDING, other, "`empty`, `never` or s3://BUCKET/KEY")),
+    };
+    Ok(Some(Pod { sidecar: Sidecar::new(dir), name: set("ETCD_NAME"), settings, founding }))
+}

@@ -1,0 +1,56 @@
+//! Keeps a restore from giving up, without a question, writes that were only on a volume that has signed off
+//! (docs/protocol/pods.md#last-writes).
+
+use crate::{
+    cluster::{Seat, SeatId},
+    coordinator::cluster_view::{ClusterView, Step},
+    fence,
+    mutant::SignOffMutant,
+    observation::LogSummary,
+    registry::{ApprovalReason, LeftLog, Proposal},
+    source,
+};
+use alloc::{format, string::String, vec::Vec};
+
+impl<'a> ClusterView<'a> {
+    fn left_log(&self, seat_id: SeatId) -> Option<&'a LeftLog> {
+        let log = self.attributes().left_log(self.records, seat_id);
+        log.filter(|it| !fence::is_outgrown(self.ctrl, self.records, &it.summary))
+    }
+
+    /// The log with which a seat's member signed off, unless the others have gone on without it.
+    pub(crate) fn uncovered_log(&self, seat_id: SeatId) -> Option<&'a LogSummary> {
+        self.left_log(seat_id).filter(|it| !it.is_covered).map(|it| &it.summary)
+    }
+
+    /// The names of the members that signed off with a log that no listed snapshot holds. A covered log counts too,
+    /// because the member that had its last entries may be lost.
+    pub(crate) fn with_unsaved_writes(&self) -> Option<String> {
+        if !self.ctrl.opened || self.ctrl.named_source().is_some() {
+            return None;
+        }
+        let is_unsaved = |seat: &&Seat| {
+            self.left_log(seat.id).is_some_and(|LeftLog { summary: log, .. }| {
+                let (listed, bad) = (self.catalogue().unwrap_or_default(), self.bad_snapshots());
+                source::snapshot_instead_of_salvage(self.ctrl, listed, &bad, log).is_none()
+                    && !self.is_held_locally(log)
+            })
+        };
+        let names = Vec::from_iter(self.ctrl.seats.iter().filter(is_unsaved).map(|it| &*it.name));
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    pub(crate) fn ask_about_last_writes(&self, proposal: Proposal) -> Option<Step> {
+        let names =
+            self.with_unsaved_writes().filter(|_| !SignOffMutant::UnsavedLogIgnored.is_on())?;
+        let why = format!("no snapshot holds the last writes that {names} had when its pod ended");
+        let otherwise = "add a snapshot of that data with `requorum snapshot adopt`, or bring back a volume that has it";
+        Some(match self.propose(proposal, ApprovalReason::Loss, &why, otherwise)? {
+            // The upload may still end, or the listing may have missed it.
+            Step::Wait(why) if self.catalogue_is_old() => {
+                Step::Do(self.list_snapshots().into(), why)
+            }
+            step @ (Step::Wait(_) | Step::Do(..)) => step,
+        })
+    }
+}
