@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package
+.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-statefulset drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package image
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -33,6 +33,10 @@ drill-kubeadm: build
 	for name in kubeadm kubeadm-gate kubeadm-upgrade kubeadm-machines kubeadm-outage kubeadm-sites kubeadm-rebuild kubeadm-reset kubeadm-objects; do \
 		REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts $$name || exit 1; \
 	done
+
+# Runs the drills with the chart on real kubelets. Needs root, Go and micromamba.
+drill-statefulset: build
+	for name in statefulset statefulset-random; do REQUORUM_HOSTS_REQUIRED=1 .ci/drill-hosts $$name || exit 1; done
 
 # Runs the main drills with each version of etcd, upgrades and downgrades, and released agents beside new ones.
 drill-versions: build
@@ -106,12 +110,14 @@ test-system: test-build
 	$(MAKE) test-slow
 	$(MAKE) --jobs=3 --output-sync=line test-hosts test-processes test-models
 	.ci/drill-hosts kubeadm-gate
+	.ci/drill-hosts statefulset-short
 
-# Runs the part of test-system that .ci/run has time for. Needs root and Python.
+# Runs the part of test-system that .ci/run has time for. Needs root, Python and micromamba.
 test-system-short: test-build
 	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api lint
 	$(MAKE) test-slow
 	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short test-explorer
+	.ci/drill-hosts statefulset-short
 
 # The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
@@ -194,7 +200,9 @@ test-scripts:
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m ruff check --no-cache .ci/api
 	test -e target/tools/deploy/absent || $(IDLE) target/tools/deploy/bin/python3 -m mypy --strict --cache-dir /dev/null .ci/api
 	$(IDLE) .ci/tools-shellcheck
-	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/run .ci/test-api .ci/drill-hosts .ci/tools-*
+	target/tools/shellcheck/usr/bin/shellcheck --external-sources .ci/api/rustdoc .ci/run .ci/test-api .ci/drill-hosts .ci/image .ci/tools-* \
+		simulations/drill/src/hosts/kubeadm/pod-network.sh
+	cmp deploy/monitoring/alerts.yaml deploy/helm/requorum/files/alerts.yaml
 
 test-processes-short:
 	target/debug/drill snapshots
@@ -223,6 +231,7 @@ test-seeds:
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 2 --from $$(($(NEW_SEEDS) + 72)) --production && \
 		$(IDLE) target/proof/simulate --profile $$profile --seeds 100 $(STATEMENTS) || exit 1; \
 	done
+	$(IDLE) target/proof/simulate --profile pods --seeds 74 --from $(NEW_SEEDS)
 
 test-explorer: test-seeds
 	$(IDLE) target/proof/explore --members 3
@@ -261,6 +270,7 @@ prove-seeds: proof
 		target/proof/simulate --profile $$profile --seeds 200 --from $$((from + 1800)) --production || failed=1; \
 		target/proof/simulate --profile $$profile --seeds 2000 --from $$from $(STATEMENTS) || failed=1; \
 	done; \
+	target/proof/simulate --profile pods --seeds 2000 --from $$from || failed=1; \
 	exit $$failed
 
 # Builds the explorer and the simulator, optimized and with assertions.
@@ -339,6 +349,10 @@ install-systemd:
 package: tools
 	.ci/package $(PROGRAM)
 	.ci/package-check target/package/*.deb
+
+# Makes the image and the chart in target/image, without a daemon. Needs micromamba. PROGRAM=FILE packs that build.
+image: tools
+	.ci/image $(PROGRAM)
 
 # Formats the sources.
 fmt:

@@ -34,7 +34,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [drill-kubeadm, test-kubernetes, test-members]
+        target: [drill-kubeadm, drill-statefulset, test-kubernetes, test-members]
     runs-on: ubuntu-24.04
     container:
       image: rust:1.95-bookworm

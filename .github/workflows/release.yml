@@ -34,14 +34,32 @@ jobs:
         with:
           name: ${{ matrix.runner }}
           path: target/package
+      - run: IMAGE=ghcr.io/${GITHUB_REPOSITORY,,} make image PROGRAM=target/release/requorum
+        shell: bash
+      - uses: actions/upload-artifact@v4
+        with:
+          name: image-${{ matrix.runner }}
+          path: target/image/*.t*
 
   publish:
     needs: package
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      packages: write
     steps:
       - uses: actions/download-artifact@v4
+      - name: Publish the image for both architectures, and the chart
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          image=ghcr.io/${GITHUB_REPOSITORY,,}
+          echo "$TOKEN" | buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
+          echo "$TOKEN" | helm registry login --username "$GITHUB_ACTOR" --password-stdin ghcr.io
+          buildah manifest create release
+          for file in image-*/image.tar; do buildah manifest add release "docker-archive:$file"; done
+          buildah manifest push --all release "docker://$image:${GITHUB_REF_NAME#v}"
+          helm push image-ubuntu-24.04/chart.tgz "oci://${image%/*}/charts"
       - run: cat ./*/SHA256SUMS >SHA256SUMS && mv ./*/requorum* . && sha256sum --check SHA256SUMS
       - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes "See CHANGELOG.md." requorum* SHA256SUMS
         env:

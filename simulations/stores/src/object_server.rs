@@ -110,6 +110,14 @@ impl ObjectServer {
         self.store.get(bucket, key).ok().map(|stored| stored.etag)
     }
 
+    /// Deletes an object, as an operator may by mistake.
+    ///
+    /// # Errors
+    /// If there is no such bucket.
+    pub fn delete(&self, bucket: &str, key: &str) -> Result<(), Trouble> {
+        self.store.delete(bucket, key).map_err(|why| Trouble::of(key, why))
+    }
+
     /// Copies an object to all these keys.
     ///
     /// # Errors

@@ -77,6 +77,15 @@ impl Authority {
         ])
     }
 
+    /// The files of a Secret for etcd's pods, which have these names.
+    pub(super) fn secret(
+        &self,
+        names: Vec<String>,
+    ) -> Result<[(&'static str, String); 3], Trouble> {
+        let (certificate, key) = self.issue("etcd", names, Validity::Runs)?;
+        Ok([("ca.crt", self.certificate.clone()), ("tls.crt", certificate), ("tls.key", key)])
+    }
+
     /// Its own certificate and key, for kubeadm to sign with.
     pub(super) fn own_files(&self) -> [String; 2] {
         [self.certificate.clone(), self.issuer.key().serialize_pem()]

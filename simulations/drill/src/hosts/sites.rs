@@ -11,13 +11,14 @@ use crate::{
     cluster::DrillOptions, registers::Registers, report::Report, status::Status, timeline::Tell,
     trouble::Trouble, verdict, writer::Writer,
 };
+use protocol::lock::LockKind;
 use sim_pace::Pace;
 use std::{
     path::Path,
     time::{Duration, Instant},
 };
 
-/// A drill on hosts in which a whole site is lost, or what a control plane held.
+/// A drill on hosts in which a whole site is lost, or what a control plane or a StatefulSet held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SiteDrill {
@@ -39,6 +40,12 @@ pub enum SiteDrill {
     Reset,
     /// Objects of Kubernetes are deleted and overwritten.
     Objects,
+    /// The chart is installed on one node, and two claims are deleted.
+    StatefulSetShort,
+    /// All that the chart survives, on two nodes.
+    StatefulSet,
+    /// Twenty random ones of those events, whose history Porcupine checks.
+    StatefulSetRandom,
 }
 
 #[derive(Clone, Copy)]
@@ -63,6 +70,9 @@ impl SiteDrill {
         Self::Rebuild,
         Self::Reset,
         Self::Objects,
+        Self::StatefulSetShort,
+        Self::StatefulSet,
+        Self::StatefulSetRandom,
     ];
 
     /// Its name on the command line.
@@ -77,6 +87,9 @@ impl SiteDrill {
             Self::Rebuild => "kubeadm-rebuild",
             Self::Reset => "kubeadm-reset",
             Self::Objects => "kubeadm-objects",
+            Self::StatefulSetShort => "statefulset-short",
+            Self::StatefulSet => "statefulset",
+            Self::StatefulSetRandom => "statefulset-random",
         }
     }
 
@@ -98,6 +111,11 @@ impl SiteDrill {
             Self::Rebuild => "one command rebuilds a destroyed control plane from the bucket",
             Self::Reset => "after `kubeadm reset` the old cluster comes back, or a new one begins",
             Self::Objects => "deleted and overwritten objects of Kubernetes come back",
+            Self::StatefulSetShort => "the chart is installed, and two of three claims are deleted",
+            Self::StatefulSet => "pods, claims, nodes and the release of the chart come and go",
+            Self::StatefulSetRandom => {
+                "the history of twenty random events in a StatefulSet is linearizable"
+            }
         }
     }
 
@@ -105,25 +123,28 @@ impl SiteDrill {
     pub async fn run(self, options: &DrillOptions, tell: Tell) -> Report {
         let (members, pace) = match self {
             Self::Shrink => (3, options.pace),
-            Self::Kubeadm => (2, Pace::Production),
+            Self::Kubeadm | Self::StatefulSet | Self::StatefulSetRandom => (2, Pace::Production),
             Self::Rebuild => (3, Pace::Production),
-            Self::Reset | Self::Objects => (1, Pace::Production),
+            Self::Reset | Self::Objects | Self::StatefulSetShort => (1, Pace::Production),
             Self::Alternating | Self::Timed | Self::DoubleFaults | Self::Away => {
                 (options.members / 2 * 2, options.pace)
             }
         };
-        let options = &DrillOptions { members, pace, ..options.clone() };
+        let has_chart =
+            matches!(self, Self::StatefulSetShort | Self::StatefulSet | Self::StatefulSetRandom);
+        let lock = if has_chart { LockKind::S3 } else { options.lock };
+        let options = &DrillOptions { members, pace, lock, ..options.clone() };
         let report = Report::empty(format!("hosts:{}", self.name()), self.shows(), options);
         let porcupine = options.etcd_dir.join("../../porcupine/porcupine");
         let started = async {
-            if self == Self::Alternating && !porcupine.exists() {
+            if matches!(self, Self::Alternating | Self::StatefulSetRandom) && !porcupine.exists() {
                 return Err(Trouble("Porcupine is missing: run .ci/tools-porcupine".into()));
             }
             let (base, authority) = (base(&options.etcd_dir)?, Authority::new()?);
-            let package =
-                matches!(self, Self::Kubeadm | Self::Rebuild | Self::Reset | Self::Objects)
-                    .then(|| package::built(&options.binary))
-                    .transpose()?;
+            let package = (has_chart
+                || matches!(self, Self::Kubeadm | Self::Rebuild | Self::Reset | Self::Objects))
+            .then(|| package::built(&options.binary))
+            .transpose()?;
             Hosts::start(
                 options,
                 &base,
@@ -143,6 +164,11 @@ impl SiteDrill {
             Self::Rebuild => test.kubeadm_rebuild().await,
             Self::Reset => test.kubeadm_reset().await,
             Self::Objects => test.kubeadm_objects().await,
+            Self::StatefulSetShort => test.with_chart(HostCluster::statefulset_short).await,
+            Self::StatefulSet => test.with_chart(HostCluster::statefulset).await,
+            Self::StatefulSetRandom => {
+                test.with_chart(async |it| it.statefulset_random(&porcupine).await).await
+            }
         })
         .await
     }

@@ -6,11 +6,13 @@ use crate::{
     trouble::Trouble,
 };
 
-const PAGES: [&str; 4] = [
+const PAGES: [&str; 6] = [
     include_str!("../../../../../docs/guides/protect-kubeadm.md"),
     include_str!("../../../../../docs/guides/rebuild-a-control-plane.md"),
     include_str!("../../../../../docs/guides/after-kubeadm-reset.md"),
     include_str!("../../../../../docs/guides/undelete-kubernetes-objects.md"),
+    include_str!("../../../../../docs/guides/run-in-kubernetes.md"),
+    include_str!("../../../../../docs/guides/move-from-another-chart.md"),
 ];
 
 /// Defines a constant for each block of commands, which is found by some of its words. The compiler reports one that no
@@ -45,6 +47,15 @@ blocks! {
     UNDELETE_BY_LABEL = "undelete -l";
     FIND_AN_OVERWRITE = "keys log";
     REVERT = "keys restore";
+    INSTALL_THE_CHART = "helm test";
+    UPGRADE_ETCD = "etcd.image.tag";
+    GET_A_NEW_VOLUME = "pod/etcd-1";
+    GROW = "replicas=5";
+    SHRINK = "replicas=3";
+    START_WITHOUT_STORES = "start-without-stores";
+    ATTEST_A_VOLUME = "requorum attest etcd-1";
+    KEEP_A_VOLUME = "keep-volume";
+    MOVE_FROM_A_CHART = "--set founding=";
 }
 
 /// The blocks of all pages in a language, such as `sh`.

@@ -1,12 +1,14 @@
 //! The drills on a control plane that kubeadm has built. They type the commands of the [`guides`], and the agents
 //! have their default timers.
 
+mod chart;
 mod control_plane;
 mod guides;
 mod objects;
 mod rebuild;
 mod reset;
 mod setup;
+mod statefulset;
 
 use super::test_cluster::{DWELL, HostCluster};
 use crate::trouble::Trouble;

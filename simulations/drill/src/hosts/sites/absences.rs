@@ -35,7 +35,7 @@ impl HostCluster {
         self.check_nothing_lost().await
     }
 
-    fn longest_pause(&self, since: Instant) -> Duration {
+    pub(in crate::hosts) fn longest_pause(&self, since: Instant) -> Duration {
         let mut times = Vec::from_iter(
             self.writer.so_far().acks.iter().map(|it| it.acked).filter(|it| *it > since),
         );
