@@ -131,12 +131,12 @@ impl World {
             Effect::Etcd(EtcdEffect::Disarm { alarms, same_as }) => self.disarm(&alarms, &same_as),
             Effect::Etcd(effect) => self.ask_etcd(machine, &effect),
             Effect::ReadInstanceStates(instances) => self.instance_states(instances),
-            Effect::Machine(effect) => self.change_disks(machine, &effect),
+            Effect::Machine(effect) => self.change_files(machine, &effect),
             _ => unreachable!("{effect:?} is not simulated"),
         }
     }
 
-    fn change_disks(&mut self, machine: usize, effect: &MachineEffect) -> Outcome {
+    fn change_files(&mut self, machine: usize, effect: &MachineEffect) -> Outcome {
         let here = &mut self.machines[machine];
         if let MachineEffect::Swap { digest, .. } = effect {
             assert!(here.etcd.is_none(), "data is replaced only while etcd is stopped");
