@@ -93,6 +93,9 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let has_signed_off = self.is_sign_off_current(before);
+        if SignOffMutant::MarkerRemovedEarly.is_on() && self.volume()?.marker.is_some() {
+            return Step::act(MachineEffect::StoreSignOff(None), ReasonCode::Restarting, "");
+        }
         if before.instance == *me {
             let withdrawal = change::withdraw(seat.id, self.mine, owner);
             return claim(withdrawal, "claims its seat again, which withdraws its sign-off")
@@ -190,9 +193,7 @@ impl<'a> ClusterView<'a> {
     /// Once this process owns the seat, no sign-off of an earlier one counts or can still be written.
     pub(crate) fn remove_sign_off_marker(&self) -> Option<Step> {
         self.volume()?.marker.as_ref()?;
-        if !SignOffMutant::MarkerRemovedEarly.is_on() {
-            self.owner().filter(|_| self.has_voted())?;
-        }
+        self.owner().filter(|_| self.has_voted())?;
         let text = "records on disk that etcd may start without the lock table again";
         Step::act(MachineEffect::StoreSignOff(None), ReasonCode::Restarting, text)
     }
