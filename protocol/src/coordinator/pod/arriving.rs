@@ -86,7 +86,12 @@ impl<'a> ClusterView<'a> {
             let write = TableEffect::write_with(change, self.claimed_volume());
             Step::act(write, ReasonCode::Leading, text)
         };
-        if self.mine.is_gone(me) {
+        // Its sign-off may have been used. A claim would remove the marker, and its old member could start again (S35).
+        let may_be_succeeded = self.volume()?.marker.is_some()
+            && !self.is_new_volume()
+            && !self.ran_here()
+            && before.instance != *me;
+        if self.mine.is_gone(me) || (may_be_succeeded && self.mine.is_vacant()) {
             return self.refuse_old_volume(seat);
         }
         if self.mine.is_vacant() || (self.ran_here() && before.instance != *me) {
