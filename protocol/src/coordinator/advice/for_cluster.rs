@@ -40,6 +40,7 @@ impl ClusterView<'_> {
             self.for_question(),
             self.for_mended_link(),
             self.for_blocked_attempt(reports),
+            self.for_unusable_source(reports),
             self.for_lost_quorum(),
             self.for_aborted_attempts(),
             self.for_stuck_restore(),
@@ -163,6 +164,15 @@ impl ClusterView<'_> {
             })?
         };
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
+    }
+
+    /// Only the leader knows the source, and so which of the nodes that are there can't restore it.
+    fn for_unusable_source(&self, reports: &AgentReports) -> Option<OperatorAction> {
+        let applies = self.ctrl.parked == Some(WaitingFor::MinMembers)
+            && self.too_few_nodes(None).is_none()
+            && self.for_blocked_attempt(reports).is_none();
+        let reason = reports.any(ReasonCode::MinMembers).filter(|_| applies)?;
+        Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "explain"]))
     }
 
     fn is_left_to_the_agents(&self) -> bool {
