@@ -207,8 +207,10 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
         progress: ProgressMeter::default(),
     };
     let mut done = act(cli, &context, &factory).await;
-    if let (Err(problem), Some(pod)) = (&mut done, &pod) {
-        cli::pod::adapt_hint(pod, &mut problem.next);
+    if let (Err(problem), Some(pod)) = (&mut done, &pod)
+        && problem.code == Code::NoAgent
+    {
+        problem.next = Some(cli::pod::show_agent_log(pod));
     }
     factory.unfinished.wait_until_done().await;
     done

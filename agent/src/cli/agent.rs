@@ -73,7 +73,7 @@ pub fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
 pub fn no_tools(error: &SnapshotError) -> Problem {
     Problem::new(Code::Usage, "etcd's tools on this machine can't be used for a restore")
         .because(error)
-        .next("install etcd, etcdctl and etcdutl 3.5.13 or newer, or set REQUORUM_ETCD_DIR. Under kubeadm they are copied from etcd's pod: run `requorum setup`, and start the kubelet")
+        .next("install etcd, etcdctl and etcdutl 3.5.13 or newer, or set REQUORUM_ETCD_DIR. Under kubeadm they are copied from etcd's pod: run `requorum setup`, and start the kubelet. In a StatefulSet they come from the value `etcd.image`")
 }
 
 /// An agent can't control etcd, or can't check that it does. Either way it must not start.

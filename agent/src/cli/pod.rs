@@ -53,7 +53,7 @@ pub(super) async fn run(context: &Context<'_>, verb: &PodVerb) -> Result<(), Pro
     Ok(())
 }
 
-/// The claim's UID is read at each start of the pod and never kept on the volume, because a copy would have it too.
+/// The claim's UID is read at each start of the pod because a copy of the volume would have a stored one too.
 async fn prepare(context: &Context<'_>, pod: &Pod, claim: &str) -> Result<String, Problem> {
     let claim = context.factory.claim(claim).await.map_err(|why| {
         let problem = Problem::new(Code::Failed, format!("the claim {claim} can't be read")).because(why);
@@ -165,12 +165,7 @@ fn unwritable(why: std::io::Error) -> Problem {
     problem.next("check that it has room, and that the pod's fsGroup may write to it")
 }
 
-/// Replaces a hint that names a machine's services, which a pod does not have.
-pub fn adapt_hint(pod: &Pod, hint: &mut Option<String>) {
-    let is_for_machines = |hint: &&mut String| {
-        ["systemctl", "journalctl", "requorum setup"].iter().any(|it| hint.contains(it))
-    };
-    if let Some(hint) = hint.as_mut().filter(is_for_machines) {
-        *hint = format!("kubectl -n {} logs {} --all-containers", pod.settings.namespace, pod.name);
-    }
+/// What to do about an agent that does not answer.
+pub fn show_agent_log(pod: &Pod) -> String {
+    format!("kubectl -n {} logs {} -c agent", pod.settings.namespace, pod.name)
 }

@@ -36,8 +36,14 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
     };
     if let Some(pod) = crate::config::pod::of(&context.values) {
         // A pod has neither a unit nor a second disk.
-        findings.retain(|it| !matches!(it.what, "unit" | "memory"));
-        findings.iter_mut().for_each(|it| super::pod::adapt_hint(&pod, &mut it.next));
+        findings.retain(|it| !matches!(it.what, "unit" | "sandbox" | "memory"));
+        for finding in findings.iter_mut().filter(|it| it.next.is_some()) {
+            finding.next = match finding.what {
+                "agent" => Some(super::pod::show_agent_log(&pod)),
+                "writes" => Some("enlarge the pod's volume if it is full, or replace it".into()),
+                _ => continue,
+            };
+        }
     }
     let document = DoctorDocument::new(findings);
     render::doctor(&document, context.output);

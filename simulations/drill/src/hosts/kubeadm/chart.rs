@@ -17,7 +17,7 @@ pub(super) const ON: &str = "etcd1";
 const FIRST_PORT: usize = 30_000;
 const PODS_MAX: usize = 5;
 
-/// `helm install` with the drill's values, and without what `--set` follows.
+/// The line that installs a release with the drill's values, under a prefix of its own.
 pub(super) fn install(release: &str, prefix: &str) -> String {
     format!(
         "helm install {release} /root/deploy/helm/requorum -f /root/values.json --set existingSecret=stores \
