@@ -69,7 +69,7 @@ impl Sidecar {
     ) -> io::Result<Instance> {
         [data_dir, state_dir].into_iter().try_for_each(durable::make_dirs)?;
         let file = state_dir.join(volumes::POD_VOLUME_FILE);
-        if !durable::exists(&file)? {
+        if durable::read(&file)?.is_none_or(|id| id.trim_ascii().is_empty()) {
             durable::write(&file, &uuid::Uuid::new_v4().simple().to_string().as_bytes()[..12])?;
         }
         let volume = volumes::pod_volume(state_dir);
