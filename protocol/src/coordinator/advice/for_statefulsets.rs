@@ -17,9 +17,8 @@ impl Coordinator {
                     start it now";
         let argv = ["requorum", "pod", "start-without-stores", "--no-other-volume"];
         let action = OperatorAction::new(ReasonCode::StoreUnreachable, text, &argv);
-        let condition = "no other volume has taken this seat, and you delete no claim until the cluster is healthy";
-        let name = &self.me.name;
-        Some(action.on(name).only_if(PreconditionKind::DataCorrect, Some(name), condition))
+        let loss = "writes in case another volume has taken this seat, or takes it before the cluster is healthy";
+        Some(action.on(&self.me.name).losing(loss, None))
             .filter(|_| seen.process.is_stopped() && self.known.table.records.is_none())
     }
 }

@@ -17,9 +17,10 @@ use crate::{
     pace::AgentPace,
     reason::{Reason, ReasonCode},
     registry::{
-        Attestation, Change, Field, FieldChange, ITS_AGENT, Owner, Phase, SeatRecord, VolumeRecord,
+        Attestation, Change, Field, FieldChange, ITS_AGENT, LeftLog, Owner, Phase, SeatRecord,
+        VolumeRecord,
     },
-    turn::{MachineEffect, TableEffect},
+    turn::{DataEffect, MachineEffect, TableEffect},
 };
 use alloc::{format, string::String};
 
@@ -69,8 +70,13 @@ impl<'a> ClusterView<'a> {
     /// What a claim of this agent writes to the attribute `volume`.
     pub(crate) fn claimed_volume(&self) -> Option<FieldChange> {
         let cluster = self.volume()?.settings.cluster.clone();
-        let log = self.attributes().left_log(self.records, self.seat_id).cloned();
-        let log = log.filter(|_| !self.ran_here() && !self.has_signed_off_data());
+        // A volume that was put back to an older state no longer has the log that it recorded.
+        let is_here = |log: &LeftLog| {
+            (self.ran_here() || self.has_signed_off_data())
+                && self.data().last_index.is_some_and(|it| it >= log.summary.last_index)
+        };
+        let log = self.attributes().left_log(self.records, self.seat_id);
+        let log = log.filter(|it| !is_here(it)).cloned();
         let earlier = self.attributes().volumes.get(&self.seat_id);
         let signed_off = earlier.and_then(|it| it.signed_off.clone());
         let signed_off = signed_off.filter(|_| SignOffMutant::OldSignOffCounts.is_on());
@@ -79,18 +85,22 @@ impl<'a> ClusterView<'a> {
 
     /// The claim that follows a sign-off, or why this volume takes no seat. `None`: the rules for any machine apply.
     pub(crate) fn take_seat_in_pod(&self) -> Option<Step> {
-        self.volume()?;
-        let (seat, before) = (self.ctrl.seat(self.seat_id)?, self.mine.owner.as_ref()?);
+        let (volume, seat) = (self.volume()?, self.ctrl.seat(self.seat_id)?);
+        // Its sign-off may have been used. A claim would remove the marker, and its old member could start again (S35).
+        let may_be_succeeded = volume.marker.is_some() && !self.is_new_volume() && !self.ran_here();
+        let Some(before) = &self.mine.owner else {
+            let had_another_seat = self.observation.persistent_state.seat_id != Some(seat.id);
+            return self.refuse_old_volume(seat).filter(|_| may_be_succeeded && had_another_seat);
+        };
         let (me, owner) = (&self.core.me.instance, self.as_owner(seat));
         let claim = |change: Change, text: &'static str| {
             let write = TableEffect::write_with(change, self.claimed_volume());
             Step::act(write, ReasonCode::Leading, text)
         };
-        // Its sign-off may have been used. A claim would remove the marker, and its old member could start again (S35).
-        let may_be_succeeded = self.volume()?.marker.is_some()
-            && !self.is_new_volume()
-            && !self.ran_here()
-            && before.instance != *me;
+        if let Some(salvage) = self.save_what_may_be_last() {
+            return Some(salvage);
+        }
+        let may_be_succeeded = may_be_succeeded && before.instance != *me;
         if self.mine.is_gone(me) || (may_be_succeeded && self.mine.is_vacant()) {
             return self.refuse_old_volume(seat);
         }
@@ -98,7 +108,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let has_signed_off = self.is_sign_off_current(before);
-        if SignOffMutant::MarkerRemovedEarly.is_on() && self.volume()?.marker.is_some() {
+        if SignOffMutant::MarkerRemovedEarly.is_on() && volume.marker.is_some() {
             return Step::act(MachineEffect::StoreSignOff(None), ReasonCode::Restarting, "");
         }
         if before.instance == *me {
@@ -173,6 +183,24 @@ impl<'a> ClusterView<'a> {
                 && self.held() == Some(it.member_id)
         }) && self.core.known.votes.seat_read_at(self.seat_id).is_some()
             && (!has_signed_off || self.has_signed_off_data())
+    }
+
+    /// Such a volume may be the only one with the last writes, and an operator may still attest the machine that it was.
+    fn save_what_may_be_last(&self) -> Option<Step> {
+        let (volume, cluster_id) = (self.volume()?, self.ctrl.cluster_id?);
+        let has_signed_off = self.attributes().has_signed_off(self.records, self.seat_id);
+        let applies = volume.salvages_left > 0
+            && !self.ran_here()
+            && !has_signed_off
+            && self.may_have_last_data(false)
+            && self.ctrl.opened
+            && !self.quorum_is_proven()
+            && (self.mine.is_vacant() || self.is_owner_silent(self.seat_id));
+        let inc = self.ctrl.inc;
+        let salvage =
+            DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: false };
+        let text = "saves the data that this volume had under another claim, because it may have the last writes";
+        Step::act(salvage, ReasonCode::Saving, text).filter(|_| applies)
     }
 
     fn attestation_of(&self, instance: &Instance) -> Option<Attestation> {

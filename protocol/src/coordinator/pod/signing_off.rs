@@ -20,16 +20,17 @@ use crate::{
 };
 use alloc::boxed::Box;
 
-/// After so many failures of its disk or of the salvage, the agent lets the pod end.
+/// After so many failures of its disk or of a salvage, the agent goes on without it.
 const FAILURES_MAX: u32 = 3;
-const CODE: ReasonCode = ReasonCode::Saving;
+const CODE: ReasonCode = ReasonCode::Fenced;
 
 impl Coordinator {
     /// Makes this the agent of a pod. `marker`: the content of [`SIGN_OFF_FILE`](crate::start::SIGN_OFF_FILE), read under
     /// the agent's lock.
     #[must_use]
     pub fn in_pod(self, settings: PodSettings, marker: Option<Nonce>) -> Self {
-        Self { volume: Some(Box::new(OwnVolume { settings, marker, ending: None })), ..self }
+        let volume = OwnVolume { settings, marker, ending: None, salvages_left: FAILURES_MAX };
+        Self { volume: Some(Box::new(volume)), ..self }
     }
 
     pub(crate) fn ending(&self) -> Option<&Ending> {
@@ -149,11 +150,9 @@ impl ClusterView<'_> {
     /// nothing else would show.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     fn log_to_leave(&self, ending: &Ending) -> Result<Option<LeftLog>, Option<Step>> {
-        if !self.ran_here() {
-            return Ok(self.attributes().left_log(self.records, self.seat_id).cloned());
-        }
-        if self.data().log == LogState::Missing && !self.data().occupied {
-            return Ok(None);
+        let recorded = self.attributes().left_log(self.records, self.seat_id).cloned();
+        if !self.ran_here() || (self.data().log == LogState::Missing && !self.data().occupied) {
+            return Ok(recorded);
         }
         // A forced member is a quorum without the writes of the others.
         let peers = self.ctrl.peers_of(self.seat_id);
@@ -175,19 +174,24 @@ impl ClusterView<'_> {
                 Err(Step::act(MachineEffect::ReadLog, CODE, "reads its member's log"))
             }
             Some(Some(log)) => {
-                Ok(Some(LeftLog { inc, instance, summary: log.clone(), is_covered }))
+                // The volume may have been put back since it recorded a later log.
+                let later = recorded.filter(|it| it.summary.last_entry() > log.last_entry());
+                let own = LeftLog { inc, instance, summary: log.clone(), is_covered };
+                Ok(Some(later.filter(|_| !is_covered).unwrap_or(own)))
             }
-            None | Some(None) if is_covered => Ok(None),
+            None | Some(None) if is_covered => Ok(recorded),
             None | Some(None) => Err(None),
         }
     }
 
     fn save_last_writes(&self, ending: &Ending) -> Option<Step> {
         let log = self.attributes().left_log(self.records, self.seat_id);
-        log.filter(|it| self.ran_here() && !it.is_covered && !ending.is_saved)?;
+        let has_log = ending.log.as_ref().is_some_and(Option::is_some);
+        log.filter(|_| has_log && ending.is_covered != Some(true) && !ending.is_saved)?;
         let (inc, cluster_id) = (self.ctrl.inc, self.ctrl.cluster_id?);
         let salvage =
             DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: false };
-        Step::act(salvage, CODE, "saves its data, because no other member may have the last writes")
+        let text = "saves its data, because no other member may have the last writes";
+        Step::act(salvage, ReasonCode::Saving, text)
     }
 }
