@@ -37,9 +37,10 @@ impl HostCluster {
     pub(in crate::hosts) async fn statefulset(&mut self) -> Result<(), Trouble> {
         self.fill(10).await?;
         self.statefulset_short().await?;
-        self.upgrade_etcd().await?;
+        self.upgrade_etcd("3.5", "3.6").await?;
         self.drain().await?;
         self.restart_all().await?;
+        self.upgrade_etcd("3.6", "3.7").await?;
         self.crash_agents_and_bucket().await?;
         self.bring_old_volume_back().await?;
         self.rebind().await?;
@@ -63,7 +64,7 @@ impl HostCluster {
         for _ in 0..20 {
             let mut pods = PODS;
             random.shuffle(&mut pods);
-            match random.u8(..8) {
+            match random.u8(..10) {
                 0 => self.roll("kubectl rollout restart statefulset/etcd").await,
                 1 => self.drain().await,
                 2 => self.restart_all().await,
@@ -71,6 +72,8 @@ impl HostCluster {
                 4 => self.delete_claims(&pods[..1]).await,
                 5 => self.delete_claims(&pods[..2]).await,
                 6 => self.reinstall(&PODS, 30).await,
+                7 => self.bring_old_volume_back().await,
+                8 => self.grow_and_shrink().await,
                 _ => self.start_clone().await,
             }?;
         }
@@ -80,10 +83,10 @@ impl HostCluster {
         Ok(())
     }
 
-    async fn upgrade_etcd(&mut self) -> Result<(), Trouble> {
-        let (began, tag) = (Instant::now(), self.etcd_tag("3.6").await?);
+    async fn upgrade_etcd(&mut self, from: &str, to: &str) -> Result<(), Trouble> {
+        let (began, tag) = (Instant::now(), self.etcd_tag(to).await?);
         self.follow(ON, UPGRADE_ETCD, &[("v3.6.17", &tag)]).await?;
-        let old = self.etcd_tag("3.5").await?;
+        let old = self.etcd_tag(from).await?;
         self.quietly(ON, &format!("sed -i s/{old}/{tag}/ /root/values.json")).await?;
         self.check_undisturbed(began).await
     }
