@@ -36,9 +36,11 @@ impl Sim {
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
         let seals = effect == Effect::Etcd(EtcdEffect::Seal);
+        // No member list shows these entries, so the answer must come after the commit. An earlier one is a fault.
+        let awaits_commit =
+            seals || (self.faults_ended && effect == Effect::Etcd(EtcdEffect::CommitEmptyEntry));
         let result = self.carry_out(process, machine, &uid, effect);
-        // No member list shows a seal, so its answer must be able to come after the commit.
-        let after = after + if seals { 2 * self.options.latency.1 } else { 0 };
+        let after = after + if awaits_commit { 2 * self.options.latency.1 } else { 0 };
         let (lacks_empty_entry, is_of_branch) =
             (seals && self.seed.has_profile(), self.branch_at(machine).is_some());
         let has_read =
