@@ -53,7 +53,7 @@ pub(super) async fn run(context: &Context<'_>, verb: &PodVerb) -> Result<(), Pro
     Ok(())
 }
 
-/// The claim's UID is read at each start of the pod because a copy of the volume would have a stored one too.
+/// The claim's UID is read at each start of the pod, because a copy of the volume would have a stored one too.
 async fn prepare(context: &Context<'_>, pod: &Pod, claim: &str) -> Result<String, Problem> {
     let claim = context.factory.claim(claim).await.map_err(|why| {
         let problem = Problem::new(Code::Failed, format!("the claim {claim} can't be read")).because(why);

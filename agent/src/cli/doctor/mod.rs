@@ -40,7 +40,9 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
         for finding in findings.iter_mut().filter(|it| it.next.is_some()) {
             finding.next = match finding.what {
                 "agent" => Some(super::pod::show_agent_log(&pod)),
-                "writes" => Some("enlarge the pod's volume if it is full, or replace it".into()),
+                "room" | "writes" => {
+                    Some("enlarge the pod's volume if it is full, or replace it".into())
+                }
                 _ => continue,
             };
         }

@@ -66,7 +66,8 @@ impl ClusterView<'_> {
             let in_pod = self.core.volume.is_some();
             let text = match in_pod {
                 true => format!(
-                    "{name} has a new volume, and the old one has not signed off, so its etcd may still run"
+                    "the old volume of {name} has not signed off, so its etcd may still run, and it may have writes that \
+                     no snapshot has: bind it again, or give it up"
                 ),
                 false => format!(
                     "the machine id of {name} changed from {old} to {new}; if it still has its disk, set \
@@ -190,7 +191,9 @@ impl ClusterView<'_> {
         let remove = OperatorAction::new(ReasonCode::Fenced, text, &["requorum", "remove", name])
             .only_if(PreconditionKind::MemberUnwanted, Some(name), "no machine will replace it");
         let may_remove = self.removal_of(seat, String::new()).is_ok();
-        [join].into_iter().chain(may_remove.then_some(remove))
+        // A StatefulSet has no pod of another name.
+        let join = self.core.volume.is_none().then_some(join);
+        join.into_iter().chain(may_remove.then_some(remove))
     }
 
     /// `restore --without`, if the nodes that are left would otherwise wait for machines.

@@ -1,6 +1,9 @@
 //! Turns the actions on a machine's units into actions on the pod and the claim of a StatefulSet.
 
-use super::action::{OperatorAction, PreconditionKind};
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    reported::AgentReports,
+};
 use crate::{
     cluster::Seat,
     coordinator::{cluster_view::ClusterView, state::Coordinator},
@@ -24,6 +27,29 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
+    /// For this pod's volume, if it has data of another claim and takes no seat.
+    pub(super) fn for_rebound_volume(&self, reports: &AgentReports) -> Option<OperatorAction> {
+        let (volume, name) = (self.core.volume.as_ref()?, &self.core.me.name);
+        if !self.may_be_kept() {
+            let ran = self.observation.persistent_state.ran.as_ref();
+            ran.filter(|it| it.instance != self.core.me.instance && self.owner().is_none())?;
+            let why = reports.of(name, ReasonCode::Foreign)?;
+            if self.owes_salvage() {
+                let text = "this volume may have the last writes, and saves them once no other one votes for its seat";
+                return Some(OperatorAction::new(why.code, text, &["requorum", "status"]).on(name));
+            }
+            let action = get_new_volume(why.code, &why.text, &volume.settings.namespace, name);
+            return Some(action.losing("the data on this volume", None));
+        }
+        let text = format!(
+            "this volume ran {name} under another claim: let it go on with that member. Other pods that do not vote may \
+             need the same"
+        );
+        let argv = ["requorum", "pod", "keep-volume", "--no-other-volume"];
+        let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
+        Some(action.losing("writes in case a copy of this volume is in use", None))
+    }
+
     /// Nobody needs to attest a volume that has signed off, because the next pod does.
     pub(super) fn for_ended_pod(&self, Seat { id, name, .. }: &Seat) -> Option<OperatorAction> {
         let volume = self.core.volume.as_ref();
@@ -35,6 +61,11 @@ impl ClusterView<'_> {
         let argv = ["kubectl", "-n", &volume.settings.namespace, "describe", "pod", name];
         Some(OperatorAction::new(ReasonCode::WaitingForMachine, text, &argv))
     }
+}
+
+fn get_new_volume(code: ReasonCode, text: &str, namespace: &str, pod: &str) -> OperatorAction {
+    let (claim, pod) = (format!("pvc/data-{pod}"), format!("pod/{pod}"));
+    OperatorAction::new(code, text, &["kubectl", "-n", namespace, "delete", &claim, &pod])
 }
 
 impl OperatorAction {
@@ -49,7 +80,7 @@ impl OperatorAction {
         let kind = self.precondition.as_ref().map(|it| it.kind);
         *self = if kind == Some(PreconditionKind::MachineReplaced) {
             let text = format!("the volume of {pod} was given up, so the pod needs a new one");
-            kubectl(text, ["delete", &format!("pvc/data-{pod}"), &format!("pod/{pod}")]).only_if(
+            get_new_volume(self.code, &text, namespace, pod).only_if(
                 PreconditionKind::MachineReplaced,
                 Some(pod),
                 "the pod still has the old volume, and you no longer need its data",

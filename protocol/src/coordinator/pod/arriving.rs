@@ -116,8 +116,7 @@ impl<'a> ClusterView<'a> {
             return claim(withdrawal, "claims its seat again, which withdraws its sign-off")
                 .filter(|_| has_signed_off);
         }
-        let may_move = has_signed_off && self.is_claimed_in_this_cluster(seat);
-        if !may_move && self.may_have_last_data(has_signed_off) {
+        if self.may_be_kept() {
             let text = format!(
                 "this volume ran {} under another claim, and may be a copy of one that is still in use, so it starts no \
                  etcd and takes no seat. If it is the only one, do not delete or attest it: run `requorum pod keep-volume \
@@ -176,31 +175,51 @@ impl<'a> ClusterView<'a> {
     }
 
     /// Whether the member on record ran on this volume, or on one that it was copied from, and nothing shows later data.
-    fn may_have_last_data(&self, has_signed_off: bool) -> bool {
+    /// It may be ahead of a sign-off, if it was started without the stores.
+    fn may_have_last_data(&self) -> bool {
         let (own, recorded) = (&self.observation.persistent_state.ran, &self.mine.ran);
+        let log = self.attributes().left_log(self.records, self.seat_id);
         own.as_ref().zip(recorded.as_ref()).is_some_and(|(own, it)| {
             (&own.instance, own.inc, own.member_id) == (&it.instance, self.ctrl.inc, it.member_id)
                 && self.held() == Some(it.member_id)
         }) && self.core.known.votes.seat_read_at(self.seat_id).is_some()
-            && (!has_signed_off || self.has_signed_off_data())
+            && log.is_none_or(|it| self.data().last_index >= Some(it.summary.last_index))
+            && !self.ran_here()
     }
 
-    /// Such a volume may be the only one with the last writes, and an operator may still attest the machine that it was.
-    fn save_what_may_be_last(&self) -> Option<Step> {
-        let (volume, cluster_id) = (self.volume()?, self.ctrl.cluster_id?);
-        let has_signed_off = self.attributes().has_signed_off(self.records, self.seat_id);
-        let applies = volume.salvages_left > 0
-            && !self.ran_here()
-            && !has_signed_off
-            && self.may_have_last_data(false)
+    /// Whether only an operator can tell this volume from a copy of the one that has the seat's member.
+    pub(crate) fn may_be_kept(&self) -> bool {
+        let both = self.ctrl.seat(self.seat_id).zip(self.mine.owner.as_ref());
+        let Some((seat, owner)) = both else { return false };
+        let may_move = self.is_sign_off_current(owner)
+            && self.is_claimed_in_this_cluster(seat)
+            && self.has_signed_off_data();
+        let is_given_up = self.mine.ran.as_ref().is_some_and(|it| self.mine.is_gone(&it.instance));
+        self.may_have_last_data()
+            && owner.instance != self.core.me.instance
+            && !may_move
+            && !is_given_up
+    }
+
+    /// Whether this volume may be the only one with the last writes, and has yet to save them.
+    pub(crate) fn owes_salvage(&self) -> bool {
+        self.volume().is_some_and(|it| it.salvages_left > 0)
+            && self.may_have_last_data()
+            && !self.has_signed_off_data()
             && self.ctrl.opened
             && !self.quorum_is_proven()
-            && (self.mine.is_vacant() || self.is_owner_silent(self.seat_id));
-        let inc = self.ctrl.inc;
+    }
+
+    /// An operator may attest the machine that this volume was, or delete its claim.
+    fn save_what_may_be_last(&self) -> Option<Step> {
+        let is_alone = self.attributes().has_signed_off(self.records, self.seat_id)
+            || self.mine.is_vacant()
+            || self.is_owner_silent(self.seat_id);
+        let (inc, cluster_id) = (self.ctrl.inc, self.ctrl.cluster_id?);
         let salvage =
             DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: false };
         let text = "saves the data that this volume had under another claim, because it may have the last writes";
-        Step::act(salvage, ReasonCode::Saving, text).filter(|_| applies)
+        Step::act(salvage, ReasonCode::Saving, text).filter(|_| is_alone && self.owes_salvage())
     }
 
     fn attestation_of(&self, instance: &Instance) -> Option<Attestation> {
@@ -216,10 +235,15 @@ impl<'a> ClusterView<'a> {
         if self.core.known.votes.seat_read_at(self.seat_id).is_none() {
             return Step::wait(ReasonCode::Blind, "reads the votes before it claims its seat");
         }
-        let text = format!(
-            "this volume does not have the last data of {name}, so it starts no etcd and takes no seat: bring back the \
-             right volume, or delete this claim and its pod to get a new one"
-        );
+        let text = match self.may_have_last_data() || self.ran_here() {
+            true => format!(
+                "this volume was given up, so it starts no etcd and takes no seat: delete its claim and the pod {name}"
+            ),
+            false => format!(
+                "this volume does not have the last data of {name}, so it starts no etcd and takes no seat: bring back the \
+                 right volume, or delete this claim and its pod to get a new one"
+            ),
+        };
         Step::wait(ReasonCode::Foreign, text)
     }
 

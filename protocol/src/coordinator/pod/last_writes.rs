@@ -7,7 +7,7 @@ use crate::{
     fence,
     mutant::SignOffMutant,
     observation::LogSummary,
-    registry::{ApprovalReason, LeftLog, Proposal},
+    registry::{ApprovalReason, ITS_AGENT, LeftLog, Proposal},
     source,
 };
 use alloc::{format, string::String, vec::Vec};
@@ -38,6 +38,19 @@ impl<'a> ClusterView<'a> {
         };
         let names = Vec::from_iter(self.ctrl.seats.iter().filter(is_unsaved).map(|it| &*it.name));
         (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    /// Whether new volumes have succeeded those of all voters, and a listed snapshot holds each of their logs.
+    pub(crate) fn has_all_last_writes(&self) -> bool {
+        let was_succeeded = |seat_id| {
+            let attest = self.records.seat(seat_id).attest.as_ref();
+            self.left_log(seat_id).is_some()
+                && self.records.is_attested(seat_id, self.ctrl.inc)
+                && attest.is_some_and(|it| it.by == ITS_AGENT)
+        };
+        self.ctrl.members.iter().all(|it| was_succeeded(it.seat_id))
+            && self.ctrl.named_source().is_none()
+            && self.with_unsaved_writes().is_none()
     }
 
     pub(crate) fn ask_about_last_writes(&self, proposal: Proposal) -> Option<Step> {

@@ -31,8 +31,11 @@ impl ClusterView<'_> {
     /// that lists them.
     #[expect(clippy::result_large_err, reason = "the step is taken at once")]
     pub(crate) fn catalogue(&self) -> Result<&[Manifest], Step> {
-        let phase_since = self.core.known.since.phase.map(|(_, since)| since);
-        self.catalogue_of(source::lineage(self.ctrl), phase_since.unwrap_or_default())
+        let since = &self.core.known.since;
+        // A volume may have saved its data just before it claimed a seat.
+        let claims = since.owner.values().filter(|_| self.core.volume.is_some());
+        let since = claims.map(|it| it.1).chain(since.phase.map(|it| it.1)).max();
+        self.catalogue_of(source::lineage(self.ctrl), since.unwrap_or_default())
     }
 
     /// The manifests of an incarnation, if they were listed at `since` or later; otherwise the
@@ -498,7 +501,7 @@ impl ClusterView<'_> {
     /// The time up to which `source` has all writes, if it may lack later ones.
     fn complete_until(&self, source: &RestoreSource) -> Option<u64> {
         let is_plain = !self.terms().is_failover() && self.diverged_seats().next().is_none();
-        let pin = source.object.as_ref().filter(|_| is_plain)?;
+        let pin = source.object.as_ref().filter(|_| is_plain && !self.has_all_last_writes())?;
         adoption::find(&self.ctrl.adopted, &pin.sha256).is_none().then_some(())?;
         let own = &self.checks()?.own;
         let earlier = own.regular.iter().chain(&own.latest).filter(|it| {

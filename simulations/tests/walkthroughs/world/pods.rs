@@ -26,6 +26,12 @@ impl World {
                 }
             }
             ("start-pod", [volume]) => self.start_agent(self.machine(volume)),
+            ("start-without-stores", volumes) => {
+                for machine in Vec::from_iter(volumes.iter().map(|name| self.machine(name))) {
+                    self.machines[machine].signed_off = None;
+                    self.start_agent(machine);
+                }
+            }
             ("new-volume", [name, volume, cluster @ ..]) => {
                 let at = self.add_machine(name, volume);
                 self.faults[at].kubernetes = cluster.first().map(|it| (*it).to_owned());
