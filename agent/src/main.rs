@@ -207,10 +207,8 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
         progress: ProgressMeter::default(),
     };
     let mut done = act(cli, &context, &factory).await;
-    if let (Err(problem), Some(pod)) = (&mut done, &pod)
-        && problem.code == Code::NoAgent
-    {
-        problem.next = Some(cli::pod::show_agent_log(pod));
+    if let (Err(problem), Some(pod)) = (&mut done, &pod) {
+        cli::pod::adapt_hint(pod, problem);
     }
     factory.unfinished.wait_until_done().await;
     done

@@ -165,7 +165,13 @@ fn unwritable(why: std::io::Error) -> Problem {
     problem.next("check that it has room, and that the pod's fsGroup may write to it")
 }
 
-/// What to do about an agent that does not answer.
-pub fn show_agent_log(pod: &Pod) -> String {
+/// A pod has no unit that would start its agent.
+pub fn adapt_hint(pod: &Pod, problem: &mut Problem) {
+    if problem.code == Code::NoAgent {
+        problem.next = Some(show_agent_log(pod));
+    }
+}
+
+pub(super) fn show_agent_log(pod: &Pod) -> String {
     format!("kubectl -n {} logs {} -c agent", pod.settings.namespace, pod.name)
 }
