@@ -36,9 +36,12 @@ impl Sim {
         self.log_call(machine, &effect);
         let after = self.one_way_delay(machine, &effect);
         let seals = effect == Effect::Etcd(EtcdEffect::Seal);
-        // No member list shows these entries, so the answer must come after the commit. An earlier one is a fault.
-        let awaits_commit =
-            seals || (self.faults_ended && effect == Effect::Etcd(EtcdEffect::CommitEmptyEntry));
+        // No member list shows these entries, so the answer must be able to come after the commit. An earlier one counts
+        // as lost, and no promised time allows for a hundred of those.
+        let awaits_commit = seals
+            || (self.judges
+                && self.faults_ended
+                && effect == Effect::Etcd(EtcdEffect::CommitEmptyEntry));
         let result = self.carry_out(process, machine, &uid, effect);
         let after = after + if awaits_commit { 2 * self.options.latency.1 } else { 0 };
         let (lacks_empty_entry, is_of_branch) =
