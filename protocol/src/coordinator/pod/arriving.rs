@@ -87,7 +87,7 @@ impl<'a> ClusterView<'a> {
     pub(crate) fn take_seat_in_pod(&self) -> Option<Step> {
         let (volume, seat) = (self.volume()?, self.ctrl.seat(self.seat_id)?);
         // Its sign-off may have been used. A claim would remove the marker, and its old member could start again (S35).
-        let may_be_succeeded = volume.marker.is_some() && !self.is_new_volume() && !self.ran_here();
+        let may_be_succeeded = volume.marker.is_some() && !self.ran_here();
         let Some(before) = &self.mine.owner else {
             let had_another_seat = self.observation.persistent_state.seat_id != Some(seat.id);
             return self.refuse_old_volume(seat).filter(|_| may_be_succeeded && had_another_seat);
@@ -101,7 +101,9 @@ impl<'a> ClusterView<'a> {
             return Some(salvage);
         }
         let may_be_succeeded = may_be_succeeded && before.instance != *me;
-        if self.mine.is_gone(me) || (may_be_succeeded && self.mine.is_vacant()) {
+        // The seat keeps only its last attestation, so an empty volume too must go by its marker.
+        let would_claim = self.mine.is_vacant() || self.is_new_volume();
+        if self.mine.is_gone(me) || (may_be_succeeded && would_claim) {
             return self.refuse_old_volume(seat);
         }
         if self.mine.is_vacant() || (self.ran_here() && before.instance != *me) {

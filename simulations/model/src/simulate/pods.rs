@@ -207,15 +207,11 @@ impl Sim {
         }
         if matches!(name, "succeed" | "move volume") {
             let changed = before.seats.iter().filter(|(id, it)| it.owner != after.seat(*id).owner);
-            for (id, seat) in changed {
-                // A volume that has had no member and is not attested stays as good as a new one.
-                let has_had_member = |it: &Instance| {
-                    seat.ran.as_ref().is_some_and(|ran| ran.instance == *it)
-                        || after.seat(*id).is_gone(it)
-                };
-                let signed_off = seat.owner.as_ref().map(|it| it.instance.clone());
-                self.pods.succeeded.extend(signed_off.filter(has_had_member));
-            }
+            let starters = changed.filter_map(|(_, it)| it.starter(old.inc));
+            let owners = Vec::from_iter(before.seats.iter().filter_map(|it| it.1.owner.as_ref()));
+            let signed_off =
+                starters.filter(|it| owners.iter().any(|owner| owner.instance == **it));
+            self.pods.succeeded.extend(signed_off.cloned());
         }
         self.pods.has_lost_data |= name == "attest";
         if self.seed.has_pods() && new.inc > old.inc && name == "commit" {
