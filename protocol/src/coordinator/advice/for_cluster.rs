@@ -166,10 +166,12 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
     }
 
-    /// Only the leader knows the source, and so which of the nodes that are there can't restore it.
+    /// Only the leader knows the source, and so which of the nodes that are there can't restore it. A missing key has its
+    /// own action.
     fn for_unusable_source(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let applies = self.ctrl.parked == Some(WaitingFor::MinMembers)
             && self.too_few_nodes(None).is_none()
+            && self.ctrl.seats.iter().all(|it| self.missing_keys(it.id).is_none())
             && self.for_blocked_attempt(reports).is_none();
         let reason = reports.any(ReasonCode::MinMembers).filter(|_| applies)?;
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "explain"]))
