@@ -21,10 +21,14 @@ impl<'a> ClusterView<'a> {
         Some(&self.records.seat(seat_id).owner.as_ref()?.location.as_ref()?.peer_url)
     }
 
-    /// The URL of a seat's owner, if etcd does not know it.
+    /// The URL of a seat's owner, if etcd does not know it. An outdated URL says nothing about a later machine, which may
+    /// really have that address.
     fn unknown_url(&self, seat: &Seat) -> Option<&'a str> {
-        let url = self.configured_url(seat.id).filter(|url| !self.ctrl.knows_url(seat, url));
-        url.filter(|_| !self.records.seat(seat.id).is_vacant())
+        let (url, record) = (self.configured_url(seat.id)?, self.records.seat(seat.id));
+        let machines = record.owner.as_ref().zip(record.ran.as_ref());
+        let is_later = machines.is_some_and(|(owner, ran)| owner.instance != ran.instance);
+        let is_known = if is_later { url == seat.peer_url } else { self.ctrl.knows_url(seat, url) };
+        (!is_known && !record.is_vacant()).then_some(url)
     }
 
     /// The new peer URL of the machine that ran the seat's member, if etcd does not know that URL.
@@ -50,7 +54,8 @@ impl<'a> ClusterView<'a> {
         let held = self.data().log.owner().map(|(cluster_id, _)| cluster_id);
         let is_adopted = holder.is_none()
             && held.is_some_and(|held| self.ctrl.cluster_id.is_none_or(|id| id == held));
-        if self.ctrl.knows_url(seat, url) || holder == Some(&me.instance) || has_run || is_adopted {
+        let is_known = *url == seat.peer_url || (held.is_some() && self.ctrl.knows_url(seat, url));
+        if is_known || holder == Some(&me.instance) || has_run || is_adopted {
             return None;
         }
         let Seat { name, peer_url, .. } = seat;
@@ -223,7 +228,7 @@ impl<'a> ClusterView<'a> {
             if configured == recorded || self.records.seat(seat_id).is_vacant() {
                 return None;
             }
-            if self.ctrl.knows_url(seat, configured) {
+            if self.unknown_url(seat).is_none() {
                 return Some(format!(
                     "etcd and the agents use {recorded}: use it instead of {configured} in its \
                      ETCD_INITIAL_CLUSTER, and restart its agent"
