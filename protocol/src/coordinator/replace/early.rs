@@ -95,6 +95,8 @@ impl ClusterView<'_> {
             "it was replaced in the last 24 hours already, so its disk may be failing"
         } else if loss.revision.is_some() && !self.has_nothing_unsaved(loss) {
             "its database may have writes that no snapshot has yet"
+        } else if loss.revision.is_some() && !self.allows_early_attempt() {
+            "its data may come back, because its machine or agent has just started, or an operator stopped its etcd"
         } else {
             return None;
         };
