@@ -27,6 +27,14 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
+    /// For this pod's volume, while it fails to save what may be the last writes. Any other action could give them up.
+    pub(super) fn for_failing_salvage(&self, reports: &AgentReports) -> Option<OperatorAction> {
+        let name = &self.core.me.name;
+        let why = reports.of(name, ReasonCode::Retrying).filter(|_| self.owes_salvage())?;
+        let text = format!("keep the claim of {name}, whose agent {}", why.text);
+        Some(OperatorAction::new(why.code, text, &["requorum", "doctor"]).on(name))
+    }
+
     /// For this pod's volume, if it has data of another claim and takes no seat.
     pub(super) fn for_rebound_volume(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let (volume, name) = (self.core.volume.as_ref()?, &self.core.me.name);
@@ -83,7 +91,7 @@ impl OperatorAction {
             get_new_volume(self.code, &text, namespace, pod).only_if(
                 PreconditionKind::MachineReplaced,
                 Some(pod),
-                "the pod still has the old volume, and you no longer need its data",
+                "the pod still has the old volume, `requorum status` there advises the same, and you no longer need its data",
             )
         } else if program == "mount" {
             let text =

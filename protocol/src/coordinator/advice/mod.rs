@@ -63,6 +63,9 @@ impl Coordinator {
             Ok(view) => view,
             Err(why) => return self.advice_without_view(why, reports),
         };
+        if let Some(action) = view.for_failing_salvage(reports) {
+            return Advice { protection: view.protection(reports), actions: vec![action] };
+        }
         // No choice of data leads to a restore until these machines are back or attested.
         let is_choosing = view.open_choice().is_some() && !view.quorum_is_proven();
         let seats = view.ctrl.seats.iter();
@@ -98,7 +101,9 @@ impl Coordinator {
         // Without a quorum, the end of a pause begins a restore, which may have to do without a node that is still broken.
         let is_last =
             |it: &OperatorAction| it.argv == ["requorum", "resume"] && !view.quorum_is_proven();
-        actions.sort_by_key(|it| (is_last(it), it.only_diagnoses()));
+        // An expired certificate is the cause of other failures that are reported with it.
+        let is_cause = |it: &OperatorAction| it.code == ReasonCode::CertificateExpired;
+        actions.sort_by_key(|it| (is_last(it), it.only_diagnoses(), !is_cause(it)));
         Advice { protection: view.protection(reports), actions }
     }
 

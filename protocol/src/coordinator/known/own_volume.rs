@@ -26,8 +26,6 @@ pub(crate) struct OwnVolume {
     /// The process named in the sign-off marker, if that may be on disk. Only the holder of the agent's lock writes one.
     pub(crate) marker: Option<Nonce>,
     pub(crate) ending: Option<Ending>,
-    /// How often this process may still try to save data that the volume had under another claim.
-    pub(crate) salvages_left: u32,
 }
 
 /// The results of the steps since the pod began to end.
@@ -51,9 +49,6 @@ impl OwnVolume {
             self.marker.clone_from(marker);
         }
         let failure = outcome.failure().map(|it| it.kind);
-        if matches!(effect, Effect::Data(DataEffect::SalvageCopy { .. })) {
-            self.salvages_left = failure.map_or(0, |_| self.salvages_left.saturating_sub(1));
-        }
         let Some(ending) = &mut self.ending else { return };
         match (effect, outcome) {
             (Effect::Machine(MachineEffect::StoreSignOff(Some(_))), Outcome::Ok) => {

@@ -17,10 +17,9 @@ use crate::{
     pace::AgentPace,
     reason::{Reason, ReasonCode},
     registry::{
-        Attestation, Change, Field, FieldChange, ITS_AGENT, LeftLog, Owner, Phase, SeatRecord,
-        VolumeRecord,
+        Attestation, Change, Field, FieldChange, ITS_AGENT, Owner, Phase, SeatRecord, VolumeRecord,
     },
-    turn::{DataEffect, MachineEffect, TableEffect},
+    turn::{MachineEffect, TableEffect},
 };
 use alloc::{format, string::String};
 
@@ -44,7 +43,7 @@ impl Coordinator {
 }
 
 impl<'a> ClusterView<'a> {
-    fn volume(&self) -> Option<&'a OwnVolume> {
+    pub(super) fn volume(&self) -> Option<&'a OwnVolume> {
         self.core.volume.as_deref()
     }
 
@@ -53,7 +52,7 @@ impl<'a> ClusterView<'a> {
         is_empty && self.observation.persistent_state.ran.is_none()
     }
 
-    fn is_claimed_in_this_cluster(&self, seat: &Seat) -> bool {
+    pub(super) fn is_claimed_in_this_cluster(&self, seat: &Seat) -> bool {
         let recorded = self.attributes().volumes.get(&seat.id).map(|it| &it.cluster);
         self.volume().is_some_and(|it| Some(&it.settings.cluster) == recorded)
     }
@@ -70,13 +69,9 @@ impl<'a> ClusterView<'a> {
     /// What a claim of this agent writes to the attribute `volume`.
     pub(crate) fn claimed_volume(&self) -> Option<FieldChange> {
         let cluster = self.volume()?.settings.cluster.clone();
-        // A volume that was put back to an older state no longer has the log that it recorded.
-        let is_here = |log: &LeftLog| {
-            (self.ran_here() || self.has_signed_off_data())
-                && self.data().last_index.is_some_and(|it| it >= log.summary.last_index)
-        };
+        // A volume that was put back to an older state may lack the recorded log, even if its own is longer.
         let log = self.attributes().left_log(self.records, self.seat_id);
-        let log = log.filter(|it| !is_here(it)).cloned();
+        let log = log.filter(|_| !self.has_signed_off_data()).cloned();
         let earlier = self.attributes().volumes.get(&self.seat_id);
         let signed_off = earlier.and_then(|it| it.signed_off.clone());
         let signed_off = signed_off.filter(|_| SignOffMutant::OldSignOffCounts.is_on());
@@ -158,14 +153,14 @@ impl<'a> ClusterView<'a> {
     }
 
     /// A lock table from a backup may show a sign-off that was withdrawn. The seat's vote is then that of a later process.
-    fn is_sign_off_current(&self, owner: &Owner) -> bool {
+    pub(super) fn is_sign_off_current(&self, owner: &Owner) -> bool {
         let vote = self.core.known.votes.last(self.seat_id);
         self.attributes().has_signed_off(self.records, self.seat_id)
             && vote.is_some_and(|it| it.nonce == owner.nonce)
     }
 
     /// Whether this volume has the marker of the sign-off on record, and the log that it describes.
-    fn has_signed_off_data(&self) -> bool {
+    pub(super) fn has_signed_off_data(&self) -> bool {
         let marker = self.volume().and_then(|it| it.marker.as_ref());
         let log = self.attributes().left_log(self.records, self.seat_id);
         let is_marked = |owner: &&Owner| Some(&owner.nonce) == marker;
@@ -174,54 +169,6 @@ impl<'a> ClusterView<'a> {
                 && self.data().last_index == Some(log.summary.last_index)
                 && self.held() == self.mine.ran.as_ref().map(|it| it.member_id)
         })
-    }
-
-    /// Whether the member on record ran on this volume, or on one that it was copied from, and nothing shows later data.
-    /// It may be ahead of a sign-off, if it was started without the stores.
-    fn may_have_last_data(&self) -> bool {
-        let (own, recorded) = (&self.observation.persistent_state.ran, &self.mine.ran);
-        let log = self.attributes().left_log(self.records, self.seat_id);
-        own.as_ref().zip(recorded.as_ref()).is_some_and(|(own, it)| {
-            (&own.instance, own.inc, own.member_id) == (&it.instance, self.ctrl.inc, it.member_id)
-                && self.held() == Some(it.member_id)
-        }) && self.core.known.votes.seat_read_at(self.seat_id).is_some()
-            && log.is_none_or(|it| self.data().last_index >= Some(it.summary.last_index))
-            && !self.ran_here()
-    }
-
-    /// Whether only an operator can tell this volume from a copy of the one that has the seat's member.
-    pub(crate) fn may_be_kept(&self) -> bool {
-        let both = self.ctrl.seat(self.seat_id).zip(self.mine.owner.as_ref());
-        let Some((seat, owner)) = both else { return false };
-        let may_move = self.is_sign_off_current(owner)
-            && self.is_claimed_in_this_cluster(seat)
-            && self.has_signed_off_data();
-        let is_given_up = self.mine.ran.as_ref().is_some_and(|it| self.mine.is_gone(&it.instance));
-        self.may_have_last_data()
-            && owner.instance != self.core.me.instance
-            && !may_move
-            && !is_given_up
-    }
-
-    /// Whether this volume may be the only one with the last writes, and has yet to save them.
-    pub(crate) fn owes_salvage(&self) -> bool {
-        self.volume().is_some_and(|it| it.salvages_left > 0)
-            && self.may_have_last_data()
-            && !self.has_signed_off_data()
-            && self.ctrl.opened
-            && !self.quorum_is_proven()
-    }
-
-    /// An operator may attest the machine that this volume was, or delete its claim.
-    fn save_what_may_be_last(&self) -> Option<Step> {
-        let is_alone = self.attributes().has_signed_off(self.records, self.seat_id)
-            || self.mine.is_vacant()
-            || self.is_owner_silent(self.seat_id);
-        let (inc, cluster_id) = (self.ctrl.inc, self.ctrl.cluster_id?);
-        let salvage =
-            DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: false };
-        let text = "saves the data that this volume had under another claim, because it may have the last writes";
-        Step::act(salvage, ReasonCode::Saving, text).filter(|_| is_alone && self.owes_salvage())
     }
 
     fn attestation_of(&self, instance: &Instance) -> Option<Attestation> {

@@ -7,8 +7,10 @@ use crate::{
     fence,
     mutant::SignOffMutant,
     observation::LogSummary,
-    registry::{ApprovalReason, ITS_AGENT, LeftLog, Proposal},
+    reason::ReasonCode,
+    registry::{ApprovalReason, LeftLog, Proposal},
     source,
+    turn::DataEffect,
 };
 use alloc::{format, string::String, vec::Vec};
 
@@ -40,23 +42,17 @@ impl<'a> ClusterView<'a> {
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    /// Whether new volumes have succeeded those of all voters, and a listed snapshot holds each of their logs.
-    pub(crate) fn has_all_last_writes(&self) -> bool {
-        let was_succeeded = |seat_id| {
-            let attest = self.records.seat(seat_id).attest.as_ref();
-            self.left_log(seat_id).is_some()
-                && self.records.is_attested(seat_id, self.ctrl.inc)
-                && attest.is_some_and(|it| it.by == ITS_AGENT)
-        };
-        self.ctrl.members.iter().all(|it| was_succeeded(it.seat_id))
-            && self.ctrl.named_source().is_none()
-            && self.with_unsaved_writes().is_none()
+    pub(super) fn salvage_volume(&self, why: &'static str) -> Option<Step> {
+        let (inc, cluster_id) = (self.ctrl.inc, self.ctrl.cluster_id?);
+        let salvage =
+            DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: false };
+        Step::act(salvage, ReasonCode::Saving, why)
     }
 
     pub(crate) fn ask_about_last_writes(&self, proposal: Proposal) -> Option<Step> {
         let names =
             self.with_unsaved_writes().filter(|_| !SignOffMutant::UnsavedLogIgnored.is_on())?;
-        let why = format!("no snapshot holds the last writes that {names} had when its pod ended");
+        let why = format!("no snapshot holds the last writes before the sign-off of {names}");
         let otherwise = "add a snapshot of that data with `requorum snapshot adopt`, or bring back a volume that has it";
         Some(match self.propose(proposal, ApprovalReason::Loss, &why, otherwise)? {
             // The upload may still end, or the listing may have missed it.

@@ -1,7 +1,9 @@
 //! The rules of an agent in the pod of a StatefulSet, whose machine is its volume (docs/protocol/pods.md).
 //!
-//! `signing_off` runs when the pod ends, `arriving` when the next one starts, and `last_writes` before a restore.
+//! `signing_off` runs when the pod ends, `arriving` when the next one starts, `rebound` if its volume has a new claim, and
+//! `last_writes` before a restore.
 
 mod arriving;
 mod last_writes;
+mod rebound;
 mod signing_off;

@@ -16,7 +16,7 @@ use crate::{
     reason::ReasonCode,
     registry::{Field, LeftLog, VolumeRecord},
     time::Moment,
-    turn::{DataEffect, EtcdEffect, Lane, MachineEffect, TableEffect},
+    turn::{EtcdEffect, Lane, MachineEffect, TableEffect},
 };
 use alloc::boxed::Box;
 
@@ -29,7 +29,7 @@ impl Coordinator {
     /// the agent's lock.
     #[must_use]
     pub fn in_pod(self, settings: PodSettings, marker: Option<Nonce>) -> Self {
-        let volume = OwnVolume { settings, marker, ending: None, salvages_left: FAILURES_MAX };
+        let volume = OwnVolume { settings, marker, ending: None };
         Self { volume: Some(Box::new(volume)), ..self }
     }
 
@@ -188,10 +188,6 @@ impl ClusterView<'_> {
         let log = self.attributes().left_log(self.records, self.seat_id);
         let has_log = ending.log.as_ref().is_some_and(Option::is_some);
         log.filter(|_| has_log && ending.is_covered != Some(true) && !ending.is_saved)?;
-        let (inc, cluster_id) = (self.ctrl.inc, self.ctrl.cluster_id?);
-        let salvage =
-            DataEffect::SalvageCopy { inc, cluster_id, is_local: false, takes_database: false };
-        let text = "saves its data, because no other member may have the last writes";
-        Step::act(salvage, ReasonCode::Saving, text)
+        self.salvage_volume("saves its data, because no other member may have the last writes")
     }
 }

@@ -501,7 +501,7 @@ impl ClusterView<'_> {
     /// The time up to which `source` has all writes, if it may lack later ones.
     fn complete_until(&self, source: &RestoreSource) -> Option<u64> {
         let is_plain = !self.terms().is_failover() && self.diverged_seats().next().is_none();
-        let pin = source.object.as_ref().filter(|_| is_plain && !self.has_all_last_writes())?;
+        let pin = source.object.as_ref().filter(|_| is_plain)?;
         adoption::find(&self.ctrl.adopted, &pin.sha256).is_none().then_some(())?;
         let own = &self.checks()?.own;
         let earlier = own.regular.iter().chain(&own.latest).filter(|it| {

@@ -230,8 +230,7 @@ impl Sim {
         }
     }
 
-    /// S36, where it implies the most: if each voter has signed off or takes part, a restore that nobody approved has every
-    /// acknowledged write.
+    /// S36: if each voter has signed off or is fenced, a restore that nobody approved has every acknowledged write.
     fn check_last_writes(&mut self, old: &ClusterRecord, new: &ClusterRecord) {
         let timers = self.options.pace.timers();
         let is_accounted_for = |(at, it): (usize, &Machine)| {

@@ -56,12 +56,23 @@ impl World {
         self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
     }
 
-    /// Handles `advice`, `advice texts` and `advice gate-missing=NAME`.
+    /// Handles `advice`, which may have the words `texts`, `at=MACHINE`, `gate-missing=NAME` and `expired=NAME`.
     pub(super) fn show_advice(&mut self, words: &[&str]) {
-        let names = words.iter().filter_map(|it| it.strip_prefix("gate-missing="));
-        let reasons = names.map(|it| (it.into(), Reason::new(ReasonCode::GateMissing, "no gate")));
+        let (mut reasons, mut at) = (Vec::new(), 0);
+        for (word, name) in words.iter().filter_map(|it| it.split_once('=')) {
+            let mut report = |code, text| reasons.push((name.into(), Reason::new(code, text)));
+            match word {
+                "gate-missing" => report(ReasonCode::GateMissing, "no gate"),
+                "expired" => report(ReasonCode::CertificateExpired, "its certificate has expired"),
+                "at" => {
+                    let mut agents = self.agents.iter().filter(|it| !it.paused);
+                    at = agents.position(|it| it.machine == self.machine(name)).expect("it runs");
+                }
+                _ => panic!("no such word: {word}"),
+            }
+        }
         let (_, Advice { protection, actions }) =
-            self.advice_with(|it| it.reasons.extend(reasons)).swap_remove(0);
+            self.advice_with(|it| it.reasons.extend(reasons)).swap_remove(at);
         let gaps: Vec<&str> = protection.gaps.iter().map(|gap| gap.code.name()).collect();
         let unprotected = format!("not protected: {}", gaps.join(", "));
         self.lines.push(if gaps.is_empty() { "protected".into() } else { unprotected });
