@@ -168,10 +168,7 @@ fn unwritable(why: std::io::Error) -> Problem {
 /// A pod has no unit that would start its agent.
 pub fn adapt_hint(pod: &Pod, problem: &mut Problem) {
     if problem.code == Code::NoAgent {
-        problem.next = Some(show_agent_log(pod));
+        let (namespace, name) = (&pod.settings.namespace, &pod.name);
+        problem.next = Some(format!("kubectl -n {namespace} logs {name} -c agent"));
     }
-}
-
-pub(super) fn show_agent_log(pod: &Pod) -> String {
-    format!("kubectl -n {} logs {} -c agent", pod.settings.namespace, pod.name)
 }

@@ -34,17 +34,12 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
             ]
         }
     };
-    if let Some(pod) = crate::config::pod::of(&context.values) {
+    if crate::config::pod::of(&context.values).is_some() {
         // A pod has neither a unit nor a second disk.
         findings.retain(|it| !matches!(it.what, "unit" | "sandbox" | "memory"));
-        for finding in findings.iter_mut().filter(|it| it.next.is_some()) {
-            finding.next = match finding.what {
-                "agent" => Some(super::pod::show_agent_log(&pod)),
-                "room" | "writes" => {
-                    Some("enlarge the pod's volume if it is full, or replace it".into())
-                }
-                _ => continue,
-            };
+        let about_disk = findings.iter_mut().filter(|it| matches!(it.what, "room" | "writes"));
+        for next in about_disk.filter_map(|it| it.next.as_mut()) {
+            *next = "enlarge the pod's volume if it is full, or replace it".into();
         }
     }
     let document = DoctorDocument::new(findings);

@@ -1,8 +1,8 @@
 //! Checks that this node's agent runs with the current settings, and asks it whether the cluster is protected.
 
-use super::super::{Context, without_agent::open_cluster};
+use super::super::{Context, pod::adapt_hint, without_agent::open_cluster};
 use crate::{
-    config::{Settings, SettingsAtStart},
+    config::{Settings, SettingsAtStart, pod},
     local::{
         AgentRequest, client,
         doctor::{CheckOutcome, Finding},
@@ -14,17 +14,20 @@ use protocol::reason::ReasonCode;
 
 pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Finding> {
     let socket = context.socket();
-    let problem = match client::ask_if_there::<StatusDocument>(&socket, &AgentRequest::Status).await
-    {
-        Ok(Some(status)) => {
-            return [Some(current_settings(context)), protection(status)]
-                .into_iter()
-                .flatten()
-                .collect();
-        }
-        Ok(None) => client::no_agent(&socket),
-        Err(problem) => problem,
-    };
+    let mut problem =
+        match client::ask_if_there::<StatusDocument>(&socket, &AgentRequest::Status).await {
+            Ok(Some(status)) => {
+                return [Some(current_settings(context)), protection(status)]
+                    .into_iter()
+                    .flatten()
+                    .collect();
+            }
+            Ok(None) => client::no_agent(&socket),
+            Err(problem) => problem,
+        };
+    if let Some(pod) = pod::of(&context.values) {
+        adapt_hint(&pod, &mut problem);
+    }
     let is_adopted = incarnation(context, settings).await.is_some_and(|inc| inc > 0);
     vec![Finding::of("agent", warning_if(is_adopted), problem)]
 }
@@ -51,7 +54,11 @@ fn current_settings(context: &Context<'_>) -> Finding {
         Some(Ok(names)) => {
             let names = Vec::from_iter(names).join(", ");
             let text = format!("the running agent's settings differ from the files: {names}");
-            Finding::new("agent", CheckOutcome::Warning, text).next("systemctl restart requorum")
+            let restart = pod::of(&context.values)
+                .map_or("systemctl restart requorum".into(), |it| {
+                    format!("kubectl -n {} delete pod {}", it.settings.namespace, it.name)
+                });
+            Finding::new("agent", CheckOutcome::Warning, text).next(restart)
         }
         Some(Err(problem)) => Finding::of("agent", CheckOutcome::Warning, problem),
     }
