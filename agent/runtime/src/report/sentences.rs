@@ -149,6 +149,17 @@ pub(super) fn forecast(status: &ClusterStatus, outlook: &Outlook, now: u64) -> F
     }
 }
 
+/// A member that was taken out may have later writes than the snapshot, but no restore takes them by itself.
+fn unused_data(members: &[MemberStatus], states: &[MemberState]) -> String {
+    let out = members
+        .iter()
+        .zip(states)
+        .filter(|(it, state)| !it.member && **state == MemberState::Stopped);
+    String::from_iter(
+        out.map(|(it, _)| format!("; {} was taken out, so its data is not used", it.name)),
+    )
+}
+
 /// The name of the next step, its sentence before the time, and after it.
 fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, String) {
     let plain = |step, action: &str| (step, format!("the agents {action}"), String::new());
@@ -184,7 +195,8 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
         NextStep::BeginRestore { quorum, asks } => {
             let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };
             let answer = if *quorum == 1 { "member answers" } else { "members answer" };
-            let condition = format!("unless {quorum} {answer}{asks}");
+            let unused = unused_data(&status.members, &outlook.members);
+            let condition = format!("unless {quorum} {answer}{asks}{unused}");
             timed("begin-restore", "start restoring the cluster from its newest data", &condition)
         }
         NextStep::BeginRequested => {
@@ -256,4 +268,30 @@ fn asks(next: &NextStep) -> Option<String> {
     }
     (*next == NextStep::AwaitResume)
         .then(|| "to start the repair sooner, run `requorum resume`; first check with whoever paused automation (see `requorum history`)".into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use protocol::{cluster::SeatId, version::InstalledVersions};
+
+    #[test]
+    fn a_restore_names_the_members_that_were_taken_out() {
+        let seat = |(name, member): (&str, bool)| MemberStatus {
+            name: name.into(),
+            seat_id: SeatId(0),
+            instance: None,
+            vote: None,
+            age: None,
+            fresh: true,
+            revision: 0,
+            fence: None,
+            ran: None,
+            member,
+            versions: InstalledVersions::default(),
+        };
+        let members = [("a", true), ("b", false), ("c", false)].map(seat);
+        let states = [MemberState::Stopped, MemberState::Stopped, MemberState::Learning];
+        assert_eq!(unused_data(&members, &states), "; b was taken out, so its data is not used");
+    }
 }
