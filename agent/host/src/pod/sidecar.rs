@@ -236,3 +236,22 @@ impl Service for Container {
         gated::stop(&self.0).await
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_volume_keeps_its_id_unless_the_file_is_empty() {
+        let dir = tempfile::tempdir().expect("made");
+        let [pod, data, state] = ["pod", "data", "state"].map(|it| dir.path().join(it));
+        durable::write(&dir.path().join(super::super::files::PROGRAM), b"gate").expect("written");
+        let prepare = || Sidecar::new(&pod).prepare([&data, &state], "claim", dir.path());
+        let first = prepare().expect("prepared");
+        assert_eq!(prepare().expect("prepared"), first);
+        durable::write(&state.join(volumes::POD_VOLUME_FILE), b"\n").expect("written");
+        let second = prepare().expect("prepared");
+        assert_ne!(second, first);
+        assert_eq!(second.0.len(), first.0.len());
+    }
+}
