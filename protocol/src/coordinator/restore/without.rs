@@ -30,6 +30,10 @@ impl ClusterView<'_> {
         let seat_id =
             |name: &String| Ok(ctrl.seat_named(name).ok_or_else(|| Reason::unknown_seat(name))?.id);
         let gone = names.iter().map(seat_id).collect::<Result<Vec<SeatId>, Reason>>()?;
+        if ctrl.inc == 0 {
+            let text = "the cluster was not created yet, so there is nothing to restore: `requorum status` shows what it waits for";
+            return Err(Reason::new(ReasonCode::NotFounded, text));
+        }
         let is_out = |id: &SeatId| self.is_vacant(*id) && !ctrl.is_member(*id);
         if gone.iter().all(is_out) && ctrl.parked.is_none() && request.source.is_none() {
             return Ok(self.unchanged(format!("the agents already go on without {list}")));
