@@ -152,8 +152,21 @@ impl Sim {
         }
     }
 
+    /// Whether the log of the member that is removed last shows the other removals, which it lacks if it was down. The
+    /// protocol assumes that some fenced member keeps a log with a change by hand (`docs/protocol.md#assumptions`).
+    fn last_shows_removals(&self) -> bool {
+        let member = |at: usize| self.machines[at].dir().member.as_ref();
+        let last = self.machines_in_roles(Target::All).last().and_then(|at| member(*at));
+        let peers = last.and_then(|it| it.log.configs().next());
+        let mut removed =
+            self.machines_in_roles(Target::RemovedButLast).into_iter().filter_map(member);
+        peers.is_some_and(|(_, peers)| removed.all(|it| peers.iter().all(|peer| peer.id != it.id)))
+    }
+
     fn run_action(&mut self, action: ScenarioAction) {
         match action {
+            ScenarioAction::Inject(_, Target::RemovedButLast, _) if !self.last_shows_removals() => {
+            }
             ScenarioAction::Inject(fault, who, duration) => {
                 for machine in self.machines_in_roles(who) {
                     let (planned, known) = (self.planned(fault, duration), self.machines.len());
