@@ -118,13 +118,7 @@ impl<'a> ClusterView<'a> {
                 .filter(|_| has_signed_off);
         }
         if self.may_be_kept() {
-            let text = format!(
-                "this volume ran {} under another claim, and may be a copy of one that is still in use, so it starts no \
-                 etcd and takes no seat. If it is the only one, do not delete or attest it: run `requorum pod keep-volume \
-                 --no-other-volume` in this pod",
-                seat.name
-            );
-            return Step::wait(ReasonCode::Foreign, text);
+            return refuse_possible_copy(seat);
         }
         if !self.is_claimed_in_this_cluster(seat) {
             let name = &seat.name;
@@ -291,4 +285,14 @@ impl<'a> ClusterView<'a> {
             }
         })
     }
+}
+
+fn refuse_possible_copy(seat: &Seat) -> Option<Step> {
+    let text = format!(
+        "this volume ran {} under another claim, and may be a copy of one that is still in use, so it starts no \
+                 etcd and takes no seat. If it is the only one, do not delete or attest it: run `requorum pod keep-volume \
+                 --no-other-volume` in this pod",
+        seat.name
+    );
+    Step::wait(ReasonCode::Foreign, text)
 }
