@@ -54,10 +54,10 @@ fn current_settings(context: &Context<'_>) -> Finding {
         Some(Ok(names)) => {
             let names = Vec::from_iter(names).join(", ");
             let text = format!("the running agent's settings differ from the files: {names}");
-            let restart = pod::of(&context.values)
-                .map_or("systemctl restart requorum".into(), |it| {
-                    format!("kubectl -n {} delete pod {}", it.settings.namespace, it.name)
-                });
+            let restart = pod::of(&context.values).map_or_else(
+                || "systemctl restart requorum".into(),
+                |it| format!("kubectl -n {} delete pod {}", it.settings.namespace, it.name),
+            );
             Finding::new("agent", CheckOutcome::Warning, text).next(restart)
         }
         Some(Err(problem)) => Finding::of("agent", CheckOutcome::Warning, problem),
