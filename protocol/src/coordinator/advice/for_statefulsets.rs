@@ -31,7 +31,7 @@ impl ClusterView<'_> {
     pub(super) fn for_failing_salvage(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let name = &self.core.me.name;
         let why = reports.of(name, ReasonCode::Retrying).filter(|_| self.owes_salvage())?;
-        let text = format!("keep the claim of {name}, whose agent {}", why.text);
+        let text = format!("do not delete the claim of {name}: its agent {}", why.text);
         Some(OperatorAction::new(why.code, text, &["requorum", "doctor"]).on(name))
     }
 

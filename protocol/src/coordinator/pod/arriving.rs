@@ -290,8 +290,8 @@ impl<'a> ClusterView<'a> {
 fn refuse_possible_copy(seat: &Seat) -> Option<Step> {
     let text = format!(
         "this volume ran {} under another claim, and may be a copy of one that is still in use, so it starts no \
-                 etcd and takes no seat. If it is the only one, do not delete or attest it: run `requorum pod keep-volume \
-                 --no-other-volume` in this pod",
+         etcd and takes no seat. If it is the only one, do not delete or attest it: run `requorum pod keep-volume \
+         --no-other-volume` in this pod",
         seat.name
     );
     Step::wait(ReasonCode::Foreign, text)
