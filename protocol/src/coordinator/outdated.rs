@@ -59,9 +59,10 @@ fn outdated(ctrl: &ClusterRecord, later: TableState) -> Reason {
 impl ClusterView<'_> {
     /// Rewrites this machine's `ran` record if the table lacks it. A backup of the table may lack only that record, so
     /// no counter shows that it is outdated. The seat could then be fenced as one that never ran, and another machine
-    /// could start the same member.
+    /// could start the same member. In a pod it may also lack the move of the member to this volume.
     pub(crate) fn record_forgotten_member(&self) -> Option<Step> {
-        let ran = self.observation.persistent_state.ran.as_ref().filter(|_| self.nobody_ran())?;
+        let ran = self.observation.persistent_state.ran.as_ref();
+        let ran = ran.filter(|_| self.nobody_ran() || self.has_run_last())?;
         self.my_member().filter(|member| member.id == ran.member_id && ran.inc == self.ctrl.inc)?;
         self.record_member_again()
     }
@@ -80,7 +81,8 @@ impl ClusterView<'_> {
         let voted =
             self.core.known.votes.last(self.seat_id).is_some_and(|vote| vote.instance == *me);
         let recorded = self.mine.ran.as_ref().map_or(0, |recorded| recorded.inc);
-        if !(recorded <= ran.inc && serves || recorded < ran.inc && voted) {
+        if !(recorded <= ran.inc && (serves || self.has_run_last()) || recorded < ran.inc && voted)
+        {
             return None;
         }
         let text = alloc::format!(

@@ -11,6 +11,8 @@ use crate::{
 };
 use alloc::format;
 
+const START: &[&str] = &["requorum", "pod", "start-without-stores", "--no-other-volume"];
+
 impl Coordinator {
     /// For an agent that can't read the lock table: the way to start an etcd that only the sign-off keeps stopped.
     pub(super) fn for_signed_off_volume(&self) -> Option<OperatorAction> {
@@ -18,8 +20,7 @@ impl Coordinator {
         let (_, seen) = self.known.machine.observation.as_ref()?;
         let text = "this pod's etcd stays stopped until the lock table answers, because its volume has signed off; to \
                     start it now";
-        let argv = ["requorum", "pod", "start-without-stores", "--no-other-volume"];
-        let action = OperatorAction::new(ReasonCode::StoreUnreachable, text, &argv);
+        let action = OperatorAction::new(ReasonCode::StoreUnreachable, text, START);
         let loss = "writes in case another volume has taken this seat, or takes it before the cluster is healthy";
         Some(action.on(&self.me.name).losing(loss, None))
             .filter(|_| seen.process.is_stopped() && self.known.table.records.is_none())
@@ -27,6 +28,19 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
+    pub(super) fn for_doubtful_sign_off(&self) -> Option<OperatorAction> {
+        self.is_sign_off_in_doubt().then_some(())?;
+        let text = "another volume may have gone on with this one's member: bring that one back. If there is none, run this, \
+                    and then delete this pod";
+        let action = OperatorAction::new(ReasonCode::Foreign, text, START).on(&self.core.me.name);
+        Some(
+            action.losing(
+                "writes in case another volume has run this member since its sign-off",
+                None,
+            ),
+        )
+    }
+
     /// For this pod's volume, while it fails to save what may be the last writes. Any other action could give them up.
     pub(super) fn for_failing_salvage(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let name = &self.core.me.name;

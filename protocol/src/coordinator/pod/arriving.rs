@@ -23,6 +23,9 @@ use crate::{
 };
 use alloc::{format, string::String};
 
+const IN_DOUBT: &str = "this volume has signed off, and the lock table does not show whether another one has gone on with its \
+                        member, so it starts no etcd and takes no seat; `requorum status` in this pod shows how to go on";
+
 impl Coordinator {
     /// Whether this agent has claimed its seat in a pod and not voted yet. Its etcd may be waiting for that.
     pub(crate) fn awaits_first_vote(&self) -> bool {
@@ -101,11 +104,10 @@ impl<'a> ClusterView<'a> {
         if self.mine.is_gone(me) || (may_be_succeeded && would_claim) {
             return self.refuse_old_volume(seat);
         }
-        if let Some(refusal) = self.refuse_after_unknown_claim(before) {
-            return Some(refusal);
+        if self.is_sign_off_in_doubt() {
+            return Step::wait(ReasonCode::Foreign, IN_DOUBT);
         }
-        let has_member = self.ran_here() || self.is_forgotten_volume();
-        if self.mine.is_vacant() || (has_member && before.instance != *me) {
+        if self.mine.is_vacant() || (self.ran_here() && before.instance != *me) {
             return None;
         }
         let has_signed_off = self.is_sign_off_current(before);
@@ -148,29 +150,6 @@ impl<'a> ClusterView<'a> {
         let ran = MemberHost { instance: me.clone(), ..ran.clone() };
         let change = change::move_volume(self.ctrl, seat.id, self.mine, owner, ran);
         claim(change, "takes the member over, because this volume has the data that signed off")
-    }
-
-    /// Whether this volume has run a member and was the last to vote, although the lock table may not know it.
-    fn is_forgotten_volume(&self) -> bool {
-        let (me, own) = (&self.core.me.instance, &self.observation.persistent_state.ran);
-        self.volume().is_some_and(|it| it.marker.is_none())
-            && own
-                .as_ref()
-                .is_some_and(|it| it.instance == *me && self.held() == Some(it.member_id))
-            && self.core.known.votes.last(self.seat_id).is_some_and(|it| it.instance == *me)
-    }
-
-    /// A lock table from a backup may lack the claim that used this volume's sign-off. The seat's last vote still shows it.
-    fn refuse_after_unknown_claim(&self, owner: &Owner) -> Option<Step> {
-        self.volume()?.marker.as_ref()?;
-        let voter = &self.core.known.votes.last(self.seat_id)?.instance;
-        (*voter != self.core.me.instance && *voter != owner.instance).then_some(())?;
-        let text = format!(
-            "volume {voter} has voted for this seat, but the lock table does not show that, so this one starts no etcd. If \
-             that volume is gone, run `requorum pod start-without-stores --no-other-volume` here, and delete this pod; \
-             otherwise bring it back"
-        );
-        Step::wait(ReasonCode::Foreign, text)
     }
 
     /// A lock table from a backup may show a sign-off that was withdrawn. The seat's vote is then that of a later process.
