@@ -189,9 +189,12 @@ impl Sim {
         let refused = self.agents.iter().filter(|agent| {
             let records = self.records();
             let owner = records.seat(self.seat_of(agent.machine)).owner.as_ref();
+            let volume = &self.machines[agent.machine].instance;
+            // A restored lock table may name a volume as the owner that was succeeded.
             self.seed.has_pods()
                 && agent.reasons.iter().any(|it| it.code == ReasonCode::Foreign)
-                && owner.is_some_and(|it| it.instance != self.machines[agent.machine].instance)
+                && (owner.is_some_and(|it| it.instance != *volume)
+                    || self.pods.was_succeeded(volume))
         });
         for machine in Vec::from_iter(refused.map(|it| it.machine)) {
             self.destroy(machine);
