@@ -400,6 +400,11 @@ impl<'a> ClusterView<'a> {
             && checks.report_of(self, seat_id).is_some_and(|it| it.is_ready)
     }
 
+    /// Whether the checks know of no snapshot to look at.
+    pub(crate) fn lacks_checked_snapshot(&self) -> bool {
+        self.checks().is_some_and(|it| it.readiness.is_some() && it.targets(self).is_empty())
+    }
+
     /// Why this seat's node is known not to be ready.
     pub(crate) fn failed_node_check(&self, seat_id: SeatId) -> Option<&'a str> {
         Some(&self.checks()?.report_of(self, seat_id)?.failed_node.as_ref()?.why)

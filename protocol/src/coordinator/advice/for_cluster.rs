@@ -278,7 +278,7 @@ impl ClusterView<'_> {
         let save = |code, text| {
             Some(OperatorAction::new(code, text, &["requorum", "save"]).on(&healthy?.name))
         };
-        let never_saves = self.timers().snapshot.0 == 0 && reports.backup.saved.is_none();
+        let never_saves = self.timers().snapshot.0 == 0 && self.knows_no_snapshot(reports);
         let actions = [
             self.unreadable_save_row().map(|why| {
                 OperatorAction::new(

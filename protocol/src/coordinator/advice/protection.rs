@@ -168,9 +168,14 @@ impl ClusterView<'_> {
             self.report_single_disk().filter(|_| self.local_gap().is_none()),
             self.local_gap()
                 .or_else(|| self.overdue_save(reports))
-                .or_else(|| reports.backup.saved.is_none().then(none)),
+                .or_else(|| self.knows_no_snapshot(reports).then(none)),
         ];
         gaps.into_iter().flatten()
+    }
+
+    /// The source of the last restore counts as saved, but no check shows that the bucket still has it.
+    pub(super) fn knows_no_snapshot(&self, reports: &AgentReports) -> bool {
+        reports.backup.saved.is_none() || self.lacks_checked_snapshot()
     }
 
     pub(super) fn unreadable_save_row(&self) -> Option<Reason> {

@@ -8,6 +8,7 @@ use protocol::{
     time::Span,
     turn::Event,
 };
+use std::collections::BTreeMap;
 
 /// How long a check takes, in milliseconds.
 const CHECK_TIME: u64 = 50;
@@ -18,6 +19,12 @@ impl World {
             Some(_) => core.with_checks(Span(0), NodeKeys::default()).with_readiness(),
             None => core,
         }
+    }
+
+    /// Deletes the votes, with the reports in them.
+    pub(super) fn forget_votes(&mut self) {
+        self.bucket.delete_votes();
+        self.check_reports = self.check_reports.take().map(|_| BTreeMap::new());
     }
 
     pub(super) fn begin_checks(&mut self, index: usize) {

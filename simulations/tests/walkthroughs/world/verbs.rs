@@ -122,7 +122,7 @@ impl World {
             ("mend-votes", []) => self.truncated_votes.clear(),
             ("unlist" | "list" | "in-region", _) => self.change_cloud(verb, rest),
             ("old-password", []) => self.old_password = true,
-            ("forget-votes", []) => self.bucket.delete_votes(),
+            ("forget-votes", []) => self.forget_votes(),
             ("put-table-back", []) => self.restore_table(),
             ("repair-table", [name]) => self.repair_table(name),
             ("alarm", [kind, name]) => self.raise(kind, name),
