@@ -134,6 +134,11 @@ async fn look(executor: &Executor, uid: &str, check: &Check) -> CheckResult {
             return CheckResult::Failed(fault, Some(key.into()), why);
         }
     }
+    if let Some(key) = check.snapshots().last()
+        && let Err(why) = executor.snapshots.look_at_folder(uid, key).await
+    {
+        return unable(why);
+    }
     if check.kind() == CheckKind::LookWithNode
         && let Err(why) = executor.snapshots.look_at_node().await
     {
