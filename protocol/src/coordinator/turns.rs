@@ -385,9 +385,9 @@ impl Coordinator {
     pub(super) fn registry_lost(&self) -> Reason {
         let uid = self.uid().unwrap_or_default();
         let text = alloc::format!(
-            "the bucket has the data of cluster {uid}, but the lock table has no record of it: restore the \
-             table from its backup; if it is in DynamoDB, check REQUORUM_TABLE and AWS_REGION first; until \
-             then the agent takes no action"
+            "the lock table has no record of cluster {uid}: check that the settings name the right bucket and, for \
+             DynamoDB, REQUORUM_TABLE and AWS_REGION; then restore the table from its backup; until then the agent \
+             takes no action"
         );
         Reason::new(ReasonCode::RegistryLost, text)
     }

@@ -147,8 +147,9 @@ impl ClusterView<'_> {
             return vec![action];
         }
         let code = if inc == 0 { ReasonCode::NotFounded } else { ReasonCode::WaitingForMachine };
-        let text =
-            format!("start the agent on {name}, after starting or replacing its machine if needed");
+        let text = format!(
+            "start the agent on {name}, after starting or replacing its machine if needed; if it runs, see `status` there"
+        );
         let mut actions =
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
         let is_awaited = self.is_joining(seat.id)
