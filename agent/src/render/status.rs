@@ -291,8 +291,10 @@ fn hint(overview: &OverviewDocument) -> &'static str {
 fn next(next: &NextDocument, now: u64) -> String {
     let time = next.due.map(|due| match due.saturating_sub(now) {
         0 => " now".into(),
-        // further votes may allow an early attempt
-        left if next.step == "begin-restore" => format!(" within {}", duration(left)),
+        // further votes may allow an early start
+        left if matches!(&*next.step, "begin-restore" | "replace") => {
+            format!(" within {}", duration(left))
+        }
         left => format!(" in {}", duration(left)),
     });
     let condition = next.condition.as_ref().map(|condition| format!(", {condition}"));
