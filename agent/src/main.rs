@@ -342,7 +342,7 @@ async fn background(
         webhook: settings.webhook.clone().map(|webhook| WebhookTarget {
             receiver: Arc::new(HttpWebhook { url: webhook.url, proxy: settings.proxy.clone() }),
             template: webhook.template,
-            cluster: format!("s3://{}/{}", settings.bucket, settings.prefix),
+            cluster: settings.store_url().to_string(),
         }),
     })
 }

@@ -10,6 +10,7 @@ pub mod clock;
 pub mod cloud;
 pub mod watchdog;
 pub mod object_store;
+pub mod store_url;
 pub mod chunk_source;
 pub mod registry;
 pub mod etcd;

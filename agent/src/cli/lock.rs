@@ -112,7 +112,7 @@ pub(super) async fn move_lock(
 pub(super) fn place(kind: LockKind, settings: &Settings) -> String {
     match kind {
         LockKind::DynamoDb => format!("DynamoDB table {}", settings.table),
-        LockKind::S3 => format!("s3://{}/{}", settings.bucket, settings.prefix),
+        LockKind::S3 => settings.store_url().to_string(),
     }
 }
 

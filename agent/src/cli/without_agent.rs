@@ -21,6 +21,7 @@ use crate::{
     ports::object_store::StoreError,
     render,
 };
+use agent_ports::store_url::StoreUrl;
 use agent_runtime::commands::{
     catalog::{LazyCatalog, SnapshotCatalog},
     stores::{discover, failed, read_cluster_record, succeeded, wrong_outcome},
@@ -119,7 +120,7 @@ async fn export_directly(context: &Context<'_>, executor: &Executor) -> Result<S
     let exported = executor.snapshots.export_unrecorded().await;
     let revision = exported.map_err(|failure| failed(failure, "the save"))?;
     let key = Keys::exported_snapshot(&settings.prefix);
-    Ok(format!("saved s3://{}/{key}, revision {revision}", settings.bucket))
+    Ok(format!("saved {}, revision {revision}", StoreUrl::new(&settings.bucket, &key)))
 }
 
 async fn save_directly(
@@ -228,7 +229,7 @@ impl<'a> Context<'a> {
 /// The stores have no cluster under the prefix. If this machine belongs to one (`known`), no new cluster may be
 /// founded.
 pub(super) fn not_founded(settings: &Settings, known: Option<&str>) -> Problem {
-    let place = format!("s3://{}/{}", settings.bucket, settings.prefix);
+    let place = settings.store_url();
     match known {
         Some(uid) => {
             let text = format!("the record of cluster {uid}, to which this machine belongs, is not under {place}");
@@ -248,8 +249,10 @@ pub(super) fn registry_lost(executor: &Executor, settings: &Settings, uid: &str)
     let address = executor.ports.registry.address(uid);
     if address.kind == LockKind::S3 {
         let key = Keys::lock(&settings.prefix, &address.partition(uid));
-        let text =
-            format!("the lock table of cluster {uid} is missing: s3://{}/{key}", settings.bucket);
+        let text = format!(
+            "the lock table of cluster {uid} is missing: {}",
+            StoreUrl::new(&settings.bucket, &key)
+        );
         return Problem::new(Code::StoreUnreachable, text)
             .next("restore its latest version from the bucket's old versions or a backup");
     }

@@ -32,6 +32,7 @@ use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
 pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file, pod::api_server::ApiServer};
 use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
+use agent_ports::store_url::StoreUrl;
 pub use at_start::SettingsAtStart;
 use choices::{limited, number};
 pub(crate) use identity::boot_id;
@@ -170,7 +171,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
     let Some(seat) = seats.iter().find(|seat| seat.name == name) else {
         return Err(wrong("ETCD_NAME", &name, "one of the names in ETCD_INITIAL_CLUSTER"));
     };
-    let (bucket, prefix) = s3_uri(env)?;
+    let store = store_url(env)?;
     let optional =
         |key: &str, default: &str| env.get(key).cloned().unwrap_or_else(|| default.to_owned());
     let (data_dir, state_dir) = directories(env)?;
@@ -188,8 +189,8 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         listen_peer_urls: optional("ETCD_LISTEN_PEER_URLS", &listen(&seat.peer_url)),
         listen_client_urls: optional("ETCD_LISTEN_CLIENT_URLS", &listen(&seat.client_url)),
         advertise_client_urls: seats::advertised(env, seat),
-        bucket,
-        prefix,
+        bucket: store.qualified_bucket(),
+        prefix: store.path.clone(),
         encryption: encryption::encryption(env)?,
         // if the gate can't reach the bucket, it uses this machine's stored state
         s3: if calls_etcd { access::s3(env)? } else { access::s3(env).unwrap_or_default() },
@@ -318,19 +319,16 @@ fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
     Ok(parsed)
 }
 
-fn s3_uri(env: &Environment) -> Result<(String, String), Problem> {
-    let key = "ETCDADM_CLUSTER_SNAPSHOTS_S3_URI";
-    let uri = required(env, key, "s3://bucket/prefix")?;
-    let rest = uri.strip_prefix("s3://").ok_or_else(|| wrong(key, &uri, "s3://bucket/prefix"))?;
-    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    if bucket.is_empty() {
-        return Err(wrong(key, &uri, "s3://bucket/prefix"));
-    }
+fn store_url(env: &Environment) -> Result<StoreUrl, Problem> {
+    let (key, form) = ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "s3://bucket/prefix");
+    let uri = required(env, key, form)?;
+    let url = StoreUrl::parse(&uri).filter(|it| !it.bucket.is_empty());
+    let url = url.ok_or_else(|| wrong(key, &uri, form))?;
     // A directory bucket lists only prefixes that end in a slash.
-    if bucket.ends_with("--x-s3") {
+    if url.bucket.ends_with("--x-s3") {
         return Err(wrong(key, &uri, "a general purpose bucket, not a directory bucket"));
     }
-    Ok((bucket.to_owned(), prefix.trim_matches('/').to_owned()))
+    Ok(url)
 }
 
 /// The variables that etcd reads. `ETCDCTL_*` and `ETCDADM_*` are for other programs.

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::exit::Problem;
 use agent_host::pod::sidecar::Sidecar;
+use agent_ports::store_url::StoreUrl;
 use protocol::coordinator::PodSettings;
 
 pub(crate) const DIR: &str = "REQUORUM_POD_DIR";
@@ -48,7 +49,7 @@ pub(super) fn read(env: &Environment) -> Result<Option<Pod>, Problem> {
     let founding = match &*set(FOUNDING) {
         "" | "empty" => Founding::Empty,
         "never" => Founding::Never,
-        from if from.starts_with("s3://") => Founding::From(from.into()),
+        from if StoreUrl::parse(from).is_some() => Founding::From(from.into()),
         other => return Err(wrong(FOUNDING, other, "`empty`, `never` or s3://BUCKET/KEY")),
     };
     Ok(Some(Pod { sidecar: Sidecar::new(dir), name: set("ETCD_NAME"), settings, founding }))

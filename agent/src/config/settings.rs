@@ -9,6 +9,7 @@ use agent_host::{
     etcd::client::{Certificates, User},
     process::exec_config::ExecConfig,
 };
+use agent_ports::store_url::StoreUrl;
 use protocol::{
     cluster::{Instance, Seat},
     coordinator::{CloudTrust, Mode, Threshold},
@@ -35,7 +36,7 @@ pub struct Settings {
     pub listen_client_urls: String,
     /// This node's client URL, and the others in `ETCD_ADVERTISE_CLIENT_URLS`.
     pub advertise_client_urls: String,
-    /// The bucket in `ETCDADM_CLUSTER_SNAPSHOTS_S3_URI`.
+    /// The [bucket](StoreUrl::qualified_bucket) in `ETCDADM_CLUSTER_SNAPSHOTS_S3_URI`.
     pub bucket: String,
     /// The prefix in `ETCDADM_CLUSTER_SNAPSHOTS_S3_URI`, without slashes at its ends.
     pub prefix: String,
@@ -117,6 +118,16 @@ pub struct Settings {
 }
 
 impl Settings {
+    /// The cluster's bucket and prefix.
+    pub fn store_url(&self) -> StoreUrl {
+        StoreUrl::new(&self.bucket, &self.prefix)
+    }
+
+    /// The same settings for another bucket and prefix.
+    pub(crate) fn at(&self, url: &StoreUrl) -> Self {
+        Self { bucket: url.qualified_bucket(), prefix: url.path.clone(), ..self.clone() }
+    }
+
     /// The unix socket by which the agent reaches etcd in quarantine.
     pub fn socket(&self) -> PathBuf {
         self.owner.kind().socket(&self.state_dir)

@@ -9,6 +9,7 @@ use crate::{
     driver::{CopiedFile, ForeignFile, SnapshotOrigin},
     exit::{Code, Problem},
 };
+use agent_ports::store_url::StoreUrl;
 use protocol::{
     adopting,
     cluster::{ClusterId, Digest, SeatId},
@@ -107,11 +108,9 @@ impl AdoptionPlan {
     }
 }
 
-/// The key of an object that is given as a key or as `s3://BUCKET/KEY`.
+/// The key of an object that is given as a key or as a URL.
 fn in_bucket<'a>(bucket: &str, key: &'a str) -> &'a str {
-    key.strip_prefix("s3://")
-        .and_then(|rest| rest.strip_prefix(bucket)?.strip_prefix('/'))
-        .unwrap_or(key)
+    key.strip_prefix(&StoreUrl::new(bucket, "").to_string()).unwrap_or(key)
 }
 
 /// Refuses a snapshot that an operator has to adopt first. `reads_the_past`: a doubt about its last state does not matter.

@@ -8,6 +8,7 @@ use crate::{
         units::{duration, seconds},
     },
 };
+use agent_ports::store_url::StoreUrl;
 
 /// The fewest digits of an id.
 const ID_MIN: usize = 4;
@@ -43,7 +44,7 @@ impl SnapshotName {
 
 /// What to do if no snapshot has this name. No key has a colon, but a time of day has.
 pub(crate) fn hint(name: &str) -> String {
-    if name.starts_with("s3://") {
+    if StoreUrl::parse(name).is_some() {
         format!("requorum snapshot adopt {} --because TEXT", quoted(name))
     } else if name.contains(':') {
         "requorum snapshot ls; for a time, use --at with `keys` or `restore --rollback`".into()

@@ -15,6 +15,7 @@ use crate::{
     driver::{Executor, ImportedFile, SnapshotOrigin, perform::EffectContext},
     exit::{Code, Problem},
 };
+use agent_ports::store_url::StoreUrl;
 use protocol::{
     change,
     cluster::{ClusterId, Digest, Seat, SeatId},
@@ -297,7 +298,7 @@ impl<'a> Founder<'a> {
         let taken = |why: &str| {
             Problem::new(
             Code::Foreign,
-            format!("s3://{}/{} already has a cluster", settings.bucket, executor.config.prefix),
+            format!("{} already has a cluster", StoreUrl::new(&settings.bucket, &executor.config.prefix)),
         )
         .because(why)
         .next("use the first host's settings and source, or a new ETCDADM_CLUSTER_SNAPSHOTS_S3_URI")
@@ -314,7 +315,7 @@ impl<'a> Founder<'a> {
         }
         // A source that is still saved to has another latest snapshot by now. A local path says nothing about the file.
         let is_same_name =
-            first.is_some_and(|it| it == self.origin() && it.from.starts_with("s3://"));
+            first.is_some_and(|it| it == self.origin() && StoreUrl::parse(&it.from).is_some());
         let pinned = plan.source.object.as_ref().map(|object| object.sha256);
         let digest = match digest {
             _ if is_same_name => pinned,

@@ -2,6 +2,7 @@
 
 use super::{catalog::SnapshotCatalog, lost_cluster::LastVotes};
 use crate::exit::{Code, Problem};
+use agent_ports::store_url::StoreUrl;
 use async_trait::async_trait;
 use protocol::limits::Timers;
 
@@ -43,7 +44,10 @@ impl<'a> Successor<'a> {
         };
         Err(Problem::new(
             Code::Refused,
-            format!("a rebuild of this cluster was begun in s3://{}", other.escape_debug()),
+            format!(
+                "a rebuild of this cluster was begun in {}",
+                StoreUrl::of_place(&other).to_string().escape_debug()
+            ),
         )
         .because("that cluster may be running, or have later writes")
         .next("give --from that prefix; if that rebuild was abandoned, add --again"))

@@ -7,7 +7,7 @@ use crate::driver::{
     executor::Executor,
     failures::{store_failed, unavailable},
 };
-use agent_ports::object_store::StoreError;
+use agent_ports::{object_store::StoreError, store_url::StoreUrl};
 use protocol::{
     registry::{ClusterRecord, RecordChange},
     turn::Failure,
@@ -27,7 +27,9 @@ impl Executor {
     /// Reads the marks for this node's observation and status.
     pub(super) async fn look_for_rebuilds(&self, uid: &str) -> Result<(), StoreError> {
         let places = self.list_rebuilds(uid).await?;
-        let places = Vec::from_iter(places.iter().map(|it| format!("s3://{}", it.escape_debug())));
+        let places = Vec::from_iter(
+            places.iter().map(|it| StoreUrl::of_place(&it.escape_debug().to_string()).to_string()),
+        );
         let known = std::mem::replace(&mut self.reports.lock().rebuilt_in, places.clone());
         for place in places.iter().filter(|it| !known.contains(it)) {
             tracing::warn!(place, "a rebuild of this cluster was begun elsewhere");

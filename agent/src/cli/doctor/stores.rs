@@ -88,7 +88,7 @@ async fn check_bucket(
     let key = Keys::probe(&settings.prefix, TEST_OBJECT);
     let written = match probe_store(store, &key).await {
         Ok(()) => {
-            let at = format!("s3://{}/{}", settings.bucket, settings.prefix);
+            let at = settings.store_url();
             let says = format!("{at} can be read and written, and honours conditional writes");
             Finding::new("bucket", CheckOutcome::Ok, says)
         }

@@ -5,6 +5,7 @@ use crate::{
     config::Settings,
     exit::{Code, Problem},
 };
+use agent_ports::store_url::StoreUrl;
 use clap::{Args, Command};
 use serde::{Deserialize, Serialize};
 
@@ -25,7 +26,7 @@ pub enum Policy {
 pub(in crate::cli) struct PreviousFlag {
     /// Also allow beginning a new cluster from the one at s3://BUCKET/PREFIX
     #[arg(long, value_name = "URI", value_parser = place)]
-    previous: Option<(String, String)>,
+    previous: Option<StoreUrl>,
 }
 
 impl PreviousFlag {
@@ -36,7 +37,7 @@ impl PreviousFlag {
 
     /// The policy `text` with the statements for the previous cluster, if there is one.
     fn added_to(&self, text: String) -> serde_json::Result<String> {
-        let Some((bucket, prefix)) = &self.previous else { return Ok(text) };
+        let Some(StoreUrl { bucket, path: prefix, .. }) = &self.previous else { return Ok(text) };
         let more = include_str!("../../../../deploy/iam/agent-previous.json")
             .replace("${PreviousPrefix}/", format!("{prefix}/").trim_start_matches('/'))
             .replace("${Bucket}", bucket);

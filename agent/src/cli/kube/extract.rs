@@ -23,8 +23,7 @@ pub(in crate::cli) struct ExtractFlags {
 
 pub(super) async fn run(context: &Context<'_>, flags: &ExtractFlags) -> Result<(), Problem> {
     let (credentials, settings) = (flags.keys.read()?, context.settings()?);
-    let place = (settings.bucket.clone(), settings.prefix.clone());
-    let old = old_cluster::open(context, place, None).await?;
+    let old = old_cluster::open(context, &settings.store_url(), None).await?;
     let versions = Versions::read(&old, &credentials).await?;
     let node = context.values.get("ETCD_NAME").map_or("", |it| &it.value);
     let version = versions.last(node, flags.bundle.as_deref())?;

@@ -3,11 +3,11 @@
 use crate::{
     bundle::versions::{Credentials, Versions},
     cli::{Context, agent::node_config},
-    config::Settings,
     driver::Executor,
     exit::{Code, Problem},
     render,
 };
+use agent_ports::store_url::StoreUrl;
 use agent_runtime::commands::catalog::SnapshotCatalog;
 use clap::{ArgGroup, Args};
 use std::path::PathBuf;
@@ -41,10 +41,10 @@ fn fingerprint(text: &str) -> Result<String, &'static str> {
 /// The old cluster's snapshots, with its table and keys once the bundles are known.
 pub(super) async fn open(
     context: &Context<'_>,
-    (bucket, prefix): (String, String),
+    url: &StoreUrl,
     known: Option<&Versions>,
 ) -> Result<SnapshotCatalog, Problem> {
-    let mut settings = Settings { bucket, prefix, ..context.settings()?.clone() };
+    let mut settings = context.settings()?.at(url);
     if let Some(table) = known.and_then(|it| it.all[0].bundle.settings.get("REQUORUM_TABLE")) {
         settings.table.clone_from(table);
     }
@@ -58,11 +58,8 @@ pub(super) async fn open(
     let executor = Executor::new(context.factory.ports(&settings).await?, config)
         .with_progress(context.progress.clone());
     let catalog = SnapshotCatalog::of_bucket(executor).await?.ok_or_else(|| {
-        Problem::new(
-            Code::NoSnapshot,
-            format!("there is no cluster under s3://{}/{}", settings.bucket, settings.prefix),
-        )
-        .next("name the old nodes' ETCDADM_CLUSTER_SNAPSHOTS_S3_URI")
+        Problem::new(Code::NoSnapshot, format!("there is no cluster under {url}"))
+            .next("name the old nodes' ETCDADM_CLUSTER_SNAPSHOTS_S3_URI")
     })?;
     let output = context.output;
     Ok(catalog.with_notices(move |text| render::notice(text, output)))

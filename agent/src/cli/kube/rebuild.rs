@@ -15,6 +15,7 @@ use crate::{
     exit::{Code, Problem},
     render::{self, kube::RebuildDocument},
 };
+use agent_ports::store_url::StoreUrl;
 use agent_runtime::commands::{rebuild::Successor, stores::discover};
 use clap::Args;
 
@@ -24,7 +25,7 @@ const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are g
 pub(in crate::cli) struct RebuildFlags {
     /// The old cluster, as s3://BUCKET/PREFIX; --snapshots names the new one
     #[arg(long, value_name = "URI", value_parser = place)]
-    from: (String, String),
+    from: StoreUrl,
     #[command(flatten)]
     keys: KeyFlags,
     /// The snapshot to restore, such as 2h [default: latest]
@@ -51,7 +52,7 @@ pub(in crate::cli) struct RebuildFlags {
 
 impl RebuildFlags {
     fn source(&self) -> String {
-        format!("s3://{}/{}", self.from.0, self.from.1)
+        self.from.to_string()
     }
 
     /// The flags that can't be changed once files are written.
@@ -140,10 +141,7 @@ async fn earlier_run(
     let settings = context.settings()?;
     if begun.is_none() && discover(&context.executor(node_config(settings)).await?).await?.is_some()
     {
-        let text = format!(
-            "nothing was written: s3://{}/{} already has a cluster",
-            settings.bucket, settings.prefix
-        );
+        let text = format!("nothing was written: {} already has a cluster", settings.store_url());
         return Err(
             Problem::new(Code::Foreign, text).next("if this machine is rebuilt already, see `requorum status`; otherwise give --snapshots a new prefix")
         );
@@ -156,7 +154,7 @@ pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(
     let output = context.output;
     let credentials = flags.keys.read()?;
     let earlier = earlier_run(context, flags).await?;
-    let open = |known| old_cluster::open(context, flags.from.clone(), known);
+    let open = |known| old_cluster::open(context, &flags.from, known);
     let versions = Versions::read(&open(None).await?, &credentials).await?;
     let old = open(Some(&versions)).await?;
     let Settings { bucket, prefix, timers, .. } = context.settings()?;

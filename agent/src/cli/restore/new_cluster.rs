@@ -3,12 +3,12 @@
 use super::RestoreFlags;
 use crate::{
     cli::{Context, agent::node_config_with_keys},
-    config::Settings,
     driver::Executor,
     exit::Problem,
     local::operator_name,
     render,
 };
+use agent_ports::store_url::StoreUrl;
 use agent_runtime::commands::new_cluster::{Founder, NewClusterRequest, members};
 
 pub(super) async fn run(context: &Context<'_>, flags: &RestoreFlags) -> Result<(), Problem> {
@@ -64,10 +64,8 @@ async fn begin(
 
 /// An executor for the bucket and the prefix in `from`; `None` for a local file.
 async fn source_in_bucket(context: &Context<'_>, from: &str) -> Result<Option<Executor>, Problem> {
-    let Some(place) = from.strip_prefix("s3://") else { return Ok(None) };
-    let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-    let prefix = prefix.trim_matches('/').into();
-    let settings = Settings { bucket: bucket.into(), prefix, ..context.settings()?.clone() };
+    let Some(url) = StoreUrl::parse(from) else { return Ok(None) };
+    let settings = context.settings()?.at(&url);
     let executor =
         Executor::new(context.factory.ports(&settings).await?, node_config_with_keys(&settings)?);
     Ok(Some(executor.with_progress(context.progress.clone())))

@@ -9,6 +9,7 @@ use crate::{
     ports::etcd::MemberEndpoint,
     render::{self, OutputFormat},
 };
+use agent_ports::store_url::StoreUrl;
 use agent_runtime::commands::{
     lost_cluster::successors,
     stores::{discover, read_cluster_record},
@@ -73,7 +74,7 @@ pub(in crate::cli) async fn other_cluster(
         Ok(record) => record?,
         Err(problem) => return has_choice.then(|| undecided(problem)),
     };
-    let (bucket, prefix, recorded) = (&settings.bucket, &settings.prefix, record.cluster_id?);
+    let (url, recorded) = (settings.store_url(), record.cluster_id?);
     if running == recorded {
         let known = executor.known_cluster().await.filter(|it| *it != record.uid)?;
         let (dir, text) = (
@@ -91,7 +92,9 @@ pub(in crate::cli) async fn other_cluster(
         Err(problem) => return Some(undecided(problem)),
     };
     let is_wrong = has_wrong_prefix(&record, &settings.name, running, !rebuilt.is_empty());
-    let places = Vec::from_iter(rebuilt.iter().map(|it| format!("s3://{}", it.escape_debug())));
+    let places = Vec::from_iter(
+        rebuilt.iter().map(|it| StoreUrl::of_place(&it.escape_debug().to_string()).to_string()),
+    );
     let (history, other_way) = match places.join(" and in ") {
         _ if !is_wrong => return None,
         none if none.is_empty() && has_choice => return None,
@@ -103,8 +106,7 @@ pub(in crate::cli) async fn other_cluster(
             "for a machine of the old cluster, or an abandoned rebuild, see docs/guides/rebuild-a-control-plane.md#an-old-machine-comes-back",
         ),
     };
-    let sentence =
-        format!("s3://{bucket}/{prefix} belongs to another cluster than this node's etcd");
+    let sentence = format!("{url} belongs to another cluster than this node's etcd");
     let problem = Problem::new(Code::Foreign, sentence)
         .because(format!("etcd has the id {running}; that cluster has {recorded}{history}"));
     Some(problem.next(format!(
