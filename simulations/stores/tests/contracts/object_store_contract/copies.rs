@@ -1,22 +1,21 @@
 //! Copies that the store makes, with conditions on the target and on the source.
 
-use super::{RACERS, ROUNDS, done};
-use agent_aws::s3::S3Store;
-use agent_ports::object_store::{ObjectStore as _, ObjectVersion, PutOutcome, StoreError};
+use super::{RACERS, ROUNDS, Store, done};
+use agent_ports::object_store::{ObjectVersion, PutOutcome, StoreError};
 use std::path::Path;
 use tokio::task::JoinSet;
 
-async fn write_object(store: &S3Store, key: &str, bytes: &[u8]) -> ObjectVersion {
+async fn write_object(store: &impl Store, key: &str, bytes: &[u8]) -> ObjectVersion {
     let etag = done(store.put_if_absent(key, bytes.to_vec()).await);
     ObjectVersion { key: key.to_owned(), etag }
 }
 
-async fn read_bytes(store: &S3Store, key: &str) -> Vec<u8> {
+async fn read_bytes(store: &impl Store, key: &str) -> Vec<u8> {
     store.get(key, usize::MAX).await.expect("reachable").expect("there").bytes
 }
 
 /// A copy creates an object of any size and name, but replaces none.
-pub(crate) async fn copies_create_objects_once(store: &S3Store, _: &Path) {
+pub(crate) async fn copies_create_objects_once(store: &impl Store, _: &Path) {
     let large = vec![7; 9 << 20];
     for (name, bytes) in [("empty", &[][..]), ("small a+ü%41", b"new"), ("large", &large)] {
         let (from, to) = (format!("copy/from {name}"), format!("copy/to {name}"));
@@ -33,7 +32,7 @@ pub(crate) async fn copies_create_objects_once(store: &S3Store, _: &Path) {
 }
 
 /// A copy replaces only the version that it names, and copies only the version that it names.
-pub(crate) async fn copies_replace_only_the_named_version(store: &S3Store, _: &Path) {
+pub(crate) async fn copies_replace_only_the_named_version(store: &impl Store, _: &Path) {
     let (from, to) = (write_object(store, "from", b"new").await, "to");
     assert_eq!(
         store.copy(&from, to, Some("\"0\"")).await,
@@ -54,7 +53,7 @@ pub(crate) async fn copies_replace_only_the_named_version(store: &S3Store, _: &P
     assert_eq!(read_bytes(store, to).await, b"new");
 }
 
-pub(crate) async fn one_of_many_copies_wins(store: &S3Store, _: &Path) {
+pub(crate) async fn one_of_many_copies_wins(store: &impl Store, _: &Path) {
     let mut over = write_object(store, "raced", b"start").await.etag;
     for round in 0..ROUNDS {
         let mut racers = JoinSet::new();

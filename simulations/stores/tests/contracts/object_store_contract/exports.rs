@@ -1,11 +1,11 @@
 //! Exports to `snapshot.db`, the place of the program's predecessor. A file that another program puts there,
 //! at any time, must not be lost.
 
+use super::Store;
 use crate::registry_contract::faulty::{Breaks, Faulty};
-use agent_aws::s3::S3Store;
 use agent_ports::{
     local_file::LocalFile,
-    object_store::{ObjectStore, PutOutcome, StoreError},
+    object_store::{PutOutcome, StoreError},
 };
 use agent_runtime::driver::snapshot::export::ExportTarget;
 use protocol::wire::Keys;
@@ -13,13 +13,13 @@ use std::path::Path;
 
 const UID: &str = "uid";
 
-async fn put(store: &S3Store, key: &str, text: &str) {
+async fn put(store: &impl Store, key: &str, text: &str) {
     let put = store.put_if_absent(key, text.as_bytes().to_vec()).await;
     assert!(matches!(put, Ok(PutOutcome::Done { .. })), "{key}: {put:?}");
 }
 
 /// The content of `snapshot.db`, and the contents of the files that were moved aside.
-async fn found(store: &S3Store, prefix: &str) -> (String, Vec<String>) {
+async fn found(store: &impl Store, prefix: &str) -> (String, Vec<String>) {
     let (mut at, mut beside) = (String::new(), Vec::new());
     for key in store.list(&format!("{prefix}/snapshot")).await.expect("it is listed") {
         let object = store.get(&key, usize::MAX).await.expect("it is read").expect("it is there");
@@ -34,13 +34,13 @@ async fn found(store: &S3Store, prefix: &str) -> (String, Vec<String>) {
 }
 
 /// Stores data objects with these names for a cluster.
-async fn data(store: &S3Store, prefix: &str, names: &[&str]) {
+async fn data(store: &impl Store, prefix: &str, names: &[&str]) {
     for name in names {
         put(store, &Keys::new(prefix, UID).under(name), name).await;
     }
 }
 
-pub(crate) async fn foreign_files_are_kept(store: &S3Store, _: &Path) {
+pub(crate) async fn foreign_files_are_kept(store: &impl Store, _: &Path) {
     let prefix = "kept/exported/etcd-snapshots"; // kube-aws uses this prefix
     let target = ExportTarget { store, prefix, uid: UID };
     data(store, prefix, &["one", "two", "three"]).await;
@@ -67,7 +67,7 @@ pub(crate) async fn foreign_files_are_kept(store: &S3Store, _: &Path) {
 
 /// Another program writes the file between the agent's read and its copy. The file is kept aside, or stays
 /// where it is.
-pub(crate) async fn files_that_appear_during_an_export_are_kept(store: &S3Store, _: &Path) {
+pub(crate) async fn files_that_appear_during_an_export_are_kept(store: &impl Store, _: &Path) {
     let prefix = "busy";
     data(store, prefix, &["one"]).await;
     for (times, at, beside) in [
@@ -99,7 +99,7 @@ pub(crate) async fn files_that_appear_during_an_export_are_kept(store: &S3Store,
 /// An export that is uploaded, at once or in parts, replaces only the version that the agent saw, and keeps
 /// foreign files.
 pub(crate) async fn uploaded_exports_replace_only_the_seen_version(
-    store: &S3Store,
+    store: &impl Store,
     scratch: &Path,
 ) {
     let prefix = "filled";
@@ -127,7 +127,7 @@ pub(crate) async fn uploaded_exports_replace_only_the_seen_version(
 }
 
 /// While a cluster that began empty could adopt the file, the file stays until an operator decides.
-pub(crate) async fn adoptable_files_stay_in_place(store: &S3Store, _: &Path) {
+pub(crate) async fn adoptable_files_stay_in_place(store: &impl Store, _: &Path) {
     let prefix = "spared";
     let target = ExportTarget { store, prefix, uid: UID };
     data(store, prefix, &["one", "two"]).await;

@@ -1,6 +1,6 @@
 //! Uploads of packs: the object is whole, or the upload fails.
 
-use super::{BUCKET, Embedded, client, done, front::Front};
+use super::{BUCKET, Embedded, Store, client, done, front::Front};
 use agent_aws::s3::S3Store;
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
@@ -46,7 +46,7 @@ impl ChunkSource for Source {
     }
 }
 
-pub(super) async fn few_requests_store_all_or_nothing(store: &S3Store, scratch: &Path) {
+pub(super) async fn few_requests_store_all_or_nothing(store: &impl Store, scratch: &Path) {
     for size in [5, 15 << 20, 16 << 20, SIZE] {
         let (key, file) = (format!("few/{size}"), scratch.join(size.to_string()));
         let mut source = Source::of(size);
@@ -61,7 +61,7 @@ pub(super) async fn few_requests_store_all_or_nothing(store: &S3Store, scratch: 
 }
 
 /// That is how an export of a doubtful snapshot ends.
-pub(super) async fn a_source_that_fails_at_its_end_replaces_nothing(store: &S3Store, _: &Path) {
+pub(super) async fn a_source_that_fails_at_its_end_replaces_nothing(store: &impl Store, _: &Path) {
     let etag = done(store.put_if_absent("kept", b"sound".to_vec()).await);
     for size in [5, SIZE] {
         let mut damaged = Source { is_damaged: true, ..Source::of(size) };

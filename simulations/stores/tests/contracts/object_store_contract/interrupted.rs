@@ -1,7 +1,7 @@
 //! Uploads and downloads of large objects that are interrupted must not leave half an object or half a file.
 
-use super::{BUCKET, Embedded};
-use agent_aws::s3::{S3Store, target::OpenUploads};
+use super::{BUCKET, Embedded, Store};
+use agent_aws::s3::target::OpenUploads;
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
     object_store::{ObjectStore, ObjectVersion, PutOutcome, StoreError},
@@ -70,7 +70,7 @@ async fn cancelled_uploads_leave_no_parts() {
 }
 
 /// If an upload fails, whatever its size, neither an object nor parts of it are stored.
-pub(super) async fn failed_uploads_store_nothing(store: &S3Store, _: &Path) {
+pub(super) async fn failed_uploads_store_nothing(store: &impl Store, _: &Path) {
     for mebibytes in [0, 3, 8, 20, 61] {
         let broken = store.upload("broken", &mut FailingSource(mebibytes)).await;
         assert_eq!(broken, Err(StoreError::Source("it broke off".to_owned())));
@@ -79,7 +79,7 @@ pub(super) async fn failed_uploads_store_nothing(store: &S3Store, _: &Path) {
 }
 
 /// A download while the object is replaced again and again gives one version or an error.
-pub(super) async fn downloads_never_mix_versions(store: &S3Store, scratch: &Path) {
+pub(super) async fn downloads_never_mix_versions(store: &impl Store, scratch: &Path) {
     let mut versions = Vec::new();
     for version in [0, 1] {
         let key = format!("version/{version}");
@@ -113,7 +113,7 @@ pub(super) async fn downloads_never_mix_versions(store: &S3Store, scratch: &Path
     );
 }
 
-async fn downloads_one_version_or_fails(store: &S3Store, file: &Path) -> bool {
+async fn downloads_one_version_or_fails(store: &impl Store, file: &Path) -> bool {
     match store.download("replaced", file).await {
         Ok(moved) => {
             let bytes = std::fs::read(file).expect("a file");

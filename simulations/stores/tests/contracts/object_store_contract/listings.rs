@@ -1,6 +1,6 @@
 //! Listings of a part of a folder, also at stores that list in other ways than S3.
 
-use super::{BUCKET, client, done};
+use super::{BUCKET, Store, client, done};
 use agent_aws::s3::S3Store;
 use agent_ports::object_store::ObjectStore as _;
 use bytes::Bytes;
@@ -11,13 +11,13 @@ use std::{net::Ipv4Addr, path::Path};
 use tokio::{net::TcpListener, task::JoinSet};
 
 /// Lists two objects of `part/` after a name. Returns their names, with `+` if more follow.
-async fn two_after(store: &S3Store, name: &str) -> String {
+async fn two_after(store: &impl Store, name: &str) -> String {
     let part = store.list_after("part/", &format!("part/{name}"), 2).await.expect("it is listed");
     let names = part.objects.iter().map(|object| object.key.trim_start_matches("part/"));
     names.chain((!part.is_last).then_some("+")).collect()
 }
 
-pub(crate) async fn lists_begin_after_any_key(store: &S3Store, _: &Path) {
+pub(crate) async fn lists_begin_after_any_key(store: &impl Store, _: &Path) {
     for key in ["part/a", "part/c", "part/d", "part/e", "part0"] {
         done(store.put_if_absent(key, Vec::new()).await);
     }

@@ -59,6 +59,11 @@ const BUCKET: &str = "contract";
 const RACERS: usize = 32;
 const ROUNDS: usize = 10;
 
+/// A client of any store.
+pub(crate) trait Store: ObjectStore + Clone + 'static {}
+
+impl<T: ObjectStore + Clone + 'static> Store for T {}
+
 /// The drills' S3 server, a client for it, and a scratch directory.
 struct Embedded {
     server: ObjectServer,
@@ -164,7 +169,7 @@ embedded!(
     one_of_many_replacements_wins,
 );
 
-async fn absent_objects_are_none(store: &S3Store, scratch: &std::path::Path) {
+async fn absent_objects_are_none(store: &impl Store, scratch: &std::path::Path) {
     assert_eq!(store.get("absent/x", usize::MAX).await, Ok(None));
     let file = scratch.join("absent");
     assert_eq!(store.download("absent/x", &file).await, Ok(None));
@@ -172,7 +177,7 @@ async fn absent_objects_are_none(store: &S3Store, scratch: &std::path::Path) {
     assert_eq!(store.list("absent/").await, Ok(vec![]));
 }
 
-async fn conditions_are_honoured(store: &S3Store, _: &std::path::Path) {
+async fn conditions_are_honoured(store: &impl Store, _: &std::path::Path) {
     let key = "conditions/a b+ü";
     let first = done(store.put_if_absent(key, b"one".to_vec()).await);
     assert_eq!(store.put_if_absent(key, b"two".to_vec()).await, Ok(PutOutcome::Conflict));
@@ -190,7 +195,7 @@ async fn conditions_are_honoured(store: &S3Store, _: &std::path::Path) {
     assert_eq!(store.get("conditions/absent", usize::MAX).await, Ok(None));
 }
 
-async fn one_of_many_creations_wins(store: &S3Store, _: &std::path::Path) {
+async fn one_of_many_creations_wins(store: &impl Store, _: &std::path::Path) {
     for round in 0..ROUNDS {
         let key = format!("create/{round}");
         let mut racers = JoinSet::new();
@@ -205,7 +210,7 @@ async fn one_of_many_creations_wins(store: &S3Store, _: &std::path::Path) {
     }
 }
 
-async fn one_of_many_replacements_wins(store: &S3Store, _: &std::path::Path) {
+async fn one_of_many_replacements_wins(store: &impl Store, _: &std::path::Path) {
     let key = "replace";
     let mut etag = done(store.put_if_absent(key, b"start".to_vec()).await);
     for round in 0..ROUNDS {
@@ -223,7 +228,7 @@ async fn one_of_many_replacements_wins(store: &S3Store, _: &std::path::Path) {
 
 /// Exactly one of the racers must have won, and its bytes must be stored.
 async fn winner_is_stored(
-    store: &S3Store,
+    store: &impl Store,
     key: &str,
     racers: JoinSet<(Result<PutOutcome, StoreError>, Vec<u8>)>,
 ) -> String {
@@ -241,7 +246,7 @@ async fn winner_is_stored(
     etag
 }
 
-async fn files_are_uploaded_and_downloaded(store: &S3Store, scratch: &std::path::Path) {
+async fn files_are_uploaded_and_downloaded(store: &impl Store, scratch: &std::path::Path) {
     for (name, size) in [("empty", 0), ("small", 70_001), ("large", 20 << 20)] {
         let key = format!("files/{name}");
         let (up, down) = (scratch.join(format!("{name}.up")), scratch.join(format!("{name}.down")));
@@ -264,7 +269,7 @@ async fn files_are_uploaded_and_downloaded(store: &S3Store, scratch: &std::path:
 }
 
 async fn upload(
-    store: &S3Store,
+    store: &impl Store,
     key: &str,
     file: &std::path::Path,
 ) -> Result<SizeAndDigest, StoreError> {
@@ -407,7 +412,7 @@ async fn in_a_child_process() {
 }
 
 /// The errors of all calls. Each must fail.
-async fn errors_of(store: &S3Store, file: &std::path::Path) -> Vec<StoreError> {
+async fn errors_of(store: &impl Store, file: &std::path::Path) -> Vec<StoreError> {
     vec![
         store.get("key", usize::MAX).await.expect_err("get"),
         store.put_if_absent("key", b"x".to_vec()).await.expect_err("put_if_absent"),

@@ -1,6 +1,6 @@
 //! Reads of an object's last bytes, lists, and deletions.
 
-use super::{BUCKET, Embedded, RACERS, client, done};
+use super::{BUCKET, Embedded, RACERS, Store, client, done};
 use agent_aws::s3::S3Store;
 use agent_ports::object_store::{
     ListedObject, ObjectStore as _, ObjectVersion, PutOutcome, StoreError,
@@ -13,7 +13,7 @@ use std::{convert::Infallible, net::Ipv4Addr, path::Path};
 use tokio::{net::TcpListener, task::JoinSet};
 
 /// The last bytes come with the size of the whole object, and the first ones without. An empty object is not an absent one.
-pub(crate) async fn last_bytes_are_read(store: &S3Store, _: &Path) {
+pub(crate) async fn last_bytes_are_read(store: &impl Store, _: &Path) {
     let bytes: Vec<u8> = (0..100_000_u32).map(|at| (at % 251) as u8).collect();
     store.put_if_absent("ends/some", bytes.clone()).await.expect("it is written");
     store.put_if_absent("ends/empty", Vec::new()).await.expect("it is written");
@@ -35,7 +35,7 @@ pub(crate) async fn last_bytes_are_read(store: &S3Store, _: &Path) {
 }
 
 /// An object above the size limit is not read, but it can be replaced with a condition as any other.
-pub(crate) async fn too_large_objects_can_be_replaced(store: &S3Store, _: &Path) {
+pub(crate) async fn too_large_objects_can_be_replaced(store: &impl Store, _: &Path) {
     let key = "ends/larger";
     store.put_if_absent(key, vec![7; 17 << 20]).await.expect("it is written");
     let refused = store.get(key, 16).await;
@@ -56,7 +56,7 @@ pub(crate) async fn too_large_objects_can_be_replaced(store: &S3Store, _: &Path)
 
 /// A deletion removes one object, with versions and locks too, and its key can be used again. Lists have
 /// sizes and ages.
-pub(crate) async fn deleted_objects_are_gone(store: &S3Store, _: &Path) {
+pub(crate) async fn deleted_objects_are_gone(store: &impl Store, _: &Path) {
     for (key, size) in [("bin/a", 1), ("bin/b", 22), ("bin/c", 333)] {
         store.put_if_absent(key, vec![7; size]).await.expect("it is written");
     }
@@ -80,7 +80,7 @@ pub(crate) async fn deleted_objects_are_gone(store: &S3Store, _: &Path) {
     assert_eq!(there.bytes, b"again");
 }
 
-pub(crate) async fn lists_return_all_pages(store: &S3Store, _: &Path) {
+pub(crate) async fn lists_return_all_pages(store: &impl Store, _: &Path) {
     const KEYS: usize = 1_005;
     for batch in (0..KEYS).collect::<Vec<_>>().chunks(RACERS) {
         let mut writers = JoinSet::new();

@@ -1,7 +1,7 @@
 //! Real stores, to which faults are added.
 
 use super::always;
-use agent_aws::{dynamodb::DynamoTable, s3::S3Store};
+use agent_aws::dynamodb::DynamoTable;
 use agent_ports::{
     chunk_source::{ChunkSource, SizeAndDigest},
     object_store::{
@@ -72,7 +72,7 @@ pub(crate) enum Breaks {
 }
 
 #[async_trait]
-impl ObjectStore for Faulty<S3Store> {
+impl<T: ObjectStore> ObjectStore for Faulty<T> {
     async fn get(&self, key: &str, most: usize) -> Result<Option<Object>, StoreError> {
         self.inner.get(key, most).await
     }
