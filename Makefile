@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-statefulset drill-versions drill-mixed-agents drill-stores drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package image
+.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-statefulset drill-versions drill-mixed-agents drill-stores drill-azure drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package image
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -65,6 +65,13 @@ drill-stores: build
 	.ci/drill-store ceph --all
 	.ci/drill-store versitygw --all
 	.ci/drill-store ceph --lock dynamodb snapshots:chain
+
+# Runs the contract tests, the main drills, a failover and 30 minutes of random faults on Azurite. Needs npm.
+drill-azure: build
+	.ci/tools-azurite
+	cargo test --workspace --locked --test contracts --test cluster -- --include-ignored azure
+	for name in $(DRILLS); do target/debug/drill --store azurite $$name || exit 1; done
+	target/debug/drill random --store azurite --seed 1 --minutes 30
 
 # Runs Debian's Patroni and PostgreSQL through a loss of quorum.
 drill-patroni: build
@@ -205,6 +212,8 @@ test-scripts:
 	cmp deploy/monitoring/alerts.yaml deploy/helm/requorum/files/alerts.yaml
 
 test-processes-short:
+	.ci/tools-azurite
+	test ! -e target/tools/azurite || target/debug/drill --store azurite quorum-lost
 	target/debug/drill snapshots
 	target/debug/drill prepared
 	target/debug/drill lock-moved

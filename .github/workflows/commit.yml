@@ -44,5 +44,5 @@ jobs:
         with:
           init-shell: none
       - run: git config --global --add safe.directory "$PWD" && rustup component add clippy rustfmt
-      - run: apt-get update && apt-get install --yes iproute2 python3-venv
+      - run: apt-get update && apt-get install --yes iproute2 npm python3-venv
       - run: make test-system

@@ -1,19 +1,18 @@
 //! The program `requorum`, which is also installed as `etcdadm`. It reads the command line and the settings,
 //! runs the verb, and ends with the verb's exit code.
 
+mod stores;
+
 use agent::{
     adapters::{
-        aws::{self, AwsClients, NoClients, ec2::Ec2},
         clock::BootClock,
         disk::{self, Disk, cluster_copy::ClusterCopyFile},
-        dynamodb::DynamoTable,
         etcd::{
             client::EtcdClient, etcdutl::Etcdutl, expiry::PemFiles, old_members::OldMemberDirs,
         },
         kubernetes,
         pod::{answers, files::GateFiles, sidecar::Sidecar},
         process::pruner::PruneCommand,
-        s3::{S3Store, target::OpenUploads},
         service_kind::ServiceKind,
         systemd::{etcd_settings, installer::SystemdInstaller, notify::Notify},
         webhook::HttpWebhook,
@@ -27,13 +26,11 @@ use agent::{
     driver::{
         Ports,
         background::{BackgroundSettings, WebhookTarget},
-        lock::Locks,
         store_probe,
     },
     exit::{Code, Problem},
     ports::{
         clock::Clock,
-        cloud::Cloud,
         etcd::Etcd,
         machine::{Claim, Machine},
         object_store::StoreError,
@@ -45,12 +42,12 @@ use agent::{
         snapshots::Snapshots,
     },
     render::{self, OutputFormat},
-    report::{cost::RequestCounter, progress::ProgressMeter},
+    report::progress::ProgressMeter,
 };
 use agent_host::process::rehearser::RehearseCommand;
 use agent_ports::pruner::Pruner;
 use async_trait::async_trait;
-use protocol::{coordinator::CloudTrust, divergence::OtherDataDir, limits::Timers, lock::LockKind};
+use protocol::{divergence::OtherDataDir, limits::Timers};
 use std::{
     convert::Infallible,
     fs::Permissions,
@@ -60,6 +57,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
+use stores::{StoreFactory, Stores};
 use tempfile::TempDir;
 use tracing_subscriber::EnvFilter;
 
@@ -109,7 +107,7 @@ async fn start() -> ExitCode {
         // it goes on without them, because the gate of etcd's unit must answer in any case
         let why = restart_with(&missing);
         render::notice(
-            &format!("AWS_* and REQUORUM_LOG in the environment files are ignored: {why}"),
+            &format!("AWS_*, AZURE_* and REQUORUM_LOG in the environment files are ignored: {why}"),
             cli.output,
         );
     }
@@ -210,7 +208,7 @@ async fn run(cli: CommandLine) -> Result<(), Problem> {
     if let (Err(problem), Some(pod)) = (&mut done, &pod) {
         cli::pod::adapt_hint(pod, problem);
     }
-    factory.unfinished.wait_until_done().await;
+    factory.stores.unfinished.wait_until_done().await;
     done
 }
 
@@ -270,7 +268,7 @@ async fn act(
         let parts = AgentParts::new(
             watchdog,
             background,
-            factory.requests.clone(),
+            factory.stores.requests.clone(),
             (&context.values, rehearser),
         )
         .with_node_checks(cli::node_checks(Arc::new(factory.clone()), settings));
@@ -360,14 +358,11 @@ fn start_logging(log: LogFormat, level: &str) {
     }
 }
 
-/// Makes the ports that reach the real etcd, disks, systemd and AWS.
+/// Makes the ports that reach the real etcd, disks, systemd and stores.
 #[derive(Clone)]
 struct RealPortFactory {
     etcd: Arc<EtcdClient>,
-    /// Uploads to the bucket that are in progress.
-    unfinished: OpenUploads,
-    /// Counts the requests of all clients that are made.
-    requests: RequestCounter,
+    stores: StoreFactory,
     /// Set in the pod of a StatefulSet.
     sidecar: Option<Sidecar>,
 }
@@ -376,8 +371,7 @@ impl RealPortFactory {
     fn new(settings: Option<&Settings>, is_agent: bool) -> Self {
         Self {
             etcd: Arc::new(etcd_client(settings, is_agent)),
-            unfinished: OpenUploads::default(),
-            requests: RequestCounter::default(),
+            stores: StoreFactory::default(),
             sidecar: None,
         }
     }
@@ -388,66 +382,29 @@ impl RealPortFactory {
             None => settings.owner.kind(),
         }
     }
-
-    fn store(&self, clients: &AwsClients, settings: &Settings) -> Arc<S3Store> {
-        let store = S3Store::new(clients.s3.clone(), &settings.bucket);
-        let store =
-            store.with_encryption(settings.encryption.clone()).with_clock(clients.time.clone());
-        Arc::new(store.with_open_uploads(self.unfinished.clone()))
-    }
-}
-
-async fn clients(settings: &Settings, requests: &RequestCounter) -> Result<AwsClients, Problem> {
-    let ca_bundle = std::env::var_os("AWS_CA_BUNDLE").map(PathBuf::from);
-    let (s3, proxy) = (settings.s3.clone(), settings.proxy.clone());
-    let overrides = aws::AwsOverrides {
-        ca_bundle,
-        s3,
-        proxy,
-        requests: requests.clone(),
-        ..aws::AwsOverrides::default()
-    };
-    aws::clients(&overrides).await.map_err(|error| {
-        let next = match error {
-            NoClients::NoRegion | NoClients::BadRegion(_) => "export AWS_REGION=...",
-            NoClients::BadBundle(_) => "export AWS_CA_BUNDLE=FILE, or unset it",
-        };
-        Problem::new(Code::Usage, error.to_string()).next(next)
-    })
 }
 
 #[async_trait]
 impl PortFactory for RealPortFactory {
     async fn ports(&self, settings: &Settings) -> Result<Ports, Problem> {
-        let clients = clients(settings, &self.requests).await?;
-        let store = self.store(&clients, settings);
         let memory = self.machine(settings).memory().await.ok();
         let is_new = memory.as_ref().is_some_and(|memory| memory.uid.is_none());
         let copy = Arc::new(ClusterCopyFile::new(&settings.state_dir));
         // a machine that ran a member and has no copy of cluster.json comes from the first release
-        let needs_no_table = clients.has_only_s3
-            && !settings.names_table
-            && (copy.read().is_some() || memory.is_none_or(|memory| memory.ran.is_none()));
-        let default = if needs_no_table { LockKind::S3 } else { LockKind::DynamoDb };
-        let table = Arc::new(DynamoTable::new(clients.dynamodb.clone(), &settings.table));
-        let locks =
-            Locks::new(settings.lock.unwrap_or(default), table, store.clone(), &settings.prefix)
-                .reached_at(
-                    clients.place_of_bucket(&settings.bucket),
-                    clients.place_of_table(&settings.table),
-                );
+        let had_table = copy.read().is_none() && memory.is_some_and(|it| it.ran.is_some());
+        let Stores { bucket, locks, time, cloud, .. } =
+            self.stores.open(settings, had_table).await?;
         // a machine that belongs to no cluster may still have the copy of an earlier one
         let locks = if is_new { locks.with_unread_copy(copy) } else { locks.with_copy(copy) };
         Ok(Ports {
-            clock: Arc::new(BootClock(clients.time.clone())),
-            store,
+            clock: Arc::new(BootClock(time)),
+            store: bucket,
             registry: Arc::new(locks.allowing_not_atomic(settings.allows_not_atomic)),
             etcd: self.etcd.clone(),
             service: self.kind(settings).service(settings.exec_config()),
             machine: self.machine(settings),
             snapshots: self.snapshots(settings),
-            cloud: (settings.cloud != CloudTrust::Off)
-                .then(|| Arc::new(Ec2::new(&clients.sdk, None)) as Arc<dyn Cloud>),
+            cloud,
         })
     }
 
@@ -521,7 +478,7 @@ impl PortFactory for RealPortFactory {
     }
 
     async fn bucket(&self, settings: &Settings) -> Result<Arc<dyn BucketChecks>, Problem> {
-        Ok(self.store(&clients(settings, &self.requests).await?, settings))
+        Ok(self.stores.open(settings, false).await?.checks)
     }
 
     fn permits(&self, settings: &Settings) -> Option<Arc<dyn StartPermits>> {

@@ -40,6 +40,10 @@ pub struct ExpiryRule {
 pub trait BucketChecks: Send + Sync {
     /// The region that is configured, if any.
     fn region(&self) -> Option<String>;
+    /// How the store is reached, for an operator.
+    fn access(&self) -> String {
+        format!("region {}", self.region().unwrap_or_default())
+    }
     /// Whether the bucket keeps older versions of overwritten objects. The object at `key` is used to find
     /// out.
     async fn keeps_versions(&self, key: &str) -> Result<bool, StoreError>;

@@ -16,7 +16,8 @@ pub enum Scheme {
 }
 
 impl Scheme {
-    const fn beginning(self) -> &'static str {
+    /// How its URLs begin.
+    pub const fn beginning(self) -> &'static str {
         match self {
             Self::S3 => "s3://",
             Self::Azure => "az://",

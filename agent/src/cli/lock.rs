@@ -34,6 +34,8 @@ pub(super) async fn create_table(context: &Context<'_>) -> Result<(), Problem> {
         refuse_global(locks.table(LockKind::DynamoDb)).await.map_err(|error| unproven(&error))?;
         let state = if was_missing { "was created" } else { "exists" };
         format!("the lock table {} {state}", settings.table)
+    } else if super::azure::is_used(settings) {
+        "no table is needed, because the container holds the lock table".to_owned()
     } else {
         "no table is needed, because the bucket holds the lock table; `--lock dynamodb` creates one anyway".to_owned()
     };
@@ -71,6 +73,11 @@ pub(super) async fn move_lock(
     DryRunFlag { dry_run }: DryRunFlag,
 ) -> Result<(), Problem> {
     let settings = context.settings()?;
+    if to == LockKind::DynamoDb && super::azure::is_used(settings) {
+        let problem =
+            Problem::new(Code::Refused, "on Azure only the container can hold the lock table");
+        return Err(problem.next("leave it there; nothing was moved"));
+    }
     let (executor, uid, memory) = open_founded_cluster(context, settings).await?;
     let (place, lost) = (place(to, settings), registry_lost(&executor, settings, &uid));
     let asked = LockMove::new(&executor, &uid, to, &settings.timers, memory.reached(), lost);

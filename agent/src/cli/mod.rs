@@ -7,6 +7,7 @@
 
 pub mod etcdadm;
 mod arguments;
+mod azure;
 mod help;
 mod times;
 mod confirm;
@@ -25,7 +26,6 @@ pub mod lock;
 mod gate;
 mod doctor;
 pub mod interrupted;
-mod places;
 pub mod pod;
 mod progress;
 pub mod history;

@@ -75,7 +75,7 @@ fn digests(locations: &Environment) -> Result<BTreeMap<String, String>, Problem>
     let variables = || locations.iter().map(|(name, path)| (name.into(), path.into()));
     let settings = merge_settings(&Flags::default(), variables(), true)?;
     let mut of_sdk = missing_variables(&Flags::default(), variables())?;
-    of_sdk.retain(|name, _| name.starts_with("AWS_"));
+    of_sdk.retain(|name, _| super::sources::is_for_cloud(name));
     let all = settings.into_iter().map(|(name, set)| (name, set.value)).chain(of_sdk);
     Ok(all.map(|(name, value)| (name, Digest::of(value.as_bytes()).to_string())).collect())
 }

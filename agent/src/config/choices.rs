@@ -68,9 +68,16 @@ pub(super) fn limited(env: &Environment, timers: Timers) -> Result<Timers, Probl
     Ok(Timers { confirm, replace: limit(MEMBER_LIMIT, timers.lin, timers.replace)?, ..timers })
 }
 
-pub(super) fn lock(env: &Environment) -> Result<Option<LockKind>, Problem> {
+pub(super) fn lock(env: &Environment, is_azure: bool) -> Result<Option<LockKind>, Problem> {
     let Some(text) = env.get("REQUORUM_LOCK") else { return Ok(None) };
     let kind = LockKind::parse(&text.to_ascii_lowercase());
+    if is_azure && kind != Some(LockKind::S3) {
+        return Err(wrong(
+            "REQUORUM_LOCK",
+            text,
+            "unset, because the container holds the lock table",
+        ));
+    }
     kind.map(Some).ok_or_else(|| wrong("REQUORUM_LOCK", text, "`dynamodb` or `s3`"))
 }
 

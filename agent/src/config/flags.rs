@@ -26,7 +26,8 @@ pub struct Flags {
     /// host with the scheme and port of --client-url]
     #[arg(long, value_name = "MEMBERS", global = true, hide_short_help = true)]
     pub client_urls: Option<String>,
-    /// Set the bucket and the prefix of this cluster, s3://bucket/prefix [ETCDADM_CLUSTER_SNAPSHOTS_S3_URI]
+    /// Set the bucket and the prefix of this cluster, s3://bucket/prefix or az://container/prefix
+    /// [ETCDADM_CLUSTER_SNAPSHOTS_S3_URI]
     #[arg(long, value_name = "URI", global = true, hide_short_help = true)]
     pub snapshots: Option<String>,
     /// Set where a new cluster gets its lock table: dynamodb, or s3 for the bucket [REQUORUM_LOCK; default: s3

@@ -71,10 +71,16 @@ pub(super) const fn cloud_name(cloud: CloudTrust) -> &'static str {
 ///
 /// # Errors
 /// [`Code::Usage`]: this machine is not an EC2 instance, so EC2 can't be used.
-pub(super) fn cloud(env: &Environment, instance: &Instance) -> Result<CloudTrust, Problem> {
+pub(super) fn cloud(
+    env: &Environment,
+    instance: &Instance,
+    is_azure: bool,
+) -> Result<CloudTrust, Problem> {
     let key = "REQUORUM_CLOUD";
     let known = is_instance_id(&instance.0);
     match env.get(key).map(String::as_str) {
+        None | Some("off") if is_azure => Ok(CloudTrust::Off),
+        Some(other) if is_azure => Err(wrong(key, other, "`off`, because the store is in Azure")),
         None if known => Ok(CloudTrust::Terminated),
         None | Some("off") => Ok(CloudTrust::Off),
         Some("ec2") if known => Ok(CloudTrust::Terminated),
@@ -114,13 +120,15 @@ mod tests {
     fn only_ec2_instances_use_ec2() {
         let choice = |instance: &str, cloud: Option<&str>| {
             let env = cloud.map(|word| ("REQUORUM_CLOUD".to_owned(), word.to_owned()));
-            super::cloud(&env.into_iter().collect(), &Instance(instance.to_owned()))
+            super::cloud(&env.into_iter().collect(), &Instance(instance.to_owned()), false)
         };
         let (ours, other) = ("i-0123456789abcdef0", "4c4c4544003757108052b4c04f384833");
         assert_eq!(
             (choice(ours, None), choice(other, None)),
             (Ok(CloudTrust::Terminated), Ok(CloudTrust::Off))
         );
+        let beside_azure = cloud(&Environment::new(), &Instance(ours.into()), true);
+        assert_eq!(beside_azure, Ok(CloudTrust::Off));
         for cloud in [CloudTrust::Terminated, CloudTrust::Unlisted, CloudTrust::Off] {
             assert_eq!(choice(ours, Some(cloud_name(cloud))), Ok(cloud));
         }

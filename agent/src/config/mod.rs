@@ -32,7 +32,7 @@ use crate::exit::{Code, Problem, SettingError};
 pub use agent_host::{env_file, pod::static_pod::StaticPod, systemd::unit::EtcdUnit};
 pub(crate) use agent_host::{env_file::OWN_FILE, etcd_file, pod::api_server::ApiServer};
 use agent_host::{etcd::flags::DISCOVERY, pod::files::GateFiles};
-use agent_ports::store_url::StoreUrl;
+use agent_ports::store_url::{Scheme, StoreUrl};
 pub use at_start::SettingsAtStart;
 use choices::{limited, number};
 pub(crate) use identity::boot_id;
@@ -172,6 +172,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         return Err(wrong("ETCD_NAME", &name, "one of the names in ETCD_INITIAL_CLUSTER"));
     };
     let store = store_url(env)?;
+    let is_azure = store.scheme == Scheme::Azure;
     let optional =
         |key: &str, default: &str| env.get(key).cloned().unwrap_or_else(|| default.to_owned());
     let (data_dir, state_dir) = directories(env)?;
@@ -197,7 +198,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         proxy: access::proxy(env),
         table: optional("REQUORUM_TABLE", "requorum"),
         names_table: env.contains_key("REQUORUM_TABLE"),
-        lock: choices::lock(env)?,
+        lock: choices::lock(env, is_azure)?,
         allows_not_atomic: table::NOT_ATOMIC.read(env)?,
         owner,
         etcd_dir: tools::etcd_dir(env, copied),
@@ -206,7 +207,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         etcd_file,
         certificates: if calls_etcd { etcd_tls::certificates(env, &seats, seat)? } else { None },
         user: etcd_tls::user(env)?,
-        cloud: identity::cloud(env, &instance)?,
+        cloud: identity::cloud(env, &instance, is_azure)?,
         instance,
         timers: snapshots::timed(env, limited(env, table::TIMERS.read(env)?)?)?,
         incremental: table::FORMAT.read(env)?,
@@ -322,8 +323,26 @@ fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
 fn store_url(env: &Environment) -> Result<StoreUrl, Problem> {
     let (key, form) = ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "s3://bucket/prefix");
     let uri = required(env, key, form)?;
+    // The value is not quoted, because that part is a secret.
+    if !uri.starts_with("s3://") && uri.contains('?') {
+        let problem = variables::invalid(key, format!("{key} has a `?`, as before a SAS token"));
+        return Err(problem
+            .next("write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN"));
+    }
+    if uri.starts_with("gs://") {
+        let wanted = "another store than Google Cloud Storage, whose S3 API ignores the conditions of writes";
+        return Err(wrong(key, &uri, wanted));
+    }
     let url = StoreUrl::parse(&uri).filter(|it| !it.bucket.is_empty());
-    let url = url.ok_or_else(|| wrong(key, &uri, form))?;
+    let url = url.ok_or_else(|| wrong(key, &uri, &format!("{form} or az://container/prefix")))?;
+    let is_odd = |it: char| !matches!(it, 'a'..='z' | '0'..='9' | '-');
+    if url.scheme == Scheme::Azure && (url.bucket.contains(is_odd) || url.path.contains("//")) {
+        return Err(wrong(
+            key,
+            &uri,
+            "a container of lower-case letters, digits and `-`, and a prefix without `//`",
+        ));
+    }
     // A directory bucket lists only prefixes that end in a slash.
     if url.bucket.ends_with("--x-s3") {
         return Err(wrong(key, &uri, "a general purpose bucket, not a directory bucket"));
@@ -370,6 +389,10 @@ mod tests {
             ("ETCD_NAME", "etcd9"),
             ("ETCD_INITIAL_CLUSTER", "etcd1=ftp://x"),
             ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "bucket/a"),
+            ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "gs://bucket/a"),
+            ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "az://container/a?sig=1"),
+            ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "az://container@account/a"),
+            ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "az://container/a//b"),
             ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "s3://bucket--use1-az4--x-s3/a"),
             ("ETCD_INITIAL_CLUSTER", "etcd1=http://127.0.0.1:1,etcd0=http://127.0.0.1:1"),
             ("ETCD_DATA_DIR", "data"),

@@ -50,7 +50,13 @@ pub(super) fn read(env: &Environment) -> Result<Option<Pod>, Problem> {
         "" | "empty" => Founding::Empty,
         "never" => Founding::Never,
         from if StoreUrl::parse(from).is_some() => Founding::From(from.into()),
-        other => return Err(wrong(FOUNDING, other, "`empty`, `never` or s3://BUCKET/KEY")),
+        other => {
+            return Err(wrong(
+                FOUNDING,
+                other,
+                "`empty`, `never`, s3://BUCKET/KEY or az://CONTAINER/KEY",
+            ));
+        }
     };
     Ok(Some(Pod { sidecar: Sidecar::new(dir), name: set("ETCD_NAME"), settings, founding }))
 }

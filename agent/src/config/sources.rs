@@ -15,6 +15,7 @@ use crate::{
     config::variables::{Environment, FILE_VARIABLE},
     exit::{Code, Problem},
 };
+use agent_aws::azure;
 use agent_host::{
     env_file::{self, Assignment, EnvFileError, OWN_FILE},
     etcd::flags as etcd_flags,
@@ -148,9 +149,7 @@ pub fn merge_settings(
     let mut variables = variables(process)?;
     // the files may also set `PATH` and the like, but those are meant for units
     let files = values_in_files(flags, &variables, |name| {
-        is_setting(&name.to_ascii_uppercase())
-            || name.starts_with("AWS_")
-            || table::find(name).is_some()
+        is_setting(&name.to_ascii_uppercase()) || is_for_cloud(name) || table::find(name).is_some()
     })?;
     let find = |name: &str| variables.get(name).or_else(|| Some(&files.get(name)?.value)).cloned();
     let member_file = find(MEMBER_FILE.0).unwrap_or_else(|| MEMBER_FILE.1.to_owned());
@@ -177,7 +176,7 @@ pub fn merge_settings(
             in_file.filter(|_| flaw.is_some()).cloned().unwrap_or(SourcedValue { flaw, ..set });
         all.entry(name).or_insert(set);
     }
-    for (name, value) in files.into_iter().filter(|(name, _)| !name.starts_with("AWS_")) {
+    for (name, value) in files.into_iter().filter(|(name, _)| !is_for_cloud(name)) {
         all.entry(name).or_insert(value);
     }
     let (file, must) = (yaml.as_deref().unwrap_or(cluster_yaml::FILE), yaml.is_some());
@@ -316,8 +315,13 @@ fn name_etcd_file(all: &mut SourcedValues) {
     }
 }
 
-/// The `AWS_*` variables and `REQUORUM_LOG`, if the environment files set them and the process does not. They
-/// have to be added to the process, because the AWS SDK and the log read only its variables. If the process
+/// Whether the client of a store reads this variable by itself.
+pub(super) fn is_for_cloud(name: &str) -> bool {
+    name.starts_with("AWS_") || name.starts_with("AZURE_")
+}
+
+/// The variables of AWS and Azure, and `REQUORUM_LOG`, if the environment files set them and the process does not. They
+/// have to be added to the process, because the clients and the log read only its variables. If the process
 /// sets any variable that determines the identity, such as a profile, none of those is taken from a file.
 ///
 /// # Errors
@@ -327,10 +331,12 @@ pub fn missing_variables(
     process: impl Iterator<Item = (OsString, OsString)>,
 ) -> Result<Environment, Problem> {
     let variables = variables(process)?;
-    let sets_identity = |name: &str| IDENTITY.contains(&name);
-    let has_identity = variables.keys().any(|name| sets_identity(name));
+    let is_chosen = |name: &str| {
+        let mut all = [&IDENTITY[..], &azure::IDENTITY[..]].into_iter();
+        all.any(|names| names.contains(&name) && names.iter().any(|it| variables.contains_key(*it)))
+    };
     let files = values_in_files(flags, &variables, |name| {
-        name == LOG || name.starts_with("AWS_") && !(has_identity && sets_identity(name))
+        name == LOG || (is_for_cloud(name) && !is_chosen(name))
     })?;
     let missing = files.into_iter().filter(|(name, _)| !variables.contains_key(name));
     let mut missing: Environment = missing.map(|(name, sourced)| (name, sourced.value)).collect();

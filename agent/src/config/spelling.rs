@@ -55,7 +55,7 @@ fn with_lower_scheme(url: &str) -> String {
 pub(super) fn refuses_comments(name: &str) -> bool {
     let of_etcd =
         ["_NAME", "_DIR", "_FILE", "_LIMIT"].iter().any(|end| name.ends_with(end)) || is_list(name);
-    ["REQUORUM_", "ETCDADM_", "AWS_", "ETCDCTL_C", "ETCDCTL_KEY"]
+    ["REQUORUM_", "ETCDADM_", "AWS_", "AZURE_", "ETCDCTL_C", "ETCDCTL_KEY"]
         .iter()
         .any(|start| name.starts_with(start))
         || (name.starts_with("ETCD_") && of_etcd)

@@ -28,7 +28,7 @@ pub fn cost_text(cost: &CostDocument) -> String {
     };
     let head = [
         ("MEMBER", Align::Left),
-        ("S3 READS", Align::Right),
+        ("BUCKET READS", Align::Right),
         ("WRITES", Align::Right),
         ("LISTINGS", Align::Right),
         ("DYNAMODB READS", Align::Right),
@@ -48,7 +48,7 @@ pub fn cost_text(cost: &CostDocument) -> String {
     lines.extend(cost.storage.iter().flat_map(storage_lines));
     lines.extend(cost.notes.iter().map(|note| ("note", note.clone())));
     format!(
-        "{}{}\n\nRequests per hour:\n\n{}\n\nBased on us-east-1 list prices, excluding transfer.{unknown}",
+        "{}{}\n\nRequests per hour:\n\n{}\n\nBased on the list prices of AWS in us-east-1, excluding transfer.{unknown}",
         total.unwrap_or_default(),
         labelled(&lines),
         table(head, cost.members.iter().map(row).collect())

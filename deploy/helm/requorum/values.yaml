@@ -1,6 +1,6 @@
 # The guide is docs/guides/run-in-kubernetes.md.
 
-# Required: s3://BUCKET/PREFIX. Each release needs its own prefix.
+# Required: s3://BUCKET/PREFIX or az://CONTAINER/PREFIX. Each release needs its own prefix.
 snapshots: ""
 # A Secret whose keys become variables of the agent, such as AWS_REGION and AWS_ACCESS_KEY_ID.
 existingSecret: ""

@@ -4,10 +4,7 @@
 //! part of `docs/internals/benchmarks.md`. Each cluster is counted twice: alone in new stores, and after they were filled.
 
 use super::{Fallible, page};
-use agent::{
-    adapters::aws::{AwsOverrides, clients},
-    ports::object_store::ObjectStore as _,
-};
+use agent::adapters::aws::{AwsOverrides, clients};
 use aws_sdk_dynamodb::types::{AttributeValue, PutRequest, WriteRequest};
 use futures::future::try_join_all;
 use protocol::{
@@ -154,7 +151,7 @@ async fn add_snapshots(cluster: &Cluster) -> Fallible<()> {
     });
     try_join_all(writers).await?;
     run_command(&cluster.hosts[0], "save").await?;
-    let store = cluster.stores.bucket().await?;
+    let store = cluster.stores.store().await?;
     let read = async |key: &str| Fallible::Ok(store.get(key, usize::MAX).await?.ok_or(key)?.bytes);
     let file =
         parse_cluster(&read(&Keys::cluster_json(PREFIX)).await?).map_err(|e| e.to_string())?;

@@ -433,11 +433,11 @@ fn shared_env(
     stores: &Stores,
     ips: &[Ipv4Addr],
 ) -> BTreeMap<String, String> {
-    let (mut env, (bucket, prefix)) = (stores.env(Client::Node), stores.place());
+    let mut env = stores.env(Client::Node);
     for (key, value) in [
         ("ETCD_INITIAL_CLUSTER", list(ips, 2380)),
         ("REQUORUM_CLIENT_URLS", list(ips, 2379)),
-        ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", format!("s3://{bucket}/{prefix}")),
+        ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", stores.url().to_string()),
         ("REQUORUM_ETCD_DIR", options.etcd_dir.display().to_string()),
         ("REQUORUM_TIMERS", options.pace.name().into()),
     ] {

@@ -139,6 +139,7 @@ struct Settings {
     prometheus: Option<PathBuf>,
     /// Use this bucket, http(s)://HOST[:PORT]/BUCKET[/PREFIX], with the keys in AWS_ACCESS_KEY_ID and
     /// AWS_SECRET_ACCESS_KEY. It is created if there is none. Each drill has a folder there, and empties it.
+    /// `azurite` starts the emulator of Azure, which .ci/tools-azurite installs.
     #[arg(long, value_name = "URL", value_parser = OutsideBucket::parse)]
     store: Option<OutsideBucket>,
     /// Store of the lock table: dynamodb or s3 [default: s3 with --store, else dynamodb].
@@ -373,8 +374,10 @@ fn usual_report_dir(options: &DrillOptions) -> PathBuf {
 
 async fn run_random(run: &RandomRun) -> Result<ExitCode, Trouble> {
     let options = run.settings.options()?;
-    if options.store.is_some() {
-        eprintln!("drill: random injects errors into the embedded S3; remove --store");
+    if options.store.as_ref().is_some_and(|it| !it.is_azurite()) {
+        eprintln!(
+            "drill: random injects errors only into the embedded S3 and Azurite; remove --store"
+        );
         return Ok(ExitCode::from(2));
     }
     let into = run.report.clone().unwrap_or_else(|| usual_report_dir(&options));

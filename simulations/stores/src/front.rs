@@ -117,6 +117,12 @@ pub struct Front {
     _task: JoinSet<()>,
 }
 
+impl std::fmt::Debug for Front {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Front").field("url", &self.url).finish_non_exhaustive()
+    }
+}
+
 impl Front {
     /// Passes all requests on to the URL `store`.
     pub async fn start(store: String) -> Self {

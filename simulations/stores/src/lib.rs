@@ -16,3 +16,4 @@ pub mod outside;
 pub mod stores;
 pub mod front;
 pub mod moto;
+pub mod azurite;

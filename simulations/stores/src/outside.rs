@@ -2,19 +2,28 @@
 //!
 //! In: its URL, and keys in the drill's environment. Out: a folder of its own for each drill, which agents reach
 //! through a relay that can be cut. The relay changes no byte, so they see the store as it is. The folder is emptied
-//! when it is dropped, also after Ctrl-C.
+//! when it is dropped, also after Ctrl-C. With `azurite` in place of a URL, the drill starts that server itself.
 
-use super::{relay::Relay, trouble::Trouble};
+use super::{
+    azurite::{self, Azurite},
+    front::Front,
+    relay::Relay,
+    trouble::Trouble,
+};
 use agent_aws::{
     aws::{AwsOverrides, clients},
     s3::S3Store,
 };
-use agent_ports::object_store::ObjectStore as _;
+use agent_ports::{
+    object_store::ObjectStore,
+    store_url::{Scheme, StoreUrl},
+};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::Uri;
 use std::{
     collections::BTreeMap,
     net::{Ipv4Addr, SocketAddr},
+    sync::Arc,
 };
 
 /// How many objects are written or deleted at the same time.
@@ -29,6 +38,8 @@ const PASSED: [&str; 6] = [
     "AWS_REQUEST_CHECKSUM_CALCULATION",
 ];
 
+const AZURITE: &str = "azurite";
+
 /// A bucket and a prefix in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutsideBucket {
@@ -41,11 +52,19 @@ pub struct OutsideBucket {
 }
 
 impl OutsideBucket {
-    /// Reads `http(s)://HOST[:PORT]/BUCKET[/PREFIX]`.
+    /// Reads `http(s)://HOST[:PORT]/BUCKET[/PREFIX]`, or `azurite`.
     ///
     /// # Errors
     /// If it has another form.
     pub fn parse(url: &str) -> Result<Self, String> {
+        if url == AZURITE {
+            return Ok(Self {
+                endpoint: url.into(),
+                address: String::new(),
+                name: "drills".into(),
+                prefix: "drill".into(),
+            });
+        }
         let parsed = || {
             let url: Uri = url.parse().ok()?;
             let (scheme, host) = (url.scheme_str()?, url.host()?);
@@ -59,7 +78,14 @@ impl OutsideBucket {
                 prefix: prefix.to_owned(),
             })
         };
-        parsed().ok_or_else(|| "it must be like http(s)://HOST[:PORT]/BUCKET[/PREFIX]".to_owned())
+        parsed().ok_or_else(|| {
+            "it must be `azurite`, or like http(s)://HOST[:PORT]/BUCKET[/PREFIX]".to_owned()
+        })
+    }
+
+    /// Whether it is the emulator that the drill starts itself.
+    pub fn is_azurite(&self) -> bool {
+        self.endpoint == AZURITE
     }
 
     fn is_tls(&self) -> bool {
@@ -121,15 +147,34 @@ pub(super) struct OutsideFolder {
     /// What agents need to reach it.
     pub(super) env: BTreeMap<String, String>,
     is_kept: bool,
+    /// The front injects errors.
+    pub(super) azurite: Option<(Azurite, Front)>,
 }
 
 impl OutsideFolder {
     /// Chooses a new folder, and creates the bucket if there is none.
     pub(super) async fn open(bucket: &OutsideBucket, is_kept: bool) -> Result<Self, Trouble> {
+        let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        if bucket.is_azurite() {
+            let server = Azurite::start()?;
+            let created =
+                azurite::client(azurite::env(&server.url()), &bucket.name)?.create().await;
+            created.map_err(|e| Trouble::of("Azurite", e))?;
+            let front = Front::start(server.url()).await;
+            let relay = Relay::to_name(listen, front.url.replace("http://", ""), false).await;
+            let relay = relay.map_err(|e| Trouble::of("a relay", e))?;
+            let env = azurite::env(&format!("http://{}", relay.address()));
+            return Ok(Self {
+                at: bucket.clone(),
+                relay,
+                env,
+                is_kept: false,
+                azurite: Some((server, front)),
+            });
+        }
         let prefix = format!("{}/drill-{:016x}", bucket.prefix, fastrand::u64(..));
         let at = OutsideBucket { prefix: prefix.trim_start_matches('/').into(), ..bucket.clone() };
         at.create_if_missing().await?;
-        let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
         // TLS needs the store's own name, so the relay is a proxy then
         let relay = Relay::to_name(listen, at.address.clone(), at.is_tls()).await;
         let relay = relay.map_err(|e| Trouble::of("a relay", e))?;
@@ -137,12 +182,31 @@ impl OutsideFolder {
         let endpoint = if at.is_tls() { at.endpoint.clone() } else { relayed.clone() };
         env.insert("AWS_ENDPOINT_URL_S3".into(), endpoint);
         env.extend(at.is_tls().then(|| ("HTTPS_PROXY".into(), relayed)));
-        Ok(Self { at, relay, env, is_kept })
+        Ok(Self { at, relay, env, is_kept, azurite: None })
+    }
+
+    pub(super) fn url(&self) -> StoreUrl {
+        let mut url = StoreUrl::new(&self.at.name, &self.at.prefix);
+        url.scheme = if self.azurite.is_some() { Scheme::Azure } else { Scheme::S3 };
+        url
+    }
+
+    /// A client that does not go through the relay.
+    pub(super) async fn store(&self) -> Result<Arc<dyn ObjectStore>, Trouble> {
+        Ok(match &self.azurite {
+            Some((server, _)) => {
+                Arc::new(azurite::client(azurite::env(&server.url()), &self.at.name)?)
+            }
+            None => Arc::new(S3Store::new(self.at.client().await?, &self.at.name)),
+        })
     }
 }
 
 impl Drop for OutsideFolder {
     fn drop(&mut self) {
+        if self.azurite.is_some() {
+            return; // its objects end with it
+        }
         if self.is_kept {
             return eprintln!("the objects stay in s3://{}/{}", self.at.name, self.at.prefix);
         }

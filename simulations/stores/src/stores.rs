@@ -6,10 +6,13 @@
 //! the place of the embedded one.
 
 use super::{
+    azurite::{self, Azurite},
+    front::Front,
     object_files::Files,
     object_server::{Callers, Credentials, ObjectServer},
     outside::{AT_ONCE, OutsideBucket, OutsideFolder},
     policy::{KeyRole, Roles},
+    relay::Relay,
     table_server::TableServer,
     trouble::Trouble,
 };
@@ -17,10 +20,10 @@ use agent_aws::{
     aws::{AwsOverrides, clients},
     s3::S3Store,
 };
-use agent_ports::object_store::ObjectStore as _;
+use agent_ports::{object_store::ObjectStore, store_url::StoreUrl};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::lock::LockKind;
-use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path};
+use std::{collections::BTreeMap, fs, net::SocketAddr, path::Path, sync::Arc};
 
 /// The bucket. It exists from the start.
 pub const BUCKET: &str = "requorum";
@@ -150,12 +153,57 @@ impl Stores {
         self.outside.as_ref().map_or((BUCKET, PREFIX), |it| (&it.at.name, &it.at.prefix))
     }
 
+    /// The same with the kind of store.
+    pub fn url(&self) -> StoreUrl {
+        self.outside.as_ref().map_or_else(|| StoreUrl::new(BUCKET, PREFIX), OutsideFolder::url)
+    }
+
     /// `true`: the bucket can't be reached; `false`: it can again.
     pub fn cut_bucket(&self, cut: bool) {
-        self.outside.as_ref().map_or_else(|| self.objects.relay(), |it| &it.relay).cut(cut);
+        self.bucket_relay().cut(cut);
+    }
+
+    /// The relay through which agents reach the bucket.
+    pub fn bucket_relay(&self) -> &Relay {
+        self.outside.as_ref().map_or_else(|| self.objects.relay(), |it| &it.relay)
+    }
+
+    fn azurite(&self) -> Option<&(Azurite, Front)> {
+        self.outside.as_ref()?.azurite.as_ref()
+    }
+
+    /// As [`ObjectServer::fail_calls`], also for Azurite.
+    pub fn fail_calls(&self, pattern: Vec<Option<s3s::S3ErrorCode>>) {
+        match self.azurite() {
+            Some((_, front)) => azurite::fail_calls(front, pattern),
+            None => self.objects.fail_calls(pattern),
+        }
+    }
+
+    /// A new front for the embedded bucket or Azurite, and the variables with which an agent uses it.
+    pub async fn front(&self) -> (Front, BTreeMap<String, String>) {
+        let Some((server, _)) = self.azurite() else {
+            let front = Front::start(self.objects.direct_url()).await;
+            let env = [("AWS_ENDPOINT_URL_S3".into(), front.url.clone())].into();
+            return (front, env);
+        };
+        let front = Front::start(server.url()).await;
+        let env = azurite::env(&front.url);
+        (front, env)
     }
 
     /// The bucket for the drill itself, which reaches it also while it is cut.
+    ///
+    /// # Errors
+    /// If no client can be made.
+    pub async fn store(&self) -> Result<Arc<dyn ObjectStore>, Trouble> {
+        match &self.outside {
+            Some(outside) => outside.store().await,
+            None => Ok(Arc::new(self.bucket().await?)),
+        }
+    }
+
+    /// The same if it is not Azurite.
     ///
     /// # Errors
     /// If no client can be made.
@@ -191,7 +239,7 @@ impl Stores {
         bytes: &[u8],
         mut keys: impl Iterator<Item = String>,
     ) -> Result<(), Trouble> {
-        let store = self.bucket().await?;
+        let store = self.store().await?;
         let put = async |key: String| {
             let put = store.put_if_absent(&key, bytes.to_vec()).await;
             put.map(drop).map_err(|e| Trouble::of(&key, e))
@@ -204,8 +252,19 @@ impl Stores {
         self.objects.copy_to(BUCKET, &first, keys)
     }
 
-    /// The environment variables with which the AWS SDKs and the AWS command line call the stores.
+    /// The environment variables with which the stores are called.
     pub fn env(&self, who: Client) -> BTreeMap<String, String> {
+        let mut env = self.aws_env(who);
+        if let Some(outside) = self.outside.as_ref().filter(|it| it.azurite.is_some()) {
+            // An agent that made a client of AWS would fail for lack of a region.
+            env.retain(|name, _| name == "AWS_EC2_METADATA_DISABLED");
+            env.extend(outside.env.clone());
+        }
+        env
+    }
+
+    /// Those for the AWS SDKs and the AWS command line. The embedded S3 also runs beside Azurite.
+    pub fn aws_env(&self, who: Client) -> BTreeMap<String, String> {
         let Credentials { access, secret } = who.credentials();
         let pairs = [
             ("AWS_ENDPOINT_URL_S3", self.objects.url()),
@@ -217,7 +276,7 @@ impl Stores {
         ];
         let mut env: BTreeMap<String, String> =
             pairs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-        if let Some(outside) = &self.outside {
+        if let Some(outside) = self.outside.as_ref().filter(|it| it.azurite.is_none()) {
             env.extend(outside.env.clone());
             env.insert("REQUORUM_LOCK".into(), self.lock.name().into()); // the bucket may be in AWS
         }

@@ -12,6 +12,7 @@ use aws_smithy_runtime_api::{
         interceptors::{Intercept, context::BeforeDeserializationInterceptorContextRef},
         runtime_components::RuntimeComponents,
     },
+    http::Headers,
 };
 use aws_smithy_types::{DateTime, config_bag::ConfigBag, date_time::Format};
 use std::{
@@ -41,6 +42,18 @@ impl StoreTime {
         let here = DateTime::from(SystemTime::now()).secs();
         u64::try_from(here.saturating_sub(self.ahead())).unwrap_or(0)
     }
+
+    /// Takes note of an answer that arrived at `now`.
+    pub(crate) fn compare(&self, headers: &Headers, now: SystemTime) {
+        // an answer from a cache has the date at which it was stored there
+        let date = headers.get("date").filter(|_| headers.get("age").is_none());
+        if let Some(there) = date.and_then(|date| DateTime::from_str(date, Format::HttpDate).ok()) {
+            let ahead = DateTime::from(now).secs().saturating_sub(there.secs());
+            if ahead.abs_diff(self.ahead()) > JITTER {
+                self.0.store(ahead, Ordering::Relaxed);
+            }
+        }
+    }
 }
 
 impl Intercept for StoreTime {
@@ -54,15 +67,8 @@ impl Intercept for StoreTime {
         components: &RuntimeComponents,
         _: &mut ConfigBag,
     ) -> Result<(), BoxError> {
-        let headers = context.response().headers();
-        // an answer from a cache has the date at which it was stored there
-        let date = headers.get("date").filter(|_| headers.get("age").is_none());
-        let there = date.and_then(|date| DateTime::from_str(date, Format::HttpDate).ok());
-        if let (Some(there), Some(clock)) = (there, components.time_source()) {
-            let ahead = DateTime::from(clock.now()).secs().saturating_sub(there.secs());
-            if ahead.abs_diff(self.ahead()) > JITTER {
-                self.0.store(ahead, Ordering::Relaxed);
-            }
+        if let Some(clock) = components.time_source() {
+            self.compare(context.response().headers(), clock.now());
         }
         Ok(())
     }

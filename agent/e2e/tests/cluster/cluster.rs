@@ -132,3 +132,13 @@ pub(crate) async fn asking_attempt(cluster: &Cluster) -> u64 {
 pub(crate) async fn approve(cluster: &Cluster) {
     exits(&cluster.hosts[0], &format!("approve {}", asking_attempt(cluster).await), 0).await;
 }
+
+/// A cluster that serves, with its bucket in Azurite.
+pub(crate) async fn on_azurite(members: usize) -> Cluster {
+    let store = Some(sim_stores::outside::OutsideBucket::parse("azurite").expect("a store"));
+    let lock = protocol::lock::LockKind::S3;
+    let options = DrillOptions { members, lock, store, ..DrillOptions::new(etcd_dir(), program()) };
+    let cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.ready().await.expect("it serves");
+    cluster
+}

@@ -260,3 +260,35 @@ async fn revisions_begin_above_a_restore_without_snapshots_and_damaged_plans_onl
     assert!(code == 0 && said.contains("may be used again"), "{said}");
     assert!(serve(&cluster, &mut hosts).await.1 > 1 << 40);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Azurite"]
+async fn a_cluster_moves_from_azure_to_s3_and_back() {
+    let cluster = cluster::on_azurite(1).await;
+    put_and_save(&cluster.hosts[0], "from Azure").await;
+    for words in
+        ["doctor", "status --cost", "snapshot ls", "snapshot prune --dry-run", "create-table"]
+    {
+        let (code, said) = run(&cluster.hosts[0], &Vec::from_iter(words.split(' '))).await;
+        let is_fine = code == 0 || (words == "doctor" && !said.contains("FAILURE"));
+        assert!(is_fine && !said.contains("S3") && !said.contains("s3:"), "{words}: {said}");
+    }
+    cluster::exits(&cluster.hosts[0], "move-lock dynamodb --dry-run", 12).await;
+    let (mut source, mut running) = (cluster.stores.url().to_string(), Vec::new());
+    for (folder, url) in
+        [("there", format!("s3://{BUCKET}/{PREFIX}")), ("back", format!("{source}-back"))]
+    {
+        let mut host = new_hosts(&cluster, folder, 1).remove(0);
+        cluster.stores.aws_env(Client::Node).iter().for_each(|(name, value)| host.set(name, value));
+        host.set(URI, &url);
+        host.start_agent().expect("it starts");
+        let listens = async |_: &Cluster| host.socket().exists().then_some(());
+        cluster.until("the agent listens", listens).await.expect("in time");
+        let (code, said) = begin(&host, &source, &WAIT).await;
+        assert_eq!(code, 0, "{said}");
+        assert_eq!(read(&host).await.0, if running.is_empty() { "from Azure" } else { "there" });
+        put_and_save(&host, folder).await;
+        running.push(host);
+        source = url;
+    }
+}

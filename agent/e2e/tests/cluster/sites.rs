@@ -150,6 +150,17 @@ async fn either_of_two_nodes_goes_on_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Azurite"]
+async fn either_of_two_nodes_fails_over_with_azure() {
+    let mut sites = Sites::of(crate::cluster::on_azurite(2).await).await;
+    for site in [1, 0] {
+        sites.lose(site).await;
+        sites.bring_back(site).await;
+    }
+    sites.check_writes().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn witness_mode_needs_one_atomic_store() {
     const ON: &str = "witness on --prefer etcd1";
     let confirmed = &format!("{ON} --same-store");

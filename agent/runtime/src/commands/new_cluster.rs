@@ -201,7 +201,7 @@ impl<'a> Founder<'a> {
             Ok(catalog) => catalog,
             Err(_) if !prefix.is_empty() && is_file().await => None, // the role may read only this file
             Err(problem) => {
-                let next = "check the name, and allow s3:GetObject and s3:ListBucket on the source";
+                let next = "check the name, and allow reading and listing the source";
                 return Err(problem.next(next));
             }
         };

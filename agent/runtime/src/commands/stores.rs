@@ -126,7 +126,7 @@ pub fn store_problem(what: &str, error: &StoreError) -> Problem {
         | StoreError::Local(_)
         | StoreError::NoSpace(_)
         | StoreError::Bad(_) => {
-            "check AWS_REGION, AWS_ENDPOINT_URL_S3, AWS_ENDPOINT_URL_DYNAMODB and the network"
+            "check the network, and the region and endpoints in the settings: docs/reference/configuration.md#bucket-and-lock-table"
         }
     };
     Problem::new(Code::StoreUnreachable, format!("{what} can't be used")).because(error).next(next)

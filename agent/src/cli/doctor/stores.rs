@@ -7,6 +7,7 @@
 use super::super::{
     Context,
     agent::{store_problem, unproven},
+    azure,
     lock::place,
 };
 use crate::{
@@ -35,20 +36,21 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
         let ports = context.factory.ports(settings).await?;
         Ok::<_, Problem>((ports, context.factory.bucket(settings).await?))
     };
+    let is_azure = azure::is_used(settings);
+    let (cloud, name) = if is_azure { ("azure", "Azure") } else { ("aws", "AWS") };
     let (ports, bucket) = match opened.await {
         Ok(both) => both,
         Err(problem) => {
-            let asked = "not checked: valid AWS settings are required";
+            let asked = format!("not checked: valid {name} settings are required");
             return vec![
-                Finding::of("aws", CheckOutcome::Failure, problem),
+                Finding::of(cloud, CheckOutcome::Failure, problem),
                 Finding::new("stores", CheckOutcome::Unknown, asked),
             ];
         }
     };
-    let region = bucket.region().unwrap_or_default();
     let proxy = settings.proxy.as_ref().map(|proxy| format!(", proxy {proxy}")).unwrap_or_default();
-    let says = format!("region {region}{proxy}");
-    let mut findings = vec![Finding::new("aws", CheckOutcome::Ok, says)];
+    let says = format!("{}{proxy}", bucket.access());
+    let mut findings = vec![Finding::new(cloud, CheckOutcome::Ok, says)];
     let (of_bucket, of_table, of_cloud) = tokio::join!(
         check_bucket(&*ports.store, &*bucket, settings),
         check_locks(&ports, settings),
@@ -62,7 +64,20 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
     findings.extend(of_bucket);
     findings.extend(of_table);
     findings.extend(of_cloud);
+    if is_azure {
+        findings.retain(|it| it.what != "uploads"); // it has none that could be aborted
+        findings.iter_mut().filter(|it| it.next.is_some()).for_each(for_azure);
+    }
     findings
+}
+
+/// The usual hints name variables and permissions of AWS.
+fn for_azure(finding: &mut Finding) {
+    finding.next = Some(match (finding.what, finding.outcome) {
+        ("versions", CheckOutcome::Warning) => azure::KEEP_VERSIONS.into(),
+        (_, CheckOutcome::Failure | CheckOutcome::Unknown) => azure::CHECK.into(),
+        (_, CheckOutcome::Ok | CheckOutcome::Warning) => return,
+    });
 }
 
 /// Checks that EC2 answers and lists this machine. Otherwise agents don't rely on it for other machines.

@@ -1,11 +1,10 @@
 //! Fills this node's bucket, table and key into the IAM policies of `deploy/iam`.
 
 use crate::{
-    cli::places::place,
     config::Settings,
     exit::{Code, Problem},
 };
-use agent_ports::store_url::StoreUrl;
+use agent_ports::store_url::{Scheme, StoreUrl};
 use clap::{Args, Command};
 use serde::{Deserialize, Serialize};
 
@@ -25,8 +24,12 @@ pub enum Policy {
 #[derive(Default, Args)]
 pub(in crate::cli) struct PreviousFlag {
     /// Also allow beginning a new cluster from the one at s3://BUCKET/PREFIX
-    #[arg(long, value_name = "URI", value_parser = place)]
+    #[arg(long, value_name = "URI", value_parser = in_s3)]
     previous: Option<StoreUrl>,
+}
+
+fn in_s3(text: &str) -> Result<StoreUrl, &'static str> {
+    StoreUrl::parse(text).filter(|it| it.scheme == Scheme::S3).ok_or("expected s3://BUCKET/PREFIX")
 }
 
 impl PreviousFlag {

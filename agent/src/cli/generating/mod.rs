@@ -82,6 +82,11 @@ pub(super) fn run(
         Generate::Fish => Some(Shell::Fish),
         Generate::Iam { policy, account, region, kms_key } => {
             let settings = context.settings()?;
+            if super::azure::is_used(settings) {
+                let problem =
+                    Problem::new(Code::Usage, "the store is in Azure, which has no IAM policies");
+                return Err(problem.next("assign a role: docs/guides/set-up-azure.md#permissions"));
+            }
             let region = region.as_ref().ok_or_else(|| {
                 Problem::new(Code::Usage, "the region of the bucket and the table is not set")
                     .next("pass --region, or set AWS_REGION")

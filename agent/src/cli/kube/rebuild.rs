@@ -8,9 +8,7 @@ use crate::{
         new_node::{self, NewNode, NodeFlags, Taint},
         versions::Versions,
     },
-    cli::{
-        Context, agent::node_config, confirm::confirm, places::place, setup, waking::wake_agents,
-    },
+    cli::{Context, agent::node_config, confirm::confirm, setup, waking::wake_agents},
     config::{self, Settings},
     exit::{Code, Problem},
     render::{self, kube::RebuildDocument},
@@ -48,6 +46,10 @@ pub(in crate::cli) struct RebuildFlags {
     /// Only show what would be written
     #[arg(long)]
     dry_run: bool,
+}
+
+fn place(text: &str) -> Result<StoreUrl, &'static str> {
+    StoreUrl::parse(text).ok_or("expected s3://BUCKET/PREFIX or az://CONTAINER/PREFIX")
 }
 
 impl RebuildFlags {
@@ -97,6 +99,8 @@ fn setting_lines(
         "AWS_REGION",
         "AWS_PROFILE",
         "AWS_CA_BUNDLE",
+        "AZURE_STORAGE",
+        "AZURE_CLIENT",
         "REQUORUM_HTTPS_PROXY",
         "REQUORUM_S3",
         "ETCDADM_CLUSTER_SNAP",

@@ -7,7 +7,6 @@ use super::{
     super::{Fallible, figures::Spread, growth::run_command},
     cores::Cores,
 };
-use agent::ports::object_store::ObjectStore as _;
 use agent_host::process::rehearser::RehearseCommand;
 use agent_ports::rehearser::Rehearser as _;
 use protocol::{
@@ -148,7 +147,7 @@ async fn round(cluster: &Cluster, saver: &Host) -> Fallible<[Range<Instant>; 6]>
 
 /// Runs a rehearsal on the cores of this member, as its agent does.
 async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
-    let store = cluster.stores.bucket().await?;
+    let store = cluster.stores.store().await?;
     let mut newest = None;
     for key in store.list(PREFIX).await?.iter().filter(|key| key.contains("/snap/")) {
         let manifest =
@@ -172,7 +171,7 @@ async fn rehearse(cluster: &Cluster, host: &Host) -> Fallible<Range<Instant>> {
 /// Waits for a regular snapshot that appears at least one period from now.
 async fn next_regular_snapshot(cluster: &Cluster) -> Fallible<Manifest> {
     sleep(PERIOD).await;
-    let store = cluster.stores.bucket().await?;
+    let store = cluster.stores.store().await?;
     let known = store.list(PREFIX).await?;
     let appeared = cluster.until("a regular snapshot is saved", async |_| {
         let keys = store.list(PREFIX).await.ok()?;

@@ -1,10 +1,7 @@
 //! Recoveries by scripts that know at once what to do. Nothing is fenced or compared.
 
 use super::super::{Fallible, snapshot_runner::BUMP, ways::done};
-use agent::{
-    adapters::{disk::local_file::LocalFile, s3::S3Store},
-    ports::object_store::ObjectStore as _,
-};
+use agent::{adapters::disk::local_file::LocalFile, ports::object_store::ObjectStore};
 use futures::future::try_join_all;
 use sim_drill::{
     cluster::Cluster,
@@ -24,7 +21,7 @@ async fn store_snapshot(cluster: &Cluster, etcd_dir: &Path) -> Fallible<()> {
     let mut command = Command::new(etcd_dir.join("etcdctl"));
     command.args(["--endpoints", &cluster.hosts[0].client_url.url, "snapshot", "save"]).arg(&file);
     done(command).await?;
-    cluster.stores.bucket().await?.upload(KEY, &mut LocalFile::open(&file).await?).await?;
+    cluster.stores.store().await?.upload(KEY, &mut LocalFile::open(&file).await?).await?;
     Ok(std::fs::remove_file(file)?)
 }
 
@@ -37,9 +34,9 @@ pub(super) async fn recover(cluster: &Cluster, etcd_dir: &Path) -> Fallible<[f64
     store_snapshot(cluster, etcd_dir).await?;
     let saved = saving.elapsed();
     tokio::task::spawn_blocking(rustix::fs::sync).await?;
-    let (mut hosts, store) = (cluster.second()?, cluster.stores.bucket().await?);
+    let (mut hosts, store) = (cluster.second()?, cluster.stores.store().await?);
     let began = Instant::now();
-    try_join_all(hosts.iter().map(|host| restore(host, &store, etcd_dir))).await?;
+    try_join_all(hosts.iter().map(|host| restore(host, &*store, etcd_dir))).await?;
     let written = first_write(cluster, &mut hosts, etcd_dir).await?;
     for host in &mut hosts {
         host.vanish()?;
@@ -155,7 +152,7 @@ async fn first_write(cluster: &Cluster, hosts: &mut [Host], etcd_dir: &Path) -> 
     Ok(written)
 }
 
-async fn restore(host: &Host, store: &S3Store, etcd_dir: &Path) -> Fallible<()> {
+async fn restore(host: &Host, store: &dyn ObjectStore, etcd_dir: &Path) -> Fallible<()> {
     let file = host.state_dir().join(KEY);
     store.download(KEY, &file).await?.ok_or("the snapshot is not in the bucket")?;
     let mut command = etcdutl(host, etcd_dir);

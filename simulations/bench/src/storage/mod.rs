@@ -7,12 +7,9 @@ mod months;
 pub(crate) mod objects;
 
 use super::{Fallible, cost::counted, page};
-use agent::{
-    ports::object_store::ObjectStore as _,
-    report::{
-        cost::{PRICES, RequestKind, Requests, usd_per_month},
-        storage_cost::{mean_days, storage_usd},
-    },
+use agent::report::{
+    cost::{PRICES, RequestKind, Requests, usd_per_month},
+    storage_cost::{mean_days, storage_usd},
 };
 use futures::future::try_join_all;
 use months::Sizes;
@@ -145,7 +142,7 @@ async fn count(cluster: &Cluster, minutes: u32) -> Fallible<(Requests, Sizes)> {
         .map(|(now, then)| ((now - then) as f64 / hours) as u64);
     let requests = PRICES.iter().map(|(kind, _)| *kind).zip(per_hour).collect();
 
-    let store = cluster.stores.bucket().await?;
+    let store = cluster.stores.store().await?;
     let (listed, mut packs) = (store.list_stored(PREFIX).await?, Vec::new());
     let mut sizes = Sizes { database: 0, base: 0, pack: 0 };
     for object in listed.iter().filter(|object| object.key.contains("/snap/")) {

@@ -5,8 +5,7 @@
 
 use super::saved::Line;
 use crate::{scenarios::test_cluster::TestCluster, stores::Stores, trouble::Trouble};
-use agent_aws::s3::S3Store;
-use agent_ports::object_store::{ObjectStore as _, PutOutcome};
+use agent_ports::object_store::{ObjectStore, PutOutcome};
 use protocol::{
     manifest::Manifest,
     wire::{Keys, PACK_TRAILER, encode_manifest, parse_manifest},
@@ -64,7 +63,7 @@ impl Damage {
 
 /// The objects of the cluster in the bucket.
 pub(super) struct ClusterBucket {
-    pub(super) store: S3Store,
+    pub(super) store: std::sync::Arc<dyn ObjectStore>,
     pub(super) keys: Keys,
 }
 
@@ -74,7 +73,7 @@ impl ClusterBucket {
     }
 
     pub(super) async fn in_stores(stores: &Stores) -> Result<Self, Trouble> {
-        let (store, (_, prefix)) = (stores.bucket().await?, stores.place());
+        let (store, prefix) = (stores.store().await?, &stores.url().path);
         let named = store
             .get(&Keys::cluster_json(prefix), usize::MAX)
             .await

@@ -12,7 +12,6 @@ use crate::{
     scenarios::test_cluster::TestCluster,
     trouble::Trouble,
 };
-use agent_ports::object_store::ObjectStore;
 
 /// The beginning of a stream that was encrypted with age.
 const AGE_HEADER: &[u8] = b"age-encryption.org/v1";

@@ -10,7 +10,7 @@ use crate::{
     trouble::Trouble,
     verdict,
 };
-use agent_ports::object_store::{ObjectStore as _, PutOutcome};
+use agent_ports::object_store::PutOutcome;
 use protocol::lock::LockKind;
 use sim_pace::lasting;
 use std::path::PathBuf;

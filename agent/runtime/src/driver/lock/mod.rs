@@ -3,6 +3,7 @@
 
 pub mod in_bucket;
 mod moving;
+mod no_table;
 mod record;
 
 use crate::driver::lock::{
@@ -78,6 +79,11 @@ impl Locks {
             copy: None,
             known: Mutex::default(),
         }
+    }
+
+    /// For a store beside which there is no DynamoDB.
+    pub fn in_bucket(store: Arc<dyn ObjectStore>, prefix: &str) -> Self {
+        Self::new(LockKind::S3, Arc::new(no_table::NoTable), store, prefix)
     }
 
     /// The same; if `allows`, it uses a bucket that lets several racing writers win. Only so can a lock table

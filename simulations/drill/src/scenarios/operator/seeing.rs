@@ -103,7 +103,7 @@ async fn resolving(test: &mut TestCluster, receiver: &SlowReceiver) -> Result<()
 
 /// One node knows the requests of all agents. None of them keeps asking for the votes of seats that do not exist.
 async fn cost(test: &mut TestCluster) -> Result<(), Trouble> {
-    test.all_show("status --cost", &["USD a month", "S3 READS", "etcd3"]).await?;
+    test.all_show("status --cost", &["USD a month", "BUCKET READS", "etcd3"]).await?;
     // an exchange writes one vote and reads each member's; the bucket may hold the lock table too
     let most = test.cluster.hosts.len() as u64 + 4;
     let is_counted = |member: &Value| {

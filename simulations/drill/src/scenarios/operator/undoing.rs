@@ -13,7 +13,6 @@ use crate::{
     trouble::Trouble,
     verdict,
 };
-use agent_ports::object_store::ObjectStore as _;
 use rustix::process::Signal;
 use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
 
@@ -102,11 +101,11 @@ async fn names_and_files(
     test.check_command(1, "snapshot inspect 0s", 0, "inc/1/snap/").await?;
     test.check_command(1, "snapshot inspect 2h", 10, "is at least 2h00m old").await?;
     let missing =
-        format!("snapshot adopt {}/missing.db --because test", test.cluster.stores.place().1);
+        format!("snapshot adopt {}/missing.db --because test", test.cluster.stores.url().path);
     test.check_command(1, &missing, 10, "missing.db").await?;
     let (bucket, key) = (
-        test.cluster.stores.bucket().await?,
-        format!("{}/old.db.gz", test.cluster.stores.place().1),
+        test.cluster.stores.store().await?,
+        format!("{}/old.db.gz", test.cluster.stores.url().path),
     );
     let packed = bucket.put_if_absent(&key, b"\x1f\x8b\x08 and so on".to_vec());
     packed.await.map_err(|error| Trouble::of(&key, error))?;

@@ -6,7 +6,6 @@ use crate::{
     stores::Stores,
     trouble::Trouble,
 };
-use agent_ports::object_store::ObjectStore as _;
 use protocol::{
     divergence::DIVERGED,
     manifest::{Manifest, SnapshotTrigger},

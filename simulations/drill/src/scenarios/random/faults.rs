@@ -55,12 +55,10 @@ impl Round {
             Injection::CutTable if stores.lock() == LockKind::DynamoDb => stores.tables.cut(true),
             Injection::CutTable | Injection::CutBucket => stores.cut_bucket(true),
             Injection::LoseAnswers(count) => self.lose_answers(*count),
-            Injection::SlowDown(calls) => {
-                stores.objects.fail_calls(one_in(*calls, S3ErrorCode::SlowDown))
-            }
+            Injection::SlowDown(calls) => stores.fail_calls(one_in(*calls, S3ErrorCode::SlowDown)),
             Injection::Deny(calls) => {
                 self.is_denied = true;
-                stores.objects.fail_calls(one_in(*calls, S3ErrorCode::AccessDenied));
+                stores.fail_calls(one_in(*calls, S3ErrorCode::AccessDenied));
             }
         }
         self.outages.insert(Outage::Stores, end);
@@ -93,7 +91,7 @@ impl Round {
                 Outage::Stores => {
                     self.cluster.stores.cut_bucket(false);
                     self.cluster.stores.tables.cut(false);
-                    self.cluster.stores.objects.fail_calls(Vec::new());
+                    self.cluster.stores.fail_calls(Vec::new());
                     self.lose_answers(0);
                     self.is_denied = false;
                 }
@@ -108,7 +106,7 @@ impl Round {
     }
 
     fn lose_answers(&self, count: u32) {
-        self.cluster.stores.objects.relay().lose_answers(count);
+        self.cluster.stores.bucket_relay().lose_answers(count);
         self.cluster.stores.tables.relay().lose_answers(count);
     }
 

@@ -6,7 +6,6 @@ use crate::{
     trouble::Trouble,
 };
 use age::{secrecy::ExposeSecret as _, x25519::Identity};
-use agent_ports::object_store::ObjectStore as _;
 use sim_stores::front::{Front, Message};
 use std::{
     fs, io,
@@ -32,14 +31,13 @@ impl Exposed {
         let etcd_dir = fs::canonicalize(etcd_dir).map_err(|e| Trouble::of(etcd_dir, e))?;
         let mut exposed = Self { fronts: Vec::new(), etcd_dir };
         for at in round.machines() {
-            let (front, tools) =
-                (Front::start(round.cluster.stores.objects.direct_url()).await, tools(round, at));
+            let ((front, env), tools) = (round.cluster.stores.front().await, tools(round, at));
             exposed.link_tools(&tools).map_err(|e| Trouble::of(tools.display(), e))?;
             let host = &mut round.cluster.hosts[at];
             host.kill_agent();
             settings.iter().for_each(|(name, value)| host.set(name, value));
             host.set("REQUORUM_ETCD_DIR", &tools.display().to_string());
-            host.set("AWS_ENDPOINT_URL_S3", &front.url);
+            env.iter().for_each(|(name, value)| host.set(name, value));
             host.start_agent()?;
             exposed.fronts.push(front);
         }

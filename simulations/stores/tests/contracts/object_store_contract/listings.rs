@@ -2,7 +2,6 @@
 
 use super::{BUCKET, Store, client, done};
 use agent_aws::s3::S3Store;
-use agent_ports::object_store::ObjectStore as _;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, Response, server::conn::http1, service::service_fn};

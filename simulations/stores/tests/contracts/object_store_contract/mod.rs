@@ -1,4 +1,4 @@
-//! What the port for object stores requires, tested with the S3 adapter.
+//! What the port for object stores requires, tested with the clients of S3 and of [Azure](azure).
 //!
 //! The same tests run against the drills' S3 server and against moto, an independent implementation. Tests
 //! that need lost answers or a check of signatures run only against the drills' server.
@@ -17,6 +17,7 @@ mod certificates;
 mod addresses;
 use sim_stores::front;
 mod differences;
+mod azure;
 
 use agent_aws::{
     aws::{AwsClients, AwsOverrides, clients},
@@ -50,6 +51,7 @@ use sha2::{Digest as _, Sha256};
 use sim_stores::{
     object_files::Files,
     object_server::{Credentials, ObjectServer},
+    relay::Relay,
 };
 use std::net::{Ipv4Addr, SocketAddr};
 use tempfile::TempDir;
@@ -279,8 +281,13 @@ async fn upload(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_many_large_uploads_is_completed() {
     let Embedded { server, store, scratch } = Embedded::start().await;
+    one_of_many_large_uploads_wins(&store, scratch.path()).await;
+    assert_eq!(server.uploads(BUCKET), Vec::<String>::new(), "parts of uploads are left");
+}
+
+async fn one_of_many_large_uploads_wins(store: &impl Store, scratch: &std::path::Path) {
     let file = |racer: u64| {
-        let file = scratch.path().join(racer.to_string());
+        let file = scratch.join(racer.to_string());
         (write_noise(&file, 17 << 20, racer), file)
     };
     let files: Vec<_> = (0..8).map(file).collect(); // all files exist before the first upload begins
@@ -295,59 +302,71 @@ async fn one_of_many_large_uploads_is_completed() {
     for (outcome, _) in lost {
         assert!(matches!(outcome, Err(StoreError::Bad(_))), "{outcome:?}");
     }
-    let down = store.download("raced", &scratch.path().join("down")).await;
+    let down = store.download("raced", &scratch.join("down")).await;
     assert_eq!(down, Ok(Some(won[0].1)));
-    assert_eq!(server.uploads(BUCKET), Vec::<String>::new(), "parts of uploads are left");
 }
 
 #[tokio::test]
 async fn write_is_applied_once_although_answers_are_lost() {
     let Embedded { server, store, scratch } = Embedded::start().await;
-    server.relay().lose_answers(1);
+    lost_answers_apply_once(&store, server.relay(), scratch.path()).await;
+}
+
+async fn lost_answers_apply_once(store: &impl Store, relay: &Relay, scratch: &std::path::Path) {
+    relay.lose_answers(1);
     let first = done(store.put_if_absent("key", b"one".to_vec()).await);
-    assert_eq!(server.relay().answers_to_lose(), 0);
-    server.relay().lose_answers(1);
+    assert_eq!(relay.answers_to_lose(), 0);
+    relay.lose_answers(1);
     let second = done(store.put_if_match("key", b"two".to_vec(), &first).await);
-    assert_eq!(server.relay().answers_to_lose(), 0);
+    assert_eq!(relay.answers_to_lose(), 0);
     let object = store.get("key", usize::MAX).await.expect("reachable").expect("there");
     assert_eq!((object.bytes.as_slice(), object.etag), (b"two".as_slice(), second.clone()));
 
-    let file = scratch.path().join("file");
+    let file = scratch.join("file");
     let moved = write_noise(&file, 1_000, 3);
-    server.relay().lose_answers(1);
-    assert_eq!(upload(&store, "file", &file).await, Ok(moved));
+    relay.lose_answers(1);
+    assert_eq!(upload(store, "file", &file).await, Ok(moved));
 
     // If all answers are lost, the outcome is unknown. A repetition finds that the write was applied.
-    server.relay().lose_answers(u32::MAX);
+    relay.lose_answers(u32::MAX);
     let unknown = store.put_if_match("key", b"three".to_vec(), &second).await;
     assert!(matches!(unknown, Err(StoreError::Unavailable(_))), "{unknown:?}");
-    server.relay().lose_answers(0);
+    relay.lose_answers(0);
     done(store.put_if_match("key", b"three".to_vec(), &second).await);
 }
 
 #[tokio::test]
 async fn failures_have_the_right_kind() {
     let Embedded { server, store, scratch } = Embedded::start().await;
-    let file = scratch.path().join("file");
-    done(store.put_if_absent("key", b"one".to_vec()).await);
-
     let stranger = S3Store::new(client(&server.url(), "wrong").await.s3, BUCKET);
-    for error in errors_of(&stranger, &file).await {
+    let elsewhere = S3Store::new(client(&server.url(), "secret").await.s3, "elsewhere");
+    failures_are_told_apart([&stranger, &elsewhere, &store], server.relay(), scratch.path()).await;
+}
+
+/// The clients have a wrong key, a bucket that does not exist, and the right settings.
+async fn failures_are_told_apart(
+    [stranger, elsewhere, store]: [&impl Store; 3],
+    relay: &Relay,
+    scratch: &std::path::Path,
+) {
+    let file = scratch.join("absent");
+    done(store.put_if_absent("kept", b"one".to_vec()).await);
+    for error in errors_of(stranger, &file).await {
         assert!(matches!(error, StoreError::Forbidden(_)), "{error:?}");
     }
-    let elsewhere = S3Store::new(client(&server.url(), "secret").await.s3, "elsewhere");
-    for error in errors_of(&elsewhere, &file).await {
+    for error in errors_of(elsewhere, &file).await {
         assert!(
             matches!(&error, StoreError::Missing(why) if why.contains("elsewhere")),
             "{error:?}"
         );
     }
-    server.cut(true);
-    for error in errors_of(&store, &file).await {
+    relay.cut(true);
+    for error in errors_of(store, &file).await {
         assert!(matches!(error, StoreError::Unavailable(_)), "{error:?}");
     }
-    server.cut(false);
-    let object = store.get("key", usize::MAX).await.expect("reachable again").expect("still there");
+    relay.cut(false);
+    let object =
+        store.get("kept", usize::MAX).await.expect("reachable again").expect("still there");
     assert_eq!(object.bytes, b"one");
 }
 

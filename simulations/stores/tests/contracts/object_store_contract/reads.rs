@@ -31,6 +31,9 @@ pub(crate) async fn last_bytes_are_read(store: &impl Store, _: &Path) {
     assert_eq!((empty.size, empty.bytes.len()), (0, 0));
     assert_eq!(store.tail("ends/none", 56).await, Ok(None));
     assert_eq!(store.head("ends/empty", 56).await, Ok(Some(Vec::new())));
+    let etag = store.tail("ends/some", 1).await.expect("it is read").expect("it is there").etag;
+    done(store.put_if_match("ends/some", Vec::new(), &etag).await);
+    assert_eq!(store.head("ends/some", 8 << 20).await, Ok(Some(Vec::new())), "it was emptied");
     assert_eq!(store.head("ends/none", 56).await, Ok(None));
 }
 
