@@ -9,7 +9,7 @@ use crate::{
     coordinator::{cluster_view::ClusterView, state::Coordinator},
     reason::ReasonCode,
 };
-use alloc::format;
+use alloc::{format, vec, vec::Vec};
 
 const START: &[&str] = &["requorum", "pod", "start-without-stores", "--no-other-volume"];
 
@@ -28,17 +28,32 @@ impl Coordinator {
 }
 
 impl ClusterView<'_> {
-    pub(super) fn for_doubtful_sign_off(&self) -> Option<OperatorAction> {
-        self.is_sign_off_in_doubt().then_some(())?;
-        let text = "another volume may have gone on with this one's member: bring that one back. If there is none, run this, \
-                    and then delete this pod";
-        let action = OperatorAction::new(ReasonCode::Foreign, text, START).on(&self.core.me.name);
-        Some(
-            action.losing(
-                "writes in case another volume has run this member since its sign-off",
-                None,
-            ),
-        )
+    /// Only an operator knows whether another volume has been used. Beside a quorum, a new volume is safe in both cases.
+    pub(super) fn for_doubtful_sign_off(&self) -> Option<Vec<OperatorAction>> {
+        let volume = self.core.volume.as_ref().filter(|_| self.is_sign_off_in_doubt())?;
+        let (name, code) = (&self.core.me.name, ReasonCode::Foreign);
+        let text = format!(
+            "if {name} has had no other volume since this one was last used, let its etcd start, and then delete the pod"
+        );
+        let start = OperatorAction::new(code, text, START).on(name);
+        let start = start.losing("writes in case another volume has been used", None);
+        let replace = |text: &str| {
+            get_new_volume(code, text, &volume.settings.namespace, name)
+                .losing("the data on this volume", None)
+        };
+        Some(if self.quorum_is_proven() {
+            let text = format!(
+                "the volume of {name} may be outdated, and the other members serve: give it a new one"
+            );
+            vec![replace(&text), start]
+        } else if self.owes_salvage() {
+            vec![start]
+        } else {
+            let text = format!(
+                "if {name} has had another volume since, bring that one back, or give it a new one"
+            );
+            vec![start, replace(&text)]
+        })
     }
 
     /// For this pod's volume, while it fails to save what may be the last writes. Any other action could give them up.

@@ -72,9 +72,9 @@ impl Coordinator {
         let (blocking, others): (Vec<_>, Vec<_>) =
             seats.partition(|seat| is_choosing && view.withholds_diverged_data(seat.id));
         let for_member = |seat| view.member_actions(seat, reports);
-        let mut actions = Vec::from_iter(
-            view.for_doubtful_sign_off().or_else(|| view.for_rebound_volume(reports)),
-        );
+        let mut actions = view
+            .for_doubtful_sign_off()
+            .unwrap_or_else(|| Vec::from_iter(view.for_rebound_volume(reports)));
         actions.extend(blocking.into_iter().flat_map(for_member));
         actions.extend(view.cluster_actions(reports));
         actions.extend(others.into_iter().flat_map(for_member));

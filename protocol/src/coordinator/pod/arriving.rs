@@ -23,8 +23,8 @@ use crate::{
 };
 use alloc::{format, string::String};
 
-const IN_DOUBT: &str = "this volume has signed off, and the lock table does not show whether another one has gone on with its \
-                        member, so it starts no etcd and takes no seat; `requorum status` in this pod shows how to go on";
+const IN_DOUBT: &str = "the lock table may be outdated, and another volume may have replaced this one, so it \
+                        starts no etcd and takes no seat; `requorum status` in this pod shows the choices";
 
 impl Coordinator {
     /// Whether this agent has claimed its seat in a pod and not voted yet. Its etcd may be waiting for that.

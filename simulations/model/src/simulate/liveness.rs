@@ -252,7 +252,7 @@ impl Sim {
         let waited =
             self.now >= self.operator_acted_at + MANUAL_AFTER * self.options.pace.stretch();
         self.seat_all_machines(lost, waited);
-        self.delete_refused_claims();
+        self.help_refused_volumes();
         let unhealthy = self.unhealthy_seats();
         // a lost machine is attested only if no quorum lives, or if its member is being replaced or should be
         let replaced = |seat_id: &SeatId| ctrl.op.as_ref().is_some_and(|op| op.seat_id == *seat_id);

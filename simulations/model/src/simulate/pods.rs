@@ -185,21 +185,38 @@ impl Sim {
     }
 
     /// Follows the advice for a volume that takes no seat.
-    pub(super) fn delete_refused_claims(&mut self) {
+    pub(super) fn help_refused_volumes(&mut self) {
         let refused = self.agents.iter().filter(|agent| {
-            let records = self.records();
-            let owner = records.seat(self.seat_of(agent.machine)).owner.as_ref();
-            let volume = &self.machines[agent.machine].instance;
-            // A restored lock table may name a volume as the owner that was succeeded.
-            self.seed.has_pods()
-                && agent.reasons.iter().any(|it| it.code == ReasonCode::Foreign)
-                && (owner.is_some_and(|it| it.instance != *volume)
-                    || self.pods.was_succeeded(volume))
+            self.seed.has_pods() && agent.reasons.iter().any(|it| it.code == ReasonCode::Foreign)
         });
-        for machine in Vec::from_iter(refused.map(|it| it.machine)) {
-            self.destroy(machine);
-            self.refill(machine);
+        for process in Vec::from_iter(refused.map(|it| it.process)) {
+            let (machine, actions) = self.actions_of(process);
+            let offers = |word: &str| {
+                let mut own = actions.iter().filter(|it| it.code == ReasonCode::Foreign);
+                own.any(|it| it.argv.iter().any(|it| it == word))
+            };
+            let owner = self.records().seat(self.seat_of(machine)).owner.clone();
+            let is_doubtful = offers("start-without-stores");
+            if is_doubtful && !self.has_had_other_volume(machine) {
+                self.history.count("started in doubt");
+                self.kill_agent(machine);
+                self.machines[machine].signed_off = None;
+                self.start_agent(machine);
+            } else if (is_doubtful && offers("delete"))
+                || (!is_doubtful
+                    && owner.is_some_and(|it| it.instance != self.machines[machine].instance))
+            {
+                self.destroy(machine);
+                self.refill(machine);
+            }
         }
+    }
+
+    /// The opposite of what an operator confirms with `--no-other-volume`.
+    fn has_had_other_volume(&self, machine: usize) -> bool {
+        let here = &self.machines[machine];
+        let mut others = self.machines.iter().enumerate().filter(|(at, _)| *at != machine);
+        others.any(|(at, it)| it.place == here.place && (at > machine || !it.terminated))
     }
 
     /// Takes note of a write that was applied, and checks S36 at a commit.

@@ -112,7 +112,7 @@ impl Sim {
     }
 
     /// The machine of this agent, and the commands that it offers.
-    fn actions_of(&self, reader: u64) -> (usize, Vec<OperatorAction>) {
+    pub(super) fn actions_of(&self, reader: u64) -> (usize, Vec<OperatorAction>) {
         let agent = &self.agents[self.agent(reader).expect("it runs")];
         let now = self.machines[agent.machine].moment(self.now);
         (agent.machine, agent.coordinator.advice(now, &self.reports_at(reader)).actions)
