@@ -160,6 +160,30 @@ fn unused_data(members: &[MemberStatus], states: &[MemberState]) -> String {
     )
 }
 
+/// An attempt also begins if too few agents report to finish it.
+fn silent_members(members: &[MemberStatus], states: &[MemberState], quorum: usize) -> String {
+    let silent =
+        members.iter().zip(states).filter(|(_, state)| **state == MemberState::Unreachable);
+    let silent = Vec::from_iter(silent.map(|(it, _)| it.name.clone()));
+    match !silent.is_empty() && members.len() - silent.len() < quorum {
+        true => format!("; they stop etcd, and may then have to wait for {}", listed(&silent)),
+        false => String::new(),
+    }
+}
+
+fn restore_condition(
+    status: &ClusterStatus,
+    outlook: &Outlook,
+    quorum: usize,
+    asks: bool,
+) -> String {
+    let asks = if asks { "; they stop etcd, then ask for your approval" } else { "" };
+    let answer = if quorum == 1 { "member answers" } else { "members answer" };
+    let unused = unused_data(&status.members, &outlook.members);
+    let silent = silent_members(&status.members, &outlook.members, quorum);
+    format!("unless {quorum} {answer}{asks}{unused}{silent}")
+}
+
 /// The name of the next step, its sentence before the time, and after it.
 fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, String) {
     let plain = |step, action: &str| (step, format!("the agents {action}"), String::new());
@@ -193,10 +217,7 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
             plain("continue-replacement", &format!("finish the membership change of {name}"))
         }
         NextStep::BeginRestore { quorum, asks } => {
-            let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };
-            let answer = if *quorum == 1 { "member answers" } else { "members answer" };
-            let unused = unused_data(&status.members, &outlook.members);
-            let condition = format!("unless {quorum} {answer}{asks}{unused}");
+            let condition = restore_condition(status, outlook, *quorum, *asks);
             timed("begin-restore", "start restoring the cluster from its newest data", &condition)
         }
         NextStep::BeginRequested => {
@@ -276,7 +297,7 @@ mod tests {
     use protocol::{cluster::SeatId, version::InstalledVersions};
 
     #[test]
-    fn a_restore_names_the_members_that_were_taken_out() {
+    fn a_restore_names_the_members_that_were_taken_out_or_are_awaited() {
         let seat = |(name, member): (&str, bool)| MemberStatus {
             name: name.into(),
             seat_id: SeatId(0),
@@ -293,5 +314,8 @@ mod tests {
         let members = [("a", true), ("b", false), ("c", false)].map(seat);
         let states = [MemberState::Stopped, MemberState::Stopped, MemberState::Learning];
         assert_eq!(unused_data(&members, &states), "; b was taken out, so its data is not used");
+        let states = [MemberState::NoQuorum, MemberState::Unreachable, MemberState::Dead];
+        assert!(silent_members(&members[..2], &states, 2).ends_with("have to wait for b"));
+        assert_eq!(silent_members(&members, &states, 2), "");
     }
 }
