@@ -16,7 +16,7 @@ use alloc::{boxed::Box, collections::BTreeMap, format, string::String, vec::Vec}
 /// Bytes of memory that a temporary etcd needs besides its database, which it reads completely at its start.
 const ETCD_MEMORY: u64 = 256 << 20;
 
-/// How long a check of the kind [`CheckKind::Node`] or [`CheckKind::Upload`] may take.
+/// How long a check of a node's readiness may take.
 pub const READY_TIMEOUT: Span = Span::seconds(20);
 /// The same for [`CheckKind::Transfer`], which may share a slow link with a snapshot.
 const TRANSFER_TIMEOUT: Span = Span::seconds(120);
@@ -52,6 +52,8 @@ pub enum CheckKind {
     Upload,
     /// Write a large object to the bucket, and read all of it.
     Transfer,
+    /// List a folder of the bucket, with a name like that of the snapshots' folder.
+    Listing,
     /// Connect to the peer URLs of the other nodes. A host that refuses the connection counts as reached.
     Links,
 }
@@ -85,7 +87,11 @@ impl Check {
     pub const fn is_of_readiness(&self) -> bool {
         matches!(
             self.kind,
-            CheckKind::Node | CheckKind::Upload | CheckKind::Transfer | CheckKind::Links
+            CheckKind::Node
+                | CheckKind::Upload
+                | CheckKind::Transfer
+                | CheckKind::Listing
+                | CheckKind::Links
         )
     }
 

@@ -2,7 +2,7 @@
 
 use super::{
     executor::Executor,
-    transfer_probe::{probe_transfer, probe_upload},
+    transfer_probe::{probe_listing, probe_transfer, probe_upload},
 };
 use crate::report::rehearsed::TestAnswer;
 use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser};
@@ -102,6 +102,8 @@ async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>
     let passed = |tried: Result<(), _>| tried.map(|()| CheckResult::Passed).map_err(unable);
     let (what, tried) = if kind == CheckKind::Upload {
         ("a write to the bucket", probe_upload(store, prefix).map(passed).boxed())
+    } else if kind == CheckKind::Listing {
+        ("a listing of the bucket", probe_listing(store, prefix).map(passed).boxed())
     } else if kind == CheckKind::Transfer {
         let tried = probe_transfer(store, prefix, &executor.config.instance.0);
         ("the transfer of a large object to the bucket and back", tried.map(passed).boxed())
@@ -133,11 +135,6 @@ async fn look(executor: &Executor, uid: &str, check: &Check) -> CheckResult {
         if let Err((fault, why)) = executor.snapshots.look_at(uid, key).await {
             return CheckResult::Failed(fault, Some(key.into()), why);
         }
-    }
-    if let Some(key) = check.snapshots().last()
-        && let Err(why) = executor.snapshots.look_at_folder(uid, key).await
-    {
-        return unable(why);
     }
     if check.kind() == CheckKind::LookWithNode
         && let Err(why) = executor.snapshots.look_at_node().await

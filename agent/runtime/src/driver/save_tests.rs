@@ -220,23 +220,6 @@ async fn a_save_by_hand_succeeds_beside_another_agents_export() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_look_lists_hourly_while_there_are_new_snapshots_and_until_a_listing_works() {
-    let fakes = FakePorts::new(1);
-    let snapshots = fakes.snapshots();
-    for (key, minutes, lists) in
-        [("a", 0, true), ("b", 59, false), ("b", 2, true), ("b", 99, false)]
-    {
-        tokio::time::advance(std::time::Duration::from_secs(60 * minutes)).await;
-        let key = format!("inc/1/snap/{key}.json");
-        for _ in 0..2 {
-            fakes.fail_next(Fault::List);
-            assert_eq!(snapshots.look_at_folder(UID, &key).await.is_err(), lists, "{key}");
-        }
-        assert_eq!(snapshots.look_at_folder(UID, &key).await, Ok(()));
-    }
-}
-
 #[tokio::test]
 async fn the_longest_chain_is_checked_with_few_requests_and_can_be_restored() {
     let fakes = FakePorts::new(200);

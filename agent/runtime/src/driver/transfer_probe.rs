@@ -1,4 +1,4 @@
-//! Tries whether this node could save and fetch a snapshot (docs/protocol/checks.md#ready), for agents and for `doctor`.
+//! Tries whether this node could save, find and fetch a snapshot (docs/protocol/checks.md#ready), for agents and for `doctor`.
 //!
 //! The keys end like those of snapshots, because policies tell snapshots from votes by their keys.
 
@@ -16,6 +16,15 @@ const LARGE: usize = 2 << 20;
 /// The bucket refuses it, or does not answer.
 pub async fn probe_upload(store: &dyn ObjectStore, prefix: &str) -> Result<(), StoreError> {
     overwrite(store, &Keys::probe(prefix, "inc/0/data/check.pack"), fresh(SMALL)).await.map(drop)
+}
+
+/// Lists the end of a folder, as a restore does to find the newest snapshots.
+///
+/// # Errors
+/// The bucket refuses that, or does not answer.
+pub async fn probe_listing(store: &dyn ObjectStore, prefix: &str) -> Result<(), StoreError> {
+    let folder = Keys::probe(prefix, "inc/0/snap/");
+    store.list_after(&folder, &format!("{folder}0"), 1).await.map(drop)
 }
 
 /// Writes a large object, and reads all of it. No other process may use `name` at the same time.

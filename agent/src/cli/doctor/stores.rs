@@ -15,7 +15,7 @@ use crate::{
     driver::{
         Ports,
         store_probe::{ProbeError, probe_lock, probe_store},
-        transfer_probe::probe_transfer,
+        transfer_probe::{probe_listing, probe_transfer},
     },
     exit::Problem,
     local::doctor::{CheckOutcome, Finding},
@@ -184,9 +184,8 @@ async fn check_lifecycle(bucket: &dyn BucketChecks, settings: &Settings) -> Find
 /// Checks that a missing object is reported as missing. Without the permission to list, S3 answers 403
 /// instead of 404, and an agent could not find out that the cluster's objects are gone.
 async fn check_listing(store: &dyn ObjectStore, prefix: &str) -> Result<(), StoreError> {
-    let (folder, key) = (Keys::probe(prefix, ""), Keys::probe(prefix, TEST_OBJECT));
-    store.list(&key).await?;
-    store.list_after(&folder, &key, 1).await?;
+    store.list(&Keys::probe(prefix, TEST_OBJECT)).await?;
+    probe_listing(store, prefix).await?;
     let absent = Keys::probe(prefix, &uuid::Uuid::new_v4().to_string());
     match store.get(&absent, 0).await? {
         None => Ok(()),

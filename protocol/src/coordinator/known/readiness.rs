@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Readiness {
     /// These must all have passed recently.
-    pub(crate) checks: [RepeatedCheck; 3],
+    pub(crate) checks: [RepeatedCheck; 4],
     /// From the last check of the node that passed.
     pub(crate) trust: PeerTrust,
     pub(crate) links: Links,
@@ -44,7 +44,8 @@ impl Readiness {
     pub(crate) fn new() -> Self {
         let check =
             |kind| RepeatedCheck { kind, running: None, ended: None, passed: None, failed: None };
-        let checks = [CheckKind::Node, CheckKind::Upload, CheckKind::Transfer].map(check);
+        let checks = [CheckKind::Node, CheckKind::Upload, CheckKind::Transfer, CheckKind::Listing]
+            .map(check);
         let (trust, links, promised) = Default::default();
         Self { checks, trust, links, promised }
     }
@@ -98,10 +99,12 @@ impl Readiness {
 }
 
 impl RepeatedCheck {
-    /// Uploads cost money. A check of the node starts processes, which short timers must not make its main work.
+    /// Uploads and listings cost money. A check of the node starts processes, which short timers must not make its main work.
     fn period(&self, timers: &Timers) -> Span {
         if self.kind == CheckKind::Transfer {
             timers.slow_vote.times(60)
+        } else if self.kind == CheckKind::Listing {
+            timers.slow_vote.times(6)
         } else if self.kind == CheckKind::Upload {
             timers.slow_vote.times(2)
         } else {

@@ -25,12 +25,14 @@ pub(super) enum LastingFault {
     NoStores,
     /// The bucket takes votes, and no snapshots.
     RefusedSnapshots,
+    /// The bucket lists nothing.
+    RefusedListings,
     /// A proxy passes only small objects.
     SmallObjects,
     CutLinks,
 }
 
-const ALL: [LastingFault; 12] = [
+const ALL: [LastingFault; 13] = [
     LastingFault::FullDisk,
     LastingFault::ReadOnlyDisk,
     LastingFault::FrozenDisk,
@@ -41,6 +43,7 @@ const ALL: [LastingFault; 12] = [
     LastingFault::HangingReads,
     LastingFault::NoStores,
     LastingFault::RefusedSnapshots,
+    LastingFault::RefusedListings,
     LastingFault::SmallObjects,
     LastingFault::CutLinks,
 ];
@@ -65,7 +68,7 @@ impl Sim {
                 }
                 LastingFault::CutLinks => here.cut_from_peers = true,
                 // A new agent checks at once, so the run need not last as long as that evidence does.
-                LastingFault::SmallObjects
+                LastingFault::SmallObjects | LastingFault::RefusedListings
                     if !here.frozen && self.agents.iter().any(|it| it.machine == machine) =>
                 {
                     self.kill_agent(machine);
@@ -104,6 +107,9 @@ impl Sim {
             LastingFault::KilledPrograms if starts => return Some(Outcome::Ok),
             LastingFault::MissingPrograms | LastingFault::KilledPrograms => starts || restores,
             LastingFault::RefusedSnapshots => saves,
+            LastingFault::RefusedListings => {
+                matches!(effect, Effect::Data(DataEffect::ReadCatalogue { .. }))
+            }
             LastingFault::SmallObjects if saves => true,
             LastingFault::HangingReads | LastingFault::SmallObjects => {
                 restores && !matches!(effect, Effect::Data(DataEffect::OpenCopy))
@@ -140,6 +146,9 @@ impl Sim {
             ),
             Some(LastingFault::RefusedSnapshots) => {
                 matches!(kind, CheckKind::Upload | CheckKind::Transfer)
+            }
+            Some(LastingFault::RefusedListings) => {
+                matches!(kind, CheckKind::Listing | CheckKind::List(_))
             }
             Some(LastingFault::SmallObjects) => {
                 matches!(kind, CheckKind::Transfer | CheckKind::Verify | CheckKind::Rehearse)

@@ -126,17 +126,19 @@ async fn an_idle_cluster_is_protected_only_while_its_nodes_are_ready() {
     fs::write(&authorities, &pem).expect("written");
     all_report(&cluster, None).await;
 
-    let refusals: [fn(&Message, &Message) -> bool; 3] = [
+    let refusals: [fn(&Message, &Message) -> bool; 4] = [
         |request, _| request.is("PUT", "/data/"),
         |request, _| request.body.len() > 1 << 20,
         |_, answer| answer.body.len() > 1 << 20,
+        |request, _| request.is("GET", "%2Fsnap%2F"),
     ];
-    for is_refused in refusals {
+    let findings = ["snapshots", "snapshots", "snapshots", "listing"];
+    for (is_refused, finding) in refusals.into_iter().zip(findings) {
         bucket.answer(move |request, pass| match pass() {
             answer if is_refused(request, &answer) => Message::error(403, "AccessDenied"),
             answer => answer,
         });
-        assert_eq!(run_doctor(&cluster.hosts[1]).await.1["snapshots"].0, "failure");
+        assert_eq!(run_doctor(&cluster.hosts[1]).await.1[finding].0, "failure");
         cluster.hosts[1].kill_agent(); // the next regular check may be far off
         cluster.hosts[1].start_agent().expect("started");
         shows(&cluster, &["status"], &["NOT PROTECTED", "etcd2 is not ready", "AccessDenied"])

@@ -4,13 +4,9 @@
 use super::{SnapshotStore, format::keys::SnapshotKeys};
 use agent_ports::object_store::StoreError;
 use protocol::{checks::Fault, limits::MANIFEST_BYTES, wire::parse_manifest};
-use std::time::Duration;
-use tokio::time::Instant;
 
 /// Bytes that are read first of an object. They hold the encryption header for up to eight recipients.
 const HEAD: usize = 1024;
-/// A listing costs as much as a whole look.
-const LISTING_PERIOD: Duration = Duration::from_secs(3600);
 
 impl SnapshotStore {
     /// Checks what a restore needs on this node. The error says what is wrong.
@@ -22,19 +18,6 @@ impl SnapshotStore {
         written.map_err(|why| {
             format!("{} can't be written: {why}", file.0.with_file_name("").display())
         })
-    }
-
-    /// Lists the folder of this manifest, as a restore must. An idle cluster leaves that to its tests.
-    pub(crate) async fn look_at_folder(&self, uid: &str, key: &str) -> Result<(), String> {
-        let mut last = self.state.folder_listed.lock().await;
-        if last.as_ref().is_some_and(|(of, at)| of == key || at.elapsed() < LISTING_PERIOD) {
-            return Ok(());
-        }
-        let after = self.keys(uid).under(key);
-        let folder = after.trim_end_matches(|it| it != '/');
-        self.ports.store.list_after(folder, &after, 1).await.map_err(|why| why.to_string())?;
-        *last = Some((key.to_owned(), Instant::now()));
-        Ok(())
     }
 
     /// Checks the manifest with this key, and the objects that it names.

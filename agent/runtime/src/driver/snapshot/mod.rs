@@ -81,8 +81,6 @@ struct State {
     exports: Mutex<JoinSet<()>>,
     /// Held during an export from a stream.
     exporting: Mutex<()>,
-    /// The manifest whose folder a look listed last, and when.
-    folder_listed: Mutex<Option<(String, tokio::time::Instant)>>,
     /// Whether the bucket was tested for `If-Match` on completed uploads.
     copy_condition_tested: Mutex<bool>,
 }
