@@ -22,7 +22,7 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Finding
     {
         let says = "REQUORUM_PRUNE is automatic, but this node may not delete snapshots";
         let next = "allow s3:DeleteObject: docs/guides/set-up-aws.md#let-the-agents-prune";
-        let next = if azure::is_used(settings) { azure::ALLOW_DELETING } else { next };
+        let next = azure::or(settings, azure::ALLOW_DELETING, next);
         return Finding { because: Some(why), ..finding(CheckOutcome::Failure, says.into()) }
             .next(next);
     }

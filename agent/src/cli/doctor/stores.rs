@@ -66,18 +66,8 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
     findings.extend(of_cloud);
     if is_azure {
         findings.retain(|it| it.what != "uploads"); // it has none that could be aborted
-        findings.iter_mut().filter(|it| it.next.is_some()).for_each(for_azure);
     }
     findings
-}
-
-/// The usual hints name variables and permissions of AWS.
-fn for_azure(finding: &mut Finding) {
-    finding.next = Some(match (finding.what, finding.outcome) {
-        ("versions", CheckOutcome::Warning) => azure::KEEP_VERSIONS.into(),
-        (_, CheckOutcome::Failure | CheckOutcome::Unknown) => azure::CHECK.into(),
-        (_, CheckOutcome::Ok | CheckOutcome::Warning) => return,
-    });
 }
 
 /// Checks that EC2 answers and lists this machine. Otherwise agents don't rely on it for other machines.
@@ -122,7 +112,9 @@ async fn check_bucket(
     );
     let finding = |what, done: Result<(), StoreError>, says: &str, cure: &str| match done {
         Ok(()) => Finding::new(what, CheckOutcome::Ok, says),
-        Err(error @ StoreError::Forbidden(_)) => store_finding(what, &error).next(cure),
+        Err(error @ StoreError::Forbidden(_)) => {
+            store_finding(what, &error).next(azure::or(settings, azure::ALLOW, cure))
+        }
         Err(error) => store_finding(what, &error),
     };
     vec![
@@ -223,7 +215,11 @@ async fn check_versions(
                  the lifecycle rules from docs/reference/aws.md",
                 settings.bucket
             );
-            Finding::new("versions", CheckOutcome::Warning, says).next(cure)
+            Finding::new("versions", CheckOutcome::Warning, says).next(azure::or(
+                settings,
+                azure::KEEP_VERSIONS,
+                &cure,
+            ))
         }
         Err(error) => store_finding("versions", &error),
     }

@@ -204,7 +204,7 @@ async fn prune(context: &Context<'_>, what: &PruneOptions) -> Result<(), Problem
     let text = format!("{} of the obsolete objects could not be deleted", document.refused.len());
     let next = "allow this role s3:DeleteObject below the prefix, or remove the policy that denies it; \
                 then run requorum snapshot prune again";
-    let next = if azure::is_used(context.settings()?) { azure::ALLOW_DELETING } else { next };
+    let next = azure::or(context.settings()?, azure::ALLOW_DELETING, next);
     Err(Problem::new(Code::Undeleted, text).because(&first.because).next(next))
 }
 
