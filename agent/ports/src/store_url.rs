@@ -46,6 +46,12 @@ impl StoreUrl {
         Some(Self { scheme, bucket: bucket.into(), path: path.trim_matches('/').into() })
     }
 
+    /// Whether the text is a URL with a query, which may be a SAS token and must then be neither stored nor printed.
+    pub fn has_token(text: &str) -> bool {
+        let scheme = text.split_once("://").filter(|(_, rest)| rest.contains('?'));
+        scheme.is_some_and(|(scheme, _)| scheme != "s3" && !scheme.contains('/'))
+    }
+
     /// The bucket with its scheme in one word, for released types and stored keys that have no place for a scheme.
     pub fn qualified_bucket(&self) -> String {
         match self.scheme {
@@ -61,10 +67,10 @@ impl StoreUrl {
         Self { scheme, bucket: container.unwrap_or(qualified_bucket).into(), path: path.into() }
     }
 
-    /// The same, from `QUALIFIED_BUCKET/PATH`.
-    pub fn of_place(place: &str) -> Self {
+    /// The URL of a stored `QUALIFIED_BUCKET/PATH`, escaped for a message.
+    pub fn quote_place(place: &str) -> String {
         let (bucket, path) = place.split_once('/').unwrap_or((place, ""));
-        Self::new(bucket, path)
+        Self::new(bucket, path).to_string().escape_debug().to_string()
     }
 }
 
@@ -83,8 +89,14 @@ mod tests {
         for (text, place) in [("s3://b/p/q", "b/p/q"), ("az://b/p/q", "b@azure/p/q")] {
             let url = StoreUrl::parse(&format!("{text}/")).expect(text);
             assert_eq!(format!("{}/{}", url.qualified_bucket(), url.path), place);
-            assert_eq!(StoreUrl::of_place(place).to_string(), text);
+            assert_eq!(StoreUrl::quote_place(place), text);
         }
         assert_eq!(StoreUrl::parse("gs://b/p"), None);
+    }
+
+    #[test]
+    fn a_question_mark_in_a_key_or_a_file_name_is_no_token() {
+        let texts = ["az://c/p?sig=1", "https://a/c?sig=1", "s3://b/p?", "./az://c?", "why?"];
+        assert_eq!(texts.map(StoreUrl::has_token), [true, true, false, false, false]);
     }
 }

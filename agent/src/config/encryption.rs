@@ -11,11 +11,18 @@ use agent_aws::s3::encryption::Encryption;
 const METHOD: &str = "REQUORUM_S3_SSE";
 const KEY: &str = "REQUORUM_S3_SSE_KMS_KEY_ID";
 
-pub(super) fn encryption(env: &Environment) -> Result<Encryption, Problem> {
+pub(super) fn encryption(env: &Environment, is_azure: bool) -> Result<Encryption, Problem> {
     let key = env.get(KEY).filter(|key| !key.is_empty()).cloned();
     let method = env.get(METHOD).map_or("", String::as_str);
     let encryption = match method {
         "" => Encryption::OfBucket,
+        _ if is_azure => {
+            return Err(wrong(
+                METHOD,
+                method,
+                "unset, because Azure encrypts by the account's settings",
+            ));
+        }
         "AES256" => Encryption::S3,
         "aws:kms" => Encryption::Kms { key: key.clone(), twice: false },
         "aws:kms:dsse" => Encryption::Kms { key: key.clone(), twice: true },
@@ -39,7 +46,10 @@ mod tests {
     use super::*;
 
     fn of(pairs: &[(&str, &str)]) -> Result<Encryption, Problem> {
-        encryption(&pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect())
+        encryption(
+            &pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect(),
+            false,
+        )
     }
 
     #[test]
@@ -63,5 +73,6 @@ mod tests {
             let problem = of(pairs).expect_err(named);
             assert!(problem.sentence.starts_with(named), "{problem}");
         }
+        assert!(encryption(&[(METHOD.into(), "AES256".into())].into(), true).is_err());
     }
 }

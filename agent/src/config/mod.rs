@@ -192,7 +192,7 @@ fn read(env: &Environment, calls_etcd: bool) -> Result<Settings, Problem> {
         advertise_client_urls: seats::advertised(env, seat),
         bucket: store.qualified_bucket(),
         prefix: store.path.clone(),
-        encryption: encryption::encryption(env)?,
+        encryption: encryption::encryption(env, is_azure)?,
         // if the gate can't reach the bucket, it uses this machine's stored state
         s3: if calls_etcd { access::s3(env)? } else { access::s3(env).unwrap_or_default() },
         proxy: access::proxy(env),
@@ -320,14 +320,24 @@ fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
     Ok(parsed)
 }
 
+const MOVE_THE_TOKEN: &str =
+    "write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN";
+
+/// Refuses a `--from` with a SAS token, because plans and the history keep that value.
+pub(crate) fn refuse_token(from: &str) -> Result<(), Problem> {
+    let problem = || {
+        Problem::new(Code::Usage, "--from has a `?`, as before a SAS token").next(MOVE_THE_TOKEN)
+    };
+    if StoreUrl::has_token(from) { Err(problem()) } else { Ok(()) }
+}
+
 fn store_url(env: &Environment) -> Result<StoreUrl, Problem> {
     let (key, form) = ("ETCDADM_CLUSTER_SNAPSHOTS_S3_URI", "s3://bucket/prefix");
     let uri = required(env, key, form)?;
     // The value is not quoted, because that part is a secret.
-    if !uri.starts_with("s3://") && uri.contains('?') {
+    if StoreUrl::has_token(&uri) {
         let problem = variables::invalid(key, format!("{key} has a `?`, as before a SAS token"));
-        return Err(problem
-            .next("write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN"));
+        return Err(problem.next(MOVE_THE_TOKEN));
     }
     if uri.starts_with("gs://") {
         let wanted = "another store than Google Cloud Storage, whose S3 API ignores the conditions of writes";

@@ -49,6 +49,13 @@ pub(super) fn read(env: &Environment) -> Result<Option<Pod>, Problem> {
     let founding = match &*set(FOUNDING) {
         "" | "empty" => Founding::Empty,
         "never" => Founding::Never,
+        from if StoreUrl::has_token(from) => {
+            return Err(super::variables::invalid(
+                FOUNDING,
+                format!("{FOUNDING} has a `?`, as before a SAS token"),
+            )
+            .next(super::MOVE_THE_TOKEN));
+        }
         from if StoreUrl::parse(from).is_some() => Founding::From(from.into()),
         other => {
             return Err(wrong(

@@ -44,10 +44,7 @@ impl<'a> Successor<'a> {
         };
         Err(Problem::new(
             Code::Refused,
-            format!(
-                "a rebuild of this cluster was begun in {}",
-                StoreUrl::of_place(&other).to_string().escape_debug()
-            ),
+            format!("a rebuild of this cluster was begun in {}", StoreUrl::quote_place(&other)),
         )
         .because("that cluster may be running, or have later writes")
         .next("give --from that prefix; if that rebuild was abandoned, add --again"))

@@ -27,9 +27,7 @@ impl Executor {
     /// Reads the marks for this node's observation and status.
     pub(super) async fn look_for_rebuilds(&self, uid: &str) -> Result<(), StoreError> {
         let places = self.list_rebuilds(uid).await?;
-        let places = Vec::from_iter(
-            places.iter().map(|it| StoreUrl::of_place(&it.escape_debug().to_string()).to_string()),
-        );
+        let places = Vec::from_iter(places.iter().map(|it| StoreUrl::quote_place(it)));
         let known = std::mem::replace(&mut self.reports.lock().rebuilt_in, places.clone());
         for place in places.iter().filter(|it| !known.contains(it)) {
             tracing::warn!(place, "a rebuild of this cluster was begun elsewhere");

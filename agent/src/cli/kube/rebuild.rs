@@ -21,7 +21,7 @@ const TWO_CLUSTERS: &str = "silent agents do not prove that their machines are g
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct RebuildFlags {
-    /// The old cluster, as s3://BUCKET/PREFIX; --snapshots names the new one
+    /// The old cluster, as s3://BUCKET/PREFIX or az://CONTAINER/PREFIX; --snapshots names the new one
     #[arg(long, value_name = "URI", value_parser = place)]
     from: StoreUrl,
     #[command(flatten)]
@@ -157,6 +157,7 @@ async fn earlier_run(
 pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(), Problem> {
     let output = context.output;
     let credentials = flags.keys.read()?;
+    config::refuse_token(&flags.source())?;
     let earlier = earlier_run(context, flags).await?;
     let open = |known| old_cluster::open(context, &flags.from, known);
     let versions = Versions::read(&open(None).await?, &credentials).await?;

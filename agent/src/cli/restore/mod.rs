@@ -32,7 +32,8 @@ pub(super) use keep::KeepFlag;
 #[derive(Debug, Args)]
 pub struct RestoreFlags {
     /// Restore this snapshot instead of the newest: an id such as a1b2, an age such as 2h, latest, a key, ./FILE, or - for
-    /// standard input. With --new-cluster: another cluster's s3://BUCKET/PREFIX, or a snapshot file, local or in S3
+    /// standard input. With --new-cluster: another cluster's s3://BUCKET/PREFIX or az://CONTAINER/PREFIX, or a
+    /// snapshot file, local or in such a store
     #[arg(long, value_name = "SNAPSHOT")]
     pub from: Option<String>,
     /// Restore even if etcd has a quorum; writes since the snapshot are lost
@@ -77,6 +78,7 @@ pub(super) async fn run(
     flags: RestoreFlags,
     choice: KeepFlag,
 ) -> Result<Option<String>, Problem> {
+    flags.from.as_deref().map(crate::config::refuse_token).transpose()?;
     if choice.keep.is_some() || flags.goes_back() {
         render::warnings(&keep::displaced_members(context), context.output);
     }

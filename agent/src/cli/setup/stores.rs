@@ -92,9 +92,7 @@ pub(in crate::cli) async fn other_cluster(
         Err(problem) => return Some(undecided(problem)),
     };
     let is_wrong = has_wrong_prefix(&record, &settings.name, running, !rebuilt.is_empty());
-    let places = Vec::from_iter(
-        rebuilt.iter().map(|it| StoreUrl::of_place(&it.escape_debug().to_string()).to_string()),
-    );
+    let places = Vec::from_iter(rebuilt.iter().map(|it| StoreUrl::quote_place(it)));
     let (history, other_way) = match places.join(" and in ") {
         _ if !is_wrong => return None,
         none if none.is_empty() && has_choice => return None,
