@@ -339,7 +339,13 @@ impl<'a> SeatHistory<'a> {
 
     fn is_forced(&self, ran: &MemberHost, found: &Provenance) -> bool {
         if ran.inc < self.ctrl.inc {
-            return self.origin().is_some_and(|origin| found.last_forced() > origin.forced);
+            // Without an origin, a forced entry may be one that a learner has received. That member is not alone.
+            let is_gone = |id: &MemberId| found.forced_out.iter().any(|(_, out)| out == id);
+            let is_alone = found.members.iter().all(|id| *id == found.member_id || is_gone(id));
+            return match self.origin() {
+                Some(origin) => found.last_forced() > origin.forced,
+                None => found.last_forced() > 0 && is_alone,
+            };
         }
         // If the log no longer shows how voters were removed, the removal matters only if they form a quorum.
         self.split_at(found).is_some()

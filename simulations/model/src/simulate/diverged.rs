@@ -384,7 +384,7 @@ impl Sim {
         };
         // Before its first election it can't be told from the member that an agent had restored in its place.
         let noted = here.dir().incarnation.as_ref().map(|it| it.inc);
-        let is_hidden = state.term <= 1 && noted > here.root.ran.as_ref().map(|ran| ran.inc);
+        let is_hidden = state.is_new() && noted > here.root.ran.as_ref().map(|ran| ran.inc);
         if state.revision() > 1 && !is_hidden && !self.branches.is_confirmed(machine, branch, state)
         {
             self.fail(format!(
