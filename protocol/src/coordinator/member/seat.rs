@@ -300,7 +300,7 @@ impl ClusterView<'_> {
 
     fn waits_for_seat(&self) -> Option<Step> {
         let earlier = self.mine.owner.as_ref().map(|owner| &owner.instance);
-        if earlier == Some(&self.core.me.instance)
+        if (earlier == Some(&self.core.me.instance) || !self.mine.is_vacant())
             && !self.core.known.cluster.owned_seat
             && !self.another_agent_votes()
         {
