@@ -49,7 +49,7 @@ impl Coordinator {
 fn outdated(ctrl: &ClusterRecord, later: TableState) -> Reason {
     let text = alloc::format!(
         "the lock table says {}, but the cluster has reached {later}: the table was restored from an older \
-         backup. etcd keeps running, but agents take no action and save no snapshots until you run `requorum \
+         backup. Running members are not stopped, but agents take no action and save no snapshots until you run `requorum \
          repair-table`",
         ctrl.reached()
     );
@@ -64,12 +64,13 @@ impl ClusterView<'_> {
         let ran = self.observation.persistent_state.ran.as_ref();
         let ran = ran.filter(|_| self.nobody_ran() || self.has_run_last())?;
         self.my_member().filter(|member| member.id == ran.member_id && ran.inc == self.ctrl.inc)?;
-        self.record_member_again()
+        // No operator is needed for this, so the reason is not that of an outdated table.
+        self.record_member_again(ReasonCode::Leading)
     }
 
     /// Records this machine's member again. Another machine may have taken the seat since, so this requires that the
     /// seat's last vote is from this machine, or that this machine's etcd has a quorum.
-    pub(crate) fn record_member_again(&self) -> Option<Step> {
+    pub(crate) fn record_member_again(&self, code: ReasonCode) -> Option<Step> {
         let me = &self.core.me.instance;
         let memory = &self.observation.persistent_state;
         let ran = memory.ran.as_ref().filter(|ran| ran.instance == *me)?;
@@ -91,6 +92,6 @@ impl ClusterView<'_> {
             ran.inc
         );
         let change = change::restate_ran(self.seat_id, self.mine, ran.clone());
-        Step::act(TableEffect::write(change), ReasonCode::RegistryOutdated, text)
+        Step::act(TableEffect::write(change), code, text)
     }
 }

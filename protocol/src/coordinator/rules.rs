@@ -189,7 +189,10 @@ impl Coordinator {
         steps.add("boot-rule", why.as_ref().and_then(|why| self.without_view(now, why)));
         if why.as_ref().is_some_and(|why| why.code == ReasonCode::RegistryOutdated) {
             let older = self.last_view(now).ok();
-            steps.add("record-member-again", older.and_then(|it| it.record_member_again()));
+            steps.add(
+                "record-member-again",
+                older.and_then(|it| it.record_member_again(ReasonCode::RegistryOutdated)),
+            );
         }
         if let Some(view) = self.view_without_seat(now) {
             steps.apply(WITHOUT_SEAT, &view);

@@ -32,6 +32,13 @@ impl ClusterView<'_> {
     pub(super) fn for_doubtful_sign_off(&self) -> Option<Vec<OperatorAction>> {
         let volume = self.core.volume.as_ref().filter(|_| self.is_sign_off_in_doubt())?;
         let (name, code) = (&self.core.me.name, ReasonCode::Foreign);
+        if !self.observation.process.is_stopped() {
+            let text = format!(
+                "the etcd of {name} runs again: delete the pod, so that its agent takes the seat"
+            );
+            let argv = ["kubectl", "-n", &volume.settings.namespace, "delete", "pod", name];
+            return Some(vec![OperatorAction::new(code, text, &argv)]);
+        }
         let text = format!(
             "if {name} has had no other volume since this one was last used, let its etcd start, and then delete the pod"
         );
@@ -128,7 +135,7 @@ impl OperatorAction {
             kubectl(text, ["delete", "pod", pod])
         } else if verb == "start" {
             let text = format!(
-                "the agent of {pod} does not vote: get its pod running; if it runs, the log of its container `agent` says why"
+                "the agent of {pod} does not vote: get its pod running; if it runs, `requorum status` there says why"
             );
             kubectl(text, ["describe", "pod", pod])
         } else {
