@@ -125,7 +125,11 @@ impl ClusterView<'_> {
             return Vec::new();
         }
         if state == MemberState::Dead {
-            return [new_machine(name, "start")]
+            // The attestation names an earlier volume of this pod. The present one has its own advice.
+            let is_other =
+                seat.id == self.seat_id && (self.is_sign_off_in_doubt() || self.owes_salvage());
+            return (!is_other)
+                .then(|| new_machine(name, "start"))
                 .into_iter()
                 .chain(self.for_vacant_seat(seat))
                 .collect();

@@ -184,6 +184,12 @@ impl<'a> ClusterView<'a> {
         if self.core.known.votes.seat_read_at(self.seat_id).is_none() {
             return Step::wait(ReasonCode::Blind, "reads the votes before it claims its seat");
         }
+        if self.has_run_last() && self.has_unrecorded_member() {
+            return Step::wait(
+                ReasonCode::Blind,
+                "waits until the lock table shows the member of this volume",
+            );
+        }
         let text = match self.may_have_last_data() || self.ran_here() {
             true => format!(
                 "this volume was given up, so it starts no etcd and takes no seat: delete its claim and the pod {name}"

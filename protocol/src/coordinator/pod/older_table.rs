@@ -15,6 +15,17 @@ impl ClusterView<'_> {
             && self.core.known.votes.last(self.seat_id).is_some_and(|it| it.instance == *me)
     }
 
+    /// Whether this volume's member may have replaced the one on record, because its log is longer.
+    pub(super) fn has_unrecorded_member(&self) -> bool {
+        let own = self.observation.persistent_state.ran.as_ref();
+        let reached = self.mine.reached.map_or(0, |it| it.index);
+        own.is_some_and(|own| {
+            (own.inc, self.held()) == (self.ctrl.inc, Some(own.member_id))
+                && self.mine.ran.as_ref().is_none_or(|it| it.member_id != own.member_id)
+        }) && self.owner().is_none()
+            && self.data().last_index > Some(reached)
+    }
+
     /// Whether this volume has a marker, and it is unknown if another one has used that sign-off.
     pub(crate) fn is_sign_off_in_doubt(&self) -> bool {
         let marker =

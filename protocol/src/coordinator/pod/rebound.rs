@@ -38,7 +38,7 @@ impl ClusterView<'_> {
         self.volume().is_some()
             && self.core.known.saves.copied.is_none()
             && !self.copies_are_refused()
-            && self.may_have_last_data()
+            && (self.may_have_last_data() || self.has_unrecorded_member())
             && !self.has_signed_off_data()
             && self.ctrl.opened
             && !self.quorum_is_proven()
@@ -48,7 +48,7 @@ impl ClusterView<'_> {
         let is_alone = self.attributes().has_signed_off(self.records, self.seat_id)
             || self.mine.is_vacant()
             || self.is_owner_silent(self.seat_id);
-        let text = "saves the data that this volume had under another claim, because it may have the last writes";
+        let text = "saves the data of this volume, because it may have the last writes";
         self.salvage_volume(text).filter(|_| is_alone && self.owes_salvage())
     }
 }
