@@ -166,7 +166,11 @@ impl Executor {
                 Err(StoreError::Forbidden(_)) if !last => {}
                 Err(error) => return Err(error),
             }
-            etag = self.listed(key).await?.and_then(|object| object.etag);
+            etag = match self.listed(key).await {
+                Ok(listed) => listed.and_then(|object| object.etag),
+                // The vote must be able to report that listings fail.
+                Err(why) => Some(self.ports.store.tail(key, 1).await?.ok_or(why)?.etag),
+            };
         }
         Err(StoreError::Unavailable(format!("another process keeps writing {key}")))
     }

@@ -130,7 +130,7 @@ async fn an_idle_cluster_is_protected_only_while_its_nodes_are_ready() {
         |request, _| request.is("PUT", "/data/"),
         |request, _| request.body.len() > 1 << 20,
         |_, answer| answer.body.len() > 1 << 20,
-        |request, _| request.is("GET", "%2Fsnap%2F"),
+        |request, _| request.is("GET", "list-type=2"),
     ];
     let findings = ["snapshots", "snapshots", "snapshots", "listing"];
     for (is_refused, finding) in refusals.into_iter().zip(findings) {
