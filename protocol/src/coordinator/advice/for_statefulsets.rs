@@ -6,7 +6,10 @@ use super::{
 };
 use crate::{
     cluster::Seat,
-    coordinator::{cluster_view::ClusterView, state::Coordinator},
+    coordinator::{
+        cluster_view::{ClusterView, Step},
+        state::Coordinator,
+    },
     reason::ReasonCode,
 };
 use alloc::{format, vec, vec::Vec};
@@ -71,12 +74,15 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(why.code, text, &["requorum", "doctor"]).on(name))
     }
 
-    /// For this pod's volume, if it has data of another claim and takes no seat.
+    /// For this pod's volume, if it takes no seat. Without quorum only one of another claim is advised to go.
     pub(super) fn for_rebound_volume(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let (volume, name) = (self.core.volume.as_ref()?, &self.core.me.name);
         if !self.may_be_kept() {
             let ran = self.observation.persistent_state.ran.as_ref();
-            ran.filter(|it| it.instance != self.core.me.instance && self.owner().is_none())?;
+            let is_rebound = ran.is_some_and(|it| it.instance != self.core.me.instance);
+            let is_refused = || matches!(self.take_seat_in_pod(), Some(Step::Wait(why)) if why.code == ReasonCode::Foreign);
+            (self.owner().is_none() && (is_rebound || (self.quorum_is_proven() && is_refused())))
+                .then_some(())?;
             let why = reports.of(name, ReasonCode::Foreign)?;
             if self.owes_salvage() {
                 let text = "this volume may have the last writes, and saves them once no other one votes for its seat";
