@@ -460,6 +460,11 @@ impl ClusterView<'_> {
                 free.into_iter().any(|free| free.iter().all(|id| config.contains(id)))
             };
             let (name, voters) = (self.name(*seat_id), log.configs.iter().find(open)?.len());
+            if self.records.is_attested(*seat_id, self.ctrl.inc) {
+                return Some(alloc::format!(
+                    "{name}: it was attested after its fence, which counts only in a new attempt"
+                ));
+            }
             Some(alloc::format!(
                 "{name}: its log shows {voters} voters, and too few of these are fenced: if that data is not \
                  needed, shut the machine down permanently and run `requorum attest {name} --because ...`"
