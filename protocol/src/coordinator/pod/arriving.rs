@@ -194,6 +194,10 @@ impl<'a> ClusterView<'a> {
             true => format!(
                 "this volume was given up, so it starts no etcd and takes no seat: delete its claim and the pod {name}"
             ),
+            false if self.has_unrecorded_member() => format!(
+                "the lock table lacks the member of this volume, so it starts no etcd and takes no seat. It saves its data \
+                 for a restore; then delete its claim and the pod {name}"
+            ),
             false => format!(
                 "this volume does not have the last data of {name}, so it starts no etcd and takes no seat: bring back the \
                  right volume, or delete this claim and its pod to get a new one"

@@ -15,15 +15,14 @@ impl ClusterView<'_> {
             && self.core.known.votes.last(self.seat_id).is_some_and(|it| it.instance == *me)
     }
 
-    /// Whether this volume's member may have replaced the one on record, because its log is longer.
+    /// Whether this volume's member may have replaced the one on record. `repair-table` records drift if it can't tell.
     pub(super) fn has_unrecorded_member(&self) -> bool {
         let own = self.observation.persistent_state.ran.as_ref();
-        let reached = self.mine.reached.map_or(0, |it| it.index);
         own.is_some_and(|own| {
             (own.inc, self.held()) == (self.ctrl.inc, Some(own.member_id))
                 && self.mine.ran.as_ref().is_none_or(|it| it.member_id != own.member_id)
         }) && self.owner().is_none()
-            && self.data().last_index > Some(reached)
+            && self.ctrl.drift.is_some()
     }
 
     /// Whether this volume has a marker, and it is unknown if another one has used that sign-off.
