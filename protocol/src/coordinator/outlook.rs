@@ -287,7 +287,9 @@ impl ClusterView<'_> {
         }
         // Each member is restarted to end its quarantine.
         let restarts = vote.health == Health::Stopped && vote.etcd_error.is_none();
-        let is_late = matches!(ctrl.phase, Phase::Open | Phase::Healing)
+        // `repair-table` leaves the phase `healing` with drift, although nothing was restored.
+        let is_late = (ctrl.phase == Phase::Open
+            || (ctrl.phase == Phase::Healing && ctrl.drift.is_none()))
             && (vote.quarantined
                 || restarts
                 || vote.inc < ctrl.inc
