@@ -40,7 +40,6 @@ impl ClusterView<'_> {
             self.for_question(),
             self.for_mended_link(),
             self.for_blocked_attempt(reports),
-            self.for_unrecorded_quorum(),
             self.for_unusable_source(reports),
             self.for_lost_quorum(),
             self.for_aborted_attempts(),
@@ -51,6 +50,7 @@ impl ClusterView<'_> {
             self.for_silent_kept_node(),
         ];
         let mut actions = self.choices(self.awaits_setup(reports));
+        actions.extend(self.for_unrecorded_quorum());
         actions.extend(single.into_iter().flatten());
         if self.ctrl.opened && self.quorum_is_proven() {
             actions.extend(self.for_snapshots(reports));
@@ -165,17 +165,6 @@ impl ClusterView<'_> {
             })?
         };
         Some(OperatorAction::new(reason.code, reason.text.clone(), &["requorum", "abort"]))
-    }
-
-    /// `abort` if every seat is fenced, and a log still shows a quorum of other voters. No further fence can follow.
-    fn for_unrecorded_quorum(&self) -> Option<OperatorAction> {
-        (self.ctrl.phase == Phase::Fencing && self.ctrl.opened && self.ctrl.unattended.is_empty())
-            .then_some(())?;
-        let standing = fence_status(self.ctrl, self.records);
-        let why = self.missing_evidence(&standing).join("; ");
-        let text = format!("this attempt can't go on, so end it: {why}");
-        (standing.missing.is_empty() && !standing.blocks && !why.is_empty())
-            .then(|| OperatorAction::new(ReasonCode::EvidenceMissing, text, &["requorum", "abort"]))
     }
 
     /// Only the leader knows the source, and so which of the nodes that are there can't restore it. A missing key has its

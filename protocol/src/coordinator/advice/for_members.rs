@@ -238,7 +238,12 @@ impl ClusterView<'_> {
         Some(action.only_if(PreconditionKind::MachineGone, None, condition))
     }
 
-    fn attest_action(&self, seat: &Seat, code: ReasonCode, text: String) -> Option<OperatorAction> {
+    pub(super) fn attest_action(
+        &self,
+        seat: &Seat,
+        code: ReasonCode,
+        text: String,
+    ) -> Option<OperatorAction> {
         let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance)?;
         let name = &seat.name;
         let argv = ["requorum", "attest", name, "--because", "the machine is gone"];

@@ -113,7 +113,12 @@ impl ClusterView<'_> {
     }
 }
 
-fn get_new_volume(code: ReasonCode, text: &str, namespace: &str, pod: &str) -> OperatorAction {
+pub(super) fn get_new_volume(
+    code: ReasonCode,
+    text: &str,
+    namespace: &str,
+    pod: &str,
+) -> OperatorAction {
     let (claim, pod) = (format!("pvc/data-{pod}"), format!("pod/{pod}"));
     OperatorAction::new(code, text, &["kubectl", "-n", namespace, "delete", &claim, &pod])
 }

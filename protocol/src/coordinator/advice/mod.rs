@@ -18,6 +18,7 @@ mod for_diverged;
 mod for_members;
 mod for_pods;
 mod for_statefulsets;
+mod for_unrecorded_voters;
 mod promise;
 mod protection;
 mod reported;

@@ -367,6 +367,12 @@ impl ClusterView<'_> {
         Step::act(TableEffect::write(change::abort(self.ctrl)), code, text)
     }
 
+    pub(crate) fn is_attested_by_hand(&self, seat_id: SeatId) -> bool {
+        let attest = self.records.seat(seat_id).attest.as_ref();
+        self.records.is_attested(seat_id, self.ctrl.inc)
+            && attest.is_some_and(|it| ![THE_CLOUD, ITS_AGENT].contains(&&*it.by))
+    }
+
     /// Writes a fence for a seat whose machine was attested to be gone.
     fn fence_attested(&self, standing: &FenceStatus) -> Option<Step> {
         if mutant::is(Mutant::AttestedUnwritten) {
@@ -381,9 +387,8 @@ impl ClusterView<'_> {
         let record = self.records.seat(seat_id);
         let machine = record.attest.as_ref()?.instance.clone();
         // An operator's attestation omits the machine's old log, so members that only this log names are not awaited.
-        let by = record.attest.as_ref().map_or("", |attest| &attest.by);
         let log = self.uncovered_log(seat_id).cloned().or_else(|| self.log_shown_before(seat_id));
-        let log = log.filter(|_| [THE_CLOUD, ITS_AGENT].contains(&by));
+        let log = log.filter(|_| !self.is_attested_by_hand(seat_id));
         let change = change::fence_attested(seat_id, record, self.ctrl, &machine, log);
         Step::act(
             TableEffect::write(change),
@@ -454,17 +459,8 @@ impl ClusterView<'_> {
             }
         };
         let shows = |seat_id: &SeatId| {
-            let log = self.records.seat(*seat_id).fence.as_ref()?.log.as_ref()?;
-            let open = |config: &&Vec<MemberId>| {
-                let free = standing.unblocked_configs.iter();
-                free.into_iter().any(|free| free.iter().all(|id| config.contains(id)))
-            };
-            let (name, voters) = (self.name(*seat_id), log.configs.iter().find(open)?.len());
-            if self.records.is_attested(*seat_id, self.ctrl.inc) {
-                return Some(alloc::format!(
-                    "{name}: it was attested after its fence, which counts only in a new attempt"
-                ));
-            }
+            let (name, voters) =
+                (self.name(*seat_id), self.unfenced_quorum_in(*seat_id, standing)?);
             Some(alloc::format!(
                 "{name}: its log shows {voters} voters, and too few of these are fenced: if that data is not \
                  needed, shut the machine down permanently and run `requorum attest {name} --because ...`"
@@ -487,6 +483,20 @@ impl ClusterView<'_> {
             return lacking;
         }
         standing.fenced.iter().filter_map(|(seat_id, _)| shows(seat_id)).collect()
+    }
+
+    /// The size of a configuration in this seat's fenced log that the fences do not block.
+    pub(crate) fn unfenced_quorum_in(
+        &self,
+        seat_id: SeatId,
+        standing: &FenceStatus,
+    ) -> Option<usize> {
+        let log = self.records.seat(seat_id).fence.as_ref()?.log.as_ref()?;
+        let is_open = |config: &&Vec<MemberId>| {
+            let mut free = standing.unblocked_configs.iter();
+            free.any(|free| free.iter().all(|id| config.contains(id)))
+        };
+        log.configs.iter().find(is_open).map(Vec::len)
     }
 
     /// The fences block every quorum already. The leader still waits for `timers.gather`, in case another
