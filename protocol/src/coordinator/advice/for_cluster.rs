@@ -40,6 +40,7 @@ impl ClusterView<'_> {
             self.for_question(),
             self.for_mended_link(),
             self.for_blocked_attempt(reports),
+            self.for_unrecorded_quorum(),
             self.for_unusable_source(reports),
             self.for_lost_quorum(),
             self.for_aborted_attempts(),
@@ -50,7 +51,6 @@ impl ClusterView<'_> {
             self.for_silent_kept_node(),
         ];
         let mut actions = self.choices(self.awaits_setup(reports));
-        actions.extend(self.for_unrecorded_quorum());
         actions.extend(single.into_iter().flatten());
         if self.ctrl.opened && self.quorum_is_proven() {
             actions.extend(self.for_snapshots(reports));

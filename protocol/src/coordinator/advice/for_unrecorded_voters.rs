@@ -6,49 +6,44 @@ use crate::{
     coordinator::cluster_view::ClusterView, fence::fence_status, reason::ReasonCode,
     registry::Phase,
 };
-use alloc::{format, string::String, vec, vec::Vec};
+use alloc::{format, string::String};
 
 impl ClusterView<'_> {
-    pub(super) fn for_unrecorded_quorum(&self) -> Vec<OperatorAction> {
+    pub(super) fn for_unrecorded_quorum(&self) -> Option<OperatorAction> {
         let ctrl = self.ctrl;
-        if ctrl.phase != Phase::Fencing || !ctrl.opened || !ctrl.unattended.is_empty() {
-            return Vec::new();
-        }
+        (ctrl.phase == Phase::Fencing && ctrl.opened && ctrl.unattended.is_empty()).then_some(())?;
         let (standing, code) = (fence_status(ctrl, self.records), ReasonCode::EvidenceMissing);
-        let mut showing =
+        standing.missing.is_empty().then_some(())?;
+        let showing =
             ctrl.seats.iter().filter(|it| self.unfenced_quorum_in(it.id, &standing).is_some());
-        let Some(seat) =
-            showing.clone().find(|it| !self.is_attested_by_hand(it.id)).or_else(|| showing.next())
-        else {
-            return Vec::new();
-        };
-        if !standing.missing.is_empty() {
-            return Vec::new();
-        }
-        let (name, abort) =
-            (&seat.name, |text| OperatorAction::new(code, text, &["requorum", "abort"]));
+        let seat = showing.min_by_key(|it| self.is_attested_by_hand(it.id))?;
+        let name = &seat.name;
         if self.is_attested_by_hand(seat.id) {
-            return vec![abort(format!(
-                "the attestation of {name} counts only in a new attempt, so end this one"
-            ))];
+            let text =
+                format!("the attestation of {name} counts only in a new attempt, so end this one");
+            return Some(OperatorAction::new(code, text, &["requorum", "abort"]));
         }
-        let cause = format!("the log of {name} shows voters that are not on record");
-        let gone = "if they are permanently gone";
-        if self.decide_attest(seat.id, String::new(), String::new()).is_ok()
-            && let Some(attest) =
-                self.attest_action(seat, code, format!("{cause}: {gone}, give that log up"))
-        {
-            return vec![attest];
-        }
-        let start = format!("{cause}: if they still exist, end this attempt and start them");
-        let Some(volume) = &self.core.volume else {
-            return vec![abort(format!(
-                "{start}; {gone}, shut {name} down permanently, and attest it"
-            ))];
+        let text = |then: &str| {
+            format!(
+                "the log of {name} shows voters that are not on record. If they still exist, run `requorum abort` and \
+                 start them. If they are permanently gone, {then}"
+            )
         };
-        let text =
-            format!("or, {gone}, give {name} a new volume; `status` then shows the next step");
-        let replace = get_new_volume(code, &text, &volume.settings.namespace, name);
-        vec![abort(start), replace.losing("the data on that volume, unless it was saved", None)]
+        let explain =
+            |then| OperatorAction::new(code, text(then), &["requorum", "explain"]).on(name);
+        if self.decide_attest(seat.id, String::new(), String::new()).is_ok() {
+            return self.attest_action(seat, code, text("give that log up"));
+        }
+        Some(if self.records.is_attested(seat.id, ctrl.inc) {
+            explain("`status` offers `attest` once a new agent votes for that seat")
+        } else if !self.is_log_replaceable(seat.id, &standing) {
+            explain("keep its data until that is saved; `status` there then shows the next step")
+        } else if let Some(volume) = &self.core.volume {
+            let text = text("give that pod a new volume; `status` then shows the next step");
+            get_new_volume(code, &text, &volume.settings.namespace, name)
+                .losing("that volume, whose data is saved", None)
+        } else {
+            explain("shut that machine down permanently, and attest it")
+        })
     }
 }

@@ -108,6 +108,18 @@ impl ClusterView<'_> {
         )
     }
 
+    /// Whether a snapshot or another survivor is known to have all that this seat's fenced log has.
+    pub(crate) fn is_log_replaceable(&self, seat_id: SeatId, standing: &FenceStatus) -> bool {
+        let Some((_, log)) = self.best_survivor(standing).filter(|(best, _)| *best == seat_id)
+        else {
+            return true;
+        };
+        let bad = self.bad_snapshots();
+        let holds = |it| source::snapshot_instead_of_salvage(self.ctrl, it, &bad, &log).is_some();
+        self.salvage_of(seat_id).is_some_and(|it| it.manifest.is_some())
+            || self.catalogue().is_ok_and(holds)
+    }
+
     /// Whether the data was saved in this attempt, and no log or volume has come or gone since. If that snapshot lacks
     /// entries that the fence recorded, so would the next one.
     fn has_saved_what_is_left(&self) -> bool {
