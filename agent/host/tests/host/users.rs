@@ -12,9 +12,14 @@ use etcd_client::{Client, ConnectOptions};
 use protocol::observation::{EtcdStatus, ProbeResult};
 use std::{path::Path, time::Duration};
 
+/// A login waits for a synced write, which takes seconds on a busy machine.
 fn client_for(name: &str, password: &str) -> EtcdClient {
+    client_with_timeout(name, password, Duration::from_secs(20))
+}
+
+fn client_with_timeout(name: &str, password: &str, timeout: Duration) -> EtcdClient {
     let user = User { name: name.to_owned(), password: password.to_owned() };
-    EtcdClient::new(Duration::from_secs(2), Duration::from_secs(2)).with_user(Some(user))
+    EtcdClient::new(timeout, timeout).with_user(Some(user))
 }
 
 async fn status(client: &EtcdClient, endpoint: &MemberEndpoint) -> Option<EtcdStatus> {
@@ -36,6 +41,8 @@ fn passwords_seen(url: &str) -> u32 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_permits_all_requests_and_is_checked_once() {
+    // Without a quorum, requests end only with their timeout.
+    let client_for = |name, password| client_with_timeout(name, password, Duration::from_secs(2));
     let mut cluster = Cluster::start(3, &[]);
     let url = cluster.members[0].client.clone();
     let (endpoint, root) = (cluster.members[0].endpoint(), client_for("root", "secret"));

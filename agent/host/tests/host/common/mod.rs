@@ -373,8 +373,9 @@ impl Cluster {
         for member in &mut members {
             member.client = member.client.replacen("http", scheme, 1);
             member.initial_cluster = all.clone();
-            let flags =
-                ["--initial-cluster-token", &token].into_iter().chain(flags.iter().copied());
+            // At the default cost, checking a password can outlast a client's timeout on a busy machine.
+            let common = ["--initial-cluster-token", &token, "--bcrypt-cost=4"];
+            let flags = common.into_iter().chain(flags.iter().copied());
             member.flags = flags.map(str::to_owned).collect();
             member.start();
         }
