@@ -31,4 +31,6 @@ pub(crate) enum Drift {
     Unrecorded { id: MemberId, peer_url: String },
     /// etcd no longer lists the voter of the seat with this name.
     Unlisted { name: String, id: MemberId },
+    /// The lock table was repaired without a quorum, so the differences are unknown.
+    NotCompared,
 }

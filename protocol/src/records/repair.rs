@@ -18,6 +18,7 @@
 use crate::{
     change,
     cluster::{ClusterId, Member, Seat, SeatId, quorum},
+    detail::Drift,
     observation::{AttemptId, PersistentState, TableState},
     plan::Plan,
     reason::{Reason, ReasonCode},
@@ -112,8 +113,6 @@ pub fn repair_without(
         rvn: unique,
         released: true,
     };
-    let not_compared = "etcd's members could not be compared with the record: no quorum of the recorded voters \
-         answered when the lock table was repaired";
     let after = ClusterRecord {
         version: ctrl.version.max(latest.version) + VERSIONS,
         intent: None,
@@ -125,7 +124,7 @@ pub fn repair_without(
         aborted: Some(AttemptId { inc: found.inc, attempt }),
         request: None,
         op: None,
-        drift: (!is_compared).then(|| not_compared.into()),
+        drift: Drift::encode((!is_compared).then_some(Drift::NotCompared)),
         aborts: 0,
         parked: None,
         approved: Vec::new(),

@@ -51,6 +51,9 @@ const DETAILS: [(Detail, &str, ReasonCode, &str); 7] = [
     ),
 ];
 
+const NOT_COMPARED: &str = "etcd's members could not be compared with the record: no quorum of the recorded voters \
+                            answered when the lock table was repaired";
+
 impl Detail {
     /// Its name in JSON.
     pub const fn name(self) -> &'static str {
@@ -92,6 +95,7 @@ impl Drift {
                 format!("etcd lists voter {id} at {peer_url}, which is not on record")
             }
             Self::Unlisted { name, id } => format!("etcd no longer lists {name} as {id}"),
+            Self::NotCompared => NOT_COMPARED.into(),
         }));
         (!sentences.is_empty()).then(|| sentences.join("; "))
     }
@@ -100,6 +104,9 @@ impl Drift {
     pub(crate) fn parse(drift: &str) -> impl Iterator<Item = Self> {
         let id = |hex| u64::from_str_radix(hex, 16).ok().map(MemberId);
         drift.split("; ").filter_map(move |sentence| {
+            if sentence == NOT_COMPARED {
+                return Some(Self::NotCompared);
+            }
             if let Some(rest) = sentence.strip_prefix("etcd lists voter ") {
                 let (hex, url) = rest.rsplit_once(", ")?.0.split_once(" at ")?;
                 return Some(Self::Unrecorded { id: id(hex)?, peer_url: url.into() });
@@ -119,13 +126,15 @@ mod tests {
     #[test]
     fn drift_keeps_its_words() {
         let stored = "etcd lists voter 8e9e05c52164694d at https://10.0.0.4:2380, which is not on record; \
-                      etcd no longer lists a as b as 1f";
+                      etcd no longer lists a as b as 1f; etcd's members could not be compared with the record: no \
+                      quorum of the recorded voters answered when the lock table was repaired";
         let drift = [
             Drift::Unrecorded {
                 id: MemberId(0x8e9e_05c5_2164_694d),
                 peer_url: "https://10.0.0.4:2380".into(),
             },
             Drift::Unlisted { name: "a as b".into(), id: MemberId(0x1f) },
+            Drift::NotCompared,
         ];
         assert_eq!(Vec::from_iter(Drift::parse(&format!("{stored}; something else"))), drift);
         assert_eq!(Drift::encode(drift).as_deref(), Some(stored));

@@ -124,8 +124,9 @@ impl ClusterView<'_> {
                 return None;
             }
             (Phase::Idle, Some(_)) => "the requested restore".into(),
-            // `repair-table` leaves this phase without any restore.
-            (Phase::Healing, None) if ctrl.drift.is_some() => "the return of the members".into(),
+            (Phase::Healing, None) if self.is_repaired_without_quorum() => {
+                "the return of the members".into()
+            }
             (phase, _) if ctrl.attempt == 0 => format!("the new cluster (phase {})", phase.name()),
             (phase, _) => format!("the restore (phase {})", phase.name()),
         };

@@ -239,6 +239,12 @@ impl ClusterView<'_> {
         self.ctrl.drift.iter().flat_map(|drift| Drift::parse(drift))
     }
 
+    /// Whether `repair-table` ran without a quorum, and none has answered since. It leaves the phase `healing`, although
+    /// nothing was restored.
+    pub(crate) fn is_repaired_without_quorum(&self) -> bool {
+        self.differences().any(|it| it == Drift::NotCompared)
+    }
+
     /// Whether a seat's voter was removed from etcd by hand.
     pub(crate) fn is_unlisted(&self, seat_id: SeatId) -> bool {
         let member = self.ctrl.members.iter().find(|member| member.seat_id == seat_id);
@@ -249,7 +255,7 @@ impl ClusterView<'_> {
     pub(crate) fn unrecorded_voters(&self) -> impl Iterator<Item = (MemberId, String)> {
         self.differences().filter_map(|it| match it {
             Drift::Unrecorded { id, peer_url } => Some((id, peer_url)),
-            Drift::Unlisted { .. } => None,
+            Drift::Unlisted { .. } | Drift::NotCompared => None,
         })
     }
 
