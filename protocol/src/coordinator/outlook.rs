@@ -150,6 +150,14 @@ impl Coordinator {
         Ok(Outlook { state, is_lost_long, members, is_mute, next, due })
     }
 
+    /// The names of the nodes that can't take part in a restore, if the others are too few for one.
+    pub fn awaited_nodes(&self, now: Moment) -> Vec<String> {
+        let view = self.last_view(now).ok().filter(|it| it.too_few_nodes(None).is_some());
+        let Some(view) = view else { return Vec::new() };
+        let left_out = view.ctrl.seats.iter().filter(|it| view.why_left_out(it.id, None).is_some());
+        left_out.map(|it| it.name.clone()).collect()
+    }
+
     /// Whether this node's voter has just answered that it has no quorum. This is known without the stores.
     pub fn own_member_lacks_quorum(&self, now: Moment) -> bool {
         let observed = self.known.machine.observation.as_ref();
@@ -287,9 +295,8 @@ impl ClusterView<'_> {
         }
         // Each member is restarted to end its quarantine.
         let restarts = vote.health == Health::Stopped && vote.etcd_error.is_none();
-        // `repair-table` leaves the phase `healing` with drift, although nothing was restored.
         let is_late = (ctrl.phase == Phase::Open
-            || (ctrl.phase == Phase::Healing && ctrl.drift.is_none()))
+            || (ctrl.phase == Phase::Healing && !self.is_repaired_without_quorum()))
             && (vote.quarantined
                 || restarts
                 || vote.inc < ctrl.inc

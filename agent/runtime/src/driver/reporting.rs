@@ -7,8 +7,8 @@ use crate::report::{
     node::{
         DecisionDocument, DiskReport, NodeReport, ReasonDocument, RuleDocument, SnapshotDocument,
     },
-    overview,
     promise::PromiseDocument,
+    sentences,
     storage::StorageReport,
 };
 use protocol::{
@@ -126,6 +126,7 @@ impl Reporter {
         seen: Option<(&ClusterStatus, &Outlook)>,
         seat_id: Option<SeatId>,
         reasons: &[Reason],
+        awaited: &[String],
         now: u64,
     ) -> NodeReport {
         let state = seen.and_then(|(status, outlook)| {
@@ -142,7 +143,8 @@ impl Reporter {
             state: state.into(),
             since,
             is_mute: seen.is_some_and(|(_, outlook)| outlook.is_mute),
-            forecast: seen.map(|(status, outlook)| overview::forecast(status, outlook, now)),
+            forecast: seen
+                .map(|(status, outlook)| sentences::forecast(status, outlook, awaited, now)),
             reasons: reasons.map(ReasonDocument::from).collect(),
             snapshot: seen
                 .and_then(|(status, _)| status.newest.as_ref())

@@ -381,9 +381,9 @@ impl Agent {
     /// The report of this process at this moment.
     fn report(&mut self, seen: Option<(&ClusterStatus, &Outlook)>) -> NodeReport {
         let seat_id = seen.and_then(|(status, _)| self.seat_in(status));
-        let report =
-            self.reporter.report(seen, seat_id, &self.reasons, self.executor.ports.clock.unix());
-        let now = self.now();
+        let (now, unix) = (self.now(), self.executor.ports.clock.unix());
+        let awaited = self.core.awaited_nodes(now);
+        let report = self.reporter.report(seen, seat_id, &self.reasons, &awaited, unix);
         let progress = self.executor.snapshots.progress(now);
         let requests = self.requests.as_mut().and_then(|window| window.report(now));
         let shared = self.executor.reports.lock();
@@ -418,7 +418,10 @@ impl Agent {
                 let (reports, pruned) =
                     (&shared.read, shared.unpruned_since.map(|_| shared.pruned));
                 let diverged = &self.core.diverged_members(self.now());
-                Some(OverviewSources { status, outlook, diverged, reports, own, pruned }.overview())
+                let awaited = &self.core.awaited_nodes(self.now());
+                let sources =
+                    OverviewSources { status, outlook, diverged, awaited, reports, own, pruned };
+                Some(sources.overview())
             }
             (Ok(_), None) => None,
             (Err(why), _) => Some(OverviewDocument::unknown(why, &own, self.observes)),

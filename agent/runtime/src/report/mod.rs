@@ -7,7 +7,7 @@ pub mod node;
 pub mod advice;
 pub mod overview;
 mod probed;
-mod sentences;
+pub(crate) mod sentences;
 pub mod history;
 pub mod webhook_body;
 pub mod progress;

@@ -130,17 +130,14 @@ pub(crate) struct OverviewSources<'a> {
     pub(crate) outlook: &'a Outlook,
     /// The members whose data has diverged.
     pub(crate) diverged: &'a [String],
+    /// The nodes that a restore would wait for.
+    pub(crate) awaited: &'a [String],
     /// The last report of each seat, however old.
     pub(crate) reports: &'a BTreeMap<SeatId, NodeReport>,
     /// This node's member, and the present report of this process. An observer has no member.
     pub(crate) own: (Option<SeatId>, &'a NodeReport),
     /// When snapshots were last pruned, if the history was read.
     pub(crate) pruned: Option<Option<u64>>,
-}
-
-/// This process's own forecast.
-pub(crate) fn forecast(status: &ClusterStatus, outlook: &Outlook, now: u64) -> Forecast {
-    sentences::forecast(status, outlook, now)
 }
 
 impl OverviewDocument {
@@ -311,7 +308,7 @@ impl<'a> OverviewSources<'a> {
     }
 
     fn chosen_forecast(&self) -> Forecast {
-        let own = forecast(self.status, self.outlook, self.own.1.written);
+        let own = sentences::forecast(self.status, self.outlook, self.awaited, self.own.1.written);
         let leader = self.status.leader.as_ref().map(|(name, _)| name);
         let valid = self.status.members.iter().filter_map(|member| {
             let forecast = self.report_of(member)?.forecast.as_ref()?;

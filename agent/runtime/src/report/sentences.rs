@@ -134,9 +134,18 @@ pub(super) fn detail(member: &MemberStatus, state: MemberState, is_mute: bool) -
 }
 
 /// What the agents do next, and what an operator has to do for it. `now`: seconds since 1970.
-pub(super) fn forecast(status: &ClusterStatus, outlook: &Outlook, now: u64) -> Forecast {
+pub(crate) fn forecast(
+    status: &ClusterStatus,
+    outlook: &Outlook,
+    awaited: &[String],
+    now: u64,
+) -> Forecast {
     let states: Vec<&str> = outlook.members.iter().map(|state| state.name()).collect();
-    let (step, action, condition) = step(status, outlook);
+    let (step, action, mut condition) = step(status, outlook);
+    // An attempt also begins if too few nodes could finish it.
+    if matches!(outlook.next, NextStep::BeginRestore { .. }) && !awaited.is_empty() {
+        condition += &format!("; with etcd stopped, they may have to wait for {}", listed(awaited));
+    }
     let condition = Some(condition).filter(|condition| !condition.is_empty());
     let due = outlook.due.map(|due| now + due.0.div_ceil(1000));
     let is_resumed = outlook.next == NextStep::AwaitResume;
@@ -158,30 +167,6 @@ fn unused_data(members: &[MemberStatus], states: &[MemberState]) -> String {
     String::from_iter(
         out.map(|(it, _)| format!("; {} was taken out, so its data is not used", it.name)),
     )
-}
-
-/// An attempt also begins if too few agents report to finish it.
-fn silent_members(members: &[MemberStatus], states: &[MemberState], quorum: usize) -> String {
-    let silent =
-        members.iter().zip(states).filter(|(_, state)| **state == MemberState::Unreachable);
-    let silent = Vec::from_iter(silent.map(|(it, _)| it.name.clone()));
-    match !silent.is_empty() && members.len() - silent.len() < quorum {
-        true => format!("; they stop etcd, and may then have to wait for {}", listed(&silent)),
-        false => String::new(),
-    }
-}
-
-fn restore_condition(
-    status: &ClusterStatus,
-    outlook: &Outlook,
-    quorum: usize,
-    asks: bool,
-) -> String {
-    let asks = if asks { "; they stop etcd, then ask for your approval" } else { "" };
-    let answer = if quorum == 1 { "member answers" } else { "members answer" };
-    let unused = unused_data(&status.members, &outlook.members);
-    let silent = silent_members(&status.members, &outlook.members, quorum);
-    format!("unless {quorum} {answer}{asks}{unused}{silent}")
 }
 
 /// The name of the next step, its sentence before the time, and after it.
@@ -217,7 +202,10 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
             plain("continue-replacement", &format!("finish the membership change of {name}"))
         }
         NextStep::BeginRestore { quorum, asks } => {
-            let condition = restore_condition(status, outlook, *quorum, *asks);
+            let asks = if *asks { "; they stop etcd, then ask for your approval" } else { "" };
+            let answer = if *quorum == 1 { "member answers" } else { "members answer" };
+            let unused = unused_data(&status.members, &outlook.members);
+            let condition = format!("unless {quorum} {answer}{asks}{unused}");
             timed("begin-restore", "start restoring the cluster from its newest data", &condition)
         }
         NextStep::BeginRequested => {
@@ -257,7 +245,10 @@ fn step(status: &ClusterStatus, outlook: &Outlook) -> (&'static str, String, Str
 
 /// An attempt that replaces a committed restore has no deadline.
 fn await_fences(names: &[String], outlook: &Outlook) -> (String, String) {
-    let stopped = format!("etcd is confirmed stopped on {}", listed(names));
+    let stopped = match names {
+        [] => "the logs show that no old quorum can run".into(),
+        names => format!("etcd is confirmed stopped on {}", listed(names)),
+    };
     match outlook.due {
         Some(_) => ("abort this attempt".into(), format!("unless {stopped}")),
         None => (format!("wait until {stopped}"), String::new()),
@@ -297,7 +288,7 @@ mod tests {
     use protocol::{cluster::SeatId, version::InstalledVersions};
 
     #[test]
-    fn a_restore_names_the_members_that_were_taken_out_or_are_awaited() {
+    fn a_restore_names_the_members_that_were_taken_out() {
         let seat = |(name, member): (&str, bool)| MemberStatus {
             name: name.into(),
             seat_id: SeatId(0),
@@ -314,8 +305,5 @@ mod tests {
         let members = [("a", true), ("b", false), ("c", false)].map(seat);
         let states = [MemberState::Stopped, MemberState::Stopped, MemberState::Learning];
         assert_eq!(unused_data(&members, &states), "; b was taken out, so its data is not used");
-        let states = [MemberState::NoQuorum, MemberState::Unreachable, MemberState::Dead];
-        assert!(silent_members(&members[..2], &states, 2).ends_with("have to wait for b"));
-        assert_eq!(silent_members(&members, &states, 2), "");
     }
 }

@@ -1,7 +1,10 @@
 //! Prints what the agents would tell an operator.
 
 use super::World;
-use protocol::{coordinator::MemberState, registry::RestoreRequest};
+use protocol::{
+    coordinator::{MemberState, NextStep},
+    registry::RestoreRequest,
+};
 
 impl World {
     /// Handles `outlook`. All agents that reach the stores must have the same one; the earliest time counts.
@@ -9,9 +12,10 @@ impl World {
         let reading = self.agents.iter().filter(|agent| !agent.paused && !agent.cut);
         let outlooks = reading.map(|agent| {
             let now = self.machines[agent.machine].moment(self.now);
-            agent.core.outlook(now).expect("it has read the records")
+            let outlook = agent.core.outlook(now).expect("it has read the records");
+            (outlook, agent.core.awaited_nodes(now))
         });
-        let outlooks: Vec<_> = outlooks.collect();
+        let (outlooks, awaited): (Vec<_>, Vec<_>) = outlooks.unzip();
         let texts: Vec<String> = outlooks
             .iter()
             .map(|it| format!("{:?} {:?}, next: {:?}", it.state, it.members, it.next))
@@ -20,7 +24,13 @@ impl World {
         let due = outlooks.iter().filter_map(|outlook| outlook.due).min();
         let due = due.map(|due| format!(" in {} ms", due.0)).unwrap_or_default();
         let long = if outlooks[0].is_lost_long { ", for long" } else { "" };
-        self.print("all", &format!("{}{due}{long}", texts[0]));
+        let awaited = match (&outlooks[0].next, &awaited[0][..]) {
+            (NextStep::BeginRestore { .. }, names @ [_, ..]) => {
+                format!(", then waits for {names:?}")
+            }
+            _ => String::new(),
+        };
+        self.print("all", &format!("{}{due}{long}{awaited}", texts[0]));
     }
 
     /// Whether any agent's outlook has a dead member.
