@@ -29,21 +29,38 @@ impl ClusterView<'_> {
                  start them. If they are permanently gone, {then}"
             )
         };
-        let explain =
-            |then| OperatorAction::new(code, text(then), &["requorum", "explain"]).on(name);
-        if self.decide_attest(seat.id, String::new(), String::new()).is_ok() {
-            return self.attest_action(seat, code, text("give that log up"));
+        let explain = |then: &str| OperatorAction::new(code, text(then), &["requorum", "explain"]);
+        let may_attest = self.decide_attest(seat.id, String::new(), String::new()).is_ok();
+        let attest = self.attest_action(seat, code, text("give that log up"));
+        if let Some(attest) = attest.filter(|_| may_attest) {
+            return Some(attest);
         }
-        Some(if self.records.is_attested(seat.id, ctrl.inc) {
-            explain("`status` offers `attest` once a new agent votes for that seat")
-        } else if !self.is_log_replaceable(seat.id, &standing) {
-            explain("keep its data until that is saved; `status` there then shows the next step")
-        } else if let Some(volume) = &self.core.volume {
-            let text = text("give that pod a new volume; `status` then shows the next step");
-            get_new_volume(code, &text, &volume.settings.namespace, name)
-                .losing("that volume, whose data is saved", None)
-        } else {
-            explain("shut that machine down permanently, and attest it")
+        if self.records.is_attested(seat.id, ctrl.inc) {
+            return Some(
+                explain("`status` offers `attest` once a new agent votes for that seat").on(name),
+            );
+        }
+        if let Some(best) = self.survivor_to_save(&standing).map(|id| self.name(id)) {
+            let then = format!(
+                "keep all data until that of {best} is saved; `status` there then shows the next step"
+            );
+            return Some(explain(&then).on(&best));
+        }
+        let data = match self.is_log_saved(seat.id, &standing) {
+            true => "data that is saved",
+            false => "data that may have unsaved writes",
+        };
+        Some(match &self.core.volume {
+            Some(volume) => {
+                let text = text("give that pod a new volume; `status` then shows the next step");
+                get_new_volume(code, &text, &volume.settings.namespace, name).losing(data, None)
+            }
+            None => {
+                let then = format!(
+                    "shut that machine down permanently, which gives up {data}; `status` on another node then offers `attest`"
+                );
+                explain(&then).on(name)
+            }
         })
     }
 }

@@ -5,6 +5,7 @@ use super::terms::Decided;
 use crate::{
     cluster::{Seat, SeatId, blocking},
     coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
+    fence,
     reason::{Reason, ReasonCode},
     registry::{ApprovalReason, ClusterRecord, Phase, RestoreRequest, RestoreSource, WaitingFor},
     time::Moment,
@@ -48,6 +49,7 @@ impl Coordinator {
             view.decide_restore(request.clone()).err(),
             view.is_busy_or_paused(request),
             view.too_few_fences(request),
+            view.unfenced_voters(),
             view.silent_survivor().filter(|_| request.source.is_none()),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),
             requested.too_few_nodes(Some(&source)),
@@ -146,6 +148,15 @@ impl ClusterView<'_> {
             silent.join(", ")
         );
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))
+    }
+
+    /// Whether every seat has a fence in this attempt, and a log still shows a quorum without one.
+    fn unfenced_voters(&self) -> Option<Reason> {
+        let standing = fence::fence_status(self.ctrl, self.records);
+        let is_stuck =
+            self.ctrl.phase == Phase::Fencing && standing.missing.is_empty() && !standing.blocks;
+        let text = "a log shows a quorum of voters that no agent can stop; `requorum status` shows how to go on";
+        is_stuck.then(|| Reason::new(ReasonCode::EvidenceMissing, text))
     }
 
     /// Whether members were changed by hand or a volume is unmounted, and too few logs are left to show the voters.

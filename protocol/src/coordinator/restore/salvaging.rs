@@ -108,16 +108,22 @@ impl ClusterView<'_> {
         )
     }
 
-    /// Whether a snapshot or another survivor is known to have all that this seat's fenced log has.
-    pub(crate) fn is_log_replaceable(&self, seat_id: SeatId, standing: &FenceStatus) -> bool {
-        let Some((_, log)) = self.best_survivor(standing).filter(|(best, _)| *best == seat_id)
-        else {
-            return true;
-        };
+    /// The survivor that has yet to save its data, unless the bucket is known to have it.
+    pub(crate) fn survivor_to_save(&self, standing: &FenceStatus) -> Option<SeatId> {
+        let (best, log) = self.best_survivor(standing)?;
         let bad = self.bad_snapshots();
         let holds = |it| source::snapshot_instead_of_salvage(self.ctrl, it, &bad, &log).is_some();
-        self.salvage_of(seat_id).is_some_and(|it| it.manifest.is_some())
-            || self.catalogue().is_ok_and(holds)
+        let is_saved = self.salvage_of(best).is_some_and(|it| it.manifest.is_some())
+            || self.catalogue().is_ok_and(holds);
+        (!is_saved).then_some(best)
+    }
+
+    /// Whether the bucket is known to have all of this seat's fenced log.
+    pub(crate) fn is_log_saved(&self, seat_id: SeatId, standing: &FenceStatus) -> bool {
+        let fence = fence::fence_of_attempt(self.ctrl, self.records, seat_id);
+        let logs = fence.and_then(|it| it.log.as_ref()).zip(self.best_survivor(standing));
+        logs.is_some_and(|(own, (_, best))| best.last_saved() >= own.last_saved())
+            && self.survivor_to_save(standing).is_none()
     }
 
     /// Whether the data was saved in this attempt, and no log or volume has come or gone since. If that snapshot lacks
