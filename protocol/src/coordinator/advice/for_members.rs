@@ -247,7 +247,13 @@ impl ClusterView<'_> {
         let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance)?;
         let name = &seat.name;
         let argv = ["requorum", "attest", name, "--because", "the machine is gone"];
-        let condition = format!("machine {machine} is permanently gone, with its disk");
+        let mut condition = format!("machine {machine} is permanently gone, with its disk");
+        if self.core.volume.is_some() && seat.id != self.seat_id {
+            // A volume that takes no seat does not vote, so only its own agent knows of it.
+            condition += &format!(
+                ". If the pod {name} runs, follow `requorum status` there first: it may have unsaved writes"
+            );
+        }
         let action = OperatorAction::new(code, text, &argv);
         Some(action.only_if(PreconditionKind::MachineGone, Some(name), condition))
     }

@@ -74,15 +74,16 @@ impl ClusterView<'_> {
         Some(OperatorAction::new(why.code, text, &["requorum", "doctor"]).on(name))
     }
 
-    /// For this pod's volume, if it takes no seat. Without quorum only one of another claim is advised to go.
+    /// For this pod's volume, if it takes no seat. Without quorum only one that can never take it is advised to go.
     pub(super) fn for_rebound_volume(&self, reports: &AgentReports) -> Option<OperatorAction> {
         let (volume, name) = (self.core.volume.as_ref()?, &self.core.me.name);
         if !self.may_be_kept() {
             let ran = self.observation.persistent_state.ran.as_ref();
             let is_rebound = ran.is_some_and(|it| it.instance != self.core.me.instance);
             let is_refused = || matches!(self.take_seat_in_pod(), Some(Step::Wait(why)) if why.code == ReasonCode::Foreign);
-            (self.owner().is_none() && (is_rebound || (self.quorum_is_proven() && is_refused())))
-                .then_some(())?;
+            let is_stranded =
+                (self.quorum_is_proven() || self.has_unrecorded_member()) && is_refused();
+            (self.owner().is_none() && (is_rebound || is_stranded)).then_some(())?;
             let why = reports.of(name, ReasonCode::Foreign)?;
             if self.owes_salvage() {
                 let text = "this volume may have the last writes, and saves them once no other one votes for its seat";
@@ -92,8 +93,8 @@ impl ClusterView<'_> {
             return Some(action.losing("the data on this volume", None));
         }
         let text = format!(
-            "this volume ran {name} under another claim: let it go on with that member. Other pods that do not vote may \
-             need the same"
+            "this volume ran {name} under another claim: let it go on with that member, and then delete the pod. Other \
+             pods that do not vote may need the same"
         );
         let argv = ["requorum", "pod", "keep-volume", "--no-other-volume"];
         let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);

@@ -184,7 +184,8 @@ impl<'a> ClusterView<'a> {
         if self.core.known.votes.seat_read_at(self.seat_id).is_none() {
             return Step::wait(ReasonCode::Blind, "reads the votes before it claims its seat");
         }
-        if self.has_run_last() && self.has_unrecorded_member() {
+        // With a quorum, the leader is about to record etcd's voters.
+        if self.has_run_last() && self.has_unrecorded_member() && self.quorum_is_proven() {
             return Step::wait(
                 ReasonCode::Blind,
                 "waits until the lock table shows the member of this volume",
@@ -194,9 +195,12 @@ impl<'a> ClusterView<'a> {
             true => format!(
                 "this volume was given up, so it starts no etcd and takes no seat: delete its claim and the pod {name}"
             ),
-            false if self.has_unrecorded_member() => format!(
+            false if self.owes_salvage() => format!(
                 "the lock table lacks the member of this volume, so it starts no etcd and takes no seat. It saves its data \
                  for a restore; then delete its claim and the pod {name}"
+            ),
+            false if self.core.known.saves.copied.is_some() => format!(
+                "this volume can't take its seat, and has saved its data for a restore: delete its claim and the pod {name}"
             ),
             false => format!(
                 "this volume does not have the last data of {name}, so it starts no etcd and takes no seat: bring back the \

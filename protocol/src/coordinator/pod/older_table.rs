@@ -15,8 +15,8 @@ impl ClusterView<'_> {
             && self.core.known.votes.last(self.seat_id).is_some_and(|it| it.instance == *me)
     }
 
-    /// Whether this volume's member may have replaced the one on record. `repair-table` records drift if it can't tell.
-    pub(super) fn has_unrecorded_member(&self) -> bool {
+    /// Whether this volume's member may have replaced the one on record, because etcd's voters may differ from the records.
+    pub(crate) fn has_unrecorded_member(&self) -> bool {
         let own = self.observation.persistent_state.ran.as_ref();
         own.is_some_and(|own| {
             (own.inc, self.held()) == (self.ctrl.inc, Some(own.member_id))
