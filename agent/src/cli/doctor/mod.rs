@@ -37,9 +37,15 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
     if crate::config::pod::of(&context.values).is_some() {
         // A pod has neither a unit nor a second disk.
         findings.retain(|it| !matches!(it.what, "unit" | "sandbox" | "memory"));
-        let about_disk = findings.iter_mut().filter(|it| matches!(it.what, "room" | "writes"));
-        for next in about_disk.filter_map(|it| it.next.as_mut()) {
-            *next = "enlarge the pod's volume if it is full, or replace it".into();
+        for Finding { what, outcome, next, .. } in &mut findings {
+            let hint = match *what {
+                "room" | "writes" => "enlarge the pod's volume if it is full, or replace it",
+                "data dir" | "disks" if *outcome != CheckOutcome::Warning => {
+                    "let the pod's user write to its volume, and delete the pod to mount it again"
+                }
+                _ => continue,
+            };
+            *next = next.as_ref().map(|_| hint.into());
         }
     }
     let document = DoctorDocument::new(findings);
