@@ -50,7 +50,8 @@ impl ClusterView<'_> {
             self.for_overdue_salvage(),
             self.for_silent_kept_node(),
         ];
-        let mut actions = self.choices(self.awaits_setup(reports));
+        let mut actions = Vec::from_iter(self.for_existing_voters());
+        actions.extend(self.choices(self.awaits_setup(reports)));
         actions.extend(single.into_iter().flatten());
         if self.ctrl.opened && self.quorum_is_proven() {
             actions.extend(self.for_snapshots(reports));
@@ -307,10 +308,11 @@ impl ClusterView<'_> {
         let added = added.map(|(id, url)| (ReasonCode::MembershipDrift, id, url));
         unattended.chain(added).filter_map(|(code, id, url)| {
             let text = format!(
-                "etcd member {id} at {url} has no agent; start one there, or remove the member"
+                "etcd member {id} at {url} has no agent with a seat; start one there or see its `status`, or remove the member"
             );
             let action = self.etcdctl(code, text, &["member", "remove", &id.to_string()])?;
-            Some(action.only_if(PreconditionKind::MemberUnwanted, None, "it is no longer needed"))
+            let condition = "it is no longer needed, and a majority of the other members run";
+            Some(action.only_if(PreconditionKind::MemberUnwanted, None, condition))
         })
     }
 

@@ -1,33 +1,55 @@
 //! The advice for an attempt in which every seat is fenced, while a log shows a quorum of voters that are not on record.
 //! No further fence can follow. Only an operator's attestation of that log's machine gives those voters up.
 
-use super::{action::OperatorAction, for_statefulsets::get_new_volume};
+use super::{
+    action::{OperatorAction, PreconditionKind},
+    for_statefulsets::get_new_volume,
+};
 use crate::{
-    coordinator::cluster_view::ClusterView, fence::fence_status, reason::ReasonCode,
+    cluster::Seat,
+    coordinator::cluster_view::ClusterView,
+    fence::{FenceStatus, fence_status},
+    reason::ReasonCode,
     registry::Phase,
 };
 use alloc::{format, string::String};
 
 impl ClusterView<'_> {
-    pub(super) fn for_unrecorded_quorum(&self) -> Option<OperatorAction> {
+    /// A seat whose log shows such voters. One that is not attested yet comes first.
+    fn seat_with_unrecorded_quorum(&self) -> Option<(&Seat, FenceStatus)> {
         let ctrl = self.ctrl;
         (ctrl.phase == Phase::Fencing && ctrl.opened && ctrl.unattended.is_empty()).then_some(())?;
-        let (standing, code) = (fence_status(ctrl, self.records), ReasonCode::EvidenceMissing);
-        standing.missing.is_empty().then_some(())?;
+        let standing = Some(fence_status(ctrl, self.records)).filter(|it| it.missing.is_empty())?;
         let showing =
             ctrl.seats.iter().filter(|it| self.unfenced_quorum_in(it.id, &standing).is_some());
         let seat = showing.min_by_key(|it| self.is_attested_by_hand(it.id))?;
-        let name = &seat.name;
+        Some((seat, standing))
+    }
+
+    /// The way out that gives nothing up, so it comes before all choices of data.
+    pub(super) fn for_existing_voters(&self) -> Option<OperatorAction> {
+        let (Seat { id, name, .. }, _) = self.seat_with_unrecorded_quorum()?;
+        let mut text = format!(
+            "the log of {name} shows voters that are not on record: end this attempt, and start them"
+        );
+        if self.is_repaired_without_quorum() && self.diverged_seats().next().is_some() {
+            text += ". Their data may only seem to have diverged, because the lock table is older than they are";
+        }
+        let abort = OperatorAction::new(ReasonCode::EvidenceMissing, text, &["requorum", "abort"]);
+        Some(abort.only_if(PreconditionKind::CauseFixed, None, "those voters still exist"))
+            .filter(|_| !self.is_attested_by_hand(*id))
+    }
+
+    pub(super) fn for_unrecorded_quorum(&self) -> Option<OperatorAction> {
+        let (seat, standing) = self.seat_with_unrecorded_quorum()?;
+        let (ctrl, name, code) = (self.ctrl, &seat.name, ReasonCode::EvidenceMissing);
         if self.is_attested_by_hand(seat.id) {
             let text =
                 format!("the attestation of {name} counts only in a new attempt, so end this one");
             return Some(OperatorAction::new(code, text, &["requorum", "abort"]));
         }
         let text = |then: &str| {
-            format!(
-                "the log of {name} shows voters that are not on record. If they still exist, run `requorum abort` and \
-                 start them. If they are permanently gone, {then}"
-            )
+            format!("if the unrecorded voters in the log of {name} are permanently gone, {then}")
         };
         let explain = |then: &str| OperatorAction::new(code, text(then), &["requorum", "explain"]);
         let may_attest = self.decide_attest(seat.id, String::new(), String::new()).is_ok();
@@ -47,17 +69,18 @@ impl ClusterView<'_> {
             return Some(explain(&then).on(&best));
         }
         let data = match self.is_log_saved(seat.id, &standing) {
-            true => "data that is saved",
-            false => "data that may have unsaved writes",
+            true => "whose data is saved",
+            false => "which may have unsaved writes",
         };
         Some(match &self.core.volume {
             Some(volume) => {
                 let text = text("give that pod a new volume; `status` then shows the next step");
-                get_new_volume(code, &text, &volume.settings.namespace, name).losing(data, None)
+                get_new_volume(code, &text, &volume.settings.namespace, name)
+                    .losing(&format!("that volume, {data}"), None)
             }
             None => {
                 let then = format!(
-                    "shut that machine down permanently, which gives up {data}; `status` on another node then offers `attest`"
+                    "permanently shut down that machine, {data}; `status` on another node then offers `attest`"
                 );
                 explain(&then).on(name)
             }
