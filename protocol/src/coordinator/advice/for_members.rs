@@ -5,7 +5,7 @@ use super::{
     reported::AgentReports,
 };
 use crate::{
-    cluster::{Seat, SeatId},
+    cluster::{Instance, Seat, SeatId},
     coordinator::{cluster_view::ClusterView, outlook::MemberState, policy::Mode},
     detail::Detail,
     reason::ReasonCode,
@@ -231,11 +231,22 @@ impl ClusterView<'_> {
         let argv = ["requorum", "restore", "--without", &list, "--because", because];
         let text = "or restore the cluster on the nodes that are left";
         let machines = self.ctrl.seats.iter().filter(is_missing);
-        let machines = machines.filter_map(|it| self.records.seat(it.id).starter(self.ctrl.inc));
+        let machines = machines.flat_map(|it| {
+            let recorded = self.records.seat(it.id).starter(self.ctrl.inc);
+            recorded.into_iter().chain(self.unrecorded_machine(it.id))
+        });
         let machines = Vec::from_iter(machines.map(|it| it.0.as_str())).join(" and ");
         let condition = format!("{machines} can never boot again");
         let action = OperatorAction::new(ReasonCode::MinMembers, text, &argv);
         Some(action.only_if(PreconditionKind::MachineGone, None, condition))
+    }
+
+    /// The machine that voted last for a seat, if a repaired lock table does not know it. It may have the last writes.
+    fn unrecorded_machine(&self, seat_id: SeatId) -> Option<&Instance> {
+        let voted = &self.core.known.votes.last(seat_id)?.instance;
+        let owner = self.records.seat(seat_id).owner.as_ref();
+        (self.is_repaired_without_quorum() && owner.is_none_or(|it| it.instance != *voted))
+            .then_some(voted)
     }
 
     pub(super) fn attest_action(
@@ -248,6 +259,9 @@ impl ClusterView<'_> {
         let name = &seat.name;
         let argv = ["requorum", "attest", name, "--because", "the machine is gone"];
         let mut condition = format!("machine {machine} is permanently gone, with its disk");
+        if let Some(later) = self.unrecorded_machine(seat.id) {
+            condition += &format!(", and so is machine {later}, which sent the seat's last vote");
+        }
         if self.core.volume.is_some() && seat.id != self.seat_id {
             // A volume that takes no seat does not vote, so only its own agent knows of it.
             condition += &format!(

@@ -90,7 +90,11 @@ impl ClusterView<'_> {
                 return Some(OperatorAction::new(why.code, text, &["requorum", "status"]).on(name));
             }
             let action = get_new_volume(why.code, &why.text, &volume.settings.namespace, name);
-            return Some(action.losing("the data on this volume", None));
+            let loss = match self.core.known.saves.copied {
+                Some(_) => "this volume, whose data is saved",
+                None => "the data on this volume",
+            };
+            return Some(action.losing(loss, None));
         }
         let text = format!(
             "this volume ran {name} under another claim: let it go on with that member, and then delete the pod. Other \

@@ -56,7 +56,7 @@ impl World {
         self.lines.extend(advice.protection.gaps.into_iter().map(|it| it.text.into()));
     }
 
-    /// Handles `advice`, which may have the words `texts`, `at=MACHINE`, `gate-missing=NAME` and `expired=NAME`.
+    /// Handles `advice`, which may have the words `texts`, `conditions`, `at=MACHINE`, `gate-missing=NAME` and `expired=NAME`.
     pub(super) fn show_advice(&mut self, words: &[&str]) {
         let (mut reasons, mut at) = (Vec::new(), 0);
         for (word, name) in words.iter().filter_map(|it| it.split_once('=')) {
@@ -79,7 +79,10 @@ impl World {
         for OperatorAction { code, text, node, argv, precondition } in actions {
             self.lines
                 .extend((code == ReasonCode::Retrying || words.contains(&"texts")).then_some(text));
-            let condition = precondition.map(|it| format!(" if {}", it.kind.name()));
+            let is_spelled_out = words.contains(&"conditions");
+            let condition = precondition.map(|it| {
+                format!(" if {}", if is_spelled_out { &it.text } else { it.kind.name() })
+            });
             let node = node.as_deref().unwrap_or("any node");
             self.lines.push(format!(
                 "on {node}{}: {}",
