@@ -134,8 +134,12 @@ impl ClusterView<'_> {
                         nothing; `--rollback` restores anyway";
             return Some(Reason::new(ReasonCode::Recoverable, text));
         }
-        let is_silent =
-            |id: &SeatId| self.vote(*id).is_none() && !self.records.is_attested(*id, self.ctrl.inc);
+        // Only the machine that ran a member can fence it.
+        let is_silent = |id: &SeatId| {
+            let ran = self.records.seat(*id).ran.as_ref().filter(|it| it.inc == self.ctrl.inc);
+            self.vote(*id).is_none_or(|vote| ran.is_some_and(|it| it.instance != vote.instance))
+                && !self.records.is_attested(*id, self.ctrl.inc)
+        };
         let seats = self.ctrl.members.iter().map(|member| member.seat_id);
         let is_needed = |id: &SeatId| !request.rollback || self.ctrl.seat(*id).is_some();
         let silent: Vec<String> =
@@ -143,7 +147,7 @@ impl ClusterView<'_> {
         let all = self.ctrl.members.len();
         let needed = if needs_all || self.may_need_every_fence() { all } else { blocking(all) };
         let text = format!(
-            "no agent is voting on {}, so etcd may be running there: start the agent and wait for its first vote, or \
+            "no agent is voting on the machine that ran {}, so etcd may be running there: start the agent and wait for its first vote, or \
              if the machine is permanently gone, run `requorum attest NAME --because TEXT`",
             silent.join(", ")
         );

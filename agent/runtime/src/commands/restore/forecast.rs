@@ -95,7 +95,7 @@ impl RestorePlan {
             revisions_lost: if salvages { Some(0) } else { behind }
                 .filter(|_| diverged.is_empty() && !is_missing && !is_in_dispute),
             loses: if is_missing {
-                "unknown, because this snapshot can't be restored".into()
+                "unknown, because this node could not verify the snapshot".into()
             } else if is_in_dispute {
                 "unknown, because a member has wrong data".into()
             } else {
