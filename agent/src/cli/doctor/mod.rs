@@ -39,7 +39,9 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
         findings.retain(|it| !matches!(it.what, "unit" | "sandbox" | "memory"));
         for Finding { what, outcome, next, .. } in &mut findings {
             let hint = match *what {
-                "room" | "writes" => "enlarge the pod's volume if it is full, or replace it",
+                "room" | "writes" => {
+                    "enlarge the pod's volume if it is full; without a quorum, do not delete it: it may have the last writes"
+                }
                 "data dir" | "disks" if *outcome != CheckOutcome::Warning => {
                     "let the pod's user write to its volume, and delete the pod to mount it again"
                 }
