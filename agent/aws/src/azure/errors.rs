@@ -63,7 +63,7 @@ impl Failure {
             Self::Refused { status, code }
                 if matches!(status.as_u16(), 401 | 403) || code.contains("Immutable") =>
             {
-                StoreError::Forbidden(text)
+                StoreError::Forbidden(text + likely_cause(code))
             }
             Self::NoToken(_) | Self::Expired(_) => StoreError::Forbidden(text),
             // Not `Bad`, which would make a restore pass over an intact snapshot.
@@ -71,6 +71,20 @@ impl Failure {
                 StoreError::Unavailable(text)
             }
         }
+    }
+}
+
+/// Azure's codes for a refusal look alike, and have different remedies.
+fn likely_cause(code: &str) -> &'static str {
+    match code {
+        "AuthenticationFailed" | "InvalidAuthenticationInfo" => {
+            ": the key or token is wrong or was replaced, or this machine's clock is wrong"
+        }
+        "AuthorizationFailure" => {
+            ": the account's network rules exclude this machine, or the key or token is wrong"
+        }
+        "AuthorizationPermissionMismatch" => ": the role or the SAS token does not allow this",
+        _ => "",
     }
 }
 

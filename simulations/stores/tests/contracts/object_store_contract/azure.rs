@@ -179,9 +179,13 @@ async fn odd_names_are_listed_and_refusals_name_their_cure() {
     );
     front.answer_if(|_| true, Message::answer(200, &page));
     assert_eq!(store.list("a/").await, Ok(names.map(String::from).into()));
-    for (status, code, cure) in [
-        (412, "LeaseIdMissing", "break that lease"),
-        (403, "AuthenticationFailed", "expired at 2020-01-02"),
+    let with_key = azurite::client(azurite::env(&front.url), BUCKET).expect("a client");
+    for (store, status, code, cure) in [
+        (&store, 412, "LeaseIdMissing", "break that lease"),
+        (&store, 403, "AuthenticationFailed", "expired at 2020-01-02"),
+        (&with_key, 403, "AuthenticationFailed", "the key or token is wrong"),
+        (&with_key, 403, "AuthorizationFailure", "network rules"),
+        (&with_key, 403, "AuthorizationPermissionMismatch", "the role"),
     ] {
         front.answer_if(|_| true, Message::answer(status, "").with("x-ms-error-code", code));
         let refused = store.put_if_match("a", Vec::new(), "\"1\"").await;
