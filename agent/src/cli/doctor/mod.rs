@@ -7,6 +7,7 @@
 mod bundle;
 mod members;
 mod node;
+mod pod;
 mod pruning;
 pub(super) mod readiness;
 mod running_agent;
@@ -35,20 +36,7 @@ pub(super) async fn run(context: &Context<'_>) -> Result<(), Problem> {
         }
     };
     if crate::config::pod::of(&context.values).is_some() {
-        // A pod has neither a unit nor a second disk.
-        findings.retain(|it| !matches!(it.what, "unit" | "sandbox" | "memory"));
-        for Finding { what, outcome, next, .. } in &mut findings {
-            let hint = match *what {
-                "room" | "writes" => {
-                    "enlarge the pod's volume if it is full; without a quorum, do not delete it: it may have the last writes"
-                }
-                "data dir" | "disks" if *outcome != CheckOutcome::Warning => {
-                    "let the pod's user write to its volume, and delete the pod to mount it again"
-                }
-                _ => continue,
-            };
-            *next = next.as_ref().map(|_| hint.into());
-        }
+        pod::adapt(&mut findings);
     }
     let document = DoctorDocument::new(findings);
     render::doctor(&document, context.output);
