@@ -148,7 +148,9 @@ impl fmt::Display for Diverged {
         match cause {
             Cause::OtherCluster => write!(f, "another etcd cluster, {cluster_id}")?,
             Cause::OtherLog => f.write_str("rebuilt or restored by hand")?,
-            Cause::Forced => f.write_str("split off with --force-new-cluster")?,
+            Cause::Forced => {
+                f.write_str("split off from the recorded voters, as by --force-new-cluster")?
+            }
             Cause::Copied => f.write_str("etcd has run in two data directories")?,
         }
         // The log of a member that was killed may have writes that its database lacks.
