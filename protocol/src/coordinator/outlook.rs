@@ -362,7 +362,10 @@ impl ClusterView<'_> {
         }
         if self.quorum_is_proven() {
             let mut states = ctrl.seats.iter().map(|seat| self.member_state(seat.id));
-            let is_whole = states.all(|state| state == MemberState::Healthy);
+            // No agent reports on a voter without a seat, and it counts toward the quorum like any other.
+            let is_whole = states.all(|state| state == MemberState::Healthy)
+                && self.listed_unattended().all(|it| it.learner)
+                && self.unrecorded_voters().next().is_none();
             return if is_whole { ClusterState::Healthy } else { ClusterState::Degraded };
         }
         let is_stopped = !self.voters_that_are(&[Health::StoppedByOperator]).is_empty();

@@ -26,15 +26,39 @@ fn are_most_voters(status: &ClusterStatus, names: &[String]) -> bool {
     voters.clone().filter(|it| names.contains(&it.name)).count() > voters.count() / 2
 }
 
-/// What the state of the cluster means for its clients.
-pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[String]) -> String {
-    let named = |state| names(status, outlook, &[state]);
-    let (all, healthy) = (status.members.len(), named(MemberState::Healthy).len());
-    let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
+/// `unseen`: the members whose state is unknown.
+fn degraded(status: &ClusterStatus, outlook: &Outlook, unseen: &[String]) -> String {
+    let (all, healthy) =
+        (status.members.len(), names(status, outlook, &[MemberState::Healthy]).len());
     let gone = status.members.iter().zip(&outlook.members);
     let gone =
         gone.filter(|(it, state)| !it.member && (!it.fresh || **state == MemberState::Stopped));
     let gone = Vec::from_iter(gone.map(|(it, _)| it.name.clone()));
+    if healthy == all {
+        "etcd serves clients, but it has voters besides the members below, and their state is unknown".into()
+    } else if !gone.is_empty() && healthy + gone.len() == all {
+        format!("etcd serves clients, but redundancy is missing: it runs without {}", listed(&gone))
+    } else if healthy + unseen.len() == all {
+        format!(
+            "etcd serves clients; the state of {} is unknown, and `requorum check` asks etcd directly",
+            listed(unseen)
+        )
+    } else if healthy == 0 {
+        "etcd serves clients, and the agents' reports will show that in a few seconds".into()
+    } else if healthy == all / 2 + 1 {
+        format!(
+            "etcd serves clients; {healthy} of {all} members are healthy, and one more failure may end the quorum"
+        )
+    } else {
+        format!("etcd serves clients; {healthy} of {all} members are known to be healthy")
+    }
+}
+
+/// What the state of the cluster means for its clients.
+pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[String]) -> String {
+    let named = |state| names(status, outlook, &[state]);
+    let all = status.members.len();
+    let unseen = names(status, outlook, &[MemberState::Unreachable, MemberState::Unknown]);
     let divergence =
         format!("the data of {} has diverged from the recorded cluster", listed(diverged));
     match outlook.state {
@@ -50,23 +74,7 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
         }
         ClusterState::Healthy if all == 1 => "etcd serves clients".into(),
         ClusterState::Healthy => format!("etcd serves clients with all {all} members"),
-        ClusterState::Degraded if !gone.is_empty() && healthy + gone.len() == all => format!(
-            "etcd serves clients, but redundancy is missing: it runs without {}",
-            listed(&gone)
-        ),
-        ClusterState::Degraded if healthy + unseen.len() == all => format!(
-            "etcd serves clients; the state of {} is unknown, and `requorum check` asks etcd directly",
-            listed(&unseen)
-        ),
-        ClusterState::Degraded if healthy == 0 => {
-            "etcd serves clients, and the agents' reports will show that in a few seconds".into()
-        }
-        ClusterState::Degraded if healthy == all / 2 + 1 => format!(
-            "etcd serves clients; {healthy} of {all} members are healthy, and one more failure may end the quorum"
-        ),
-        ClusterState::Degraded => {
-            format!("etcd serves clients; {healthy} of {all} members are known to be healthy")
-        }
+        ClusterState::Degraded => degraded(status, outlook, &unseen),
         ClusterState::Stopped => format!(
             "etcd accepts no writes, because an operator stopped it on {}",
             listed(&named(MemberState::Stopped))
@@ -285,11 +293,13 @@ fn asks(next: &NextStep) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use protocol::{cluster::SeatId, version::InstalledVersions};
+    use protocol::{
+        cluster::SeatId, pace::AgentPace, received_votes::QuorumState, registry::Phase, time::Span,
+        version::InstalledVersions,
+    };
 
-    #[test]
-    fn a_restore_names_the_members_that_were_taken_out() {
-        let seat = |(name, member): (&str, bool)| MemberStatus {
+    fn seat((name, member): (&str, bool)) -> MemberStatus {
+        MemberStatus {
             name: name.into(),
             seat_id: SeatId(0),
             instance: None,
@@ -301,7 +311,60 @@ mod tests {
             ran: None,
             member,
             versions: InstalledVersions::default(),
+        }
+    }
+
+    fn two_healthy_members(state: ClusterState, next: NextStep) -> (ClusterStatus, Outlook) {
+        let status = ClusterStatus {
+            uid: "u".into(),
+            inc: 1,
+            phase: Phase::Idle,
+            attempt: 0,
+            parked: None,
+            paused: None,
+            paused_until: None,
+            pace: AgentPace::Fast,
+            version: 1,
+            plan: None,
+            save_period: Span(0),
+            request: None,
+            drift: None,
+            alarms: Vec::new(),
+            leader: None,
+            leading: false,
+            verdict: QuorumState::QuorumAlive,
+            opened: true,
+            members: [("a", true), ("b", true)].map(seat).into(),
+            source: None,
+            newest: None,
+            adopted: Vec::new(),
+            missing: Vec::new(),
         };
+        let members = vec![MemberState::Healthy; 2];
+        (status, Outlook { state, is_lost_long: false, members, is_mute: false, next, due: None })
+    }
+
+    #[test]
+    fn the_summary_says_why_healthy_members_are_not_enough() {
+        let (status, outlook) = two_healthy_members(ClusterState::Degraded, NextStep::Nothing);
+        assert!(summary(&status, &outlook, &[]).contains("voters besides the members below"));
+    }
+
+    #[test]
+    fn the_forecast_names_what_a_restore_waits_for() {
+        let next = |step, awaited: &[String]| {
+            let (status, outlook) = two_healthy_members(ClusterState::QuorumLost, step);
+            forecast(&status, &outlook, awaited, 0).next
+        };
+        let begin = next(NextStep::BeginRestore { quorum: 2, asks: false }, &["b".into()]);
+        let condition = "unless 2 members answer; with etcd stopped, they may have to wait for b";
+        assert_eq!(begin.condition.as_deref(), Some(condition));
+        let all_fenced = next(NextStep::AwaitFences(Vec::new()), &[]).action;
+        assert_eq!(all_fenced, "the agents wait until the logs show that no old quorum can run");
+    }
+
+    #[test]
+    fn a_restore_names_the_members_that_were_taken_out() {
         let members = [("a", true), ("b", false), ("c", false)].map(seat);
         let states = [MemberState::Stopped, MemberState::Stopped, MemberState::Learning];
         assert_eq!(unused_data(&members, &states), "; b was taken out, so its data is not used");
