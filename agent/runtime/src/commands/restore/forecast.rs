@@ -83,6 +83,13 @@ impl RestorePlan {
         let replaced = replaced_data_advice(&current.ctrl).filter(|_| !is_named && !salvages);
         let unread = source.tried.as_ref().err().filter(|_| source.is_unread && !needs_snapshot);
         let unread = unread.map(|why| why.text.to_string());
+        // Only the logs show the voters, and the agents read them when they have stopped etcd.
+        let drift = current.ctrl.drift.as_ref().map(|drift| {
+            format!(
+                "etcd's voters may differ from the records ({drift}); if a log shows a quorum of voters that no agent can \
+                 stop, the restore waits, and `requorum status` shows how to go on"
+            )
+        });
         let age =
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
         let behind =
@@ -106,6 +113,7 @@ impl RestorePlan {
             warnings: set_aside
                 .chain(replaced)
                 .chain(unread)
+                .chain(drift)
                 .chain(self.warnings.iter().cloned())
                 .collect(),
         })
