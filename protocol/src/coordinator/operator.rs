@@ -527,10 +527,14 @@ impl ClusterView<'_> {
             return Ok((change, Reason::new(ReasonCode::Requested, text)));
         }
         let attest = Attestation { inc: self.ctrl.inc, instance: machine.clone(), by, because };
-        let text = alloc::format!(
+        let mut text = alloc::format!(
             "recorded: machine {machine} of {} may never run this incarnation again",
             self.name(seat_id)
         );
+        let standing = self.fences_without_effect();
+        if standing.is_some_and(|it| self.unfenced_quorum_in(seat_id, &it).is_some()) {
+            text += "; that counts only in a new attempt, so run `requorum abort`, and then follow `requorum status`";
+        }
         Ok((change::attest(seat_id, record, attest), Reason::new(ReasonCode::Requested, text)))
     }
 

@@ -267,7 +267,7 @@ impl ClusterView<'_> {
         let is_overdue =
             self.in_phase() >= self.timers().restore && self.next().0 == NextStep::Commit;
         let seat_id =
-            self.unsaved_survivor().filter(|id| is_overdue && self.vote(*id).is_some())?;
+            self.survivor_to_save_again().filter(|id| is_overdue && self.vote(*id).is_some())?;
         let name = self.name(seat_id);
         let text = format!(
             "{name} has not saved its data again; upgrade its agent if it is older, or restore that data yourself"
@@ -308,7 +308,7 @@ impl ClusterView<'_> {
         let added = added.map(|(id, url)| (ReasonCode::MembershipDrift, id, url));
         unattended.chain(added).filter_map(|(code, id, url)| {
             let text = format!(
-                "etcd member {id} at {url} has no agent with a seat; start one there or see its `status`, or remove the member"
+                "etcd member {id} at {url} is not managed by an agent; start one there or see its `status`, or remove the member"
             );
             let action = self.etcdctl(code, text, &["member", "remove", &id.to_string()])?;
             let condition = "it is no longer needed, and a majority of the other members run";

@@ -157,7 +157,7 @@ impl ClusterView<'_> {
         let mut actions =
             vec![OperatorAction::new(code, text, &["systemctl", "start", "requorum"]).on(name)];
         let is_awaited = self.is_joining(seat.id)
-            || self.unsaved_survivor() == Some(seat.id)
+            || self.survivor_to_save_again() == Some(seat.id)
             || self.diverged_successor(seat.id).is_some();
         // A failover waits for a silent machine only to save its fenced log.
         let is_needless = self.terms().ends_in_failover() && !self.is_fenced(seat.id);
@@ -253,7 +253,7 @@ impl ClusterView<'_> {
         &self,
         seat: &Seat,
         code: ReasonCode,
-        text: String,
+        mut text: String,
     ) -> Option<OperatorAction> {
         let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance)?;
         let name = &seat.name;
@@ -264,7 +264,7 @@ impl ClusterView<'_> {
         }
         if self.core.volume.is_some() && seat.id != self.seat_id {
             // A volume that takes no seat does not vote, so only its own agent knows of it.
-            condition += &format!(
+            text += &format!(
                 ". If the pod {name} runs, follow `requorum status` there first: it may have unsaved writes"
             );
         }

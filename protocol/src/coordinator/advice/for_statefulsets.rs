@@ -49,7 +49,7 @@ impl ClusterView<'_> {
         let start = start.losing("writes in case another volume has been used", None);
         let replace = |text: &str| {
             get_new_volume(code, text, &volume.settings.namespace, name)
-                .losing("the data on this volume", None)
+                .losing(self.loss_of_this_volume(), None)
         };
         Some(if self.quorum_is_proven() {
             let text = format!(
@@ -90,11 +90,7 @@ impl ClusterView<'_> {
                 return Some(OperatorAction::new(why.code, text, &["requorum", "status"]).on(name));
             }
             let action = get_new_volume(why.code, &why.text, &volume.settings.namespace, name);
-            let loss = match self.core.known.saves.copied {
-                Some(_) => "this volume, whose data is saved",
-                None => "the data on this volume",
-            };
-            return Some(action.losing(loss, None));
+            return Some(action.losing(self.loss_of_this_volume(), None));
         }
         let text = format!(
             "this volume ran {name} under another claim: let it go on with that member, and then delete the pod. Other \
@@ -103,6 +99,14 @@ impl ClusterView<'_> {
         let argv = ["requorum", "pod", "keep-volume", "--no-other-volume"];
         let action = OperatorAction::new(ReasonCode::Foreign, text, &argv).on(name);
         Some(action.losing("writes in case a copy of this volume is in use", None))
+    }
+
+    fn loss_of_this_volume(&self) -> &'static str {
+        match self.core.known.saves.copied {
+            Some(_) => "this volume, whose data its agent has saved",
+            None if self.copies_are_refused() => "this volume, which may have unsaved writes",
+            None => "the data on this volume",
+        }
     }
 
     /// Nobody needs to attest a volume that has signed off, because the next pod does.

@@ -6,11 +6,7 @@ use super::{
     for_statefulsets::get_new_volume,
 };
 use crate::{
-    cluster::Seat,
-    coordinator::cluster_view::ClusterView,
-    fence::{FenceStatus, fence_status},
-    reason::ReasonCode,
-    registry::Phase,
+    cluster::Seat, coordinator::cluster_view::ClusterView, fence::FenceStatus, reason::ReasonCode,
 };
 use alloc::{format, string::String};
 
@@ -18,8 +14,8 @@ impl ClusterView<'_> {
     /// A seat whose log shows such voters. One that is not attested yet comes first.
     fn seat_with_unrecorded_quorum(&self) -> Option<(&Seat, FenceStatus)> {
         let ctrl = self.ctrl;
-        (ctrl.phase == Phase::Fencing && ctrl.opened && ctrl.unattended.is_empty()).then_some(())?;
-        let standing = Some(fence_status(ctrl, self.records)).filter(|it| it.missing.is_empty())?;
+        (ctrl.opened && ctrl.unattended.is_empty()).then_some(())?;
+        let standing = self.fences_without_effect()?;
         let showing =
             ctrl.seats.iter().filter(|it| self.unfenced_quorum_in(it.id, &standing).is_some());
         let seat = showing.min_by_key(|it| self.is_attested_by_hand(it.id))?;
@@ -62,7 +58,7 @@ impl ClusterView<'_> {
                 explain("`status` offers `attest` once a new agent votes for that seat").on(name),
             );
         }
-        if let Some(best) = self.survivor_to_save(&standing).map(|id| self.name(id)) {
+        if let Some(best) = self.survivor_without_snapshot(&standing).map(|id| self.name(id)) {
             let then = format!(
                 "keep all data until that of {best} is saved; `status` there then shows the next step"
             );

@@ -202,6 +202,10 @@ impl<'a> ClusterView<'a> {
             false if self.core.known.saves.copied.is_some() => format!(
                 "this volume can't take its seat, and has saved its data for a restore: delete its claim and the pod {name}"
             ),
+            false if self.has_unrecorded_member() && self.copies_are_refused() => format!(
+                "this volume can't take its seat and may have the last writes, but etcd refuses its data: keep a copy of \
+                 the volume for a repair by hand, and then delete its claim and the pod {name}"
+            ),
             false => format!(
                 "this volume does not have the last data of {name}, so it starts no etcd and takes no seat: bring back the \
                  right volume, or delete this claim and its pod to get a new one"

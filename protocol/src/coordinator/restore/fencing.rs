@@ -485,6 +485,13 @@ impl ClusterView<'_> {
         standing.fenced.iter().filter_map(|(seat_id, _)| shows(seat_id)).collect()
     }
 
+    /// The fences of this attempt, if every seat has one, and a log still shows a quorum without one.
+    pub(crate) fn fences_without_effect(&self) -> Option<FenceStatus> {
+        let standing = fence::fence_status(self.ctrl, self.records);
+        (self.ctrl.phase == Phase::Fencing && standing.missing.is_empty() && !standing.blocks)
+            .then_some(standing)
+    }
+
     /// The size of a configuration in this seat's fenced log that the fences do not block.
     pub(crate) fn unfenced_quorum_in(
         &self,

@@ -5,7 +5,6 @@ use super::terms::Decided;
 use crate::{
     cluster::{Seat, SeatId, blocking},
     coordinator::{cluster_view::ClusterView, policy::Mode, state::Coordinator},
-    fence,
     reason::{Reason, ReasonCode},
     registry::{ApprovalReason, ClusterRecord, Phase, RestoreRequest, RestoreSource, WaitingFor},
     time::Moment,
@@ -154,13 +153,9 @@ impl ClusterView<'_> {
         (all - silent.len() < needed).then(|| Reason::new(ReasonCode::EvidenceMissing, text))
     }
 
-    /// Whether every seat has a fence in this attempt, and a log still shows a quorum without one.
     fn unfenced_voters(&self) -> Option<Reason> {
-        let standing = fence::fence_status(self.ctrl, self.records);
-        let is_stuck =
-            self.ctrl.phase == Phase::Fencing && standing.missing.is_empty() && !standing.blocks;
         let text = "a log shows a quorum of voters that no agent can stop; `requorum status` shows how to go on";
-        is_stuck.then(|| Reason::new(ReasonCode::EvidenceMissing, text))
+        self.fences_without_effect().map(|_| Reason::new(ReasonCode::EvidenceMissing, text))
     }
 
     /// Whether members were changed by hand or a volume is unmounted, and too few logs are left to show the voters.

@@ -109,7 +109,7 @@ impl ClusterView<'_> {
     }
 
     /// The survivor that has yet to save its data, unless the bucket is known to have it.
-    pub(crate) fn survivor_to_save(&self, standing: &FenceStatus) -> Option<SeatId> {
+    pub(crate) fn survivor_without_snapshot(&self, standing: &FenceStatus) -> Option<SeatId> {
         let (best, log) = self.best_survivor(standing)?;
         let bad = self.bad_snapshots();
         let holds = |it| source::snapshot_instead_of_salvage(self.ctrl, it, &bad, &log).is_some();
@@ -123,7 +123,7 @@ impl ClusterView<'_> {
         let fence = fence::fence_of_attempt(self.ctrl, self.records, seat_id);
         let logs = fence.and_then(|it| it.log.as_ref()).zip(self.best_survivor(standing));
         logs.is_some_and(|(own, (_, best))| best.last_saved() >= own.last_saved())
-            && self.survivor_to_save(standing).is_none()
+            && self.survivor_without_snapshot(standing).is_none()
     }
 
     /// Whether the data was saved in this attempt, and no log or volume has come or gone since. If that snapshot lacks
@@ -288,7 +288,7 @@ impl ClusterView<'_> {
     }
 
     /// The survivor of the previous incarnation that this attempt has not saved again.
-    pub(crate) fn unsaved_survivor(&self) -> Option<SeatId> {
+    pub(crate) fn survivor_to_save_again(&self) -> Option<SeatId> {
         self.committed_source().filter(|_| self.ctrl.phase == Phase::Fencing)?;
         let (seat_id, _) = self.best_survivor(&fence::fence_status(self.ctrl, self.records))?;
         self.salvage_of(seat_id).is_none().then_some(seat_id)
