@@ -3,7 +3,7 @@
 
 export REQUORUM_ETCD_DIR ?= $(CURDIR)/target/tools/etcd/bin
 
-.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-statefulset drill-versions drill-mixed-agents drill-stores drill-azure drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package image
+.PHONY: help lint test-decisions test-parts test-clusters test-main-jobs test-slow test-slow-clusters test-slow-rest test-system test-system-short test-scripts test-hosts-short test-processes-short test-guides test-with-deadlines test-seeds test-explorer check drill picture drill-sites drill-hosts drill-kubeadm drill-statefulset drill-versions drill-mixed-agents drill-stores drill-azure drill-patroni test test-kubernetes test-members test-api test-tools test-build test-code test-drills test-disk test-processes test-hosts test-models prove prove-seeds proof bench-snapshots bench-growth bench-recovery bench-cost bench-keys bench-kube bench-storage tools build fmt install install-systemd package image
 
 # Destroys two of three members of a real cluster, and shows the recovery.
 drill: tools
@@ -122,16 +122,15 @@ test-system: test-build
 # Runs the part of test-system that .ci/run has time for. Needs root, Python and micromamba.
 test-system-short: test-build
 	$(MAKE) --jobs=2 --output-sync=line test-scripts test-disk proof test-api lint
-	$(MAKE) test-slow
-	$(MAKE) --jobs=3 --output-sync=line test-hosts-short test-processes-short test-explorer
-	.ci/drill-hosts statefulset-short
+	$(MAKE) --jobs=2 test-with-deadlines test-explorer
 
-# The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them at the lowest priority.
+# The jobs of these targets. Drills mostly wait, so work without deadlines runs beside them, in idle time only: at nice 19
+# it would take half of the time of the agents' own restore tests.
 # More than two jobs with deadlines overload two cores. MAKEFLAGS is unset because cargo would look for a job server
 # that make does not share.
 
 JOB = env -u MAKEFLAGS -u MFLAGS
-IDLE = $(JOB) nice -n 19
+IDLE = $(JOB) chrt --idle 0
 
 test-build: tools
 	$(JOB) cargo test --workspace --locked --no-run --lib --tests
@@ -186,6 +185,11 @@ test-slow-rest:
 test-disk:
 	.ci/drill-hosts --prepare
 
+test-with-deadlines:
+	$(JOB) $(MAKE) test-slow CLUSTERS=$(CLUSTERS)
+	$(JOB) $(MAKE) --jobs=2 --output-sync=line test-processes-short test-hosts-short test-guides
+	.ci/drill-hosts statefulset-short
+
 test-hosts:
 	.ci/drill-hosts
 	target/debug/drill slow-pace
@@ -219,9 +223,12 @@ test-processes-short:
 	target/debug/drill lock-moved
 	for round in 1 2; do target/debug/drill random --seed 172110 --round $$round || exit 1; done
 	target/debug/drill --lock s3 older-table:repaired
+
+test-guides:
 	target/debug/drill --prometheus target/tools/prometheus operator
 
 test-processes: test-processes-short
+	$(JOB) $(MAKE) test-guides
 	$(JOB) cargo test --workspace --locked -- --ignored --skip in_a_child_process --skip kubernetes:: --skip members::slow_ --skip sites::slow_
 	.ci/drill-store versitygw snapshots:chain
 	test ! -e target/tools/etcd-3.7 || target/debug/drill --etcd target/tools/etcd-3.7/bin quorum-lost
