@@ -223,7 +223,7 @@ fn serving(
         || {
             refuse(format!(
                 "the bucket has no plan that created etcd cluster {cluster}, which serves clients: restore \
-                 the table from a later backup"
+                 the table from a later backup, or see docs/guides/restore-the-lock-table.md#without-a-backup"
             ))
         },
         Ok,
