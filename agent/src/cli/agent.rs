@@ -54,6 +54,7 @@ pub fn lock_state_dir(settings: &Settings) -> Result<File, Problem> {
     let cannot = |error: std::io::Error| {
         Problem::new(Code::Usage, format!("REQUORUM_STATE_DIR {} can't be used", dir.display()))
             .because(error)
+            .next("let this user write to it; if its volume is full or read-only, repair that")
     };
     std::fs::create_dir_all(dir).map_err(cannot)?;
     let file = File::create(dir.join("lock")).map_err(cannot)?;

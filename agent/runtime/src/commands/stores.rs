@@ -119,7 +119,9 @@ pub fn wrong_outcome(outcome: &Outcome) -> Problem {
 pub fn store_problem(what: &str, error: &StoreError) -> Problem {
     let next = match error {
         StoreError::Missing(_) => "create it; for the lock table: requorum create-table",
-        StoreError::Forbidden(_) => "check the credentials and the policy of this machine's role",
+        StoreError::Forbidden(_) => {
+            "check the credentials and their permissions; after a change of variables, restart the agent or its pod"
+        }
         StoreError::Unsupported(_) => "use another store: docs/reference/stores.md#tested-stores",
         StoreError::Unavailable(_)
         | StoreError::Source(_)

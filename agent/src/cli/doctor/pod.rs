@@ -5,6 +5,8 @@ use crate::local::doctor::{CheckOutcome, Finding};
 const FULL: &str = "enlarge the pod's volume if it is full; without a quorum, do not delete it: it may have the last writes";
 const UNWRITABLE: &str =
     "let the pod's user write to its volume, and delete the pod to mount it again";
+const CERTIFICATE: &str =
+    "correct the Secret with the certificate: docs/guides/run-in-kubernetes.md#renew-certificates";
 
 pub(super) fn adapt(findings: &mut Vec<Finding>) {
     findings.retain(|it| !matches!(it.what, "unit" | "sandbox" | "memory"));
@@ -12,6 +14,7 @@ pub(super) fn adapt(findings: &mut Vec<Finding>) {
         let hint = match *what {
             "room" | "writes" => FULL,
             "data dir" | "disks" if *outcome != CheckOutcome::Warning => UNWRITABLE,
+            "peer tls" => CERTIFICATE,
             _ => continue,
         };
         *next = next.as_ref().map(|_| hint.into());
@@ -24,12 +27,13 @@ mod tests {
     use CheckOutcome::{Failure, Ok, Warning};
 
     #[test]
-    fn only_advice_about_the_disks_of_a_machine_is_replaced() {
+    fn only_advice_about_the_files_of_a_machine_is_replaced() {
         let advised = |what, outcome| Finding::new(what, outcome, "").next("for a machine");
         let mut findings = vec![
             advised("unit", Failure),
             advised("room", Failure),
             advised("disks", Failure),
+            advised("peer tls", Warning),
             advised("data dir", Warning),
             advised("bucket", Failure),
             Finding::new("writes", Ok, ""),
@@ -37,6 +41,6 @@ mod tests {
         adapt(&mut findings);
         let hints = Vec::from_iter(findings.iter().map(|it| it.next.as_deref()));
         let kept = Some("for a machine");
-        assert_eq!(hints, [Some(FULL), Some(UNWRITABLE), kept, kept, None]);
+        assert_eq!(hints, [Some(FULL), Some(UNWRITABLE), Some(CERTIFICATE), kept, kept, None]);
     }
 }
