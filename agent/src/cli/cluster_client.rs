@@ -82,7 +82,7 @@ impl ClusterClient {
         };
         let watch = Duration::from_millis(watch.0);
         let line = format!(
-            "no agent is running on this machine; reading what the other agents report, for {:.1} s",
+            "no agent answers on this machine; reading what the other agents report, for {:.1} s",
             watch.as_secs_f64()
         );
         render::notice(&line, context.output);

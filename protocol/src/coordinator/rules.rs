@@ -168,7 +168,7 @@ impl Coordinator {
                 Ok(view) => steps.apply(OBSERVER, &view),
                 Err(why) => steps.add("no-view", [Step::Wait(why)]),
             }
-            let text = "no agent is running on this machine; this status comes from the lock table and the votes";
+            let text = "no agent answers on this machine; this status comes from the lock table and the votes";
             steps.add("observe", Step::wait(ReasonCode::Observing, text));
             return steps;
         }

@@ -86,6 +86,11 @@ impl ClusterView<'_> {
         if parked == WaitingFor::Approval(ApprovalReason::Doubt) {
             text.push_str("; `requorum explain` shows the alternative");
         }
+        if parked == WaitingFor::Approval(ApprovalReason::Loss)
+            && self.with_unsaved_writes().is_some()
+        {
+            text.push_str("; if the volume that signed off still exists, first bind it to its pod again, and it saves them");
+        }
         let may_lose = self.ctrl.named_source().is_none() && self.ctrl.asked_loss() > Some(0);
         let replaced = old_members::replaced_data_advice(self.ctrl).filter(|_| may_lose);
         text.extend(replaced.map(|it| format!("; {it}")));

@@ -129,7 +129,9 @@ impl ClusterView<'_> {
             let is_other =
                 seat.id == self.seat_id && (self.is_sign_off_in_doubt() || self.owes_salvage());
             return (!is_other)
-                .then(|| new_machine(name, "start"))
+                .then(|| {
+                    self.for_unsaved_volume(seat).unwrap_or_else(|| new_machine(name, "start"))
+                })
                 .into_iter()
                 .chain(self.for_vacant_seat(seat))
                 .collect();
@@ -253,7 +255,7 @@ impl ClusterView<'_> {
         &self,
         seat: &Seat,
         code: ReasonCode,
-        mut text: String,
+        text: String,
     ) -> Option<OperatorAction> {
         let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance)?;
         let name = &seat.name;
@@ -264,9 +266,7 @@ impl ClusterView<'_> {
         }
         if self.core.volume.is_some() && seat.id != self.seat_id {
             // A volume that takes no seat does not vote, so only its own agent knows of it.
-            text += &format!(
-                ". If the pod {name} runs, follow `requorum status` there first: it may have unsaved writes"
-            );
+            condition += ", and `requorum status` in that pod, if it runs, shows no unsaved writes";
         }
         let action = OperatorAction::new(code, text, &argv);
         Some(action.only_if(PreconditionKind::MachineGone, Some(name), condition))

@@ -11,6 +11,7 @@ use crate::{
         state::Coordinator,
     },
     reason::ReasonCode,
+    turn::{FailureKind, Lane},
 };
 use alloc::{format, vec, vec::Vec};
 
@@ -20,6 +21,8 @@ impl Coordinator {
     /// For an agent that can't read the lock table: the way to start an etcd that only the sign-off keeps stopped.
     pub(super) fn for_signed_off_volume(&self) -> Option<OperatorAction> {
         self.volume.as_ref()?.marker.as_ref()?;
+        // If something else keeps the agent from reading, another volume may well have the seat.
+        self.known.failures.get(&Lane::LockTable).filter(|it| it.kind != FailureKind::NoSpace)?;
         let (_, seen) = self.known.machine.observation.as_ref()?;
         let text = "this pod's etcd stays stopped until the lock table answers, because its volume has signed off; to \
                     start it now";
@@ -109,6 +112,22 @@ impl ClusterView<'_> {
         }
     }
 
+    /// For another pod whose volume was given up. It may have been bound again to save its last writes, and only its own
+    /// agent knows that.
+    pub(super) fn for_unsaved_volume(
+        &self,
+        Seat { id, name, .. }: &Seat,
+    ) -> Option<OperatorAction> {
+        let applies =
+            *id != self.seat_id && !self.quorum_is_proven() && self.has_left_unsaved_writes(*id);
+        let text = format!(
+            "the old volume of {name} may have the only copy of the last writes, so do not delete it: get the pod running"
+        );
+        applies.then(|| {
+            OperatorAction::new(ReasonCode::Fenced, text, &["requorum", "status"]).on(name)
+        })
+    }
+
     /// Nobody needs to attest a volume that has signed off, because the next pod does.
     pub(super) fn for_ended_pod(&self, Seat { id, name, .. }: &Seat) -> Option<OperatorAction> {
         let volume = self.core.volume.as_ref();
@@ -147,7 +166,8 @@ impl OperatorAction {
             get_new_volume(self.code, &text, namespace, pod).only_if(
                 PreconditionKind::MachineReplaced,
                 Some(pod),
-                "the pod still has the old volume, `requorum status` there advises the same, and you no longer need its data",
+                "the pod still has the old volume, you no longer need its data, and `requorum status` there, if its agent runs, \
+                 advises the same",
             )
         } else if program == "mount" {
             let text =

@@ -58,7 +58,7 @@ impl ClusterView<'_> {
                 "the agents have not adopted or created the cluster yet",
             ),
             ClusterState::Stopped => gap(ReasonCode::StoppedByOperator, "operators stopped etcd"),
-            ClusterState::QuorumLost => gap(ReasonCode::QuorumLost, "the cluster has lost quorum"),
+            ClusterState::QuorumLost => gap(ReasonCode::QuorumLost, "no member reports a quorum"),
             ClusterState::Restoring => gap(ReasonCode::Restoring, "a restore is in progress"),
             ClusterState::Unknown => gap(ReasonCode::Blind, "no agent reports a quorum"),
         };

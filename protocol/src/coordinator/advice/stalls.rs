@@ -40,7 +40,7 @@ impl ClusterView<'_> {
             Phase::Starting | Phase::Verifying | Phase::Open
         ) {
             "no etcd has reported an error, so check the links between the members, and their certificates with \
-             `requorum doctor`"
+             `requorum doctor`. After a change of the trusted CA, restart etcd or its pod on all nodes"
         } else {
             "no etcd has reported an error"
         };

@@ -157,11 +157,16 @@ impl ClusterView<'_> {
         if lines.is_empty() {
             return None;
         }
+        let next = match self.core.volume {
+            Some(_) => "`requorum status` in that pod shows the choices",
+            None => {
+                "If it is the same machine, or the old one is gone and its disk is in the new one, set \
+                 REQUORUM_INSTANCE on that node to the old id and restart its agent. If the old machine is gone \
+                 with its data, run `requorum attest NAME --because TEXT`"
+            }
+        };
         let text = alloc::format!(
-            "the machine's id has changed since it ran its member ({}), so etcd is not started \
-             there. If it is the same machine, or the old one is gone and its disk is in the new \
-             one, set REQUORUM_INSTANCE on that node to the old id and restart its agent. If the \
-             old machine is gone with its data, run `requorum attest NAME --because TEXT`",
+            "the machine's id has changed since it ran its member ({}), so etcd is not started there. {next}",
             lines.join("; ")
         );
         Step::wait(ReasonCode::MachineChanged, text)

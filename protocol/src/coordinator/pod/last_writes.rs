@@ -28,18 +28,19 @@ impl<'a> ClusterView<'a> {
     /// The names of the members that signed off with a log that no listed snapshot holds. A covered log counts too,
     /// because the member that had its last entries may be lost.
     pub(crate) fn with_unsaved_writes(&self) -> Option<String> {
-        if !self.ctrl.opened || self.ctrl.named_source().is_some() {
-            return None;
-        }
-        let is_unsaved = |seat: &&Seat| {
-            self.left_log(seat.id).is_some_and(|LeftLog { summary: log, .. }| {
+        let is_unsaved = |seat: &&Seat| self.has_left_unsaved_writes(seat.id);
+        let names = Vec::from_iter(self.ctrl.seats.iter().filter(is_unsaved).map(|it| &*it.name));
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
+    pub(crate) fn has_left_unsaved_writes(&self, seat_id: SeatId) -> bool {
+        self.ctrl.opened
+            && self.ctrl.named_source().is_none()
+            && self.left_log(seat_id).is_some_and(|LeftLog { summary: log, .. }| {
                 let (listed, bad) = (self.catalogue().unwrap_or_default(), self.bad_snapshots());
                 source::snapshot_instead_of_salvage(self.ctrl, listed, &bad, log).is_none()
                     && !self.is_held_locally(log)
             })
-        };
-        let names = Vec::from_iter(self.ctrl.seats.iter().filter(is_unsaved).map(|it| &*it.name));
-        (!names.is_empty()).then(|| names.join(", "))
     }
 
     pub(super) fn salvage_volume(&self, why: &'static str) -> Option<Step> {
