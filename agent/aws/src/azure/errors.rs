@@ -66,6 +66,11 @@ impl Failure {
                 StoreError::Forbidden(text + likely_cause(code))
             }
             Self::NoToken(_) | Self::Expired(_) => StoreError::Forbidden(text),
+            Self::Refused { code, .. } if code == "BlobArchived" => {
+                StoreError::Unavailable(format!(
+                    "{text}: rehydrate the blob, or choose an older snapshot with `requorum restore --from`"
+                ))
+            }
             // Not `Bad`, which would make a restore pass over an intact snapshot.
             Self::Refused { .. } | Self::NoAnswer(_) | Self::Invalid(_) => {
                 StoreError::Unavailable(text)

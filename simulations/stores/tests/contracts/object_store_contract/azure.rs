@@ -179,6 +179,12 @@ async fn odd_names_are_listed_and_refusals_name_their_cure() {
     );
     front.answer_if(|_| true, Message::answer(200, &page));
     assert_eq!(store.list("a/").await, Ok(names.map(String::from).into()));
+    front.answer_if(|_| true, Message::answer(409, "").with("x-ms-error-code", "BlobArchived"));
+    let archived = store.get("a", 1).await;
+    assert!(
+        matches!(&archived, Err(StoreError::Unavailable(why)) if why.contains("rehydrate")),
+        "{archived:?}"
+    );
     let with_key = azurite::client(azurite::env(&front.url), BUCKET).expect("a client");
     for (store, status, code, cure) in [
         (&store, 412, "LeaseIdMissing", "break that lease"),
