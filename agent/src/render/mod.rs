@@ -402,7 +402,7 @@ pub fn check_text(check: &CheckDocument) -> String {
             member.name.clone(),
             member.client_url.clone(),
             if member.refused.is_some() { "refuses".into() } else { yes(member.answers).into() },
-            yes(member.linearizable).into(),
+            or_dash((member.answers && member.refused.is_none()).then(|| yes(member.linearizable))),
             or_dash(member.leads.map(yes)),
             or_dash(member.revision),
             or_dash(member.version.clone()),
