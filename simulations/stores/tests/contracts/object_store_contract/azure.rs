@@ -55,6 +55,7 @@ on_azurite!(
     lists_return_all_pages,
     copies_replace_only_the_named_version,
     uploaded_exports_replace_only_the_seen_version,
+    exports_without_an_answer_leave_no_copies,
     files_that_appear_during_an_export_are_kept,
     one_of_many_copies_wins,
     one_of_many_creations_wins,

@@ -96,6 +96,22 @@ pub(crate) async fn files_that_appear_during_an_export_are_kept(store: &impl Sto
     assert_eq!(target.honours_if_match("one").await, Ok(true));
 }
 
+pub(crate) async fn exports_without_an_answer_leave_no_copies(store: &impl Store, scratch: &Path) {
+    let (prefix, deaf) = ("unanswered", Faulty::new(store, Breaks::ExportAnswers));
+    let target = ExportTarget { store: &deaf, prefix, uid: UID };
+    data(store, prefix, &["one", "two"]).await;
+    for name in ["one", "two"] {
+        assert_eq!(target.renew(name, false).await, Ok(()));
+    }
+    let file = scratch.join("unanswered");
+    for text in ["three", "four", "five"] {
+        std::fs::write(&file, text).expect("written");
+        let mut chunks = LocalFile::open(&file).await.expect("a file");
+        assert_eq!(target.write_stream(&mut chunks, 7).await, Ok(true));
+    }
+    assert_eq!(found(store, prefix).await, ("five".to_owned(), Vec::new()));
+}
+
 /// An export that is uploaded, at once or in parts, replaces only the version that the agent saw, and keeps
 /// foreign files.
 pub(crate) async fn uploaded_exports_replace_only_the_seen_version(

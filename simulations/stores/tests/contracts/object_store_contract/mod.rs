@@ -33,8 +33,9 @@ use copies::{
     copies_create_objects_once, copies_replace_only_the_named_version, one_of_many_copies_wins,
 };
 use exports::{
-    adoptable_files_stay_in_place, files_that_appear_during_an_export_are_kept,
-    foreign_files_are_kept, uploaded_exports_replace_only_the_seen_version,
+    adoptable_files_stay_in_place, exports_without_an_answer_leave_no_copies,
+    files_that_appear_during_an_export_are_kept, foreign_files_are_kept,
+    uploaded_exports_replace_only_the_seen_version,
 };
 use few_requests::{
     a_source_that_fails_at_its_end_replaces_nothing, few_requests_store_all_or_nothing,
@@ -165,6 +166,7 @@ embedded!(
     lists_return_all_pages,
     copies_replace_only_the_named_version,
     uploaded_exports_replace_only_the_seen_version,
+    exports_without_an_answer_leave_no_copies,
     files_that_appear_during_an_export_are_kept,
     one_of_many_copies_wins,
     one_of_many_creations_wins,

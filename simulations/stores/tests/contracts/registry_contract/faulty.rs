@@ -54,6 +54,25 @@ impl<T: Clone> Faulty<T> {
     }
 }
 
+impl<T> Faulty<T> {
+    fn answer_for(
+        &self,
+        key: &str,
+        put: Result<PutOutcome, StoreError>,
+    ) -> Result<PutOutcome, StoreError> {
+        if self.breaks != Breaks::ExportAnswers || !key.ends_with("/snapshot.db") {
+            return put;
+        }
+        // A client that sends the write again gets a conflict.
+        let is_repeated = self.exports.fetch_add(1, Ordering::Relaxed) % 2 == 0;
+        if is_repeated {
+            Ok(PutOutcome::Conflict)
+        } else {
+            Err(StoreError::Unavailable("no answer".into()))
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Breaks {
     Nothing,
@@ -69,6 +88,8 @@ pub(crate) enum Breaks {
     Checks,
     /// Another program writes `snapshot.db` right before an export copies to it, this number of times.
     Exports(i64),
+    /// Each write of `snapshot.db` is applied, and its answer is lost.
+    ExportAnswers,
 }
 
 #[async_trait]
@@ -123,6 +144,14 @@ impl<T: ObjectStore> ObjectStore for Faulty<T> {
     ) -> Result<SizeAndDigest, StoreError> {
         self.inner.upload(key, pieces).await
     }
+    async fn replace(
+        &self,
+        key: &str,
+        chunks: &mut dyn ChunkSource,
+        over: Option<&str>,
+    ) -> Result<PutOutcome, StoreError> {
+        self.answer_for(key, self.inner.replace(key, chunks, over).await)
+    }
     async fn copy(
         &self,
         from: &ObjectVersion,
@@ -136,7 +165,7 @@ impl<T: ObjectStore> ObjectStore for Faulty<T> {
             self.inner.delete(to).await?;
             self.inner.put_if_absent(to, format!("foreign {left}").into_bytes()).await?;
         }
-        self.inner.copy(from, to, over).await
+        self.answer_for(to, self.inner.copy(from, to, over).await)
     }
     async fn download(&self, key: &str, file: &Path) -> Result<Option<SizeAndDigest>, StoreError> {
         self.inner.download(key, file).await

@@ -14,9 +14,10 @@ use crate::driver::{
     snapshot::SnapshotStore,
 };
 use agent_ports::{
-    chunk_source::ChunkSource,
+    chunk_source::{ChunkSource, SizeAndDigest},
     object_store::{Object, ObjectStore, ObjectTail, ObjectVersion, PutOutcome, StoreError},
 };
+use async_trait::async_trait;
 use protocol::{turn::Failure, wire::Keys};
 
 /// How often a write is tried if others write the same object at the same time.
@@ -102,7 +103,8 @@ impl ExportTarget<'_> {
             if spares_foreign {
                 self.record(&own_snapshot_line(&end.bytes)).await?; // before the copy, because the answer to the copy may be lost
             }
-            match self.store.copy(&data, &to, over.as_deref()).await? {
+            let put = self.store.copy(&data, &to, over.as_deref()).await;
+            match self.resolve(put, &end.bytes).await? {
                 PutOutcome::Done { etag } => return self.record(&etag).await,
                 PutOutcome::Conflict => {
                     tracing::info!(
@@ -128,10 +130,40 @@ impl ExportTarget<'_> {
     ) -> Result<bool, StoreError> {
         let to = Keys::exported_snapshot(self.prefix);
         let over = self.keep_foreign_file(&to, at, false).await?;
-        match self.store.replace(&to, chunks, over.as_deref()).await? {
+        match self.upload(chunks, over.as_deref(), false).await? {
             PutOutcome::Done { etag } => self.record(&format!("{etag} {at}")).await.map(|()| true),
             PutOutcome::Conflict => Ok(false),
         }
+    }
+
+    /// Replaces the version `over` of the file by `chunks`.
+    pub(super) async fn upload(
+        &self,
+        chunks: &mut dyn ChunkSource,
+        over: Option<&str>,
+        spares_foreign: bool,
+    ) -> Result<PutOutcome, StoreError> {
+        let mut upload =
+            Upload { target: *self, chunks, spares_foreign, end: Vec::new(), is_whole: false };
+        let put =
+            self.store.replace(&Keys::exported_snapshot(self.prefix), &mut upload, over).await;
+        if upload.is_whole { self.resolve(put, &upload.end).await } else { put }
+    }
+
+    /// A write whose answer is lost fails, or conflicts with itself. It has succeeded if the file has the digest `end`.
+    async fn resolve(
+        &self,
+        put: Result<PutOutcome, StoreError>,
+        end: &[u8],
+    ) -> Result<PutOutcome, StoreError> {
+        if !matches!(put, Ok(PutOutcome::Done { .. }))
+            && let Ok(Some(there)) =
+                self.store.tail(&Keys::exported_snapshot(self.prefix), DIGEST).await
+            && there.bytes == end
+        {
+            return Ok(PutOutcome::Done { etag: there.etag });
+        }
+        put
     }
 
     /// Records that an operator has decided about the version `etag` of the file, so that exports may move it
@@ -264,13 +296,43 @@ impl ExportTarget<'_> {
     }
 }
 
+/// The chunks of an export, of which it keeps the last bytes.
+struct Upload<'a> {
+    target: ExportTarget<'a>,
+    chunks: &'a mut dyn ChunkSource,
+    spares_foreign: bool,
+    end: Vec<u8>,
+    is_whole: bool,
+}
+
+#[async_trait]
+impl ChunkSource for Upload<'_> {
+    async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
+        let from = into.len();
+        let more = self.chunks.next(into).await?;
+        let last = |bytes: &[u8]| bytes.len().saturating_sub(DIGEST as usize);
+        self.end.extend_from_slice(&into[from.max(last(into))..]);
+        self.end.drain(..last(&self.end));
+        if !more && self.spares_foreign {
+            // before the upload is completed, because the agent may end right after that
+            self.target.record(&own_snapshot_line(&self.end)).await.map_err(|it| it.to_string())?;
+        }
+        self.is_whole = !more;
+        Ok(more)
+    }
+
+    fn size_and_digest(&self) -> SizeAndDigest {
+        self.chunks.size_and_digest()
+    }
+}
+
 /// The line that says that an operator has decided about a version of the file.
 fn decided_line(etag: &str) -> String {
     format!("{etag} decided")
 }
 
 /// The line that says, by the digest at its end, that a snapshot is this cluster's.
-pub(crate) fn own_snapshot_line(end: &[u8]) -> String {
+fn own_snapshot_line(end: &[u8]) -> String {
     format!("ends {}", hex::encode(end))
 }
 

@@ -3,10 +3,7 @@
 //! That upload is many times larger than a regular save, which therefore does not wait for it. Whether a snapshot is
 //! doubtful is known only after its last byte, so the stream is judged then, before the upload is completed.
 
-use super::{
-    export::{DIGEST, own_snapshot_line},
-    spool::SpooledStream,
-};
+use super::spool::SpooledStream;
 use crate::driver::{
     failures::{store_failed, unavailable},
     snapshot::SnapshotStore,
@@ -35,9 +32,6 @@ struct JudgedStream<'a> {
     stream: SpooledStream,
     /// The sound snapshot that it is compared with.
     saved: &'a Manifest,
-    spares_foreign: bool,
-    /// The last bytes so far.
-    end: Vec<u8>,
 }
 
 impl JudgedStream<'_> {
@@ -63,14 +57,6 @@ impl JudgedStream<'_> {
         if doubt.is_some() || status.cluster_id != saved.cluster_id {
             return Err(unavailable("etcd's data has become doubtful, or was replaced"));
         }
-        if self.spares_foreign {
-            // before the upload is completed, because the answer to that may be lost
-            store
-                .export_target(&saved.uid)
-                .record(&own_snapshot_line(&self.end))
-                .await
-                .map_err(store_failed)?;
-        }
         Ok(())
     }
 }
@@ -78,11 +64,7 @@ impl JudgedStream<'_> {
 #[async_trait]
 impl ChunkSource for JudgedStream<'_> {
     async fn next(&mut self, into: &mut Vec<u8>) -> Result<bool, String> {
-        let from = into.len();
         let more = self.stream.next(self.store, into).await?;
-        let last = |bytes: &[u8]| bytes.len().saturating_sub(DIGEST as usize);
-        self.end.extend_from_slice(&into[from.max(last(into))..]);
-        self.end.drain(..last(&self.end));
         if !more {
             self.approve().await.map_err(|it| it.text)?;
         }
@@ -109,11 +91,9 @@ impl SnapshotStore {
         let endpoint = self.ports.endpoint.current().await;
         let stream =
             SpooledStream::new(self.ports.etcd.snapshot(&endpoint).await.map_err(unavailable)?);
-        let mut chunks =
-            JudgedStream { store: self, endpoint, stream, saved, spares_foreign, end: Vec::new() };
+        let mut chunks = JudgedStream { store: self, endpoint, stream, saved };
         match target
-            .store
-            .replace(&key, &mut chunks, over.as_deref())
+            .upload(&mut chunks, over.as_deref(), spares_foreign)
             .await
             .map_err(store_failed)?
         {
