@@ -128,10 +128,8 @@ impl ClusterView<'_> {
             // The attestation names an earlier volume of this pod. The present one has its own advice.
             let is_other =
                 seat.id == self.seat_id && (self.is_sign_off_in_doubt() || self.owes_salvage());
-            return (!is_other)
-                .then(|| {
-                    self.for_unsaved_volume(seat).unwrap_or_else(|| new_machine(name, "start"))
-                })
+            return (!is_other && self.for_unsaved_volume(seat).is_none())
+                .then(|| new_machine(name, "start"))
                 .into_iter()
                 .chain(self.for_vacant_seat(seat))
                 .collect();
@@ -266,7 +264,8 @@ impl ClusterView<'_> {
         }
         if self.core.volume.is_some() && seat.id != self.seat_id {
             // A volume that takes no seat does not vote, so only its own agent knows of it.
-            condition += ", and `requorum status` in that pod, if it runs, shows no unsaved writes";
+            condition +=
+                &format!(", and you have followed `requorum status` in pod {name}, if it runs");
         }
         let action = OperatorAction::new(code, text, &argv);
         Some(action.only_if(PreconditionKind::MachineGone, Some(name), condition))

@@ -8,6 +8,7 @@ use crate::{
     cluster::Seat,
     coordinator::{
         cluster_view::{ClusterView, Step},
+        outlook::MemberState,
         state::Coordinator,
     },
     reason::ReasonCode,
@@ -113,13 +114,17 @@ impl ClusterView<'_> {
     }
 
     /// For another pod whose volume was given up. It may have been bound again to save its last writes, and only its own
-    /// agent knows that.
+    /// agent knows that. This comes before any action that gives up those writes.
     pub(super) fn for_unsaved_volume(
         &self,
         Seat { id, name, .. }: &Seat,
     ) -> Option<OperatorAction> {
-        let applies =
-            *id != self.seat_id && !self.quorum_is_proven() && self.has_left_unsaved_writes(*id);
+        let applies = *id != self.seat_id
+            && self.reported_state(*id) == MemberState::Dead
+            && self.vote(*id).is_none()
+            && !self.has_new_volume(*id)
+            && !self.quorum_is_proven()
+            && self.has_left_unsaved_writes(*id);
         let text = format!(
             "the old volume of {name} may have the only copy of the last writes, so do not delete it: get the pod running"
         );
@@ -163,12 +168,12 @@ impl OperatorAction {
         let kind = self.precondition.as_ref().map(|it| it.kind);
         *self = if kind == Some(PreconditionKind::MachineReplaced) {
             let text = format!("the volume of {pod} was given up, so the pod needs a new one");
-            get_new_volume(self.code, &text, namespace, pod).only_if(
-                PreconditionKind::MachineReplaced,
-                Some(pod),
-                "the pod still has the old volume, you no longer need its data, and `requorum status` there, if its agent runs, \
-                 advises the same",
-            )
+            let condition = format!(
+                "{pod} still has the old volume, you no longer need its data, and either the other members serve clients or \
+                 `requorum status` in {pod} advises the same"
+            );
+            let action = get_new_volume(self.code, &text, namespace, pod);
+            action.only_if(PreconditionKind::MachineReplaced, Some(pod), condition)
         } else if program == "mount" {
             let text =
                 format!("the volume of {pod} is read-only or fails; a new pod mounts it again");

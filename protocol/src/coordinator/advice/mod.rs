@@ -76,6 +76,7 @@ impl Coordinator {
         let mut actions = view
             .for_doubtful_sign_off()
             .unwrap_or_else(|| Vec::from_iter(view.for_rebound_volume(reports)));
+        actions.extend(view.ctrl.seats.iter().filter_map(|seat| view.for_unsaved_volume(seat)));
         actions.extend(blocking.into_iter().flat_map(for_member));
         actions.extend(view.cluster_actions(reports));
         actions.extend(others.into_iter().flat_map(for_member));
