@@ -16,7 +16,7 @@ use crate::{
     },
     render::{self, OutputFormat},
 };
-use protocol::{observation::probes::TWO_CLUSTERS, reason::ReasonCode};
+use protocol::{coordinator::ClusterState, observation::probes::TWO_CLUSTERS, reason::ReasonCode};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -69,10 +69,12 @@ fn check_health(status: &StatusDocument) -> Result<(), Problem> {
         return Err(alarm_problem(alarm));
     }
     let unattended = status.reasons.iter().find(|reason| reason.code == "UNATTENDED_MEMBER");
+    let degraded = status.overview.as_ref().filter(|it| it.state == ClusterState::Degraded.name());
     match (status.verdict.as_str(), healthy) {
-        ("quorum-alive", true) => unattended.map_or(Ok(()), |reason| {
-            Err(Problem::new(Code::Degraded, reason.text.clone()).because(reason.code.clone()))
-        }),
+        ("quorum-alive", true) => unattended
+            .map(|it| Problem::new(Code::Degraded, it.text.clone()).because(it.code.clone()))
+            .or_else(|| degraded.map(|it| Problem::new(Code::Degraded, it.summary.clone())))
+            .map_or(Ok(()), Err),
         ("quorum-alive", false) => {
             Err(Problem::new(Code::Degraded, "etcd has a quorum, but not every member is healthy"))
         }
@@ -310,5 +312,14 @@ mod tests {
         };
         assert_eq!(code("quorum-lost"), Code::QuorumLost);
         assert_eq!(code("quorum-alive"), Code::Refused);
+    }
+
+    #[test]
+    fn a_degraded_cluster_fails_although_all_agents_vote_healthy() {
+        let healthy = include_str!("../../tests/golden/status_quiet.json");
+        let mut status: StatusDocument = serde_json::from_str(healthy).expect("a status");
+        assert!(check_health(&status).is_ok());
+        status.overview.as_mut().expect("an overview").state = ClusterState::Degraded.name().into();
+        assert_eq!(check_health(&status).map_err(|it| it.code), Err(Code::Degraded));
     }
 }
