@@ -253,7 +253,7 @@ pub fn history(history: &HistoryDocument, is_recovery: bool, output: OutputForma
 
 /// Prints what a restore would do.
 pub fn dry_run(dry_run: &DryRunDocument, output: OutputFormat) {
-    show(dry_run, recoveries::dry_run_text, output);
+    show(dry_run, |it| recoveries::dry_run_text(it, false), output);
 }
 
 /// Like [`dry_run`], with what speaks against the restore without preventing it.
@@ -264,7 +264,7 @@ pub(crate) fn dry_run_with_warnings(
 ) {
     warnings(texts, output);
     let document = Extended::new(dry_run, serde_json::json!({ "warnings": texts }));
-    show(&document, |it| recoveries::dry_run_text(it.released), output);
+    show(&document, |it| recoveries::dry_run_text(it.released, !texts.is_empty()), output);
 }
 
 /// Prints the status for Prometheus.

@@ -42,7 +42,7 @@ pub(super) fn history_text(history: &HistoryDocument, is_recovery: bool) -> Stri
 }
 
 /// `restore --dry-run` as text.
-pub(super) fn dry_run_text(dry_run: &DryRunDocument) -> String {
+pub(super) fn dry_run_text(dry_run: &DryRunDocument, has_warnings: bool) -> String {
     let age = dry_run.age.map(|age| format!(", {} old", duration(age))).unwrap_or_default();
     let mut lines = vec![
         (
@@ -71,7 +71,11 @@ pub(super) fn dry_run_text(dry_run: &DryRunDocument) -> String {
     let obstacles: Vec<_> =
         dry_run.obstacles.iter().map(|it| (it.code.as_str(), it.text.clone())).collect();
     let end = if obstacles.is_empty() {
-        "Nothing blocks this restore. To run it, replace --dry-run with --because TEXT.".into()
+        let verdict = match has_warnings {
+            true => "Nothing is known to block this restore, but read the warnings above",
+            false => "Nothing blocks this restore",
+        };
+        format!("{verdict}. To run it, replace --dry-run with --because TEXT.")
     } else {
         format!("Blocked by:\n{}", labelled(&obstacles))
     };

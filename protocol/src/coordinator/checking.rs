@@ -22,6 +22,7 @@ use crate::{
     manifest::{Manifest, SnapshotTrigger},
     mutant::CheckMutant,
     reason::ReasonCode,
+    registry::Phase,
     snapshot_checks, source,
     time::{Moment, Span},
     turn::{EtcdEffect, Lane},
@@ -129,15 +130,20 @@ impl Checks {
     fn advance_links(&mut self, view: &ClusterView<'_>) {
         let Some(Readiness { links, .. }) = &mut self.readiness else { return };
         let (now, period) = (view.now, view.timers().lin);
-        links.found.take_if(|(began, _)| now.since(*began) > period.times(2) + READY_TIMEOUT);
+        let is_old = |began: Moment| now.since(began) > period.times(2) + READY_TIMEOUT;
+        links.found.take_if(|(began, _)| is_old(*began));
+        links.answered.retain(|_, began| view.ctrl.phase == Phase::Fencing || !is_old(*began));
         let is_due = links.found.as_ref().is_none_or(|(began, _)| now.since(*began) >= period);
         let is_needed = !view.core.observes && view.cluster_state() != ClusterState::Healthy;
         if is_due && is_needed && links.running.is_none() {
             let others = view.ctrl.seats.iter().filter(|it| it.id != view.seat_id);
+            let silent =
+                others.clone().filter(|it| view.vote(it.id).is_none() && !view.quorum_is_proven());
+            let members = silent.map(|it| it.client_url.clone()).collect();
             let peers = others.map(|it| (it.id, view.new_url(it).unwrap_or(&it.peer_url).into()));
             self.started += 1;
             let check = Check::of_node(self.started, CheckKind::Links, peers.collect());
-            links.running = Some((check, now));
+            links.running = Some((Check { members, ..check }, now));
         }
         self.own.unreached = links.found.as_ref().map(|(_, unreached)| unreached.clone());
     }
@@ -308,6 +314,7 @@ impl Checks {
             targets: targets.into(),
             is_urgent,
             peers: Vec::new(),
+            members: Vec::new(),
         };
         RunningCheck { check, began: view.now, etcd: view.etcd_versions(), pinged: None }
     }

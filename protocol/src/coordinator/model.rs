@@ -118,6 +118,7 @@ impl Coordinator {
         self.take_outcome(NOW, Lane::LockTable, NOW, table);
         // Time stands still, so the turn's timers alone decide whether a claim or an approval is old enough.
         self.known.since.owner.values_mut().for_each(|(_, since)| *since = Moment(0));
+        self.known.since.fenced.values_mut().for_each(|since| *since = Moment(0));
         self.known.since.milestone.iter_mut().for_each(|(_, since)| *since = Moment(0));
         self.lanes.begin(&Effect::Observe { check_at: None });
         self.answer_in_turn(lane, Outcome::Observed(observation, None))

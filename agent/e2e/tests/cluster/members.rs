@@ -1,6 +1,6 @@
 //! Tests changes of members while others are down, and `--wait`.
 
-use crate::cluster::{self, exits, get, program, put, run};
+use crate::cluster::{self, exits, get, program, put, run, until_prints};
 use etcd_client::MemberAddOptions;
 use sim_drill::{
     cluster::{Cluster, DrillOptions, free_ips},
@@ -92,6 +92,24 @@ async fn join_before_a_failure(cluster: &mut Cluster, node: &Host) {
     let texts = ["has made no progress", "unhealthy cluster", "any node: requorum remove etcd3"];
     let status = status_shows(cluster, &cluster.hosts[0], &texts).await;
     assert!(!status.contains("no action required"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_warns_of_a_voter_that_was_added_during_a_replacement() {
+    let mut cluster = cluster::cluster().await;
+    cluster.hosts[2].power_off().expect("it stops");
+    until_prints(&cluster, "replace etcd3", "").await;
+    until_prints(&cluster, "explain", "started as a learner").await;
+    let url = cluster.hosts[2].peer_url.replace(":2380", ":2390");
+    let added = cluster.until("etcd adds a voter", async |cluster| {
+        let mut client = connect(&cluster.hosts[0].client_url).await.ok()?;
+        drop(client.member_add([&url], None).await); // the list shows the result
+        (members(&cluster.hosts[0]).await.0 == 3).then_some(())
+    });
+    added.await.expect("it does");
+    let warning = "voters may differ from the records";
+    let said = until_prints(&cluster, "restore --rollback --dry-run", warning).await;
+    assert!(!says(&said, "Nothing blocks"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -54,6 +54,28 @@ async fn data_that_is_put_back_after_its_fence_is_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_running_survivor_without_an_agent_is_not_given_up() {
+    let settings = &[("REQUORUM_SNAPSHOT_INTERVAL", "0s")];
+    let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let mut cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.healed(1).await.expect("it serves");
+    saved(&cluster, "saved").await;
+    cluster.hosts.iter_mut().for_each(|host| host.kill_agent());
+    put(&cluster.hosts[2], "unsaved").await;
+    for host in &mut cluster.hosts[..2] {
+        host.wipe(Wipe::Data).and_then(|()| host.start_agent()).expect("restarted");
+    }
+    asking_attempt(&cluster).await;
+    until_prints(&cluster, "status", "writes that only etcd3 has are lost").await;
+    // No vote has that revision.
+    let (_, said) = run(&cluster.hosts[0], &["restore", "--dry-run"]).await;
+    assert!(says(&said, "at least 1 revision"), "{said}");
+    cluster.hosts[2].start_agent().expect("started");
+    cluster.healed(2).await.expect("it is restored without an approval");
+    assert_eq!(get(&cluster.hosts[0]).await, "unsaved");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_that_another_one_replaces_is_not_reported_as_done() {
     let cluster = started().await;
     let (first, second) = (saved(&cluster, "first").await, saved(&cluster, "second").await);

@@ -5,9 +5,12 @@ use super::{
     transfer_probe::{probe_listing, probe_transfer, probe_upload},
 };
 use crate::report::rehearsed::TestAnswer;
-use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser};
+use agent_ports::{etcd::MemberEndpoint, node_checks::NodeChecks, rehearser::Rehearser};
 use futures_util::{FutureExt as _, TryFutureExt as _, future::join_all};
-use protocol::checks::{Check, CheckKind, CheckResult, Fault};
+use protocol::{
+    checks::{Check, CheckKind, CheckResult, Fault},
+    observation::ProbeResult,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     task::{AbortHandle, JoinSet},
@@ -53,7 +56,7 @@ impl Checker {
                 let (own, executor) = (check.clone(), executor.clone());
                 let task = match self.node_checks.clone().filter(|_| check.is_of_readiness()) {
                     Some(node) if own.kind() == CheckKind::Links => {
-                        self.tasks.spawn(try_links(own, node))
+                        self.tasks.spawn(try_links(own, executor, node))
                     }
                     Some(node) => self.tasks.spawn(try_node(own.kind(), executor, node)),
                     None => self.tasks.spawn(run(own, executor, uid.into(), Arc::clone(rehearser))),
@@ -117,13 +120,22 @@ async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>
     tried.unwrap_or_else(|why| CheckResult::Failed(Fault::Unready, None, why))
 }
 
-async fn try_links(check: Check, node: Arc<dyn NodeChecks>) -> CheckResult {
+async fn try_links(check: Check, executor: Executor, node: Arc<dyn NodeChecks>) -> CheckResult {
     let reaches = async |url| timeout(LINK_TIMEOUT, node.reaches(url)).await == Ok(true);
-    let reached = join_all(check.peers().iter().map(|(_, url)| reaches(url))).await;
+    let ask = async |url: &String| {
+        let answer = executor.ports.etcd.probe(&MemberEndpoint::Client(url.clone())).await;
+        let ProbeResult::Status(status) = answer else { return None };
+        Some((status.cluster_id, status.member_id))
+    };
+    let (reached, answers) = tokio::join!(
+        join_all(check.peers().iter().map(|(_, url)| reaches(url))),
+        join_all(check.members().iter().map(ask))
+    );
     let all = check.peers().iter().zip(reached);
-    CheckResult::Unreached(
-        all.filter_map(|((id, _), is_reached)| (!is_reached).then_some(*id)).collect(),
-    )
+    CheckResult::Links {
+        unreached: all.filter_map(|((id, _), is_reached)| (!is_reached).then_some(*id)).collect(),
+        answered: answers.into_iter().flatten().collect(),
+    }
 }
 
 const fn unable(why: String) -> CheckResult {

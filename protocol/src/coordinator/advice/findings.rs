@@ -42,7 +42,7 @@ impl ClusterView<'_> {
         });
         let counts = (had_turn || self.ctrl.phase == Phase::Open) && self.reaches_quorum();
         let name = &self.core.me.name;
-        let text = format!("the last snapshot of {name} could not be saved: {}", failure.text);
+        let text = format!("the last save of {name} did not complete: {}", failure.text);
         (counts && !self.holds_nothing_new()).then(|| Reason::new(ReasonCode::SaveFailed, text))
     }
 

@@ -3,11 +3,11 @@
 use super::promised::Promised;
 use crate::{
     checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, PeerTrust, short},
-    cluster::SeatId,
+    cluster::{ClusterId, MemberId, SeatId},
     limits::Timers,
     time::{Moment, Span},
 };
-use alloc::vec::Vec;
+use alloc::{collections::BTreeMap, vec::Vec};
 
 /// The checks of this node, and what was promised on their evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -26,6 +26,8 @@ pub(crate) struct Links {
     pub(crate) running: Option<(Check, Moment)>,
     /// When the last one began, and the seats that it did not reach.
     pub(crate) found: Option<(Moment, Vec<SeatId>)>,
+    /// When the members of silent agents have last answered. An open attempt forgets none of them.
+    pub(crate) answered: BTreeMap<(ClusterId, MemberId), Moment>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -53,9 +55,12 @@ impl Readiness {
     /// Takes the result of a check, if it is one of these. `unix`: `now` in seconds since 1970.
     pub(crate) fn take(&mut self, check: &Check, result: &CheckResult, now: Moment, unix: u64) {
         if let Some((_, began)) = self.links.running.take_if(|(running, _)| running == check) {
-            let all = || check.peers.iter().map(|(id, _)| *id).collect();
-            let unreached =
-                if let CheckResult::Unreached(it) = result { it.clone() } else { all() };
+            let unreached = if let CheckResult::Links { unreached, answered } = result {
+                self.links.answered.extend(answered.iter().map(|ids| (*ids, began)));
+                unreached.clone()
+            } else {
+                check.peers.iter().map(|(id, _)| *id).collect()
+            };
             self.links.found = Some((began, unreached));
         }
         for it in &mut self.checks {

@@ -3,7 +3,7 @@
 use crate::{
     cluster::{Digest, MemberId, Nonce, SeatId},
     coordinator::known::{contradictions::Contradictions, milestone::Milestone},
-    fence::fence_status,
+    fence::{fence_of_attempt, fence_status},
     registry::{ClusterRecord, Phase, Records, SeatRecord},
     time::{Moment, Span},
 };
@@ -91,6 +91,8 @@ pub(crate) struct RecordAges {
     pub(crate) active: BTreeMap<SeatId, Moment>,
     /// Since when each seat's owner is on record.
     pub(crate) owner: BTreeMap<SeatId, (Nonce, Moment)>,
+    /// Since when each fence of this attempt is on record.
+    pub(crate) fenced: BTreeMap<(u64, SeatId), Moment>,
     /// Since when the fences of this attempt block every quorum.
     pub(crate) blocking: Option<(u64, Moment)>,
     /// When an attempt was last seen paused. Machines do not fence meanwhile, so waiting for them begins anew.
@@ -121,6 +123,9 @@ impl RecordAges {
         self.request = ctrl.request.as_ref().map(|_| since);
         for (seat_id, record) in &records.seats {
             self.track_owner(now, *seat_id, record);
+            if fence_of_attempt(ctrl, records, *seat_id).is_some() {
+                self.fenced.entry((ctrl.attempt, *seat_id)).or_insert(now);
+            }
             let Some(ran) = &record.ran else { continue };
             let since = self.ran.entry(*seat_id).or_insert((ran.member_id, now));
             if since.0 != ran.member_id {
@@ -128,6 +133,7 @@ impl RecordAges {
             }
         }
         let is_fencing = ctrl.phase == Phase::Fencing;
+        self.fenced.retain(|(attempt, _), _| is_fencing && *attempt == ctrl.attempt);
         if is_fencing && ctrl.paused.is_some() {
             self.paused_at = Some(now);
         }

@@ -215,16 +215,25 @@ impl ClusterView<'_> {
         }
     }
 
-    /// Asks before giving up a member that has data and a running agent but no fence, as on a read-only disk. Nobody
-    /// saves such data. The question stays while an operator repairs the cause, and for that stops the agent or
-    /// unmounts the volume.
+    /// Whether this agent has seen a voter's etcd run, lately or during the attempt, while that voter's agent was silent.
+    pub(crate) fn has_answered(&self, seat_id: SeatId) -> bool {
+        let readiness = self.checks().and_then(|it| it.readiness.as_ref());
+        let voter = self.ctrl.members.iter().find(|it| it.seat_id == seat_id);
+        let ids = self.ctrl.cluster_id.zip(voter.map(|it| it.id));
+        readiness.zip(ids).is_some_and(|(it, ids)| it.links.answered.contains_key(&ids))
+    }
+
+    /// Asks before giving up a member that has data but no fence, as on a read-only disk, or beside an agent that the
+    /// stores refuse. Nobody saves such data. The question stays while an operator repairs the cause, and for that stops
+    /// the agent or unmounts the volume.
     pub(super) fn ask_about_unfenced(&self, standing: &FenceStatus) -> Option<Step> {
         let has_data = |id: SeatId| {
             let both = self.vote(id).zip(self.records.seat(id).ran.as_ref());
             let ran_here = both.is_some_and(|(vote, ran)| {
                 (vote.inc, &vote.instance) == (self.ctrl.inc, &ran.instance)
             });
-            ran_here && standing.missing.contains(&id) && self.votes_with_data(id)
+            standing.missing.contains(&id)
+                && ((ran_here && self.votes_with_data(id)) || self.has_answered(id))
         };
         let had_data = |id: SeatId| {
             self.was_asked_about(id)
@@ -450,7 +459,10 @@ impl ClusterView<'_> {
         } else {
             unheard
         };
-        let silent = is_silent && self.in_phase() >= self.timers().fence;
+        // An agent that returns writes its fence before its first vote is read.
+        let fenced = self.core.known.since.fenced.get(&(self.ctrl.attempt, seat_id));
+        let waited = fenced.map_or_else(|| self.in_phase(), |at| self.waited_since(Some(*at)));
+        let silent = is_silent && waited >= self.timers().fence;
         // A lost member's database is saved only if possible, so no approval is needed to go on without it.
         (refused && database)
             || (self.salvage_of(seat_id).is_some() && self.is_approved_without(seat_id))

@@ -114,7 +114,15 @@ impl Sim {
             let peers = check.peers().iter();
             let unreached =
                 peers.filter(|(_, url)| !(0..self.machines.len()).any(|at| is_at(at, url)));
-            return CheckResult::Unreached(unreached.map(|(id, _)| *id).collect());
+            let asked = self.machines.iter().enumerate().filter(|(at, there)| {
+                check.members().iter().any(|url| there.is_at(url)) && is_at(*at, &there.peer_url)
+            });
+            let answers =
+                asked.filter_map(|(_, it)| Some(it.running()?.1.status(None, false, None)));
+            return CheckResult::Links {
+                unreached: unreached.map(|(id, _)| *id).collect(),
+                answered: answers.map(|it| (it.cluster_id, it.member_id)).collect(),
+            };
         }
         if check.kind() == CheckKind::Node {
             let is_unready =

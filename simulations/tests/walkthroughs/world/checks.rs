@@ -8,6 +8,7 @@ use protocol::{
     time::Span,
     turn::Event,
 };
+use sim_model::world::instant_raft;
 use std::collections::BTreeMap;
 
 /// How long a check takes, in milliseconds.
@@ -57,7 +58,14 @@ impl World {
             CheckKind::Node => CheckResult::Ready(PeerTrust::default()),
             CheckKind::Links => {
                 let cut = check.peers().iter().filter(|(_, url)| is_cut(url));
-                CheckResult::Unreached(cut.map(|(id, _)| *id).collect())
+                let asked = self.machines.iter().filter(|it| {
+                    check.members().iter().any(|url| it.is_at(url)) && !is_cut(&it.peer_url)
+                });
+                let answers = asked.filter_map(|it| instant_raft::status(it, None));
+                CheckResult::Links {
+                    unreached: cut.map(|(id, _)| *id).collect(),
+                    answered: answers.map(|it| (it.cluster_id, it.member_id)).collect(),
+                }
             }
             _ => CheckResult::Passed,
         };

@@ -9,9 +9,13 @@ use crate::{
     exit::Problem,
     report::units::duration,
 };
+use agent_ports::etcd::MemberEndpoint;
+use futures_util::future::join_all;
 use protocol::{
+    cluster::Seat,
     fence::may_supply_data,
     limits::{Timers, time_to_start},
+    observation::ProbeResult,
     old_members::replaced_data_advice,
     reason::{Reason, ReasonCode},
 };
@@ -92,8 +96,8 @@ impl RestorePlan {
         });
         let age =
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
-        let behind =
-            source.is_comparable.then(|| reached.max(self.reached).saturating_sub(source.revision));
+        let reached = reached.max(self.reached).max(answered_revision(current).await);
+        let behind = source.is_comparable.then(|| reached.saturating_sub(source.revision));
         let behind = source.proposed_loss.or(behind);
         let known = behind.filter(|it| *it > 0 || diverged.is_empty());
         let names = survivors.iter().map(|(name, _)| (*name).to_owned());
@@ -118,6 +122,17 @@ impl RestorePlan {
                 .collect(),
         })
     }
+}
+
+/// The highest revision with which a member answers. Its agent may not have voted for a long time.
+async fn answered_revision(catalog: &SnapshotCatalog) -> u64 {
+    let ask = async |seat: &Seat| {
+        let endpoint = MemberEndpoint::Client(seat.client_url.clone());
+        let answer = catalog.executor.ports.etcd.probe(&endpoint).await;
+        let ProbeResult::Status(status) = answer else { return None };
+        (Some(status.cluster_id) == catalog.ctrl.cluster_id).then_some(status.revision)
+    };
+    join_all(catalog.ctrl.seats.iter().map(ask)).await.into_iter().flatten().max().unwrap_or(0)
 }
 
 impl TriedSource {
