@@ -99,7 +99,7 @@ pub fn unproven(error: &ProbeError) -> Problem {
             "the bucket can't hold the lock table",
         )
         .because(error)
-        .next("use another store, or DynamoDB: REQUORUM_LOCK=dynamodb for a new cluster, else see docs/reference/lock-table.md#if-the-bucket-is-not-atomic"),
+        .next("use another store, or keep the lock table elsewhere: docs/reference/lock-table.md#if-the-bucket-is-not-atomic"),
         ProbeError::Global { .. } => {
             Problem::new(Code::StoreUnconditional, "global tables are not supported")
                 .because(error)

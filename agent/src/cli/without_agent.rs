@@ -233,8 +233,11 @@ pub(super) fn not_founded(settings: &Settings, known: Option<&str>) -> Problem {
     match known {
         Some(uid) => {
             let text = format!("the record of cluster {uid}, to which this machine belongs, is not under {place}");
-            Problem::new(Code::Failed, text)
-                .next("check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI, REQUORUM_TABLE and AWS_REGION")
+            Problem::new(Code::Failed, text).next(super::azure::or(
+                settings,
+                "check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI and AZURE_STORAGE_ACCOUNT",
+                "check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI, REQUORUM_TABLE and AWS_REGION",
+            ))
         }
         None => Problem::new(Code::Failed, format!("there is no cluster under {place}")).next(
             "check ETCDADM_CLUSTER_SNAPSHOTS_S3_URI; if it is right, `requorum agent` on every node adopts a running \

@@ -323,12 +323,18 @@ fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
 const MOVE_THE_TOKEN: &str =
     "write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN";
 
-/// Refuses a `--from` with a SAS token, because plans and the history keep that value.
-pub(crate) fn refuse_token(from: &str) -> Result<(), Problem> {
-    let problem = || {
-        Problem::new(Code::Usage, "--from has a `?`, as before a SAS token").next(MOVE_THE_TOKEN)
-    };
-    if StoreUrl::has_token(from) { Err(problem()) } else { Ok(()) }
+/// Refuses a `--from` that is a URL of no supported store, or has a SAS token: plans and the history keep that value.
+pub(crate) fn check_source(from: &str) -> Result<(), Problem> {
+    if StoreUrl::has_token(from) {
+        let problem = Problem::new(Code::Usage, "--from has a `?`, as before a SAS token");
+        return Err(problem.next(MOVE_THE_TOKEN));
+    }
+    let is_url = from.split_once("://").is_some_and(|(scheme, _)| !scheme.contains('/'));
+    if is_url && StoreUrl::parse(from).is_none() {
+        let problem = Problem::new(Code::Usage, "--from is a URL, but neither s3:// nor az://");
+        return Err(problem.next("download the snapshot, and name that file"));
+    }
+    Ok(())
 }
 
 fn store_url(env: &Environment) -> Result<StoreUrl, Problem> {

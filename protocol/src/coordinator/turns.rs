@@ -385,8 +385,8 @@ impl Coordinator {
     pub(super) fn registry_lost(&self) -> Reason {
         let uid = self.uid().unwrap_or_default();
         let text = alloc::format!(
-            "the lock table has no record of cluster {uid}: check that the settings name the right bucket and, for \
-             DynamoDB, REQUORUM_TABLE and AWS_REGION; then restore the table from its backup; until then the agent \
+            "the lock table has no record of cluster {uid}: check that the settings name the right store and \
+             table, in the right region; then restore the table from its backup; until then the agent \
              takes no action"
         );
         Reason::new(ReasonCode::RegistryLost, text)

@@ -276,6 +276,8 @@ async fn a_cluster_moves_from_azure_to_s3_and_back() {
     cluster::exits(&cluster.hosts[0], "move-lock dynamodb --dry-run", 12).await;
     let (code, said) = begin(&cluster.hosts[0], "az://c/p?sig=hidden", &[]).await;
     assert!(code == 2 && said.contains("SAS token") && !said.contains("hidden"), "{said}");
+    let (code, said) = begin(&cluster.hosts[0], "gs://c/p", &[]).await;
+    assert!(code == 2 && said.contains("neither s3:// nor az://"), "{said}");
     let (mut source, mut running) = (cluster.stores.url().to_string(), Vec::new());
     for (folder, url) in
         [("there", format!("s3://{BUCKET}/{PREFIX}")), ("back", format!("{source}-back"))]

@@ -157,7 +157,7 @@ async fn earlier_run(
 pub(super) async fn run(context: &Context<'_>, flags: &RebuildFlags) -> Result<(), Problem> {
     let output = context.output;
     let credentials = flags.keys.read()?;
-    config::refuse_token(&flags.source())?;
+    config::check_source(&flags.source())?;
     let earlier = earlier_run(context, flags).await?;
     let open = |known| old_cluster::open(context, &flags.from, known);
     let versions = Versions::read(&open(None).await?, &credentials).await?;

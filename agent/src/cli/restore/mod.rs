@@ -78,7 +78,7 @@ pub(super) async fn run(
     flags: RestoreFlags,
     choice: KeepFlag,
 ) -> Result<Option<String>, Problem> {
-    flags.from.as_deref().map(crate::config::refuse_token).transpose()?;
+    flags.from.as_deref().map(crate::config::check_source).transpose()?;
     if choice.keep.is_some() || flags.goes_back() {
         render::warnings(&keep::displaced_members(context), context.output);
     }

@@ -105,6 +105,6 @@ fn saved(outcome: &Outcome) -> Option<CommandReply> {
         return Some(CommandReply::Saved(manifest.clone().into()));
     }
     let failure = outcome.failure()?;
-    let text = alloc::format!("the snapshot could not be saved: {}", failure.text);
+    let text = alloc::format!("the save did not complete: {}", failure.text);
     Some(CommandReply::Refused(Reason::new(ReasonCode::Unable, text)))
 }
