@@ -282,7 +282,8 @@ pub(crate) fn aborted(ctrl: &ClusterRecord) -> ClusterRecord {
         request: if carried { None } else { ctrl.request.clone() },
         draft: None,
         parked: None,
-        asked: None,
+        // An abort declines to give a survivor up, so the next attempt must ask again.
+        asked: ctrl.asked.clone().filter(|it| it.approval.about.is_some()),
         approved: Vec::new(),
         aborts: ctrl.aborts.saturating_add(1),
         ..ctrl.clone()

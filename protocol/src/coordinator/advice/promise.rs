@@ -238,10 +238,7 @@ impl ClusterView<'_> {
         self.check_nodes(&nodes)?;
         let is_anyone_absent = self.ctrl.seats.len() > nodes.len();
         let awaits = is_anyone_absent && !self.fails_over();
-        let runs = |it: &&Seat| awaits && self.vote(it.id).is_none() && self.has_answered(it.id);
-        if let Some(Seat { name, .. }) = self.ctrl.seats.iter().find(runs) {
-            return Err(format!("the etcd of {name} runs, and only its agent can save its data"));
-        }
+        self.unattended_survivor().map_or(Ok(()), Err)?;
         let absent = if awaits { timers.permanent + timers.gather } else { Span(0) };
         let restore = step.times(STEPS_TO_RESTORE);
         let lost = self.voters_that_are(&[Health::DataLost]);
@@ -290,7 +287,7 @@ impl ClusterView<'_> {
     }
 
     /// A failover waits for nobody on the other site.
-    fn fails_over(&self) -> bool {
+    pub(crate) fn fails_over(&self) -> bool {
         self.votes_promise_failover() || self.fences_prove_failover()
     }
 

@@ -72,9 +72,11 @@ impl ClusterView<'_> {
         self.ctrl.approved.contains(&self.without(survivor))
     }
 
-    /// Whether the last question of this attempt, under any leader, was about this survivor's data.
-    pub(super) fn was_asked_about(&self, survivor: SeatId) -> bool {
-        self.ctrl.asked.as_ref().is_some_and(|it| it.approval == self.without(survivor))
+    /// The attempt that asked about this survivor's data, under any leader, if that was the last question of this outage.
+    pub(super) fn attempt_that_asked_about(&self, survivor: SeatId) -> Option<u64> {
+        let Approval { attempt, about, .. } = self.ctrl.asked.as_ref()?.approval;
+        let is_of_outage = attempt.saturating_add(self.ctrl.aborts.into()) >= self.ctrl.attempt;
+        (about == Some(survivor) && is_of_outage).then_some(attempt)
     }
 
     /// Asks whether to restore without a survivor's data.

@@ -215,8 +215,18 @@ impl ClusterView<'_> {
         }
     }
 
+    /// Names a voter whose etcd runs while its agent is silent, because a restore asks before it does without that data.
+    pub(crate) fn unattended_survivor(&self) -> Option<String> {
+        let mut voters = self.ctrl.members.iter().map(|it| it.seat_id);
+        let runs = |id: &SeatId| {
+            self.vote(*id).is_none() && self.has_answered(*id) && !self.is_fenced(*id)
+        };
+        let name = self.name(voters.find(runs).filter(|_| !self.fails_over())?);
+        Some(alloc::format!("the etcd of {name} runs, and only its agent can save its data"))
+    }
+
     /// Whether this agent has seen a voter's etcd run, lately or during the attempt, while that voter's agent was silent.
-    pub(crate) fn has_answered(&self, seat_id: SeatId) -> bool {
+    fn has_answered(&self, seat_id: SeatId) -> bool {
         let readiness = self.checks().and_then(|it| it.readiness.as_ref());
         let voter = self.ctrl.members.iter().find(|it| it.seat_id == seat_id);
         let ids = self.ctrl.cluster_id.zip(voter.map(|it| it.id));
@@ -225,7 +235,7 @@ impl ClusterView<'_> {
 
     /// Asks before giving up a member that has data but no fence, as on a read-only disk, or beside an agent that the
     /// stores refuse. Nobody saves such data. The question stays while an operator repairs the cause, and for that stops
-    /// the agent or unmounts the volume.
+    /// the agent or unmounts the volume. It also returns after an abort.
     pub(super) fn ask_about_unfenced(&self, standing: &FenceStatus) -> Option<Step> {
         let has_data = |id: SeatId| {
             let both = self.vote(id).zip(self.records.seat(id).ran.as_ref());
@@ -236,7 +246,8 @@ impl ClusterView<'_> {
                 && ((ran_here && self.votes_with_data(id)) || self.has_answered(id))
         };
         let had_data = |id: SeatId| {
-            self.was_asked_about(id)
+            let is_open = |attempt| attempt == self.ctrl.attempt || standing.awaited.contains(&id);
+            self.attempt_that_asked_about(id).is_some_and(is_open)
                 && !standing.survivors.contains(&id)
                 && self.salvage_of(id).is_none()
                 && !self.records.is_attested(id, self.ctrl.inc)
@@ -253,7 +264,7 @@ impl ClusterView<'_> {
         // The text must not follow the vote: each new text is a write, and a question with another id.
         let name = self.name(seat_id);
         let why =
-            alloc::format!("{name} had data during this attempt, but its agent has not saved it");
+            alloc::format!("{name} had data during this outage, but its agent has not saved it");
         Some(self.ask_about_survivor(seat_id, &why))
     }
 
