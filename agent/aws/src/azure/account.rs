@@ -166,7 +166,7 @@ fn primary(endpoint: &str) -> Result<String, String> {
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, with {}", self.endpoint, self.credentials.name)?;
-        self.expiry().map_or(Ok(()), |at| write!(f, " that is valid until {at}"))
+        self.expiry().map_or(Ok(()), |at| write!(f, " whose expiry time is {at}"))
     }
 }
 
@@ -208,7 +208,7 @@ mod tests {
             (&[(SECRET, "hidden"), (CLIENT, "c")], "AZURE_TENANT_ID is not set"),
             (
                 &[(SAS, "https://h/c?se=2030-01-02T03%3A04Z&sig=hidden")],
-                "valid until 2030-01-02T03:04Z",
+                "expiry time is 2030-01-02T03:04Z",
             ),
             (
                 &[(KEY, "hidden"), (CONNECTION_STRING, "SharedAccessSignature=sig=hidden")],

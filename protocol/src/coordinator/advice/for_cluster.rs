@@ -86,6 +86,10 @@ impl ClusterView<'_> {
         if parked == WaitingFor::Approval(ApprovalReason::Doubt) {
             text.push_str("; `requorum explain` shows the alternative");
         }
+        if let Some(name) = self.approval_of(parked).about.map(|id| self.name(id)) {
+            text +=
+                &format!("; first try to fix the cause, which `requorum explain` on {name} shows");
+        }
         if parked == WaitingFor::Approval(ApprovalReason::Loss)
             && self.with_unsaved_writes().is_some()
         {
