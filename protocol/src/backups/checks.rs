@@ -5,7 +5,7 @@
 //! run beside the coordinator's effects and beside each other.
 
 use crate::{
-    cluster::{ClusterId, MemberId, SeatId},
+    cluster::SeatId,
     limits::ETCD_ERROR_MAX,
     manifest::{Manifest, SnapshotTrigger},
     time::Span,
@@ -29,7 +29,6 @@ pub struct Check {
     pub(crate) targets: Vec<SavedSnapshot>,
     pub(crate) is_urgent: bool,
     pub(crate) peers: Vec<(SeatId, String)>,
-    pub(crate) members: Vec<String>,
 }
 
 /// How thorough a check is.
@@ -55,8 +54,7 @@ pub enum CheckKind {
     Transfer,
     /// List a folder of the bucket, with a name like that of the snapshots' folder.
     Listing,
-    /// Connect to the peer URLs of the other nodes. A host that refuses the connection counts as reached. Also ask
-    /// [`Check::members`] for their ids.
+    /// Connect to the peer URLs of the other nodes.
     Links,
 }
 
@@ -73,7 +71,7 @@ impl Check {
         kind: CheckKind,
         peers: Vec<(SeatId, String)>,
     ) -> Self {
-        Self { number, kind, targets: Vec::new(), is_urgent: false, peers, members: Vec::new() }
+        Self { number, kind, targets: Vec::new(), is_urgent: false, peers }
     }
 
     /// How thorough it is.
@@ -100,11 +98,6 @@ impl Check {
     /// The seats and peer URLs of a check of the links.
     pub fn peers(&self) -> &[(SeatId, String)] {
         &self.peers
-    }
-
-    /// The client URLs that a check of the links asks: those of the members that a restore may have to do without.
-    pub fn members(&self) -> &[String] {
-        &self.members
     }
 
     /// Whether it downloads the snapshots.
@@ -134,16 +127,23 @@ pub enum CheckResult {
     /// The answer to [`CheckKind::List`].
     Listed(Vec<Manifest>),
     /// The answer to [`CheckKind::Links`].
-    Links {
-        /// The seats whose peer URLs were not reached.
-        unreached: Vec<SeatId>,
-        /// The ids with which members answered.
-        answered: Vec<(ClusterId, MemberId)>,
-    },
+    Links(Vec<(SeatId, PeerPort)>),
     /// The snapshots are intact. The text says why they were not restored.
     Verified(String),
     /// The kind of fault, the key of the manifest that was being checked, and the error.
     Failed(Fault, Option<String>, String),
+}
+
+/// What became of a connection to a peer URL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PeerPort {
+    /// It stayed open, so an etcd runs there. Unlike its API, this needs no login, which needs a quorum.
+    Open,
+    /// The host refused it, as it does while etcd is stopped.
+    Closed,
+    /// The host did not answer.
+    Unreached,
 }
 
 /// Where the cause of a failed check is.

@@ -132,18 +132,17 @@ impl Checks {
         let (now, period) = (view.now, view.timers().lin);
         let is_old = |began: Moment| now.since(began) > period.times(2) + READY_TIMEOUT;
         links.found.take_if(|(began, _)| is_old(*began));
-        links.answered.retain(|_, began| view.ctrl.phase == Phase::Fencing || !is_old(*began));
+        links.unattended.retain(|_, began| view.ctrl.phase == Phase::Fencing || !is_old(*began));
         let is_due = links.found.as_ref().is_none_or(|(began, _)| now.since(*began) >= period);
         let is_needed = !view.core.observes && view.cluster_state() != ClusterState::Healthy;
         if is_due && is_needed && links.running.is_none() {
             let others = view.ctrl.seats.iter().filter(|it| it.id != view.seat_id);
-            let silent =
-                others.clone().filter(|it| view.vote(it.id).is_none() && !view.quorum_is_proven());
-            let members = silent.map(|it| it.client_url.clone()).collect();
+            links.silent = others.clone().map(|it| it.id).collect();
+            links.silent.retain(|id| view.vote(*id).is_none() && !view.quorum_is_proven());
             let peers = others.map(|it| (it.id, view.new_url(it).unwrap_or(&it.peer_url).into()));
             self.started += 1;
             let check = Check::of_node(self.started, CheckKind::Links, peers.collect());
-            links.running = Some((Check { members, ..check }, now));
+            links.running = Some((check, now));
         }
         self.own.unreached = links.found.as_ref().map(|(_, unreached)| unreached.clone());
     }
@@ -314,7 +313,6 @@ impl Checks {
             targets: targets.into(),
             is_urgent,
             peers: Vec::new(),
-            members: Vec::new(),
         };
         RunningCheck { check, began: view.now, etcd: view.etcd_versions(), pinged: None }
     }

@@ -5,11 +5,11 @@ use super::{
     transfer_probe::{probe_listing, probe_transfer, probe_upload},
 };
 use crate::report::rehearsed::TestAnswer;
-use agent_ports::{etcd::MemberEndpoint, node_checks::NodeChecks, rehearser::Rehearser};
+use agent_ports::{node_checks::NodeChecks, rehearser::Rehearser};
 use futures_util::{FutureExt as _, TryFutureExt as _, future::join_all};
 use protocol::{
-    checks::{Check, CheckKind, CheckResult, Fault},
-    observation::ProbeResult,
+    checks::{Check, CheckKind, CheckResult, Fault, PeerPort},
+    cluster::SeatId,
 };
 use std::{sync::Arc, time::Duration};
 use tokio::{
@@ -56,7 +56,7 @@ impl Checker {
                 let (own, executor) = (check.clone(), executor.clone());
                 let task = match self.node_checks.clone().filter(|_| check.is_of_readiness()) {
                     Some(node) if own.kind() == CheckKind::Links => {
-                        self.tasks.spawn(try_links(own, executor, node))
+                        self.tasks.spawn(try_links(own, node))
                     }
                     Some(node) => self.tasks.spawn(try_node(own.kind(), executor, node)),
                     None => self.tasks.spawn(run(own, executor, uid.into(), Arc::clone(rehearser))),
@@ -120,22 +120,11 @@ async fn try_node(kind: CheckKind, executor: Executor, node: Arc<dyn NodeChecks>
     tried.unwrap_or_else(|why| CheckResult::Failed(Fault::Unready, None, why))
 }
 
-async fn try_links(check: Check, executor: Executor, node: Arc<dyn NodeChecks>) -> CheckResult {
-    let reaches = async |url| timeout(LINK_TIMEOUT, node.reaches(url)).await == Ok(true);
-    let ask = async |url: &String| {
-        let answer = executor.ports.etcd.probe(&MemberEndpoint::Client(url.clone())).await;
-        let ProbeResult::Status(status) = answer else { return None };
-        Some((status.cluster_id, status.member_id))
+async fn try_links(check: Check, node: Arc<dyn NodeChecks>) -> CheckResult {
+    let connect = async |(id, url): &(SeatId, String)| {
+        (*id, timeout(LINK_TIMEOUT, node.connect(url)).await.unwrap_or(PeerPort::Unreached))
     };
-    let (reached, answers) = tokio::join!(
-        join_all(check.peers().iter().map(|(_, url)| reaches(url))),
-        join_all(check.members().iter().map(ask))
-    );
-    let all = check.peers().iter().zip(reached);
-    CheckResult::Links {
-        unreached: all.filter_map(|((id, _), is_reached)| (!is_reached).then_some(*id)).collect(),
-        answered: answers.into_iter().flatten().collect(),
-    }
+    CheckResult::Links(join_all(check.peers().iter().map(connect)).await)
 }
 
 const fn unable(why: String) -> CheckResult {

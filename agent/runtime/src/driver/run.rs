@@ -249,7 +249,7 @@ impl Agent {
     }
 
     fn record_check(&mut self, check: &Check, result: &CheckResult) {
-        if matches!(result, CheckResult::Listed(_) | CheckResult::Links { .. }) {
+        if matches!(result, CheckResult::Listed(_) | CheckResult::Links(_)) {
             return; // neither passed nor failed
         }
         let text = events::of_check(check, result);

@@ -8,7 +8,10 @@ use crate::{
 };
 use agent_ports::node_checks::NodeChecks;
 use async_trait::async_trait;
-use protocol::{checks::PeerTrust, url::MemberUrl};
+use protocol::{
+    checks::{PeerPort, PeerTrust},
+    url::MemberUrl,
+};
 use std::{io::ErrorKind, sync::Arc, time::Duration};
 use tokio::{net::TcpStream, runtime::Handle, sync::Mutex, time::timeout};
 
@@ -60,16 +63,21 @@ impl NodeChecks for AgentChecks {
         checked.await.map_err(|why| why.to_string())?
     }
 
-    async fn reaches(&self, peer_url: &str) -> bool {
+    async fn connect(&self, peer_url: &str) -> PeerPort {
         let url = MemberUrl::new(peer_url);
-        let Some(port) = url.port_number() else { return false };
+        let Some(port) = url.port_number() else { return PeerPort::Unreached };
         let host = url.ip().map_or_else(|| url.name().into(), |ip| ip.to_string());
         let connects = async || match TcpStream::connect((&*host, port)).await {
             // etcd waits for a request. A proxy that can't pass the connection on closes it.
-            Ok(stream) => timeout(CLOSED_WITHIN, stream.peek(&mut [0])).await.is_err(),
-            Err(why) => why.kind() == ErrorKind::ConnectionRefused,
+            Ok(stream) if timeout(CLOSED_WITHIN, stream.peek(&mut [0])).await.is_err() => {
+                PeerPort::Open
+            }
+            Err(why) if why.kind() == ErrorKind::ConnectionRefused => PeerPort::Closed,
+            Ok(_) | Err(_) => PeerPort::Unreached,
         };
-        connects().await || connects().await // etcd may have ended during the first try
+        let first = connects().await;
+        // etcd may have ended during the first try.
+        if first == PeerPort::Unreached { connects().await } else { first }
     }
 }
 

@@ -146,7 +146,7 @@ impl Checks {
             false => (&mut self.tests, &mut self.own.failed_test),
         };
         let only_verified = match result {
-            CheckResult::Ready(_) | CheckResult::Links { .. } => return,
+            CheckResult::Ready(_) | CheckResult::Links(_) => return,
             CheckResult::Listed(manifests) => {
                 self.listed = Some(manifests);
                 return;
@@ -254,7 +254,6 @@ mod tests {
             targets: [target].into(),
             is_urgent: false,
             peers: Vec::new(),
-            members: Vec::new(),
         };
         let ran = RunningCheck { check, began: Moment(0), etcd: None, pinged: None };
         for result in results {

@@ -2,8 +2,8 @@
 
 use super::promised::Promised;
 use crate::{
-    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, PeerTrust, short},
-    cluster::{ClusterId, MemberId, SeatId},
+    checks::{Check, CheckKind, CheckResult, FailedCheck, Fault, PeerPort, PeerTrust, short},
+    cluster::SeatId,
     limits::Timers,
     time::{Moment, Span},
 };
@@ -26,8 +26,10 @@ pub(crate) struct Links {
     pub(crate) running: Option<(Check, Moment)>,
     /// When the last one began, and the seats that it did not reach.
     pub(crate) found: Option<(Moment, Vec<SeatId>)>,
-    /// When the members of silent agents have last answered. An open attempt forgets none of them.
-    pub(crate) answered: BTreeMap<(ClusterId, MemberId), Moment>,
+    /// The seats whose agents did not vote when the last one began.
+    pub(crate) silent: Vec<SeatId>,
+    /// When an etcd was last found to run on such a seat. An open attempt forgets none of them.
+    pub(crate) unattended: BTreeMap<SeatId, Moment>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -55,12 +57,12 @@ impl Readiness {
     /// Takes the result of a check, if it is one of these. `unix`: `now` in seconds since 1970.
     pub(crate) fn take(&mut self, check: &Check, result: &CheckResult, now: Moment, unix: u64) {
         if let Some((_, began)) = self.links.running.take_if(|(running, _)| running == check) {
-            let unreached = if let CheckResult::Links { unreached, answered } = result {
-                self.links.answered.extend(answered.iter().map(|ids| (*ids, began)));
-                unreached.clone()
-            } else {
-                check.peers.iter().map(|(id, _)| *id).collect()
-            };
+            let ports = if let CheckResult::Links(ports) = result { &ports[..] } else { &[] };
+            let is = |id: SeatId, port| ports.contains(&(id, port));
+            let runs = self.links.silent.iter().filter(|id| is(**id, PeerPort::Open));
+            self.links.unattended.extend(runs.map(|id| (*id, began)));
+            let mut unreached = Vec::from_iter(check.peers.iter().map(|(id, _)| *id));
+            unreached.retain(|id| !is(*id, PeerPort::Open) && !is(*id, PeerPort::Closed));
             self.links.found = Some((began, unreached));
         }
         for it in &mut self.checks {

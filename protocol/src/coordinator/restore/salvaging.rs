@@ -219,18 +219,16 @@ impl ClusterView<'_> {
     pub(crate) fn unattended_survivor(&self) -> Option<String> {
         let mut voters = self.ctrl.members.iter().map(|it| it.seat_id);
         let runs = |id: &SeatId| {
-            self.vote(*id).is_none() && self.has_answered(*id) && !self.is_fenced(*id)
+            self.vote(*id).is_none() && self.ran_unattended(*id) && !self.is_fenced(*id)
         };
         let name = self.name(voters.find(runs).filter(|_| !self.fails_over())?);
         Some(alloc::format!("the etcd of {name} runs, and only its agent can save its data"))
     }
 
     /// Whether this agent has seen a voter's etcd run, lately or during the attempt, while that voter's agent was silent.
-    fn has_answered(&self, seat_id: SeatId) -> bool {
+    fn ran_unattended(&self, seat_id: SeatId) -> bool {
         let readiness = self.checks().and_then(|it| it.readiness.as_ref());
-        let voter = self.ctrl.members.iter().find(|it| it.seat_id == seat_id);
-        let ids = self.ctrl.cluster_id.zip(voter.map(|it| it.id));
-        readiness.zip(ids).is_some_and(|(it, ids)| it.links.answered.contains_key(&ids))
+        readiness.is_some_and(|it| it.links.unattended.contains_key(&seat_id))
     }
 
     /// Asks before giving up a member that has data but no fence, as on a read-only disk, or beside an agent that the
@@ -243,7 +241,7 @@ impl ClusterView<'_> {
                 (vote.inc, &vote.instance) == (self.ctrl.inc, &ran.instance)
             });
             standing.missing.contains(&id)
-                && ((ran_here && self.votes_with_data(id)) || self.has_answered(id))
+                && ((ran_here && self.votes_with_data(id)) || self.ran_unattended(id))
         };
         let had_data = |id: SeatId| {
             let is_open = |attempt| attempt == self.ctrl.attempt || standing.awaited.contains(&id);

@@ -3,7 +3,7 @@
 
 use super::{ScheduledEvent, Sim};
 use protocol::{
-    checks::{Check, CheckInput, CheckKind, CheckReport, CheckResult, Fault, NodeKeys},
+    checks::{Check, CheckInput, CheckKind, CheckReport, CheckResult, Fault, NodeKeys, PeerPort},
     cluster::{SeatId, quorum},
     coordinator::{AgentReports, Coordinator},
     manifest::Manifest,
@@ -111,18 +111,14 @@ impl Sim {
                 let there = &self.machines[at];
                 there.peer_url == url && there.on && !there.frozen && self.is_reachable(machine, at)
             };
-            let peers = check.peers().iter();
-            let unreached =
-                peers.filter(|(_, url)| !(0..self.machines.len()).any(|at| is_at(at, url)));
-            let asked = self.machines.iter().enumerate().filter(|(at, there)| {
-                check.members().iter().any(|url| there.is_at(url)) && is_at(*at, &there.peer_url)
-            });
-            let answers =
-                asked.filter_map(|(_, it)| Some(it.running()?.1.status(None, false, None)));
-            return CheckResult::Links {
-                unreached: unreached.map(|(id, _)| *id).collect(),
-                answered: answers.map(|it| (it.cluster_id, it.member_id)).collect(),
+            let port = |url| match (0..self.machines.len()).find(|at| is_at(*at, url)) {
+                Some(at) if self.machines[at].running().is_some() => PeerPort::Open,
+                Some(_) => PeerPort::Closed,
+                None => PeerPort::Unreached,
             };
+            return CheckResult::Links(
+                check.peers().iter().map(|(id, url)| (*id, port(url))).collect(),
+            );
         }
         if check.kind() == CheckKind::Node {
             let is_unready =

@@ -3,12 +3,11 @@
 
 use super::{QueuedEvent, World};
 use protocol::{
-    checks::{Check, CheckInput, CheckKind, CheckResult, Fault, NodeKeys, PeerTrust},
+    checks::{Check, CheckInput, CheckKind, CheckResult, Fault, NodeKeys, PeerPort, PeerTrust},
     coordinator::{AgentReports, Coordinator},
     time::Span,
     turn::Event,
 };
-use sim_model::world::instant_raft;
 use std::collections::BTreeMap;
 
 /// How long a check takes, in milliseconds.
@@ -47,9 +46,13 @@ impl World {
                 QueuedEvent::CheckEnds(check),
             );
         }
-        let is_cut = |url: &str| {
+        let port = |url: &str| {
             let at = self.machines.iter().position(|it| it.peer_url == url);
-            at.is_none_or(|at| (at < self.behind_link) != (machine < self.behind_link))
+            match at.filter(|at| (*at < self.behind_link) == (machine < self.behind_link)) {
+                Some(at) if self.machines[at].running().is_some() => PeerPort::Open,
+                Some(_) => PeerPort::Closed,
+                None => PeerPort::Unreached,
+            }
         };
         let result = match check.kind() {
             CheckKind::Node if self.machines[machine].disk_full => {
@@ -57,15 +60,7 @@ impl World {
             }
             CheckKind::Node => CheckResult::Ready(PeerTrust::default()),
             CheckKind::Links => {
-                let cut = check.peers().iter().filter(|(_, url)| is_cut(url));
-                let asked = self.machines.iter().filter(|it| {
-                    check.members().iter().any(|url| it.is_at(url)) && !is_cut(&it.peer_url)
-                });
-                let answers = asked.filter_map(|it| instant_raft::status(it, None));
-                CheckResult::Links {
-                    unreached: cut.map(|(id, _)| *id).collect(),
-                    answered: answers.map(|it| (it.cluster_id, it.member_id)).collect(),
-                }
+                CheckResult::Links(check.peers().iter().map(|(id, url)| (*id, port(url))).collect())
             }
             _ => CheckResult::Passed,
         };
