@@ -77,7 +77,7 @@ pub(crate) async fn send<T: DeserializeOwned>(
     let failed = |cause: String| {
         Problem::new(Code::Failed, "the agent did not answer, but may still carry out the request")
             .because(format!("{}: {cause}", socket.display()))
-            .next("requorum status")
+            .next("read the agent's log, and restart it if it hangs; then run `requorum status`")
     };
     let limit =
         if request.request == AgentRequest::Save { SAVE_TIMEOUT + TIMEOUT } else { TIMEOUT };

@@ -51,8 +51,9 @@ impl AzureStore {
         options: GetOptions,
         most: usize,
     ) -> Result<Option<Part>, StoreError> {
-        if key.is_empty() {
-            return Ok(None); // Azure would take the URL for that of the container
+        // Azure would take an empty name for that of the container. A URL is no name of a blob either.
+        if key.is_empty() || key.contains("://") {
+            return Ok(None);
         }
         let doing = self.doing("reading", key);
         retry_truncated(|| async {
