@@ -316,10 +316,15 @@ mod tests {
 
     #[test]
     fn a_degraded_cluster_fails_although_all_agents_vote_healthy() {
-        let healthy = include_str!("../../tests/golden/status_quiet.json");
-        let mut status: StatusDocument = serde_json::from_str(healthy).expect("a status");
-        assert!(check_health(&status).is_ok());
-        status.overview.as_mut().expect("an overview").state = ClusterState::Degraded.name().into();
-        assert_eq!(check_health(&status).map_err(|it| it.code), Err(Code::Degraded));
+        let code = |state: ClusterState| {
+            let golden = include_str!("../../tests/golden/status_lost.json");
+            let mut status: StatusDocument = serde_json::from_str(golden).expect("a status");
+            status.verdict = "quorum-alive".into();
+            status.members.clear();
+            status.overview.as_mut().expect("an overview").state = state.name().into();
+            check_health(&status).map_err(|it| it.code)
+        };
+        assert_eq!(code(ClusterState::Healthy), Ok(()));
+        assert_eq!(code(ClusterState::Degraded), Err(Code::Degraded));
     }
 }
