@@ -459,32 +459,8 @@ impl ClusterView<'_> {
         kept.count() >= quorum(members.len())
     }
 
-    /// Records that a seat's machine is gone for good. Refused while a fresh vote shows
-    /// that the machine runs.
-    pub(crate) fn decide_attest(
-        &self,
-        seat_id: SeatId,
-        by: String,
-        because: String,
-    ) -> CommandResult {
-        if self.ctrl.inc == 0 {
-            let text = alloc::format!(
-                "no incarnation is running yet: bring {} back. To adopt a running etcd without that machine, \
-                 remove its member with `etcdctl member remove ID`; etcd refuses that without a quorum, \
-                 which you must then repair by hand first",
-                self.name(seat_id)
-            );
-            return refuse(ReasonCode::NoSeat, text);
-        }
-        let record = self.records.seat(seat_id);
-        let Some(machine) = self.machine_to_attest(seat_id) else {
-            let text = alloc::format!(
-                "no machine of {} ran a member of this incarnation, so there is none to attest; `requorum \
-                 explain` shows what the agents are waiting for",
-                self.name(seat_id)
-            );
-            return refuse(ReasonCode::NoSeat, text);
-        };
+    /// Fails if the machine shows a sign of life, or was not watched for long enough.
+    fn check_silence(&self, seat_id: SeatId, machine: &Instance) -> Result<(), Reason> {
         if let Some(reason) = self.core.await_fast_pace(self.ctrl) {
             return Err(reason);
         }
@@ -517,6 +493,35 @@ impl ClusterView<'_> {
             );
             return refuse(self.core.not_silent(self.now, ReasonCode::Retrying), text);
         }
+        Ok(())
+    }
+
+    /// Records that a seat's machine is gone for good.
+    pub(crate) fn decide_attest(
+        &self,
+        seat_id: SeatId,
+        by: String,
+        because: String,
+    ) -> CommandResult {
+        if self.ctrl.inc == 0 {
+            let text = alloc::format!(
+                "no incarnation is running yet: bring {} back. To adopt a running etcd without that machine, \
+                 remove its member with `etcdctl member remove ID`; etcd refuses that without a quorum, \
+                 which you must then repair by hand first",
+                self.name(seat_id)
+            );
+            return refuse(ReasonCode::NoSeat, text);
+        }
+        let record = self.records.seat(seat_id);
+        let Some(machine) = self.machine_to_attest(seat_id) else {
+            let text = alloc::format!(
+                "no machine of {} ran a member of this incarnation, so there is none to attest; `requorum \
+                 explain` shows what the agents are waiting for",
+                self.name(seat_id)
+            );
+            return refuse(ReasonCode::NoSeat, text);
+        };
+        self.check_silence(seat_id, machine)?;
         if let Some((owner, attested)) =
             self.diverged_successor(seat_id).zip(record.attest.as_ref())
         {

@@ -8,6 +8,7 @@ pub(crate) mod unopened;
 pub(crate) mod conflicts;
 mod readers;
 mod returned_data;
+mod unfenced;
 pub(crate) mod choose_snapshot;
 pub(crate) mod fencing;
 pub(crate) mod healing;
