@@ -138,7 +138,7 @@ impl Checks {
         if is_due && is_needed && links.running.is_none() {
             let others = view.ctrl.seats.iter().filter(|it| it.id != view.seat_id);
             links.silent = others.clone().map(|it| it.id).collect();
-            links.silent.retain(|id| view.vote(*id).is_none() && !view.quorum_is_proven());
+            links.silent.retain(|id| view.vote(*id).is_none());
             let peers = others.map(|it| (it.id, view.new_url(it).unwrap_or(&it.peer_url).into()));
             self.started += 1;
             let check = Check::of_node(self.started, CheckKind::Links, peers.collect());
