@@ -472,13 +472,6 @@ impl ClusterView<'_> {
             let refusal = Reason::new(ReasonCode::SeatTaken, text);
             return Err(self.unless_just_failed(&[seat_id], refusal));
         }
-        if self.runs_unattended(seat_id) {
-            let text = alloc::format!(
-                "the peer port of {} was open a moment ago, so its machine is not gone: start its agent if that is down",
-                self.name(seat_id)
-            );
-            return refuse(ReasonCode::SeatTaken, text);
-        }
         if !self.is_silent(seat_id, machine) {
             if let Some(why) =
                 self.unreadable_vote(seat_id).filter(|_| self.is_vote_unread(seat_id))

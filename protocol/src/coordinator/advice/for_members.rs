@@ -255,8 +255,7 @@ impl ClusterView<'_> {
         code: ReasonCode,
         text: String,
     ) -> Option<OperatorAction> {
-        let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance);
-        let machine = machine.filter(|_| !self.runs_unattended(seat.id))?;
+        let machine = self.machine_to_attest(seat.id).filter(|it| **it != self.core.me.instance)?;
         let name = &seat.name;
         let argv = ["requorum", "attest", name, "--because", "the machine is gone"];
         let mut condition = format!("machine {machine} is permanently gone, with its disk");

@@ -26,14 +26,6 @@ impl ClusterView<'_> {
         readiness.is_some_and(|it| it.links.unattended.contains_key(&seat_id))
     }
 
-    /// Whether the last check of the links has found that.
-    pub(crate) fn runs_unattended(&self, seat_id: SeatId) -> bool {
-        self.checks().and_then(|it| it.readiness.as_ref()).is_some_and(|it| {
-            let last = it.links.found.as_ref().map(|(began, _)| began);
-            last.is_some() && it.links.unattended.get(&seat_id) == last
-        })
-    }
-
     /// Asks before giving up a member that has data but no fence, as on a read-only disk, or beside an agent that the
     /// stores refuse. Nobody saves such data. The question stays while an operator repairs the cause, and for that stops
     /// the agent or unmounts the volume. It also returns after an abort.
