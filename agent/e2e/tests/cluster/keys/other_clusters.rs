@@ -61,12 +61,11 @@ async fn members_that_answer_are_not_attested_and_two_clusters_are_reported() {
     }
 
     // Silence proves nothing, so the operator's word counts, and here it is wrong.
-    [second, third].into_iter().try_for_each(Host::kill_etcd).expect("killed");
+    [second, third].into_iter().try_for_each(Host::pause_etcd).expect("paused");
     until_prints(&cluster, &format!("{without} --from {file}"), "").await;
     until_serves(&cluster, 0).await;
     assert_eq!(get(first).await, "in the file");
-    cluster.hosts[1..].iter_mut().try_for_each(|it| it.start_etcd(&etcd_dir())).expect("started");
-    let [first, second, _] = &cluster.hosts[..] else { panic!("three hosts") };
+    [second, third].into_iter().try_for_each(Host::resume_etcd).expect("resumed");
     until_prints(&cluster, "metrics", "requorum_unprotected_reason{code=\"TWO_CLUSTERS\"} 1").await;
     let fails =
         async |_: &Cluster| (run(first, &["status", "--exit-code"]).await.0 == 17).then_some(());
