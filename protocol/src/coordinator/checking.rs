@@ -132,7 +132,10 @@ impl Checks {
         let (now, period) = (view.now, view.timers().lin);
         let is_old = |began: Moment| now.since(began) > period.times(2) + READY_TIMEOUT;
         links.found.take_if(|(began, _)| is_old(*began));
-        links.unattended.retain(|_, began| view.ctrl.phase == Phase::Fencing || !is_old(*began));
+        // An outage that has led to an attempt forgets no survivor, until its agent votes for it again.
+        let is_kept =
+            view.ctrl.phase == Phase::Fencing || (view.ctrl.aborts > 0 && !view.quorum_is_proven());
+        links.without_agent.retain(|id, at| view.vote(*id).is_none() && (is_kept || !is_old(*at)));
         let is_due = links.found.as_ref().is_none_or(|(began, _)| now.since(*began) >= period);
         let is_needed = !view.core.observes && view.cluster_state() != ClusterState::Healthy;
         if is_due && is_needed && links.running.is_none() {

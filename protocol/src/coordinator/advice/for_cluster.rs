@@ -87,8 +87,9 @@ impl ClusterView<'_> {
             text.push_str("; `requorum explain` shows the alternative");
         }
         if let Some(name) = self.approval_of(parked).about.map(|id| self.name(id)) {
-            text +=
-                &format!("; first try to fix the cause, which `requorum explain` on {name} shows");
+            text += &format!(
+                "; first try to fix the cause, which `requorum explain` or `requorum doctor` on {name} shows"
+            );
         }
         if parked == WaitingFor::Approval(ApprovalReason::Loss)
             && self.with_unsaved_writes().is_some()

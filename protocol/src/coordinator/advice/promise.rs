@@ -238,7 +238,7 @@ impl ClusterView<'_> {
         self.check_nodes(&nodes)?;
         let is_anyone_absent = self.ctrl.seats.len() > nodes.len();
         let awaits = is_anyone_absent && !self.fails_over();
-        self.unattended_survivor().map_or(Ok(()), Err)?;
+        self.survivor_without_agent().map_or(Ok(()), Err)?;
         let absent = if awaits { timers.permanent + timers.gather } else { Span(0) };
         let restore = step.times(STEPS_TO_RESTORE);
         let lost = self.voters_that_are(&[Health::DataLost]);

@@ -51,8 +51,8 @@ impl ClusterView<'_> {
                 gaps.extend(DISABLING.iter().filter_map(|code| self.disabled_by(*code, reports)));
                 gaps.extend(self.unready_node().into_iter().chain(self.unread_log()));
                 gaps.extend(self.doubtful_link().map(|why| Reason::new(ReasonCode::Degraded, why)));
-                let unattended = self.unattended_survivor().filter(|_| gaps.is_empty());
-                gaps.extend(unattended.map(|why| Reason::new(ReasonCode::EvidenceMissing, why)));
+                let survivor = self.survivor_without_agent().filter(|_| gaps.is_empty());
+                gaps.extend(survivor.map(|why| Reason::new(ReasonCode::EvidenceMissing, why)));
                 if gaps.is_empty() { Vec::from_iter(self.unchecked_nodes()) } else { gaps }
             }
             ClusterState::Founding => gap(

@@ -28,8 +28,8 @@ pub(crate) struct Links {
     pub(crate) found: Option<(Moment, Vec<SeatId>)>,
     /// The seats whose agents did not vote when the last one began.
     pub(crate) silent: Vec<SeatId>,
-    /// When an etcd was last found to run on such a seat. An open attempt forgets none of them.
-    pub(crate) unattended: BTreeMap<SeatId, Moment>,
+    /// When an etcd was last found to run on such a seat.
+    pub(crate) without_agent: BTreeMap<SeatId, Moment>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -60,7 +60,7 @@ impl Readiness {
             let ports = if let CheckResult::Links(ports) = result { &ports[..] } else { &[] };
             let is = |id: SeatId, port| ports.contains(&(id, port));
             let runs = self.links.silent.iter().filter(|id| is(**id, PeerPort::Open));
-            self.links.unattended.extend(runs.map(|id| (*id, began)));
+            self.links.without_agent.extend(runs.map(|id| (*id, began)));
             let mut unreached = Vec::from_iter(check.peers.iter().map(|(id, _)| *id));
             unreached.retain(|id| !is(*id, PeerPort::Open) && !is(*id, PeerPort::Closed));
             self.links.found = Some((began, unreached));

@@ -72,11 +72,11 @@ impl ClusterView<'_> {
         self.ctrl.approved.contains(&self.without(survivor))
     }
 
-    /// The attempt that asked about this survivor's data, under any leader, if that was the last question of this outage.
-    pub(super) fn attempt_that_asked_about(&self, survivor: SeatId) -> Option<u64> {
+    /// The attempt and the survivor of the last question in this outage, under any leader, if it was about one.
+    pub(super) fn last_survivor_in_question(&self) -> Option<(u64, SeatId)> {
         let Approval { attempt, about, .. } = self.ctrl.asked.as_ref()?.approval;
         let is_of_outage = attempt.saturating_add(self.ctrl.aborts.into()) >= self.ctrl.attempt;
-        (about == Some(survivor) && is_of_outage).then_some(attempt)
+        Some((attempt, about.filter(|_| is_of_outage)?))
     }
 
     /// Asks whether to restore without a survivor's data.
@@ -90,7 +90,10 @@ impl ClusterView<'_> {
                 text,
                 epoch: self.epoch(),
             },
-            &format!("fix the cause (see `requorum explain` on {name}), or {}", self.way_back()),
+            &format!(
+                "fix the cause (see `requorum explain` and `requorum doctor` on {name}), or {}",
+                self.way_back()
+            ),
         )
     }
 

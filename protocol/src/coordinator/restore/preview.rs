@@ -50,7 +50,7 @@ impl Coordinator {
             view.too_few_fences(request),
             view.unfenced_voters(),
             view.silent_survivor().filter(|_| request.source.is_none()),
-            view.unattended_survivor()
+            view.survivor_without_agent()
                 .filter(|_| request.source.is_none() && !request.rollback)
                 .map(|why| Reason::new(ReasonCode::ApprovalNeeded, why)),
             view.refuse_rollback(min_etcd).filter(|_| request.rollback),

@@ -128,6 +128,7 @@ async fn without_agent(test: &mut TestCluster) -> Result<(), Trouble> {
     test.cluster.hosts[2].kill_agent();
     test.print("the agent of etcd3 is killed");
     test.all_show("status", &["DEGRADED", "unreachable", "start the agent on etcd3"]).await?;
+    test.all_show("status", &["found running on etcd3"]).await?;
     test.check_command(2, "resume", 0, "automation is on").await?;
     test.check_command(0, "history", 0, "resumes automation").await?;
     test.check_command(0, "replace etcd9", 2, "no member has that name").await?;
