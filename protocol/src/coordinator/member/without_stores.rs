@@ -13,7 +13,7 @@ use crate::{
     reason::{Reason, ReasonCode},
     start::{StartFacts, Starter},
     time::{Moment, Span},
-    turn::{Effect, ExpectedMember, Lane, MachineEffect, StartEtcd, TableEffect},
+    turn::{Effect, ExpectedMember, FailureKind, Lane, MachineEffect, StartEtcd, TableEffect},
 };
 
 impl Coordinator {
@@ -33,7 +33,10 @@ impl Coordinator {
             "automation is off until the agent's test proves that both stores honour \
              conditional writes: {why}"
         );
-        Reason::new(ReasonCode::StoresUnproven, text)
+        let is_unreachable = failure.is_some_and(|it| it.kind != FailureKind::Bad);
+        let code =
+            if is_unreachable { ReasonCode::StoreUnreachable } else { ReasonCode::StoresUnproven };
+        Reason::new(code, text)
     }
 
     /// This machine's step in a turn without a view; `why` says why there is none.
