@@ -9,7 +9,7 @@ use crate::{chunk_source::ChunkSource, keys::LiveKeys};
 use async_trait::async_trait;
 use protocol::{
     cluster::MemberId,
-    observation::{Alarm, ContentCheck, ProbeResult},
+    observation::{Alarm, ContentCheck, ProbeResult, probes::MemberHeader},
     turn::ListedMember,
     version::EtcdVersion,
 };
@@ -67,6 +67,10 @@ pub struct EtcdError(pub String);
 pub trait Etcd: Send + Sync {
     /// Reads `Status`, then makes a linearizable read.
     async fn probe(&self, endpoint: &MemberEndpoint) -> ProbeResult;
+    /// Asks a member who it is. That needs neither a login nor a quorum.
+    async fn header(&self, _endpoint: &MemberEndpoint) -> Option<MemberHeader> {
+        None
+    }
     /// Why an etcd that is restored from this file would refuse this client, if so.
     async fn refusal_after_restore(&self, _snapshot: &Path) -> Result<Option<String>, EtcdError> {
         Ok(None)

@@ -128,7 +128,8 @@ impl MemberCheckDocument {
         Self {
             name,
             client_url,
-            answers: status.is_some(),
+            answers: status.is_some()
+                || matches!(answer, ProbeResult::Refused { quorum: Some(false), .. }),
             refused: answer.why_quorum_is_unknown().map(ToOwned::to_owned),
             linearizable: status.is_some_and(|status| status.linearizable),
             leads: status.map(|status| status.leader == Some(status.member_id)),

@@ -265,6 +265,12 @@ pub fn may_supply_data(ctrl: &ClusterRecord, records: &Records, seat_id: SeatId)
         && !records.is_attested(seat_id, ctrl.inc)
 }
 
+/// Whether the attempt waits for an operator, because the data of this node is not saved.
+pub fn is_in_question(ctrl: &ClusterRecord, name: &str) -> bool {
+    let about = ctrl.parked_question().and_then(|it| ctrl.seat(it.approval.about?));
+    about.is_some_and(|seat| seat.name == name)
+}
+
 /// F1: the fence record of `seat_id`, if it is of the present incarnation and attempt. One with a misread log
 /// does not count, because configurations are missing in it.
 pub(crate) fn fence_of_attempt<'a>(

@@ -76,6 +76,46 @@ async fn a_running_survivor_without_an_agent_is_not_given_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_does_not_count_on_a_survivor_whose_salvage_is_lost() {
+    let mut cluster = started().await;
+    saved(&cluster, "saved").await;
+    let bucket = bucket(&cluster).await;
+    let before = bucket.list(PREFIX).await.expect("listed");
+    put(&cluster.hosts[0], "unsaved").await;
+    cluster.hosts[1..].iter().try_for_each(|host| host.wipe(Wipe::Data)).expect("wiped");
+    asking_attempt(&cluster).await;
+    cluster.hosts.iter_mut().for_each(|host| host.kill_agent());
+    for key in bucket.list(PREFIX).await.expect("listed") {
+        if key.contains("inc/1/snap/") && !before.contains(&key) {
+            bucket.delete(&key).await.expect("deleted");
+        }
+    }
+    cluster.hosts.iter_mut().try_for_each(|host| host.start_agent()).expect("started");
+    until_prints(&cluster, "status", "writes that only etcd1 has are lost").await;
+    let (_, said) = run(&cluster.hosts[1], &["restore", "--dry-run"]).await;
+    assert!(says(&said, "at least 1 revision") && !says(&said, "no write"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_accepts_no_login_without_a_quorum_is_not_attested() {
+    let settings = &[("ETCDCTL_USER", "root:secret"), ("ETCD_BCRYPT_COST", "4")];
+    let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
+    let mut cluster = Cluster::start(&options).await.expect("it starts");
+    cluster.healed(1).await.expect("it serves");
+    let mut etcd = connect_patiently(&cluster.hosts[0].client_url).await.expect("connected");
+    etcd.user_add("root", "secret", None).await.expect("added");
+    etcd.user_grant_role("root", "root").await.expect("granted");
+    etcd.auth_enable().await.expect("enabled");
+    cluster.hosts.iter_mut().for_each(|host| host.kill_agent());
+    cluster.hosts[1].power_off().expect("it stops");
+    let host = &mut cluster.hosts[0];
+    host.wipe(Wipe::Data).and_then(|()| host.start_agent()).expect("restarted");
+    until_prints(&cluster, "status", "its agent is not reporting, but its etcd is running").await;
+    let (code, said) = run(&cluster.hosts[0], &["attest", "etcd3", "--because", "gone"]).await;
+    assert!(code == 11 && says(&said, "etcd3 still answers"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rollback_that_another_one_replaces_is_not_reported_as_done() {
     let cluster = started().await;
     let (first, second) = (saved(&cluster, "first").await, saved(&cluster, "second").await);

@@ -9,7 +9,7 @@ use agent_ports::{
 };
 use common::{Cluster, http_get, serves, wait_until};
 use etcd_client::{Client, ConnectOptions};
-use protocol::observation::{EtcdStatus, ProbeResult};
+use protocol::observation::{EtcdStatus, ProbeResult, probes::MemberHeader};
 use std::{path::Path, time::Duration};
 
 /// A login waits for a synced write, which takes seconds on a busy machine.
@@ -82,6 +82,8 @@ async fn a_password_permits_all_requests_and_is_checked_once() {
     let answer = client_for("root", "secret").probe(&endpoint).await;
     let ProbeResult::Refused { why, quorum: Some(false) } = answer else { panic!("{answer:?}") };
     let late = client_for("root", "secret");
+    let header = MemberHeader::new(alone.cluster_id, alone.member_id, head);
+    assert_eq!(late.header(&endpoint).await, Some(header), "it still tells who it is");
     let (keys, count) = tokio::join!(late.keys(&endpoint), late.live_keys(&endpoint, head));
     for why in [why, keys.err().expect("it has no token").0, count.expect_err("no token").0] {
         assert!(why.contains("login of ETCDCTL_USER root was not completed"), "{why}");

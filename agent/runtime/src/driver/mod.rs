@@ -18,7 +18,7 @@ mod node;
 mod diverged;
 mod own_endpoint;
 mod gate;
-mod peers;
+pub(crate) mod peers;
 pub(crate) mod rebuilds;
 mod listing;
 pub mod alarms;

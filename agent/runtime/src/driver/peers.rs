@@ -5,7 +5,7 @@ use futures_util::{StreamExt, future::join_all, stream::FuturesUnordered};
 use protocol::{
     boot::{StartDecision, empty_member::EmptyStart},
     cluster::{ClusterId, Seat},
-    observation::EtcdStatus,
+    observation::{EtcdStatus, ProbeResult, probes::Probes},
     provenance::PeerCheck,
     start::PeerAnswer,
     turn::ExpectedMember,
@@ -119,4 +119,28 @@ mod tests {
             assert_eq!(refusal.is_some(), is_refused, "{peers:?}");
         }
     }
+}
+
+/// Adds the answers of all seats to a round. `configured`: the seats in this node's settings.
+pub(crate) async fn ask_members(
+    etcd: &dyn Etcd,
+    mut probes: Probes,
+    configured: &[Seat],
+) -> Probes {
+    let ask = |(name, url)| async move {
+        let endpoint = MemberEndpoint::Client(url);
+        match etcd.probe(&endpoint).await {
+            ProbeResult::Status(status) => (name, Some(status), None),
+            ProbeResult::Refused { .. } => (name, None, etcd.header(&endpoint).await),
+            ProbeResult::NoAnswer => (name, None, None),
+        }
+    };
+    for answer in join_all(probes.targets(configured).into_iter().map(ask)).await {
+        match answer {
+            (name, Some(status), _) => probes.add(name, status),
+            (name, None, Some(header)) => probes.add_header(name, header),
+            (_, None, None) => {}
+        }
+    }
+    probes
 }

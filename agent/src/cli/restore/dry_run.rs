@@ -6,7 +6,6 @@ use crate::{
     cli::{
         Context,
         cluster_client::{ClusterClient, WatchTime},
-        keys::live_sources,
     },
     driver::snapshot::space,
     exit::{Code, Problem},
@@ -36,10 +35,10 @@ pub(super) async fn show(
     let request = AgentRequest::Preview { rollback, source: named, min_etcd };
     let preview: PreviewAnswer = client.ask(&request).await?;
     let status: StatusDocument = client.ask(&AgentRequest::Status).await?;
-    let reached = preview.highest_revision.max(live_revision(context, lazy, &status).await);
     let survivors = status.members.iter().filter(|it| has_data(it));
     let survivors = Vec::from_iter(survivors.map(|it| (it.name.as_str(), it.revision)));
-    let forecast = plan.forecast(lazy, &source, rollback, reached, &survivors).await?;
+    let forecast =
+        plan.forecast(lazy, &source, rollback, preview.highest_revision, &survivors).await?;
     let mut obstacles = preview.obstacles;
     obstacles.extend(forecast.obstacles.iter().map(ReasonDocument::from));
     obstacles.extend(too_full(&status, source.size));
@@ -69,18 +68,6 @@ pub(super) async fn show(
                 .because(&first.code))
         }
     }
-}
-
-/// The revision that etcd serves, or 0. The votes lack the writes of the last seconds.
-async fn live_revision(
-    context: &Context<'_>,
-    lazy: &LazyCatalog<'_>,
-    status: &StatusDocument,
-) -> u64 {
-    if status.verdict != "quorum-alive" {
-        return 0;
-    }
-    live_sources(context, lazy).await.present_revision().await
 }
 
 fn has_data(member: &MemberDocument) -> bool {

@@ -98,11 +98,32 @@ pub fn are_needed(status: &ClusterStatus) -> bool {
     status.opened && status.members.iter().any(|it| !it.fresh || it.vote != Some(Health::Healthy))
 }
 
+/// What a member tells about itself even without a login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberHeader {
+    /// Its cluster.
+    pub cluster_id: ClusterId,
+    /// Its own id.
+    pub member_id: MemberId,
+    /// The revision of its key space.
+    pub revision: u64,
+}
+
+impl MemberHeader {
+    /// The header of a response.
+    pub const fn new(cluster_id: ClusterId, member_id: MemberId, revision: u64) -> Self {
+        Self { cluster_id, member_id, revision }
+    }
+}
+
 /// One round of probes of the recorded seats.
 #[derive(Clone, Debug)]
 pub struct Probes {
     ctrl: ClusterRecord,
-    answers: Vec<(String, EtcdStatus)>,
+    statuses: Vec<(String, EtcdStatus)>,
+    /// Of all answers, also those without a status.
+    headers: Vec<(String, MemberHeader)>,
     /// The ids of the diverged data on the machines that ran the seats' members.
     diverged: Vec<(SeatId, ClusterId, MemberId)>,
 }
@@ -110,7 +131,7 @@ pub struct Probes {
 impl Probes {
     /// A round without answers.
     pub const fn new(ctrl: ClusterRecord) -> Self {
-        Self { ctrl, answers: Vec::new(), diverged: Vec::new() }
+        Self { ctrl, statuses: Vec::new(), headers: Vec::new(), diverged: Vec::new() }
     }
 
     /// A round without answers, in which a member that was restored by hand also proves that its machine runs.
@@ -138,22 +159,43 @@ impl Probes {
 
     /// Adds the status that a client URL of the seat `name` returned.
     pub fn add(&mut self, name: String, status: EtcdStatus) {
-        self.answers.push((name, status));
+        let header = MemberHeader::new(status.cluster_id, status.member_id, status.revision);
+        self.add_header(name.clone(), header);
+        self.statuses.push((name, status));
+    }
+
+    /// Adds the answer of a member that tells its status only after a login, which needs a quorum.
+    pub fn add_header(&mut self, name: String, header: MemberHeader) {
+        self.headers.push((name, header));
+    }
+
+    /// The highest revision with which a member of the recorded cluster answered, or 0.
+    pub fn highest_revision(&self) -> u64 {
+        let headers = self.headers.iter().map(|(_, header)| header);
+        let own = headers.filter(|it| Some(it.cluster_id) == self.ctrl.cluster_id);
+        own.map(|it| it.revision).max().unwrap_or(0)
+    }
+
+    fn has_quorum(&self, member: &MemberHeader) -> bool {
+        self.statuses.iter().any(|(_, it)| {
+            it.linearizable
+                && (it.cluster_id, it.member_id) == (member.cluster_id, member.member_id)
+        })
     }
 
     /// The answer of a seat's recorded member, at whichever address.
-    fn answer_of(&self, seat: &Seat) -> Option<&EtcdStatus> {
+    fn answer_of(&self, seat: &Seat) -> Option<&MemberHeader> {
         let voter = self.ctrl.members.iter().find(|it| it.seat_id == seat.id).map(|it| it.id);
         let learner =
             self.ctrl.op.as_ref().filter(|op| op.seat_id == seat.id).and_then(|op| op.added);
-        self.answers.iter().map(|(_, status)| status).find(|status| {
-            Some(status.cluster_id) == self.ctrl.cluster_id
-                && [voter, learner].contains(&Some(status.member_id))
+        self.headers.iter().map(|(_, header)| header).find(|it| {
+            Some(it.cluster_id) == self.ctrl.cluster_id
+                && [voter, learner].contains(&Some(it.member_id))
         })
     }
 
     fn has_diverged_answer(&self, seat: &Seat) -> bool {
-        self.answers.iter().any(|(name, it)| {
+        self.headers.iter().any(|(name, it)| {
             *name == seat.name && self.diverged.contains(&(seat.id, it.cluster_id, it.member_id))
         })
     }
@@ -175,12 +217,12 @@ impl Probes {
             );
             return Some(Reason::new(ReasonCode::SeatTaken, text));
         }
-        let (name, status) = named.find_map(|seat| Some((&seat.name, self.answer_of(seat)?)))?;
+        let (name, member) = named.find_map(|seat| Some((&seat.name, self.answer_of(seat)?)))?;
         let runs = format!(
             "{name} still answers as member {} of this cluster, so its machine is not gone: start its agent if that is down",
-            status.member_id
+            member.member_id
         );
-        Some(if status.linearizable && matches!(command, Command::RestoreWithout { .. }) {
+        Some(if self.has_quorum(member) && matches!(command, Command::RestoreWithout { .. }) {
             Reason::new(
                 ReasonCode::QuorumAlive,
                 format!("etcd has a quorum, so nothing has to be restored. {runs}"),
@@ -201,7 +243,7 @@ impl Probes {
         });
         let running = Vec::from_iter(silent.filter_map(|(member, _)| {
             let seat = self.ctrl.seat(member.seat_id)?;
-            let serves = self.answer_of(seat).map(|it| it.linearizable);
+            let serves = self.answer_of(seat).map(|it| self.has_quorum(it));
             Some((
                 seat.name.clone(),
                 serves.or_else(|| self.has_diverged_answer(seat).then_some(false))?,
@@ -211,7 +253,7 @@ impl Probes {
             outlook.state,
             ClusterState::QuorumLost | ClusterState::Stopped | ClusterState::Unknown
         );
-        let seen = clusters(self.answers.iter().map(|(name, status)| (name, status)));
+        let seen = clusters(self.statuses.iter().map(|(name, status)| (name, status)));
         let is_split = seen.iter().filter(|it| it.has_quorum).count() > 1;
         ProbeFindings {
             has_unreported_quorum: is_unproven && running.iter().any(|(_, serves)| *serves),
@@ -268,7 +310,10 @@ mod tests {
         for (at, cluster, member, refuses) in
             [("a", 1, 7, true), ("b", 1, 7, true), ("a", 2, 7, false), ("a", 1, 8, false)]
         {
-            let mut probes = Probes::new(ctrl.clone());
+            let [mut probes, mut without_login] = [(); 2].map(|()| Probes::new(ctrl.clone()));
+            let header = MemberHeader::new(ClusterId(cluster), MemberId(member), 9);
+            without_login.add_header(at.into(), header);
+            assert_eq!(without_login.highest_revision(), if cluster == 1 { 9 } else { 0 });
             let status = example::status(MemberId(member), 1);
             probes.add(
                 at.into(),
@@ -277,6 +322,7 @@ mod tests {
             for command in &commands {
                 assert!(attests(command));
                 assert_eq!(probes.refusal(command).is_some(), refuses, "{at} {cluster} {member}");
+                assert_eq!(without_login.refusal(command), probes.refusal(command));
             }
         }
     }

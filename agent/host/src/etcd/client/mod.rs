@@ -35,7 +35,7 @@ use etcd_client::{
 };
 use protocol::{
     cluster::{ClusterId, MemberId},
-    observation::{Alarm, AlarmKind, ContentCheck, EtcdStatus, ProbeResult},
+    observation::{Alarm, AlarmKind, ContentCheck, EtcdStatus, ProbeResult, probes::MemberHeader},
     turn::ListedMember,
 };
 use std::path::Path;
@@ -170,6 +170,17 @@ impl Etcd for EtcdClient {
                 ProbeResult::NoAnswer
             }
         }
+    }
+
+    /// etcd refuses a watch in a response that has a header, and any other request with an error, which has none
+    /// ([SRC] v3rpc/watch.go recvLoop).
+    async fn header(&self, address: &MemberEndpoint) -> Option<MemberHeader> {
+        let mut client = self.clone().with_user(None).open(address).await.ok()?;
+        let watching = async { client.watch(PROOF_KEY, None).await?.message().await };
+        let answer = in_time(address, "watch", self.call, watching).await.ok()??;
+        let header = answer.header()?;
+        let (cluster, member) = (ClusterId(header.cluster_id()), MemberId(header.member_id()));
+        Some(MemberHeader::new(cluster, member, header.revision().try_into().ok()?))
     }
 
     async fn check(

@@ -6,16 +6,14 @@ use super::{
 };
 use crate::{
     commands::catalog::{LazyCatalog, SnapshotCatalog},
+    driver::peers::ask_members,
     exit::Problem,
     report::units::duration,
 };
-use agent_ports::etcd::MemberEndpoint;
-use futures_util::future::join_all;
 use protocol::{
-    cluster::Seat,
-    fence::may_supply_data,
+    fence::{is_in_question, may_supply_data},
     limits::{Timers, time_to_start},
-    observation::ProbeResult,
+    observation::probes::Probes,
     old_members::replaced_data_advice,
     reason::{Reason, ReasonCode},
 };
@@ -59,11 +57,12 @@ impl RestorePlan {
         let current = SnapshotCatalog::open(catalog.executor.clone(), catalog.uid.clone()).await?;
         let current = current.as_ref().unwrap_or(catalog);
         let is_named = self.preview_key(lazy).await?.is_some();
-        let (survivors, unused): (Vec<_>, Vec<_>) =
+        let (mut survivors, unused): (Vec<_>, Vec<_>) =
             survivors.iter().copied().partition(|(name, _)| {
                 let seat = current.ctrl.seat_named(name);
                 seat.is_some_and(|it| may_supply_data(&current.ctrl, &current.records, it.id))
             });
+        survivors.retain(|(name, _)| !is_in_question(&current.ctrl, name));
         // unless a source is named or chosen, a newer one is made from the members' data
         let salvages = !is_named
             && source.proposed_loss.is_none()
@@ -96,7 +95,10 @@ impl RestorePlan {
         });
         let age =
             source.taken.map(|taken| catalog.executor.ports.clock.unix().saturating_sub(taken));
-        let reached = reached.max(self.reached).max(answered_revision(current).await);
+        // The votes lack the writes of the last seconds, and all that followed the last vote of a silent agent.
+        let etcd = &*current.executor.ports.etcd;
+        let answers = ask_members(etcd, Probes::new(current.ctrl.clone()), &[]).await;
+        let reached = reached.max(self.reached).max(answers.highest_revision());
         let behind = source.is_comparable.then(|| reached.saturating_sub(source.revision));
         let behind = source.proposed_loss.or(behind);
         let known = behind.filter(|it| *it > 0 || diverged.is_empty());
@@ -122,17 +124,6 @@ impl RestorePlan {
                 .collect(),
         })
     }
-}
-
-/// The highest revision with which a member answers. Its agent may not have voted for a long time.
-async fn answered_revision(catalog: &SnapshotCatalog) -> u64 {
-    let ask = async |seat: &Seat| {
-        let endpoint = MemberEndpoint::Client(seat.client_url.clone());
-        let answer = catalog.executor.ports.etcd.probe(&endpoint).await;
-        let ProbeResult::Status(status) = answer else { return None };
-        (Some(status.cluster_id) == catalog.ctrl.cluster_id).then_some(status.revision)
-    };
-    join_all(catalog.ctrl.seats.iter().map(ask)).await.into_iter().flatten().max().unwrap_or(0)
 }
 
 impl TriedSource {

@@ -7,17 +7,13 @@ use super::task::lasting;
 use crate::driver::{
     executor::Executor,
     messages::{AgentMessage, AgentView, ask_loop},
+    peers::ask_members,
 };
-use agent_ports::etcd::MemberEndpoint;
-use futures_util::future::join_all;
 use protocol::{
     cluster::Seat,
     coordinator::Policy,
     limits::COMMAND_TIMEOUT,
-    observation::{
-        ProbeResult,
-        probes::{self, ProbeFindings, Probes},
-    },
+    observation::probes::{self, ProbeFindings, Probes},
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     time::Span,
@@ -128,17 +124,8 @@ impl Prober {
         Ok(read.and_then(|(records, added)| Probes::of(&records, &added)))
     }
 
-    async fn round(&self, mut probes: Probes) -> Probes {
-        let etcd = &*self.executor.ports.etcd;
-        let ask =
-            |(name, url)| async move { (name, etcd.probe(&MemberEndpoint::Client(url)).await) };
-        for (name, answer) in join_all(probes.targets(&self.configured).into_iter().map(ask)).await
-        {
-            if let ProbeResult::Status(status) = answer {
-                probes.add(name, status);
-            }
-        }
-        probes
+    async fn round(&self, probes: Probes) -> Probes {
+        ask_members(&*self.executor.ports.etcd, probes, &self.configured).await
     }
 
     fn corrected(&self, mut view: AgentView) -> AgentView {
