@@ -44,6 +44,10 @@ pub trait BucketChecks: Send + Sync {
     fn access(&self) -> String {
         format!("region {}", self.region().unwrap_or_default())
     }
+    /// Whether the credentials in the settings show that they have expired.
+    fn has_expired(&self) -> bool {
+        false
+    }
     /// Whether the bucket keeps older versions of overwritten objects. The object at `key` is used to find
     /// out.
     async fn keeps_versions(&self, key: &str) -> Result<bool, StoreError>;

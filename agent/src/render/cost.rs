@@ -36,6 +36,13 @@ pub fn cost_text(cost: &CostDocument) -> String {
         ("USD A MONTH", Align::Right),
         ("COUNTED FOR", Align::Right),
     ];
+    let rows = cost.members.iter().map(row);
+    let mut counts = cost.members.iter().flat_map(|it| &it.per_hour);
+    let uses_table = counts.any(|it| PRICES[3..].iter().any(|(kind, _)| it.get(kind) > Some(&0)));
+    let requests = match uses_table {
+        true => table(head, rows.collect()),
+        false => table(without_dynamodb(head), rows.map(without_dynamodb).collect()),
+    };
     let unknown = if cost.members.iter().any(|member| member.per_hour.is_none()) {
         "\nAgents shown with dashes are excluded: they are not running, or their version does not count requests."
     } else {
@@ -48,11 +55,14 @@ pub fn cost_text(cost: &CostDocument) -> String {
     lines.extend(cost.storage.iter().flat_map(storage_lines));
     lines.extend(cost.notes.iter().map(|note| ("note", note.clone())));
     format!(
-        "{}{}\n\nRequests per hour:\n\n{}\n\nBased on the list prices of AWS in us-east-1, excluding transfer.{unknown}",
+        "{}{}\n\nRequests per hour:\n\n{requests}\n\nBased on the list prices of AWS in us-east-1, excluding transfer.{unknown}",
         total.unwrap_or_default(),
         labelled(&lines),
-        table(head, cost.members.iter().map(row).collect())
     )
+}
+
+fn without_dynamodb<T>([name, reads, writes, listings, _, _, usd, time]: [T; 8]) -> [T; 6] {
+    [name, reads, writes, listings, usd, time]
 }
 
 fn storage_lines(storage: &StorageCost) -> [(&'static str, String); 2] {

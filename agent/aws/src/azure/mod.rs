@@ -170,6 +170,10 @@ impl BucketChecks for AzureStore {
         self.account.to_string()
     }
 
+    fn has_expired(&self) -> bool {
+        self.account.expired(self.time().unix()).is_some()
+    }
+
     async fn keeps_versions(&self, key: &str) -> Result<bool, StoreError> {
         let answer = self.open(key, &GetOptions { head: true, ..GetOptions::default() }).await;
         Ok(answer

@@ -51,9 +51,8 @@ impl AzureStore {
         options: GetOptions,
         most: usize,
     ) -> Result<Option<Part>, StoreError> {
-        // Azure would take an empty name for that of the container. A URL is no name of a blob either.
-        if key.is_empty() || key.contains("://") {
-            return Ok(None);
+        if key.is_empty() {
+            return Ok(None); // Azure would take the URL for that of the container
         }
         let doing = self.doing("reading", key);
         retry_truncated(|| async {

@@ -278,6 +278,9 @@ async fn a_cluster_moves_from_azure_to_s3_and_back() {
     assert!(code == 2 && said.contains("SAS token") && !said.contains("hidden"), "{said}");
     let (code, said) = begin(&cluster.hosts[0], "gs://c/p", &[]).await;
     assert!(code == 2 && said.contains("neither s3:// nor az://"), "{said}");
+    let (code, said) =
+        run(&cluster.hosts[0], &["restore", "--from", "az://c/p", "--dry-run"]).await;
+    assert!(code == 10 && says(&said, "snapshot adopt az://c/p"), "{said}");
     let (mut source, mut running) = (cluster.stores.url().to_string(), Vec::new());
     for (folder, url) in
         [("there", format!("s3://{BUCKET}/{PREFIX}")), ("back", format!("{source}-back"))]

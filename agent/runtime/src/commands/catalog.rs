@@ -250,6 +250,7 @@ impl SnapshotCatalog {
     }
 
     pub(super) async fn at_key(&self, key: &str) -> Result<Manifest, Problem> {
+        names::check_key(key)?;
         let full = self.executor.keys(&self.uid).under(key);
         let found = self.executor.snapshots.manifest_at(&full).await;
         let found = found.map_err(|failure| failed(failure, &format!("reading {key}")))?;

@@ -42,11 +42,17 @@ impl SnapshotName {
     }
 }
 
+/// Refuses a URL in place of a snapshot's key.
+pub(crate) fn check_key(key: &str) -> Result<(), Problem> {
+    let Some(_) = StoreUrl::parse(key) else { return Ok(()) };
+    Err(Problem::new(Code::NoSnapshot, format!("there is no snapshot {key}"))
+        .because("that is a URL, not the name of a snapshot")
+        .next(format!("requorum snapshot adopt {} --because TEXT", quoted(key))))
+}
+
 /// What to do if no snapshot has this name. No key has a colon, but a time of day has.
 pub(crate) fn hint(name: &str) -> String {
-    if StoreUrl::parse(name).is_some() {
-        format!("requorum snapshot adopt {} --because TEXT", quoted(name))
-    } else if name.contains(':') {
+    if name.contains(':') {
         "requorum snapshot ls; for a time, use --at with `keys` or `restore --rollback`".into()
     } else {
         "requorum snapshot ls".into()

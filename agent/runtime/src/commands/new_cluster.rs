@@ -207,6 +207,10 @@ impl<'a> Founder<'a> {
         };
         let Some(catalog) = catalog else {
             only_a_file()?;
+            if prefix.is_empty() {
+                let text = "it has no cluster.json, and names no file".into();
+                return Err(unusable(Failure { kind: FailureKind::Bad, text }));
+            }
             let file = other.snapshots.download_foreign(prefix).await.map_err(unusable)?;
             return import(file.path()).await;
         };

@@ -50,7 +50,11 @@ pub(super) async fn check(context: &Context<'_>, settings: &Settings) -> Vec<Fin
     };
     let proxy = settings.proxy.as_ref().map(|proxy| format!(", proxy {proxy}")).unwrap_or_default();
     let says = format!("{}{proxy}", bucket.access());
-    let mut findings = vec![Finding::new(cloud, CheckOutcome::Ok, says)];
+    let mut findings = vec![match bucket.has_expired() {
+        true => Finding::new(cloud, CheckOutcome::Failure, says)
+            .next("set new credentials, and restart the agent"),
+        false => Finding::new(cloud, CheckOutcome::Ok, says),
+    }];
     let (of_bucket, of_table, of_cloud) = tokio::join!(
         check_bucket(&*ports.store, &*bucket, settings),
         check_locks(&ports, settings),

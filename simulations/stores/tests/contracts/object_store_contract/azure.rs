@@ -187,6 +187,7 @@ async fn odd_names_are_listed_and_refusals_name_their_cure() {
         "{archived:?}"
     );
     let with_key = azurite::client(azurite::env(&front.url), BUCKET).expect("a client");
+    assert!(store.has_expired() && !with_key.has_expired());
     for (store, status, code, cure) in [
         (&store, 412, "LeaseIdMissing", "break that lease"),
         (&store, 403, "AuthenticationFailed", "expired at 2020-01-02"),
