@@ -35,10 +35,10 @@ const STATES: [(&str, u64); 9] = [
     ("leaders", 136_076),
     ("late", 267_151),
     ("twice", 198_743),
-    ("gates", 140_665),
+    ("gates", 145_801),
     ("waking", 80_179),
     ("pauses", 10_320),
-    ("perjury", 42_543),
+    ("perjury", 42_581),
 ];
 
 /// Searches exhaustively for a way to break an invariant of the real coordinator.
