@@ -12,7 +12,6 @@ use crate::{
     render,
 };
 use agent_runtime::commands::lock_table::repair::{RepairPlan, ServingCluster};
-use protocol::observation::ProbeResult;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -76,14 +75,12 @@ async fn serving(context: &Context<'_>) -> Result<Vec<ServingCluster>, Problem> 
     let mut serving = Vec::new();
     let mut hidden = None;
     for member in connection::configured(context).await? {
-        match &member.answer {
-            ProbeResult::Status(status) if status.linearizable => {
-                if let Ok(listed) = context.etcd.members(&member.endpoint()).await {
-                    serving.push((status.cluster_id, listed));
-                }
-            }
-            ProbeResult::Refused { why, .. } => hidden = Some(not_allowed(&member.client_url, why)),
-            ProbeResult::Status(_) | ProbeResult::NoAnswer => {}
+        if let Some(why) = member.answer.why_quorum_is_unknown() {
+            hidden = Some(not_allowed(&member.client_url, why));
+        } else if let Some(status) = member.status().filter(|it| it.linearizable)
+            && let Ok(listed) = context.etcd.members(&member.endpoint()).await
+        {
+            serving.push((status.cluster_id, listed));
         }
     }
     hidden.filter(|_| serving.is_empty()).map_or(Ok(serving), Err)

@@ -97,7 +97,7 @@ async fn a_dry_run_does_not_count_on_a_survivor_whose_salvage_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_accepts_no_login_without_a_quorum_is_not_attested() {
+async fn commands_recognize_a_member_that_accepts_no_login_without_a_quorum() {
     let settings = &[("ETCDCTL_USER", "root:secret"), ("ETCD_BCRYPT_COST", "4")];
     let options = DrillOptions { settings, ..DrillOptions::new(etcd_dir(), program()) };
     let mut cluster = Cluster::start(&options).await.expect("it starts");
@@ -113,6 +113,10 @@ async fn a_member_that_accepts_no_login_without_a_quorum_is_not_attested() {
     until_prints(&cluster, "status", "its agent is not reporting, but its etcd is running").await;
     let (code, said) = run(&cluster.hosts[0], &["attest", "etcd3", "--because", "gone"]).await;
     assert!(code == 11 && says(&said, "etcd3 still answers"), "{said}");
+    let (_, said) = run(&cluster.hosts[2], &["doctor"]).await;
+    assert!(says(&said, "has no quorum") && !says(&said, "log in as root"), "{said}");
+    let (code, said) = run(&cluster.hosts[0], &["repair-table", "--dry-run"]).await;
+    assert!(code != 1 && !says(&said, "log in as root"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

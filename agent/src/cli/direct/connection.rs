@@ -295,6 +295,11 @@ pub(in crate::cli) async fn cluster_record(context: &Context<'_>) -> Option<Clus
 pub(in crate::cli) fn expect_status(answer: ProbeResult, url: &str) -> Result<EtcdStatus, Problem> {
     match answer {
         ProbeResult::Status(status) => Ok(status),
+        ProbeResult::Refused { quorum: Some(false), .. } => {
+            let text =
+                format!("etcd at {url} accepts no login, because it has no quorum or is a learner");
+            Err(Problem::new(Code::Failed, text).next("requorum status"))
+        }
         ProbeResult::Refused { why, .. } => Err(not_allowed(url, &why)),
         ProbeResult::NoAnswer => {
             let text = format!("this node's etcd does not answer at {url}");

@@ -215,8 +215,9 @@ pub(super) async fn etcd(context: &Context<'_>, settings: &Settings) -> Finding 
         Ok(own) => own,
         Err(problem) => return Finding::of("etcd", CheckOutcome::Failure, problem),
     };
-    let is_silent = matches!(answer, ProbeResult::NoAnswer);
-    let outcome = if is_silent { CheckOutcome::Unknown } else { CheckOutcome::Failure };
+    let is_down =
+        matches!(answer, ProbeResult::NoAnswer | ProbeResult::Refused { quorum: Some(false), .. });
+    let outcome = if is_down { CheckOutcome::Unknown } else { CheckOutcome::Failure };
     match expect_status(answer, &url) {
         Err(problem) => Finding::of("etcd", outcome, problem),
         Ok(_) if holds_no_member(context, settings) => {
