@@ -129,17 +129,17 @@ pub(crate) async fn ask_members(
 ) -> Probes {
     let ask = |(name, url)| async move {
         let endpoint = MemberEndpoint::Client(url);
-        match etcd.probe(&endpoint).await {
-            ProbeResult::Status(status) => (name, Some(status), None),
-            ProbeResult::Refused { .. } => (name, None, etcd.header(&endpoint).await),
-            ProbeResult::NoAnswer => (name, None, None),
-        }
+        let answer = etcd.probe(&endpoint).await;
+        let is_refused = matches!(answer, ProbeResult::Refused { .. });
+        let header = if is_refused { etcd.header(&endpoint).await } else { None };
+        (name, answer, header)
     };
-    for answer in join_all(probes.targets(configured).into_iter().map(ask)).await {
-        match answer {
-            (name, Some(status), _) => probes.add(name, status),
-            (name, None, Some(header)) => probes.add_header(name, header),
-            (_, None, None) => {}
+    for (name, answer, header) in join_all(probes.targets(configured).into_iter().map(ask)).await {
+        match (answer, header) {
+            (ProbeResult::Status(status), _) => probes.add(name, status),
+            (_, Some(header)) => probes.add_header(name, header),
+            (ProbeResult::Refused { why, .. }, None) => probes.add_refusal(name, why),
+            (ProbeResult::NoAnswer, None) => {}
         }
     }
     probes

@@ -26,6 +26,8 @@ impl OverviewDocument {
             if let Some((_, serves)) = found.running.iter().find(|(name, _)| *name == member.name) {
                 let state = if *serves { "serves clients" } else { "is running" };
                 member.detail = format!("its agent is not reporting, but its etcd {state}");
+            } else if let Some((_, why)) = found.refusals.iter().find(|it| it.0 == member.name) {
+                member.detail = format!("its agent is not reporting, and its etcd may run: {why}");
             }
         }
         if found.has_unreported_quorum {
@@ -98,19 +100,29 @@ impl OverviewDocument {
 mod tests {
     use super::*;
 
-    #[test]
-    fn no_machine_is_given_up_before_the_members_were_asked() {
+    fn two_machines_off() -> OverviewDocument {
         let status = include_str!("../../../tests/golden/outages/two-machines-off.json");
         let status: serde_json::Value = serde_json::from_str(status).expect("JSON");
+        serde_json::from_value(status["overview"].clone()).expect("an overview")
+    }
+
+    #[test]
+    fn no_machine_is_given_up_before_the_members_were_asked() {
         let gives_up = |is_pending| {
-            let overview: OverviewDocument =
-                serde_json::from_value(status["overview"].clone()).expect("an overview");
             let mut found = ProbeFindings::default();
             found.is_pending = is_pending;
-            let actions = overview.with_probes(&found).actions;
+            let actions = two_machines_off().with_probes(&found).actions;
             let mut conditions = actions.iter().flat_map(|it| &it.precondition);
             conditions.any(|it| it.kind == PreconditionKind::MachineGone.name())
         };
         assert!(gives_up(false) && !gives_up(true));
+    }
+
+    #[test]
+    fn a_refusal_at_the_address_of_a_silent_member_is_quoted() {
+        let (overview, mut found) = (two_machines_off(), ProbeFindings::default());
+        found.refusals = vec![(overview.members[1].name.clone(), "unknown issuer".into())];
+        let members = overview.with_probes(&found).members;
+        assert!(members[1].detail.ends_with("its etcd may run: unknown issuer"), "{members:?}");
     }
 }

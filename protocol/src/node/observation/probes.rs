@@ -124,6 +124,8 @@ pub struct Probes {
     statuses: Vec<(String, EtcdStatus)>,
     /// Of all answers, also those without a status.
     headers: Vec<(String, MemberHeader)>,
+    /// Why an address refused to tell even a header.
+    refusals: Vec<(String, String)>,
     /// The ids of the diverged data on the machines that ran the seats' members.
     diverged: Vec<(SeatId, ClusterId, MemberId)>,
 }
@@ -131,7 +133,13 @@ pub struct Probes {
 impl Probes {
     /// A round without answers.
     pub const fn new(ctrl: ClusterRecord) -> Self {
-        Self { ctrl, statuses: Vec::new(), headers: Vec::new(), diverged: Vec::new() }
+        Self {
+            ctrl,
+            statuses: Vec::new(),
+            headers: Vec::new(),
+            refusals: Vec::new(),
+            diverged: Vec::new(),
+        }
     }
 
     /// A round without answers, in which a member that was restored by hand also proves that its machine runs.
@@ -167,6 +175,11 @@ impl Probes {
     /// Adds the answer of a member that tells its status only after a login, which needs a quorum.
     pub fn add_header(&mut self, name: String, header: MemberHeader) {
         self.headers.push((name, header));
+    }
+
+    /// Adds a refusal, such as of a certificate. It does not show whose etcd runs at the address, so it refuses no command.
+    pub fn add_refusal(&mut self, name: String, why: String) {
+        self.refusals.push((name, why));
     }
 
     /// The highest revision with which a member of the recorded cluster answered, or 0.
@@ -241,6 +254,8 @@ impl Probes {
         let silent = status.members.iter().zip(&outlook.members).filter(|(member, state)| {
             !member.fresh && matches!(state, MemberState::Unreachable | MemberState::Dead)
         });
+        let mut refusals = self.refusals.clone();
+        refusals.retain(|(name, _)| silent.clone().any(|(member, _)| member.name == *name));
         let running = Vec::from_iter(silent.filter_map(|(member, _)| {
             let seat = self.ctrl.seat(member.seat_id)?;
             let serves = self.answer_of(seat).map(|it| self.has_quorum(it));
@@ -258,6 +273,7 @@ impl Probes {
         ProbeFindings {
             has_unreported_quorum: is_unproven && running.iter().any(|(_, serves)| *serves),
             running,
+            refusals,
             two_clusters: conflict(self.ctrl.cluster_id, &seen).filter(|_| is_split),
             is_pending: false,
         }
@@ -270,6 +286,8 @@ impl Probes {
 pub struct ProbeFindings {
     /// The members that run although their agents are silent, and whether each is part of a quorum.
     pub running: Vec<(String, bool)>,
+    /// The members with silent agents whose addresses refused the probe, and why.
+    pub refusals: Vec<(String, String)>,
     /// A member in `running` proves a quorum that the votes do not show.
     pub has_unreported_quorum: bool,
     /// Which clusters answer where, if more than one has a quorum.
