@@ -46,6 +46,15 @@ impl ClusterView<'_> {
         )
     }
 
+    /// Takes over the open question of the previous leader. A new leader may wait for minutes before it asks by itself.
+    pub(super) fn repeat_question(&self) -> Option<Step> {
+        let asked = self.ctrl.asked.as_deref().filter(|it| {
+            (it.approval.attempt, Some(it.approval.parked)) == (self.ctrl.attempt, self.ctrl.parked)
+                && it.epoch.checked_add(1) == Some(self.epoch())
+        })?;
+        Some(self.ask(Question { epoch: self.epoch(), ..asked.clone() }, self.way_back()))
+    }
+
     /// How to decline a restore. Once an incarnation has ended, an abort does not bring its members back.
     fn way_back(&self) -> &'static str {
         if self.ctrl.opened {
@@ -282,7 +291,7 @@ impl ClusterView<'_> {
         let text = self.question_text(parked);
         if id.is_some() && id != self.ctrl.question() {
             let text = format!(
-                "nothing was approved, because attempt {attempt} now asks a different question: {text}. \
+                "nothing was approved, because attempt {attempt} asks a different question: {text}. \
                  `requorum status` shows how to answer it"
             );
             return Err(Reason::new(ReasonCode::ApprovalNeeded, text));

@@ -355,6 +355,7 @@ impl ClusterView<'_> {
             return self.wait_for_evidence(&standing);
         }
         self.wait_to_gather(&standing)
+            .map(|wait| self.repeat_question().unwrap_or(wait))
             .or_else(|| self.await_diverged_data())
             .or_else(|| self.choose_and_commit(&standing))
     }
