@@ -6,7 +6,7 @@ use super::{
 };
 use protocol::{
     coordinator::{ClusterState, ClusterStatus, MemberState, MemberStatus, NextStep, Outlook},
-    registry::Evidence,
+    registry::{Evidence, Phase},
     vote::Health,
 };
 
@@ -87,6 +87,9 @@ pub(super) fn summary(status: &ClusterStatus, outlook: &Outlook, diverged: &[Str
             "no member reports a quorum, and this node's etcd does not answer at its client URL".into()
         }
         ClusterState::QuorumLost => "etcd accepts no writes: no member has quorum".into(),
+        ClusterState::Restoring if status.phase == Phase::Open => {
+            "the cluster is restored, and may accept clients; not all members have reported that yet".into()
+        }
         ClusterState::Restoring => {
             "the cluster is being restored from a snapshot; it will accept clients afterwards".into()
         }
@@ -294,7 +297,7 @@ fn asks(next: &NextStep) -> Option<String> {
 mod tests {
     use super::*;
     use protocol::{
-        cluster::SeatId, pace::AgentPace, received_votes::QuorumState, registry::Phase, time::Span,
+        cluster::SeatId, pace::AgentPace, received_votes::QuorumState, time::Span,
         version::InstalledVersions,
     };
 
@@ -348,6 +351,14 @@ mod tests {
     fn the_summary_says_why_healthy_members_are_not_enough() {
         let (status, outlook) = two_healthy_members(ClusterState::Degraded, NextStep::Nothing);
         assert!(summary(&status, &outlook, &[]).contains("voters besides the members below"));
+    }
+
+    #[test]
+    fn a_cluster_that_is_being_opened_may_have_clients() {
+        let (status, outlook) = two_healthy_members(ClusterState::Restoring, NextStep::Nothing);
+        let summary = |phase| summary(&ClusterStatus { phase, ..status.clone() }, &outlook, &[]);
+        assert!(summary(Phase::Verifying).contains("will accept clients afterwards"));
+        assert!(summary(Phase::Open).contains("may accept clients"));
     }
 
     #[test]

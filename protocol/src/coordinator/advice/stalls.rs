@@ -92,6 +92,7 @@ impl ClusterView<'_> {
             || asks
             || self.pause().is_some()
             || self.delay_promotion().is_some()
+            || matches!(self.next(), (NextStep::AwaitLate(_), Some(left)) if left.0 > 0)
         {
             return None;
         }

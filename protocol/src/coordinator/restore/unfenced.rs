@@ -18,7 +18,7 @@ impl ClusterView<'_> {
         };
         let name = self.name(voters.find(is_open).filter(|_| !self.fails_over())?);
         Some(alloc::format!(
-            "etcd was found running on {name} without its agent, and only that agent can save its data"
+            "etcd was found running on {name} while its agent was silent, and only that agent can save its data"
         ))
     }
 

@@ -165,11 +165,11 @@ impl ClusterView<'_> {
             };
             return text.into();
         };
-        // A vote is some seconds old, and does not show whether a lost member's database is left.
+        // A vote lacks the last writes and saves, and does not show whether a lost member's database is left.
         format!(
             "Writes up to revision {revision} are kept; later ones that reached only those machines are lost (by the last votes, {}{})",
             loss_text(loss),
-            if loss > 0 { ", unless a remaining node has more than it reported" } else { "" }
+            if loss > 0 { ", unless the bucket or a remaining node has more" } else { "" }
         )
     }
 }
