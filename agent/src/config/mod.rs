@@ -323,8 +323,11 @@ fn pairs(key: &str, text: &str) -> Result<Vec<(String, String)>, Problem> {
 const MOVE_THE_TOKEN: &str =
     "write az://CONTAINER/PREFIX, and put the token into AZURE_STORAGE_SAS_TOKEN";
 
-/// Refuses a `--from` that is a URL of no supported store, or has a SAS token: plans and the history keep that value.
+/// Refuses a `--from` that is empty, is a URL of no supported store, or has a SAS token: plans and the history keep that value.
 pub(crate) fn check_source(from: &str) -> Result<(), Problem> {
+    if from.is_empty() {
+        return Err(Problem::new(Code::Usage, "--from is empty").next("requorum snapshot ls"));
+    }
     if StoreUrl::has_token(from) {
         let problem = Problem::new(Code::Usage, "--from has a `?`, as before a SAS token");
         return Err(problem.next(MOVE_THE_TOKEN));

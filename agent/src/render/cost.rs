@@ -48,9 +48,9 @@ pub fn cost_text(cost: &CostDocument) -> String {
     } else {
         ""
     };
-    let total = cost
-        .total_usd_per_month
-        .map(|usd| format!("The cluster costs about {usd:.2} USD a month.\n\n"));
+    let total = cost.total_usd_per_month.map(|usd| {
+        format!("At the prices of AWS, the counted rates cost about {usd:.2} USD a month.\n\n")
+    });
     let mut lines = vec![("requests", format!("{:.2} USD a month", cost.usd_per_month))];
     lines.extend(cost.storage.iter().flat_map(storage_lines));
     lines.extend(cost.notes.iter().map(|note| ("note", note.clone())));

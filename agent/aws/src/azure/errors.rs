@@ -65,6 +65,9 @@ impl Failure {
             {
                 StoreError::Forbidden(text + likely_cause(code))
             }
+            Self::Refused { status: StatusCode::PAYLOAD_TOO_LARGE, .. } => StoreError::Forbidden(
+                format!("{text}: a proxy in front of it may limit the size of a request"),
+            ),
             Self::NoToken(_) | Self::Expired(_) => StoreError::Forbidden(text),
             Self::Refused { code, .. } if code == "BlobArchived" => {
                 StoreError::Unavailable(format!(

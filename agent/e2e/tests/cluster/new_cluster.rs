@@ -281,6 +281,10 @@ async fn a_cluster_moves_from_azure_to_s3_and_back() {
     let (code, said) =
         run(&cluster.hosts[0], &["restore", "--from", "az://c/p", "--dry-run"]).await;
     assert!(code == 10 && says(&said, "snapshot adopt az://c/p"), "{said}");
+    let said =
+        cluster::exits(&cluster.hosts[0], "snapshot adopt az://c/p --because test", 10).await;
+    assert!(says(&said, "there is no object") && !said.contains("@azure"), "{said}");
+    assert_eq!(begin(&cluster.hosts[0], "", &[]).await.0, 2);
     let (mut source, mut running) = (cluster.stores.url().to_string(), Vec::new());
     for (folder, url) in
         [("there", format!("s3://{BUCKET}/{PREFIX}")), ("back", format!("{source}-back"))]

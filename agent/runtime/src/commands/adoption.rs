@@ -77,7 +77,9 @@ impl AdoptionPlan {
         let own_key = Manifest::inc_of(key).map(|_| catalog.executor.keys(&catalog.uid).under(key));
         let key = own_key.unwrap_or_else(|| in_bucket(bucket, key).into());
         own_seat(catalog)?;
-        if catalog.executor.ports.store.tail(&key, 1).await == Ok(None) {
+        let is_elsewhere = StoreUrl::parse(&key).is_some();
+        if is_elsewhere || catalog.executor.ports.store.tail(&key, 1).await == Ok(None) {
+            let bucket = StoreUrl::new(bucket, "").bucket;
             let text = format!("there is no object {key} in the bucket {bucket}");
             return Err(Problem::new(Code::NoSnapshot, text)
                 .next("upload the file to that bucket, and pass its key"));

@@ -118,7 +118,9 @@ pub fn wrong_outcome(outcome: &Outcome) -> Problem {
 /// The bucket or the lock table can't be used.
 pub fn store_problem(what: &str, error: &StoreError) -> Problem {
     let next = match error {
-        StoreError::Missing(_) => "check its name and region in the settings, or create it",
+        StoreError::Missing(_) => {
+            "check its name, and the region or account in the settings, or create it"
+        }
         StoreError::Forbidden(_) => {
             "check the credentials and their permissions; after a change of variables, restart the agent or its pod"
         }

@@ -193,6 +193,7 @@ async fn odd_names_are_listed_and_refusals_name_their_cure() {
         (&store, 403, "AuthenticationFailed", "expired at 2020-01-02"),
         (&with_key, 403, "AuthenticationFailed", "the key or token is wrong"),
         (&with_key, 403, "AuthorizationFailure", "network rules"),
+        (&with_key, 413, "", "limit the size"),
         (&with_key, 403, "AuthorizationPermissionMismatch", "the role"),
     ] {
         front.answer_if(|_| true, Message::answer(status, "").with("x-ms-error-code", code));
