@@ -81,19 +81,29 @@ async fn a_dry_run_does_not_count_on_a_survivor_whose_salvage_is_lost() {
     saved(&cluster, "saved").await;
     let bucket = bucket(&cluster).await;
     let before = bucket.list(PREFIX).await.expect("listed");
-    put(&cluster.hosts[0], "unsaved").await;
-    cluster.hosts[1..].iter().try_for_each(|host| host.wipe(Wipe::Data)).expect("wiped");
+    put(&cluster.hosts[2], "unsaved").await;
+    // The survivor returns during the attempt, so only a salvage has its last write.
+    cluster.hosts.iter_mut().try_for_each(|host| host.power_off()).expect("off");
+    for host in &mut cluster.hosts[..2] {
+        host.wipe(Wipe::Data).and_then(|()| host.start_agent()).expect("restarted");
+    }
     asking_attempt(&cluster).await;
-    cluster.hosts.iter_mut().for_each(|host| host.kill_agent());
+    cluster.hosts[2].start_agent().expect("started");
+    until_prints(&cluster, "status", "revision 3 is restored").await;
+    // A new leader lists the snapshots again.
+    cluster.hosts[..2].iter_mut().for_each(|host| host.kill_agent());
     for key in bucket.list(PREFIX).await.expect("listed") {
         if key.contains("inc/1/snap/") && !before.contains(&key) {
             bucket.delete(&key).await.expect("deleted");
         }
     }
-    cluster.hosts.iter_mut().try_for_each(|host| host.start_agent()).expect("started");
-    until_prints(&cluster, "status", "writes that only etcd1 has are lost").await;
-    let (_, said) = run(&cluster.hosts[1], &["restore", "--dry-run"]).await;
-    assert!(says(&said, "at least 1 revision") && !says(&said, "no write"), "{said}");
+    cluster.hosts[..2].iter_mut().try_for_each(|host| host.start_agent()).expect("started");
+    until_prints(&cluster, "status", "writes that only etcd3 has are lost").await;
+    let (code, said) = run(&cluster.hosts[0], &["restore", "--dry-run"]).await;
+    assert!(
+        code == 12 && says(&said, "writes from the last") && !says(&said, "no write"),
+        "{said}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
