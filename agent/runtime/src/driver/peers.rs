@@ -101,26 +101,6 @@ pub async fn check_empty_start<'a>(
     start.refusal()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::driver::fakes::FakePorts;
-    use protocol::example;
-
-    #[tokio::test(start_paused = true)]
-    async fn the_first_peer_with_quorum_decides_however_slow_it_is() {
-        for (peers, is_refused) in [
-            (["foreign", "slow"], true),
-            (["foreign", "foreign"], false),
-            (["slow", "lagging"], false),
-        ] {
-            let check = example::peer_check(&peers, ClusterId(7), 1);
-            let refusal = check_start(&*FakePorts::new(0), &check).await;
-            assert_eq!(refusal.is_some(), is_refused, "{peers:?}");
-        }
-    }
-}
-
 /// Adds the answers of all seats to a round. `configured`: the seats in this node's settings.
 pub(crate) async fn ask_members(
     etcd: &dyn Etcd,
@@ -143,4 +123,24 @@ pub(crate) async fn ask_members(
         }
     }
     probes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::fakes::FakePorts;
+    use protocol::example;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_peer_with_quorum_decides_however_slow_it_is() {
+        for (peers, is_refused) in [
+            (["foreign", "slow"], true),
+            (["foreign", "foreign"], false),
+            (["slow", "lagging"], false),
+        ] {
+            let check = example::peer_check(&peers, ClusterId(7), 1);
+            let refusal = check_start(&*FakePorts::new(0), &check).await;
+            assert_eq!(refusal.is_some(), is_refused, "{peers:?}");
+        }
+    }
 }
