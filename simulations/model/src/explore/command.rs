@@ -32,7 +32,7 @@ use std::{
 const STATES: [(&str, u64); 9] = [
     ("wipes", 83_164),
     ("lies", 93_193),
-    ("leaders", 136_076),
+    ("leaders", 135_655),
     ("late", 267_151),
     ("twice", 198_743),
     ("gates", 145_801),
