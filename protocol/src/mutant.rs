@@ -12,14 +12,14 @@
 
 /// Declares the faults with their names and descriptions.
 macro_rules! mutants {
-    ($(#[$meta:meta])* $type:ident: $($variant:ident $name:literal $what:literal,)+) => {
-        $(#[$meta])*
+    ($($variant:ident $name:literal $what:literal,)+) => {
+        /// A fault that can be switched on.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-        pub enum $type {
+        pub enum Mutant {
             $(#[doc = $what] $variant,)+
         }
 
-        impl $type {
+        impl Mutant {
             /// All faults.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
@@ -41,8 +41,6 @@ macro_rules! mutants {
 }
 
 mutants! {
-    /// A fault that can be switched on.
-    Mutant:
     RecordBeforeMarker "record-before-marker" "the fence is put on record before the fence marker is on disk",
     CommitUnconditional "commit-unconditional" "a leader's write does not check epoch, version, phase or attempt",
     UnmarkUnasked "unmark-unasked" "a fence marker is removed although its attempt was not aborted",
@@ -114,12 +112,8 @@ mutants! {
     SlowIsSilent "slow-is-silent" "silence counts although the agents are not at the fast pace",
     OldRecordUsed "old-record-used" "an agent at the slow pace acts on the records that it read last",
     EarlyWithoutLoss "early-without-loss" "an attempt begins early although too few members have lost their data",
-}
 
-mutants! {
-    /// A fault in one rule of witness mode.
-    #[non_exhaustive]
-    WitnessMutant:
+    // witness mode
     NoHalfNamed "no-half-named" "an attempt names no half in a partition",
     BothHalvesFence "both-halves-fence" "members outside the named half fence too",
     LostDisksCount "lost-disks-count" "a half fails over although it has lost a log",
@@ -130,83 +124,45 @@ mutants! {
     ReachableTakenOut "reachable-taken-out" "a member is taken out although its etcd responds",
     RemovalUnintended "removal-unintended" "a member is taken out before the remaining voters are on record",
     PreviousVotersForgotten "previous-voters-forgotten" "the voters before a removal leave the record before the seal",
-}
 
-mutants! {
-    /// A fault in one rule of survivor first.
-    #[non_exhaustive]
-    SurvivorMutant:
+    // survivor first
     ShortSalvageTaken "short-salvage-taken" "a local salvage is restored although the fenced log ends later",
     OthersPlanned "others-planned" "nodes that lack the local salvage become voters",
     SalvageDiscarded "salvage-discarded" "a local source is deleted before its upload",
     GoesBackUnasked "goes-back-unasked" "the predecessor's data is restored without an approval",
-}
 
-mutants! {
-    /// A fault in one rule for diverged data.
-    #[non_exhaustive]
-    DivergenceMutant:
+    // diverged data
     OtherLogIgnored "other-log-ignored" "data with the recorded ids counts as the member's, whatever its log shows",
     ForcingIgnored "forcing-ignored" "a member that was split off with --force-new-cluster has not diverged",
     AnyForcedFollowed "any-forced-followed" "a forced member counts as the last survivor although others have data",
     DivergedPeersIgnored "diverged-peers-ignored" "a recorded member starts beside a majority that holds another log",
     DivergedUnsaved "diverged-unsaved" "a replacement moves diverged data aside without a snapshot",
-}
 
-mutants! {
-    /// A fault in one rule of the checks of the backups.
-    #[non_exhaustive]
-    CheckMutant:
+    // the checks of the backups
     FailureIgnored "failure-ignored" "a failed check has no effect",
     DamagedChainKept "damaged-chain-kept" "no new base is saved after a chain has failed a check",
     SameContentSaved "same-content-saved" "a damaged snapshot of an idle cluster is replaced by the same file",
-}
 
-mutants! {
-    /// A fault in one rule of signing off.
-    #[non_exhaustive]
-    SignOffMutant:
-    NoMarker "sign-off-unmarked" "a sign-off is recorded without its marker",
-    NoSecondLook "sign-off-unchecked" "etcd is not checked again after the sign-off marker was written",
-    MarkerRemovedEarly "withdrawal-unawaited" "the sign-off marker is removed before the seat is claimed again",
+    // signing off
+    SignOffUnmarked "sign-off-unmarked" "a sign-off is recorded without its marker",
+    SignOffUnchecked "sign-off-unchecked" "etcd is not checked again after the sign-off marker was written",
+    WithdrawalUnawaited "withdrawal-unawaited" "the sign-off marker is removed before the seat is claimed again",
     SuccessionUnguarded "succession-unguarded" "a new volume attests the old one although that has claimed the seat again",
     OldSignOffCounts "old-sign-off-counts" "the sign-off of an earlier process still counts",
-    AlwaysCovered "last-writes-unsaved" "a member that signs off assumes that the others have its writes, and records no log",
-    UnsavedLogIgnored "last-writes-unasked" "a restore does not ask about a recorded log that no snapshot holds",
+    LastWritesUnsaved "last-writes-unsaved" "a member that signs off assumes that the others have its writes, and records no log",
+    LastWritesUnasked "last-writes-unasked" "a restore does not ask about a recorded log that no snapshot holds",
 }
-
-/// The switches of the further kinds of fault. The numbers of the first kind begin at `$first`.
-macro_rules! switches {
-    ($first:expr;) => {};
-    ($first:expr; $kind:ty, $($rest:ty,)*) => {
-        impl $kind {
-            /// Switches this fault on for the whole process, until [`Mutant::switch`] is called.
-            #[cfg(debug_assertions)]
-            pub fn switch_on(self) {
-                ACTIVE.store($first + self as usize, core::sync::atomic::Ordering::Relaxed);
-            }
-
-            #[cfg(debug_assertions)]
-            pub(crate) fn is_on(self) -> bool {
-                ACTIVE.load(core::sync::atomic::Ordering::Relaxed) == $first + self as usize
-            }
-
-            #[cfg(not(debug_assertions))]
-            pub(crate) const fn is_on(self) -> bool {
-                false
-            }
-        }
-
-        switches!($first + <$kind>::ALL.len(); $($rest,)*);
-    };
-}
-
-switches!(Mutant::ALL.len(); WitnessMutant, SurvivorMutant, DivergenceMutant, CheckMutant, SignOffMutant,);
 
 #[cfg(debug_assertions)]
 static ACTIVE: core::sync::atomic::AtomicUsize = core::sync::atomic::AtomicUsize::new(usize::MAX);
 
+pub(crate) type DivergenceMutant = Mutant;
+
 impl Mutant {
+    pub(crate) fn is_on(self) -> bool {
+        is(self)
+    }
+
     /// The fault with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|mutant| mutant.name() == name)

@@ -20,7 +20,7 @@ use crate::{
         state::Coordinator,
     },
     manifest::{Manifest, SnapshotTrigger},
-    mutant::CheckMutant,
+    mutant::{self, Mutant},
     reason::ReasonCode,
     registry::Phase,
     snapshot_checks, source,
@@ -224,7 +224,7 @@ impl Checks {
         let reports =
             view.ctrl.seats.iter().filter_map(|it| Some((it, self.report_of(view, it.id)?)));
         let all = reports.flat_map(|(seat, report)| report.failures().map(move |it| (seat, it)));
-        all.filter(|_| !CheckMutant::FailureIgnored.is_on())
+        all.filter(|_| !mutant::is(Mutant::FailureIgnored))
             .filter(|(seat, it)| view.vote(seat.id).is_some() || it.is_of(&self.targets(view)))
             .collect()
     }
@@ -373,7 +373,7 @@ impl Checks {
         let tries =
             if is_broken && view.report_doubtful_snapshot().is_some() { DOUBLINGS } else { count };
         let has_rested = began.is_none_or(|at| view.now.since(at) >= view.back_off(tries));
-        let is_broken = is_broken && !CheckMutant::DamagedChainKept.is_on();
+        let is_broken = is_broken && !mutant::is(Mutant::DamagedChainKept);
         if is_broken && view.own_claim().is_some() && has_rested && !self.is_repairing(view) {
             self.repairs.total += 1;
             self.repairs.last = Some((view.now, count + 1));
@@ -500,7 +500,7 @@ impl<'a> ClusterView<'a> {
         (is_same
             && is_possible
             && self.is_backup_suspect()
-            && !CheckMutant::SameContentSaved.is_on())
+            && !mutant::is(Mutant::SameContentSaved))
         .then(|| Step::act(EtcdEffect::CommitEmptyEntry, ReasonCode::Saving, why))?
     }
 }

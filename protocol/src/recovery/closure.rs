@@ -11,7 +11,7 @@
 
 use crate::{
     cluster::{MemberId, ids_of},
-    mutant::{self, Mutant, WitnessMutant},
+    mutant::{self, Mutant},
     observation::LogSummary,
     registry::ClusterRecord,
 };
@@ -42,8 +42,7 @@ impl<'a> Closure<'a> {
         let mut closure = Self { active: BTreeSet::new(), logs, latest };
         for log in closure.logs.iter().filter(|_| !mutant::is(Mutant::ClosureOff)) {
             let shown = log.configs.iter().filter(|config| !closure.is_over(log, config));
-            let shown =
-                shown.filter(|it| !WitnessMutant::SealAssumed.is_on() || **it == log.in_force);
+            let shown = shown.filter(|it| !mutant::is(Mutant::SealAssumed) || **it == log.in_force);
             active.extend(shown.cloned());
         }
         active.retain(|config| !config.is_empty());

@@ -11,7 +11,7 @@
 use super::closure::Closure;
 use crate::{
     cluster::{Member, MemberId, SeatId, ids_of, quorum},
-    mutant::{self, Mutant, WitnessMutant},
+    mutant::{self, Mutant},
     observation::{EntryId, LogSummary},
     registry::{ClusterRecord, Evidence, Fence, Records, Survivor},
     source,
@@ -59,7 +59,7 @@ pub fn fence_status(ctrl: &ClusterRecord, records: &Records) -> FenceStatus {
 /// every entry that is ever committed.
 pub(crate) fn is_intact_half(ctrl: &ClusterRecord, records: &Records) -> bool {
     let (status, intact_block) = evaluate(ctrl, records);
-    status.blocks && !status.recoverable && (intact_block || WitnessMutant::LostDisksCount.is_on())
+    status.blocks && !status.recoverable && (intact_block || mutant::is(Mutant::LostDisksCount))
 }
 
 /// The status, and whether the intact members alone block every active configuration.

@@ -11,9 +11,7 @@ use crate::{
     },
     simulate::{Options, Profile, Seed, run},
 };
-use protocol::mutant::{
-    CheckMutant, DivergenceMutant, Mutant, SignOffMutant, SurvivorMutant, WitnessMutant,
-};
+use protocol::mutant::Mutant;
 use sim_pace::Pace;
 use std::panic::catch_unwind;
 
@@ -35,6 +33,8 @@ pub enum Layer {
     Explore(&'static str),
     /// A seed of the simulator.
     Simulate(u64),
+    /// A seed of the profile `default`.
+    SimulateDefault(u64),
 }
 
 /// How long faults happen in a seed, in minutes.
@@ -67,64 +67,15 @@ pub fn attack(mutant: Mutant, seeds: u64) -> Option<MutantFound> {
     })
 }
 
-/// Searches for an invariant that a fault in witness mode breaks.
-pub(crate) fn attack_witness(mutant: WitnessMutant) -> Option<MutantFound> {
-    attack_in(explore::witness::model_for(mutant)?, || mutant.switch_on())
-}
-
-/// The same for any mutant with a sub-model of its own.
-pub(crate) fn attack_in(sub: &SubModel, switch_on: impl FnOnce()) -> Option<MutantFound> {
-    switch_on();
-    let attacked = explored(sub);
-    Mutant::switch(None);
-    let (broken, after) = attacked?;
-    explored(sub).is_none().then_some(MutantFound { by: Layer::Explore(sub.name), after, broken })
-}
-
-/// Searches in the profile `default`: in the seed that noticed the mutant last time, and then in `seeds` seeds.
-pub(crate) fn attack_in_profile(name: &str, seeds: u64) -> Option<MutantFound> {
-    let broken = |number| {
-        let seed = Seed::new(number, Some(Profile::Default));
-        let options = seed.options(seed.seats(), Pace::Quick, MINUTES);
-        run::run_in(Some(Profile::Default), options, false).broken
-    };
-    let last = known(name).and_then(|layer| match layer {
-        Layer::Simulate(seed) => Some(seed),
-        Layer::Explore(_) => None,
-    });
-    last.into_iter().chain(0..seeds).zip(1..).find_map(|(seed, after)| {
-        switch_on(name)?;
-        let attacked = broken(seed);
-        Mutant::switch(None);
-        let found = MutantFound { by: Layer::Simulate(seed), after, broken: attacked? };
-        broken(seed).is_none().then_some(found)
-    })
-}
-
-/// Switches on the mutant of any kind that has this name. `None` if there is none.
-pub fn switch_on(name: &str) -> Option<()> {
-    macro_rules! of_kind {
-        ($kind:ty) => {
-            <$kind>::ALL.iter().find(|it| it.name() == name).map(|it| it.switch_on())
-        };
-    }
-    Mutant::named(name)
-        .map(|it| Mutant::switch(Some(it)))
-        .or_else(|| of_kind!(WitnessMutant))
-        .or_else(|| of_kind!(SurvivorMutant))
-        .or_else(|| of_kind!(DivergenceMutant))
-        .or_else(|| of_kind!(CheckMutant))
-        .or_else(|| of_kind!(SignOffMutant))
-}
-
 /// Where `mutants.txt` says that the mutant was noticed. A line is `NAME explore SUB-MODEL` or `NAME simulate
 /// SEED`, followed by `default` for a mutant that is tried in that profile.
 fn known(mutant: &str) -> Option<Layer> {
     let words = |line: &'static str| line.split(' ').collect::<Vec<_>>();
     KNOWN.lines().map(words).find_map(|words| match words.as_slice() {
         [name, "explore", model] if *name == mutant => Some(Layer::Explore(model)),
-        [name, "simulate", seed] | [name, "simulate", seed, "default"] if *name == mutant => {
-            Some(Layer::Simulate(seed.parse().ok()?))
+        [name, "simulate", seed] if *name == mutant => Some(Layer::Simulate(seed.parse().ok()?)),
+        [name, "simulate", seed, "default"] if *name == mutant => {
+            Some(Layer::SimulateDefault(seed.parse().ok()?))
         }
         _ => None,
     })
@@ -148,8 +99,13 @@ fn check(layer: Layer, pace: Pace) -> Option<(String, u64)> {
             let options = Options::drawn(seed, Options::seats(seed), pace, MINUTES);
             Some((run::run(options, false).broken?, 1))
         }
+        Layer::SimulateDefault(number) => {
+            let seed = Seed::new(number, Some(Profile::Default));
+            let options = seed.options(seed.seats(), pace, MINUTES);
+            Some((run::run_in(Some(Profile::Default), options, false).broken?, 1))
+        }
         Layer::Explore(name) => {
-            let sub = submodels::ALL.iter().find(|sub| sub.name == name)?.clone().with_members(3);
+            let sub = submodels::all(3).find(|sub| sub.name == name)?;
             catch_unwind(|| explored(&sub)).unwrap_or_else(|_| Some(("an assertion".into(), 0)))
         }
     }

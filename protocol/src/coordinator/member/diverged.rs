@@ -7,7 +7,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     divergence::SeatHistory,
     limits::FAILURES_OF_A_LEADER,
-    mutant::DivergenceMutant,
+    mutant::{self, Mutant},
     observation::LogState,
     provenance::{Origin, Provenance},
     reason::ReasonCode,
@@ -198,7 +198,7 @@ impl<'a> ClusterView<'a> {
         self.is_being_replaced(self.seat_id).then_some(())?;
         // An undo needs the snapshot. Only data that etcd can't open will never have one.
         let is_unreadable = saved.is_some() && self.copies_are_refused();
-        if is_stored || is_unreadable || DivergenceMutant::DivergedUnsaved.is_on() {
+        if is_stored || is_unreadable || mutant::is(Mutant::DivergedUnsaved) {
             self.replacement_part()
         } else {
             self.save_diverged(diverged)

@@ -5,7 +5,7 @@ use crate::{
     cluster::{Member, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
     manifest::{Manifest, SnapshotTrigger},
-    mutant::DivergenceMutant,
+    mutant::{self, Mutant},
     provenance::Provenance,
     registry::Cause,
     time::{Moment, Span},
@@ -15,7 +15,7 @@ use crate::{
 impl ClusterView<'_> {
     /// Whether all voters that this member forced out are lost, and no record, vote or snapshot shows later writes.
     pub(super) fn is_last_survivor(&self, found: &Provenance) -> bool {
-        if DivergenceMutant::AnyForcedFollowed.is_on() {
+        if mutant::is(Mutant::AnyForcedFollowed) {
             return true;
         }
         let since = self.listing_needed_since(found, self.timers().lin);

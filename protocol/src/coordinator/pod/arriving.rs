@@ -12,7 +12,7 @@ use crate::{
         policy::Mode,
         state::Coordinator,
     },
-    mutant::SignOffMutant,
+    mutant::{self, Mutant},
     observation::{LogState, MemberHost},
     pace::AgentPace,
     reason::{Reason, ReasonCode},
@@ -77,7 +77,7 @@ impl<'a> ClusterView<'a> {
         let log = log.filter(|_| !self.has_signed_off_data()).cloned();
         let earlier = self.attributes().volumes.get(&self.seat_id);
         let signed_off = earlier.and_then(|it| it.signed_off.clone());
-        let signed_off = signed_off.filter(|_| SignOffMutant::OldSignOffCounts.is_on());
+        let signed_off = signed_off.filter(|_| mutant::is(Mutant::OldSignOffCounts));
         Some(Field::Volume(VolumeRecord { cluster, signed_off, log }).change())
     }
 
@@ -111,7 +111,7 @@ impl<'a> ClusterView<'a> {
             return None;
         }
         let has_signed_off = self.is_sign_off_current(before);
-        if SignOffMutant::MarkerRemovedEarly.is_on() && volume.marker.is_some() {
+        if mutant::is(Mutant::WithdrawalUnawaited) && volume.marker.is_some() {
             return Step::act(MachineEffect::StoreSignOff(None), ReasonCode::Restarting, "");
         }
         if before.instance == *me {

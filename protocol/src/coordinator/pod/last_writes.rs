@@ -5,7 +5,7 @@ use crate::{
     cluster::{Seat, SeatId},
     coordinator::cluster_view::{ClusterView, Step},
     fence,
-    mutant::SignOffMutant,
+    mutant::{self, Mutant},
     observation::LogSummary,
     reason::ReasonCode,
     registry::{ApprovalReason, LeftLog, Proposal},
@@ -52,7 +52,7 @@ impl<'a> ClusterView<'a> {
 
     pub(crate) fn ask_about_last_writes(&self, proposal: Proposal) -> Option<Step> {
         let names =
-            self.with_unsaved_writes().filter(|_| !SignOffMutant::UnsavedLogIgnored.is_on())?;
+            self.with_unsaved_writes().filter(|_| !mutant::is(Mutant::LastWritesUnasked))?;
         let why = format!("no snapshot holds the last writes before the sign-off of {names}");
         let otherwise = "add a snapshot of that data with `requorum snapshot adopt`, or bring back a volume that has it";
         Some(match self.propose(proposal, ApprovalReason::Loss, &why, otherwise)? {

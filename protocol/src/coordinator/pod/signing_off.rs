@@ -11,7 +11,7 @@ use crate::{
         known::own_volume::{Ending, OwnVolume, PodSettings},
         state::Coordinator,
     },
-    mutant::SignOffMutant,
+    mutant::{self, Mutant},
     observation::{LogState, MemberProgress},
     reason::ReasonCode,
     registry::{Field, LeftLog, VolumeRecord},
@@ -39,7 +39,7 @@ impl Coordinator {
 
     pub(crate) fn begin_ending(&mut self, now: Moment) {
         let Some(volume) = &mut self.volume else { return };
-        let marked = SignOffMutant::NoMarker.is_on().then_some(now);
+        let marked = mutant::is(Mutant::SignOffUnmarked).then_some(now);
         volume.ending.get_or_insert_with(|| Ending { since: now, marked, ..Ending::default() });
         self.known.table.must_read = true;
         self.known.machine.mark_changed(now);
@@ -121,7 +121,7 @@ impl ClusterView<'_> {
 
     /// As for a fence: a gate may have started etcd just before the marker was written.
     fn stop_for_good(&self, ending: &Ending) -> Option<Step> {
-        if ending.marked.is_some() && SignOffMutant::NoSecondLook.is_on() {
+        if ending.marked.is_some() && mutant::is(Mutant::SignOffUnchecked) {
             return None;
         }
         if !self.is_stopped() {
@@ -158,7 +158,7 @@ impl ClusterView<'_> {
         let peers = self.ctrl.peers_of(self.seat_id);
         let cluster = self.ctrl.cluster_id.filter(|_| self.diverged_seats().next().is_none());
         let is_covered = match (ending.is_covered, cluster.filter(|_| !peers.is_empty())) {
-            _ if SignOffMutant::AlwaysCovered.is_on() => return Ok(None),
+            _ if mutant::is(Mutant::LastWritesUnsaved) => return Ok(None),
             (Some(is_covered), _) => is_covered,
             (None, None) => false,
             (None, Some(id)) => {

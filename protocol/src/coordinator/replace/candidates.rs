@@ -12,7 +12,7 @@ use crate::{
         operator::CommandResult,
         policy::Mode,
     },
-    mutant::{self, Mutant, WitnessMutant},
+    mutant::{self, Mutant},
     reason::{Reason, ReasonCode},
     received_votes::QuorumState,
     registry::{ClusterRecord, Operation, Stage},
@@ -67,7 +67,7 @@ impl ClusterView<'_> {
     /// attested to be gone and another one votes, or it has no voter.
     pub(crate) fn candidate(&self, seat: &Seat) -> Option<Candidate> {
         let seat_id = seat.id;
-        if self.attributes().is_away(seat_id) && !WitnessMutant::AwayRefilled.is_on() {
+        if self.attributes().is_away(seat_id) && !mutant::is(Mutant::AwayRefilled) {
             return None;
         }
         let vote = self.vote(seat_id).filter(|vote| vote.health.is_failure())?;

@@ -10,7 +10,7 @@ use crate::{
     cluster::{Member, MemberId, Seat, SeatId},
     coordinator::cluster_view::{ANOTHERS_VOTER, ClusterView, Step},
     detail::Detail,
-    mutant::{self, Mutant, WitnessMutant},
+    mutant::{self, Mutant},
     observation::{LogState, MemberHost},
     reason::{Reason, ReasonCode},
     registry::{Change, ClusterRecord, Evidence, Operation, Stage},
@@ -176,7 +176,7 @@ impl ClusterView<'_> {
         let text = alloc::format!("{does} {}: {because}", self.name(seat_id));
         // Members are not compared during a replacement, so any difference is recorded with its first stage.
         let drift = self.drift_of(&self.ctrl.members, listed);
-        let intent = Some(others).filter(|_| !WitnessMutant::RemovalUnintended.is_on());
+        let intent = Some(others).filter(|_| !mutant::is(Mutant::RemovalUnintended));
         let after = ClusterRecord { op: Some(op), intent, drift, ..self.ctrl.clone() };
         self.write_operation(after, text)
     }

@@ -12,7 +12,7 @@ use crate::{
     fence::{self, FenceStatus},
     limits::REVISION_END,
     manifest::{Doubt, Manifest},
-    mutant::SurvivorMutant,
+    mutant::{self, Mutant},
     plan::Plan,
     reason::{Reason, ReasonCode},
     registry::{ApprovalReason, Proposal, RestoreSource, WaitingFor, adoption},
@@ -369,7 +369,7 @@ impl ClusterView<'_> {
     /// The seats of the new members.
     pub(super) fn new_seats(&self, source: Option<&RestoreSource>) -> Vec<Seat> {
         let alone = source.and_then(|it| self.restores_alone(it));
-        match alone.filter(|_| !SurvivorMutant::OthersPlanned.is_on()) {
+        match alone.filter(|_| !mutant::is(Mutant::OthersPlanned)) {
             Some(only) => self.able_seats(None).into_iter().filter(|it| it.id == only).collect(),
             None => self.able_seats(source),
         }

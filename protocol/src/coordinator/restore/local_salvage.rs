@@ -9,7 +9,7 @@ use crate::{
         policy::Mode,
     },
     manifest::{Manifest, SnapshotTrigger},
-    mutant::SurvivorMutant,
+    mutant::{self, Mutant},
     observation::{AlarmKind, LogSummary},
     reason::ReasonCode,
     registry::{
@@ -274,7 +274,7 @@ impl ClusterView<'_> {
             // The volume may have come from the recorded machine.
             let is_needed =
                 (self.own_local().is_some() || self.local_gap().is_some() || may_be_source)
-                    && !SurvivorMutant::SalvageDiscarded.is_on();
+                    && !mutant::is(Mutant::SalvageDiscarded);
             !is_needed && self.is_at_rest() && self.reaches_quorum()
         };
         let is_used = self.core.lanes.running(Lane::Data).is_some_and(uses_file);

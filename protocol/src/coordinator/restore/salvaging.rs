@@ -18,7 +18,7 @@ use crate::{
     limits::FAILURES_OF_A_LEADER,
     manifest::{Manifest, SnapshotTrigger},
     member_data::DataCondition,
-    mutant::{self, Mutant, WitnessMutant},
+    mutant::{self, Mutant},
     observation::LogSummary,
     reason::{Reason, ReasonCode},
     registry::{ApprovalReason, Evidence, Phase, RestoreSource, Salvage, Survivor, WaitingFor},
@@ -434,7 +434,7 @@ impl ClusterView<'_> {
         }
         self.is_rollback()
             || fence::fence_status(self.ctrl, self.records).recoverable
-            || (self.terms().is_failover() && !WitnessMutant::SilentLogGivenUp.is_on())
+            || (self.terms().is_failover() && !mutant::is(Mutant::SilentLogGivenUp))
     }
 
     /// Whether a recorded salvage was neither listed nor asked for by name. The bucket's LIST may not show it

@@ -6,7 +6,7 @@ use crate::{
     coordinator::cluster_view::{ClusterView, Step},
     fence,
     manifest::{Doubt, Manifest},
-    mutant::SurvivorMutant,
+    mutant::{self, Mutant},
     observation::LogSummary,
     reason::{Reason, ReasonCode},
     registry::{
@@ -22,7 +22,7 @@ fn is_source(local: &LocalSalvage, source: &RestoreSource) -> bool {
 }
 
 pub(super) fn holds_log(salvage: &Manifest, log: &LogSummary) -> bool {
-    salvage.last_entry() >= log.last_saved() || SurvivorMutant::ShortSalvageTaken.is_on()
+    salvage.last_entry() >= log.last_saved() || mutant::is(Mutant::ShortSalvageTaken)
 }
 
 impl<'a> ClusterView<'a> {
@@ -167,7 +167,7 @@ impl<'a> ClusterView<'a> {
         chosen: &RestoreSource,
         proposal: Proposal,
     ) -> Option<Step> {
-        if self.ctrl.named_source().is_some() || SurvivorMutant::GoesBackUnasked.is_on() {
+        if self.ctrl.named_source().is_some() || mutant::is(Mutant::GoesBackUnasked) {
             return None;
         }
         let ask = |why: &str, otherwise: &str| {

@@ -7,7 +7,7 @@ use crate::{
         cluster_view::{ClusterView, Step},
         policy::Mode,
     },
-    mutant::WitnessMutant,
+    mutant::{self, Mutant},
     observation::Process,
     reason::ReasonCode,
     registry::{ClusterRecord, Operation, Stage},
@@ -76,7 +76,7 @@ impl ClusterView<'_> {
         };
         let lasted = pings.last.since(pings.first).min(known.votes.unchanged_for(seat_id));
         if lasted < timers.replace
-            || (pings.answering != 1 && !WitnessMutant::ReachableTakenOut.is_on())
+            || (pings.answering != 1 && !mutant::is(Mutant::ReachableTakenOut))
         {
             return None;
         }
@@ -135,7 +135,7 @@ impl ClusterView<'_> {
         let previous = [Some(&self.ctrl.members), self.ctrl.intent.as_ref()];
         let previous = previous.into_iter().flatten().find(|it| it.len() > members.len());
         let is_needed =
-            members.len().is_multiple_of(2) && !WitnessMutant::PreviousVotersForgotten.is_on();
+            members.len().is_multiple_of(2) && !mutant::is(Mutant::PreviousVotersForgotten);
         let intent = previous.filter(|_| is_needed).cloned();
         let text = format!("{} is out of etcd's voters, and keeps its seat", self.name(op.seat_id));
         self.write_operation(ClusterRecord { op: None, members, intent, ..self.ctrl.clone() }, text)

@@ -8,7 +8,7 @@ use crate::{
         policy::Mode,
     },
     fence::{self, FenceStatus},
-    mutant::WitnessMutant,
+    mutant::{self, Mutant},
     plan::RestoreSource,
     reason::ReasonCode,
     registry::{ApprovalReason, FieldChange, NamedHalf, Phase, WaitingFor, Witness},
@@ -63,7 +63,7 @@ impl<'a> ClusterView<'a> {
 
     /// Rule 1: the half that the next attempt would name.
     fn half_to_name(&self) -> Option<Vec<SeatId>> {
-        let voters = self.even_voters().filter(|_| !WitnessMutant::NoHalfNamed.is_on())?;
+        let voters = self.even_voters().filter(|_| !mutant::is(Mutant::NoHalfNamed))?;
         let reports = Vec::from_iter(voters.iter().filter_map(|id| self.health_of(*id)));
         let count = |health| reports.iter().filter(|it| **it == health).count();
         let size = voters.len() / 2;
@@ -126,7 +126,7 @@ impl<'a> ClusterView<'a> {
     /// Rule 2: whether a seat takes no part in the open attempt.
     pub(crate) fn stands_by(&self, seat_id: SeatId) -> bool {
         self.attributes().named_half(self.ctrl).is_some_and(|half| !half.contains(&seat_id))
-            && !WitnessMutant::BothHalvesFence.is_on()
+            && !mutant::is(Mutant::BothHalvesFence)
     }
 
     /// Rule 2: lets all voters fence if the named half can't finish alone.
@@ -192,7 +192,7 @@ impl<'a> ClusterView<'a> {
 
     /// Rule 6: leaves the nodes that are away or may be behind a broken link out of a plan, if enough remain.
     pub(crate) fn keep_one_side(&self, seats: &mut Vec<Seat>) {
-        if self.witness().is_none() || WitnessMutant::LoserRestored.is_on() {
+        if self.witness().is_none() || mutant::is(Mutant::LoserRestored) {
             return;
         }
         let half = match self.terms().is_failover() {

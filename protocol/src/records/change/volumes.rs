@@ -5,7 +5,7 @@
 use super::{diverged::to_seat, seats, text};
 use crate::{
     cluster::SeatId,
-    mutant::SignOffMutant,
+    mutant::{self, Mutant},
     observation::{MemberHost, MemberProgress},
     registry::{
         Attestation, Change, ClusterRecord, Guard, Owner, RecordChange, Records, SeatRecord,
@@ -46,7 +46,7 @@ pub(crate) fn succeed(
         change.guard = Guard::All(vec![change.guard, may_start]);
         after.attest = Some(attest);
     }
-    if SignOffMutant::SuccessionUnguarded.is_on() {
+    if mutant::is(Mutant::SuccessionUnguarded) {
         change.guard = Guard::All(Vec::new());
     }
     change

@@ -13,7 +13,7 @@ use super::{
 use crate::{
     cluster::{Instance, Nonce, SeatId},
     manifest::Manifest,
-    mutant::SignOffMutant,
+    mutant::{self, Mutant},
 };
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
@@ -105,7 +105,7 @@ impl AddedFields {
     pub fn has_signed_off(&self, records: &Records, seat_id: SeatId) -> bool {
         let process = self.volumes.get(&seat_id).and_then(|it| it.signed_off.as_ref());
         let owner = records.seat(seat_id).owner.as_ref().map(|it| &it.nonce);
-        process.is_some() && (process == owner || SignOffMutant::OldSignOffCounts.is_on())
+        process.is_some() && (process == owner || mutant::is(Mutant::OldSignOffCounts))
     }
 
     /// The log that the seat's member of the present incarnation had when it signed off.

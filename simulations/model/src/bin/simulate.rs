@@ -87,7 +87,9 @@ fn main() -> ExitCode {
 
 #[cfg(debug_assertions)]
 fn switch_to(mutant: &str) -> Result<(), String> {
-    sim_model::mutation_gate::switch_on(mutant)
+    use protocol::mutant::Mutant;
+    Mutant::named(mutant)
+        .map(|it| Mutant::switch(Some(it)))
         .ok_or_else(|| format!("there is no mutant {mutant}; `explore --mutants` lists them"))
 }
 

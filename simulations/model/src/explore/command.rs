@@ -7,17 +7,12 @@
 #![expect(clippy::print_stdout, reason = "the report goes to stdout")]
 
 use super::{
-    SearchReport, pods, run,
+    SearchReport, run,
     submodels::{self, SubModel},
-    survivor_first,
 };
-use crate::mutation_gate::{
-    Layer, MutantFound, attack, attack_in, attack_in_profile, attack_witness,
-};
+use crate::mutation_gate::{Layer, MutantFound, attack};
 use clap::Parser;
-use protocol::mutant::{
-    CheckMutant, DivergenceMutant, Mutant, SignOffMutant, SurvivorMutant, WitnessMutant,
-};
+use protocol::mutant::Mutant;
 use std::{
     process::ExitCode,
     sync::{
@@ -120,26 +115,9 @@ fn has_known_size(report: &SearchReport, sub: &SubModel) -> bool {
 /// Checks that each mutant is found by the explorer or the simulator.
 fn check_mutants(name: &str, seeds: u64) -> ExitCode {
     std::panic::set_hook(Box::new(|_| {})); // the output below reports a panic as what broke
-    let meant = |other: &str| name == "all" || other == name;
-    let general = Mutant::ALL.iter().filter(|it| meant(it.name()));
-    let general = general.map(|it| (it.name(), it.what(), attack(*it, seeds)));
-    let of_witness = WitnessMutant::ALL.iter().filter(|it| meant(it.name()));
-    let of_witness = of_witness.map(|it| (it.name(), it.what(), attack_witness(*it)));
-    let of_survivor = SurvivorMutant::ALL.iter().filter(|it| meant(it.name()));
-    let of_survivor = of_survivor.map(|it| {
-        (it.name(), it.what(), attack_in(survivor_first::model_for(*it), || it.switch_on()))
-    });
-    let of_pods = SignOffMutant::ALL.iter().filter(|it| meant(it.name()));
-    let of_pods = of_pods
-        .map(|it| (it.name(), it.what(), attack_in(pods::model_for(*it), || it.switch_on())));
-    let of_divergence = DivergenceMutant::ALL.iter().map(|it| (it.name(), it.what()));
-    let of_checks = CheckMutant::ALL.iter().map(|it| (it.name(), it.what()));
-    let in_profile = of_divergence.chain(of_checks).filter(|(name, _)| meant(name));
-    let in_profile = in_profile.map(|(name, what)| (name, what, attack_in_profile(name, seeds)));
     let (mut killed, mut survived) = (0, Vec::new());
-    for (name, what, found) in
-        general.chain(of_witness).chain(of_survivor).chain(of_pods).chain(in_profile)
-    {
+    for mutant in Mutant::ALL.iter().filter(|it| name == "all" || it.name() == name) {
+        let (name, what, found) = (mutant.name(), mutant.what(), attack(*mutant, seeds));
         let Some(MutantFound { by, after, broken }) = found else {
             println!("{name:<26} SURVIVED: {what}");
             survived.push(name);
@@ -151,7 +129,7 @@ fn check_mutants(name: &str, seeds: u64) -> ExitCode {
             Layer::Explore(model) => {
                 println!("{name:<26} explore {model}, {after} states: {first}");
             }
-            Layer::Simulate(seed) => {
+            Layer::Simulate(seed) | Layer::SimulateDefault(seed) => {
                 println!("{name:<26} simulate {seed}, {after} seeds: {first}");
             }
         }
@@ -163,11 +141,8 @@ fn check_mutants(name: &str, seeds: u64) -> ExitCode {
 const HEAD: &str = "sub-model        states  generated depth   turns  seconds  extent and result";
 
 fn chosen(cli: &Cli) -> Vec<SubModel> {
-    let named = |sub: &&SubModel| cli.model.as_ref().is_none_or(|name| *name == sub.name);
-    let sized = |sub: &SubModel| sub.clone().with_members(usize::from(cli.members));
-    let of_own_size = super::witness::ALL.iter().chain(survivor_first::ALL).chain(pods::ALL);
-    let of_own_size = of_own_size.filter(named).cloned();
-    submodels::ALL.iter().filter(named).map(sized).chain(of_own_size).collect()
+    let named = |sub: &SubModel| cli.model.as_ref().is_none_or(|name| *name == sub.name);
+    submodels::all(usize::from(cli.members)).filter(named).collect()
 }
 
 /// Runs on two threads, and prints the reports in the order of the table.

@@ -8,17 +8,14 @@ use super::{
     submodels::{BASE, SubModel, decision},
     world::{State, World},
 };
-use protocol::{
-    cluster::{SeatId, quorum},
-    mutant::SignOffMutant,
-};
+use protocol::cluster::{SeatId, quorum};
 
 const STILL_RUNS: &str = "S35 a volume that was succeeded starts no etcd";
 const LOST_WRITE: &str = "S36 a restore has the acknowledged writes of each volume that signed off";
 
 const LAST_WRITES: &str = "last-writes";
 
-pub(crate) const ALL: &[SubModel; 2] = &[
+pub(crate) const ALL: &[SubModel] = &[
     SubModel {
         name: "sign-off",
         covers: "pods: a pod ends and starts again, while a new volume claims its seat at any time",
@@ -37,11 +34,6 @@ pub(crate) const ALL: &[SubModel; 2] = &[
         ..BASE
     },
 ];
-
-/// The sub-model that must notice a mutant.
-pub(crate) const fn model_for(mutant: SignOffMutant) -> &'static SubModel {
-    &ALL[matches!(mutant, SignOffMutant::AlwaysCovered | SignOffMutant::UnsavedLogIgnored) as usize]
-}
 
 impl SubModel {
     pub(super) fn has_pods(&self) -> bool {

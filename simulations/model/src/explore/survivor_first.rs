@@ -7,7 +7,7 @@ use super::{
     submodels::{BASE, Bounds, StartingPoint, SubModel, decision},
     world::{State, World},
 };
-use protocol::{manifest::Manifest, mutant::SurvivorMutant, registry::ClusterRecord};
+use protocol::{manifest::Manifest, registry::ClusterRecord};
 
 const NOT_ALONE: &str = "S33 only its survivor restores a source that is not uploaded";
 const SHORT: &str = "S33 a local source has the whole log of its survivor";
@@ -18,7 +18,7 @@ const FIRST_WIPED: &str = "first-wiped";
 
 const PAIR: SubModel = SubModel { members: 2, must_reach: &[Coverage::FewerNodes], ..BASE };
 
-pub(crate) const ALL: &[SubModel; 3] = &[
+pub(crate) const ALL: &[SubModel] = &[
     SubModel {
         name: "survivor-first",
         covers: "survivor first: two of three disks are lost, and an agent ends at any time",
@@ -44,17 +44,6 @@ pub(crate) const ALL: &[SubModel; 3] = &[
         ..PAIR
     },
 ];
-
-/// The sub-model that must notice a mutant.
-pub(crate) const fn model_for(mutant: SurvivorMutant) -> &'static SubModel {
-    if matches!(mutant, SurvivorMutant::OthersPlanned) {
-        &ALL[0]
-    } else if matches!(mutant, SurvivorMutant::ShortSalvageTaken) {
-        &ALL[1]
-    } else {
-        &ALL[2]
-    }
-}
 
 impl SubModel {
     pub(super) fn has_survivor_first(&self) -> bool {

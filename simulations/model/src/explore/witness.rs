@@ -9,7 +9,7 @@ use super::{
     survivor_first::HALF_FIRST,
     world::{State, World},
 };
-use protocol::{away, cluster::quorum, mutant::WitnessMutant, observation::Identity, witness};
+use protocol::{away, cluster::quorum, observation::Identity, witness};
 
 const LOST_WRITE: &str = "S31 a restore on half of the nodes has every acknowledged write";
 const REFILLED: &str = "S32 a seat that is away gets no new member";
@@ -102,21 +102,6 @@ pub(crate) const ALL: &[SubModel] = &[
         ..PAIR
     },
 ];
-
-/// The sub-model that must notice a mutant.
-pub(crate) fn model_for(mutant: WitnessMutant) -> Option<&'static SubModel> {
-    let special = [
-        (WitnessMutant::LostDisksCount, HALF_WIPED),
-        (WitnessMutant::SilentLogGivenUp, SITE_OFF),
-        (WitnessMutant::SealAssumed, UNSEALED),
-        (WitnessMutant::AwayRefilled, AWAY),
-        (WitnessMutant::ReachableTakenOut, AGENT_OFF),
-        (WitnessMutant::RemovalUnintended, AWAY_WIPED),
-        (WitnessMutant::PreviousVotersForgotten, SHRINK_WIPED),
-    ];
-    let name = special.iter().find(|it| it.0 == mutant).map_or(PARTITION, |it| it.1);
-    ALL.iter().find(|it| it.name == name)
-}
 
 impl SubModel {
     pub(super) fn has_witness(&self) -> bool {
