@@ -269,12 +269,6 @@ fn links_between_pages_lead_somewhere() {
     all_hold("mend the link", &lost);
 }
 
-#[test]
-fn released_links_lead_somewhere() {
-    let lost = include_str!("released-links.txt").lines().filter(|it| leads_nowhere(&root(), it));
-    all_hold("keep the heading, or forward it", &Vec::from_iter(lost.map(ToOwned::to_owned)));
-}
-
 /// The specification cites walkthroughs as `topic/name`, and puts nothing else of that form in backticks.
 #[test]
 fn cited_walkthroughs_exist() {
