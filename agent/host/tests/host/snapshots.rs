@@ -6,6 +6,7 @@ use crate::common;
 #[expect(dead_code, reason = "only the runtime's tests inject faults and count calls")]
 mod bucket;
 mod full_disk;
+mod no_tcp_port;
 mod prepared;
 mod rehearsal;
 mod sealed;

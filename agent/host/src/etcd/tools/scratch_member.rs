@@ -1,6 +1,6 @@
 //! Runs a temporary etcd on copied or restored data, for a salvage, a rehearsal or a test of the data.
 //!
-//! It is reached only by a socket in its own [`ScratchDir`]; its peer port is a random one on loopback. An
+//! It asks for no certificate, so it opens no TCP port: it listens only on sockets in its private [`ScratchDir`]. An
 //! error of this etcd counts against the data only if its message can't have another cause. When a
 //! [`ScratchMember`] is dropped, its process ends before its directory is removed. What a killed agent left
 //! is found by the prefix of the directory.
@@ -24,7 +24,7 @@ use tokio::process::Command;
 
 /// Its member name; restored data must have the same.
 pub(crate) const NAME: &str = "scratch";
-/// Its peer URL: any free port.
+/// The peer URL in its member list. Nothing listens there.
 pub(crate) const PEER_URL: &str = "http://127.0.0.1:0";
 /// A proxy that can't exist. While a copy replays its log it dials the original's peers under the original's id. Go
 /// uses the proxy for all of them but those on loopback.
@@ -33,6 +33,8 @@ const NO_ROUTE: &str = "http://127.0.0.1:0";
 const REMOVED: &str = "the member has been permanently removed";
 /// Its client socket, relative to its directory: an absolute path could be too long for a socket.
 const ENDPOINT: &str = "unix://s.sock:0";
+/// Its peer socket, also relative. No peer uses it, but etcd needs one, and 3.5 serves the client API there too.
+const PEER_SOCKET: &str = "unix://p.sock:0";
 /// How long it may take to answer: it indexes all keys first (about 4 µs each).
 const START_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long it may take to write what it holds in memory: the writes of the last tenth of a second.
@@ -159,7 +161,7 @@ impl ScratchMember {
             .arg("--quota-backend-bytes=-1")
             .args(["--listen-client-urls", ENDPOINT])
             .args(["--advertise-client-urls", "http://127.0.0.1:1"]) // etcd needs one; nobody uses it
-            .args(["--listen-peer-urls", PEER_URL])
+            .args(["--listen-peer-urls", PEER_SOCKET])
             .args(["--initial-advertise-peer-urls", PEER_URL])
             .args(["--initial-cluster", &format!("{NAME}={PEER_URL}")])
             .env_clear()

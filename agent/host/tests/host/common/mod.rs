@@ -527,12 +527,18 @@ pub fn has_own_mounts() -> bool {
         command.arg("--map-root-user");
     }
     command.arg("--").arg(std::env::current_exe().expect("this binary"));
-    command.args(["--exact", &this_test(), "--include-ignored"]).env(OWN_MOUNTS, "1");
-    let done = command.output().expect("unshare (util-linux) runs");
+    command.env(OWN_MOUNTS, "1");
+    passes_in_own_process(command);
+    false
+}
+
+/// Runs the calling test again by a command that starts this binary.
+pub fn passes_in_own_process(mut command: Command) {
+    command.args(["--exact", &this_test(), "--include-ignored"]);
+    let done = command.output().unwrap_or_else(|why| panic!("{command:?}: {why}"));
     let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
     // A name that matches no test succeeds too.
     assert!(done.status.success() && output.contains(" 1 passed"), "{output}");
-    false
 }
 
 /// The full name of the calling test, which is the name of its thread.
